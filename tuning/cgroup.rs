@@ -9,11 +9,13 @@ use std::{fs, io};
 use rustix::io::Errno;
 
 const GROUPS: &str = "/proc/self/cgroup";
+/// The controller name of the unified hierarchy (cgroup v2) in [`GROUPS`].
+const UNIFIED: &str = "";
 
 /// Returns the host's memory, or the lowest cgroup limit if that is less.
 ///
-/// `memory.high` is a limit too, because the kernel throttles a group above it until that can no longer serve.
-/// While the process has no file descriptor to read them, the result is the last one.
+/// `memory.high` is a limit too, because the kernel throttles a group that exceeds it so much that the server
+/// can no longer serve. If the process has no file descriptor left to read the limits, the last known one is used.
 pub fn memory_bytes() -> u64 {
     static LAST_LIMIT: AtomicU64 = AtomicU64::new(u64::MAX);
     if let Ok(limit) = memory_limit() {
@@ -72,7 +74,7 @@ fn folders(groups: &str, controller: &str) -> Vec<PathBuf> {
     let mount = Path::new("/sys/fs/cgroup");
     let (root, group) = match our_group(groups, controller) {
         Some(group) => (mount.join(controller), group),
-        None => (mount.to_owned(), our_group(groups, "").unwrap_or("/")),
+        None => (mount.to_owned(), our_group(groups, UNIFIED).unwrap_or("/")),
     };
     Path::new(group.trim_start_matches('/'))
         .ancestors()
@@ -80,8 +82,7 @@ fn folders(groups: &str, controller: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Returns this process's group for `controller` from /proc/self/cgroup. The unified hierarchy has an empty controller
-/// name.
+/// Returns this process's group for `controller` from /proc/self/cgroup.
 fn our_group<'a>(groups: &'a str, controller: &str) -> Option<&'a str> {
     groups.lines().find_map(|line| {
         let (_id, rest) = line.split_once(':')?;
@@ -119,9 +120,9 @@ mod tests {
     fn our_control_group_is_found_in_both_hierarchies() {
         let older = "9:name=systemd:/init\n3:cpuset:/sets\n2:cpuacct,cpu:/quotas/ours\n0::/\n";
         assert_eq!(our_group(older, "cpu"), Some("/quotas/ours"));
-        assert_eq!(our_group(older, ""), Some("/"));
+        assert_eq!(our_group(older, UNIFIED), Some("/"));
         assert_eq!(our_group("0::/a.slice", "cpu"), None);
-        assert_eq!(our_group("0::/a.slice", ""), Some("/a.slice"));
+        assert_eq!(our_group("0::/a.slice", UNIFIED), Some("/a.slice"));
     }
 
     #[test]

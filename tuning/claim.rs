@@ -88,17 +88,28 @@ struct Registry<'a> {
 
 impl Registry<'_> {
     fn plan_and_claim(self, machine: &Machine, options: &PlanOptions) -> Result<(Plan, Claims), PlanError> {
-        let alone = plan(machine, options)?;
+        let plan_if_alone = plan(machine, options)?;
         let is_auto = options.layout == Layout::Auto;
         // The single executor of a small host sleeps when idle, and does not need its CPU for itself.
-        let needs_no_claims = pinned_cpus(&alone).next().is_none() || (is_auto && alone.is_single());
+        let needs_no_claims = pinned_cpus(&plan_if_alone).next().is_none() || (is_auto && plan_if_alone.is_single());
         if needs_no_claims {
-            return Ok((alone, Claims::default()));
+            return Ok((plan_if_alone, Claims::default()));
         }
 
         let Neighbors::Visible { claimed_cores } = &options.neighbors else {
-            return Ok((alone, Claims::default()));
+            return Ok((plan_if_alone, Claims::default()));
         };
+        self.plan_around_claims(machine, options, claimed_cores.clone())
+    }
+
+    /// Plans without `claimed_cores` and those that other servers hold now, and claims the plan's cores.
+    fn plan_around_claims(
+        self,
+        machine: &Machine,
+        options: &PlanOptions,
+        mut claimed_cores: Vec<usize>,
+    ) -> Result<(Plan, Claims), PlanError> {
+        let is_auto = options.layout == Layout::Auto;
         let plan_with = |neighbors| {
             let options = PlanOptions {
                 neighbors,
@@ -108,7 +119,6 @@ impl Registry<'_> {
         };
 
         let _lock = self.lock();
-        let mut claimed_cores = claimed_cores.clone();
         for cpu in machine.cpus() {
             if self.is_claimed(cpu.core) {
                 claimed_cores.push(cpu.core);
@@ -121,6 +131,7 @@ impl Registry<'_> {
                 claimed_cores: claimed_cores.clone(),
             })?;
             match self.claim(machine, &plan) {
+                // A configured layout keeps its CPUs even if they are contested.
                 Ok(claims) if claims.contested_cpus.is_empty() || !is_auto => return Ok((plan, claims)),
                 Ok(claims) => claimed_cores.extend(claims.contested_cpus.iter().map(|&cpu| core_of(machine, cpu))),
                 // A sandbox may forbid Unix sockets.

@@ -166,13 +166,11 @@ pub fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Finding> {
 /// are ignored, because [`evaluate`] checks the resulting limits.
 fn raise(resource: Resource, wanted: u64) {
     let set_both = |limit| {
-        let _ = setrlimit(
-            resource,
-            Rlimit {
-                current: limit,
-                maximum: limit,
-            },
-        );
+        let limits = Rlimit {
+            current: limit,
+            maximum: limit,
+        };
+        let _ = setrlimit(resource, limits);
     };
 
     let limits = getrlimit(resource);

@@ -24,6 +24,9 @@ pub const DEDICATED_CPUS_MIN: usize = 4;
 /// its sync (about 100 µs on the disks measured), and costs an idle server almost nothing.
 pub const DEDICATED_SPIN_US: u32 = 100;
 
+/// The polling time of an executor that sleeps as soon as it is idle.
+const NO_SPIN_US: u32 = 0;
+
 /// The configuration that a plan must satisfy.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct PlanOptions {
@@ -332,18 +335,18 @@ pub fn serving_cores_max(machine: &Machine, options: &PlanOptions) -> usize {
 }
 
 fn check_serving_cores(machine: &Machine, options: &PlanOptions) -> Result<(), PlanError> {
-    let Some(asked) = options.serving_cores else {
+    let Some(requested) = options.serving_cores else {
         return Ok(());
     };
     let max = serving_cores_max(machine, options);
     match &options.layout {
-        layout @ (Layout::Single | Layout::Explicit(_)) if asked != max => Err(PlanError::ServingCoresConflict {
-            asked,
+        layout @ (Layout::Single | Layout::Explicit(_)) if requested != max => Err(PlanError::ServingCoresConflict {
+            asked: requested,
             layout: layout.clone(),
             placed: max,
         }),
-        _ if !(1..=max).contains(&asked) => Err(PlanError::ServingCoresOutOfRange {
-            asked,
+        _ if !(1..=max).contains(&requested) => Err(PlanError::ServingCoresOutOfRange {
+            asked: requested,
             max,
             usable: machine.usable_cpus(),
         }),
@@ -385,7 +388,7 @@ fn unpinned(machine: &Machine, options: &PlanOptions) -> Pin {
 /// local client, on the remaining CPUs.
 fn single_pinned(machine: &Machine, options: &PlanOptions, reason: String) -> Plan {
     let cpu = dedicated::by_preference(machine)[0];
-    let executor = pinned(roles(options), cpu.id, 0);
+    let executor = pinned(roles(options), cpu.id, NO_SPIN_US);
     Plan {
         executors: vec![executor],
         reason,
@@ -418,7 +421,7 @@ fn explicit(machine: &Machine, options: &PlanOptions, groups: &[Group], reason: 
         if roles.is_empty() {
             continue;
         }
-        let spin_us = if only_serves { 0 } else { DEDICATED_SPIN_US };
+        let spin_us = if only_serves { NO_SPIN_US } else { DEDICATED_SPIN_US };
         executors.extend(group.cpus.iter().map(|&cpu| pinned(roles.clone(), cpu, spin_us)));
     }
 

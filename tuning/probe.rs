@@ -87,11 +87,11 @@ pub fn sync(directory: &Path, files: usize, pause: Duration) -> io::Result<Perce
         let others: Vec<_> = (1..files)
             .map(|_| scope.spawn(|| sync_one(directory, &barrier, pause)))
             .collect();
-        let timed = sync_one(directory, &barrier, pause);
+        let own_result = sync_one(directory, &barrier, pause);
         for other in others {
             other.join().expect("it does not panic")?;
         }
-        timed
+        own_result
     })
 }
 
@@ -106,13 +106,13 @@ fn sync_one(directory: &Path, barrier: &Barrier, pause: Duration) -> io::Result<
         // A thread that has failed must still reach the barrier, or the others would wait forever.
         barrier.wait();
 
-        let begin = Instant::now();
+        let started_at = Instant::now();
         file = file.and_then(|file| {
             file.write_all_at(&[2; SYNC_BYTES], offset_of(block))?;
             file.sync_data()?;
             Ok(file)
         });
-        times.push(begin.elapsed());
+        times.push(started_at.elapsed());
     }
     file.map(|_| Percentiles::of(times))
 }
@@ -146,33 +146,39 @@ fn sleep(time: Duration) {
 pub fn round_trip(pause: Duration) -> io::Result<Percentiles> {
     let pause = pause.min(PAUSE_MAX);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let mut near = TcpStream::connect(listener.local_addr()?)?;
-    let (mut far, _) = listener.accept()?;
-    near.set_nodelay(true)?;
-    far.set_nodelay(true)?;
+    let mut client = TcpStream::connect(listener.local_addr()?)?;
+    let (mut server, _) = listener.accept()?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
 
-    // The thread ends when `near` is closed.
+    // The thread ends when `client` is closed.
     let echo = thread::spawn(move || {
         let mut message = [0; MESSAGE_BYTES];
-        while far.read_exact(&mut message).is_ok() {
-            if far.write_all(&message).is_err() {
+        while server.read_exact(&mut message).is_ok() {
+            if server.write_all(&message).is_err() {
                 break;
             }
         }
     });
-    let mut message = [0; MESSAGE_BYTES];
-    let times = (0..sample_count(ROUND_TRIPS, pause)).map(|_| {
-        sleep(pause);
-        let begin = Instant::now();
-        near.write_all(&message)?;
-        near.read_exact(&mut message)?;
-        Ok(begin.elapsed())
-    });
-    let times = times.collect::<io::Result<Vec<_>>>();
+    let times = time_round_trips(&mut client, pause);
 
-    drop(near);
+    drop(client);
     echo.join().expect("it does not panic");
     times.map(Percentiles::of)
+}
+
+/// Sends messages on `stream`, and returns how long each took to come back.
+fn time_round_trips(stream: &mut TcpStream, pause: Duration) -> io::Result<Vec<Duration>> {
+    let mut message = [0; MESSAGE_BYTES];
+    let mut times = Vec::new();
+    for _ in 0..sample_count(ROUND_TRIPS, pause) {
+        sleep(pause);
+        let started_at = Instant::now();
+        stream.write_all(&message)?;
+        stream.read_exact(&mut message)?;
+        times.push(started_at.elapsed());
+    }
+    Ok(times)
 }
 
 /// Measures sending a small message to each of `sockets` connections in turn, which is a lower bound for notifying that
@@ -185,20 +191,20 @@ pub fn round_trip(pause: Duration) -> io::Result<Percentiles> {
 pub fn fan_out(sockets: usize) -> io::Result<Percentiles> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let connect = |_| {
-        let far = TcpStream::connect(listener.local_addr()?)?;
-        let (near, _) = listener.accept()?;
-        near.set_nodelay(true)?;
-        Ok((near, far))
+        let client = TcpStream::connect(listener.local_addr()?)?;
+        let (server, _) = listener.accept()?;
+        server.set_nodelay(true)?;
+        Ok((server, client))
     };
     let mut connections = (0..sockets).map(connect).collect::<io::Result<Vec<_>>>()?;
 
     let mut times = Vec::with_capacity(FAN_OUTS);
     for _ in 0..FAN_OUTS {
-        let begin = Instant::now();
-        for (near, _) in &mut connections {
-            near.write_all(&[0; MESSAGE_BYTES])?;
+        let started_at = Instant::now();
+        for (server, _) in &mut connections {
+            server.write_all(&[0; MESSAGE_BYTES])?;
         }
-        times.push(begin.elapsed());
+        times.push(started_at.elapsed());
     }
     Ok(Percentiles::of(times))
 }
@@ -219,9 +225,9 @@ pub fn wake_ups() -> WakeUps {
 
     let mut late = Vec::with_capacity(WAKE_UPS);
     for _ in 0..WAKE_UPS {
-        let begin = Instant::now();
+        let started_at = Instant::now();
         thread::sleep(SLEEP);
-        late.push(begin.elapsed().saturating_sub(SLEEP));
+        late.push(started_at.elapsed().saturating_sub(SLEEP));
         sender
             .send(Instant::now())
             .expect("the receiver runs until the sender is dropped");
@@ -245,8 +251,8 @@ pub fn wake_ups() -> WakeUps {
 /// A file cannot be created, written or synced.
 pub fn stall_time(directory: &Path) -> io::Result<Duration> {
     let file = tempfile::tempfile_in(directory)?;
-    let begin = Instant::now();
-    let is_over = || begin.elapsed() >= BUSY;
+    let started_at = Instant::now();
+    let is_over = || started_at.elapsed() >= BUSY;
     // Leave one CPU for the disk writer. With more threads than CPUs, they would stall each other.
     let watcher_count = thread::available_parallelism()?.get().saturating_sub(1).max(1);
     thread::scope(|scope| {
@@ -257,10 +263,10 @@ pub fn stall_time(directory: &Path) -> io::Result<Duration> {
             file.sync_data()?;
         }
         // Take the minimum, because a single thread may just have been preempted by another process.
-        let seen = watchers
+        let stall_times = watchers
             .into_iter()
             .map(|watcher| watcher.join().expect("it does not panic"));
-        Ok(seen.min().unwrap_or_default())
+        Ok(stall_times.min().unwrap_or_default())
     })
 }
 
@@ -280,12 +286,12 @@ fn sum_of_stalls(readings: impl Iterator<Item = Instant>) -> Duration {
 
 /// Measures the average time to read the clock.
 pub fn clock() -> Duration {
-    let begin = Instant::now();
-    let mut last = begin;
+    let started_at = Instant::now();
+    let mut last = started_at;
     for _ in 0..CLOCK_READINGS {
         last = Instant::now();
     }
-    last.duration_since(begin) / CLOCK_READINGS
+    last.duration_since(started_at) / CLOCK_READINGS
 }
 
 // Names from earlier releases.
@@ -306,8 +312,8 @@ mod tests {
 
     #[test]
     fn only_long_gaps_are_stalls() {
-        let begin = Instant::now();
-        let readings = [0, 1, 5, 25, 26, 31, 31].map(|ms| begin + Duration::from_millis(ms));
+        let started_at = Instant::now();
+        let readings = [0, 1, 5, 25, 26, 31, 31].map(|ms| started_at + Duration::from_millis(ms));
         assert_eq!(sum_of_stalls(readings.into_iter()), Duration::from_millis(20 + 5));
     }
 

@@ -48,7 +48,7 @@ pub struct ProfileFile {
 }
 
 /// The descriptor limit for an unknown host: systemd's default hard limit.
-const DESCRIPTORS_ANYWHERE: u64 = 524_288;
+const PACKAGED_DESCRIPTORS: u64 = 524_288;
 
 /// Returns the sysctl settings, udev rules and systemd unit, in installation order.
 pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [ProfileFile; 3] {
@@ -93,9 +93,11 @@ pub fn packaged(accept_queue: u32) -> [ProfileFile; 2] {
         folder: PathBuf::from("/"),
         directories: vec![PathBuf::from("/var/lib/ringkeeper")],
         configuration: Some(PathBuf::from(zoo_cfg)),
-        descriptors: DESCRIPTORS_ANYWHERE,
+        descriptors: PACKAGED_DESCRIPTORS,
         accept_queue,
     };
+    let no_affinity = "";
+
     [
         ProfileFile {
             name: "10-ringkeeper.conf",
@@ -106,7 +108,7 @@ pub fn packaged(accept_queue: u32) -> [ProfileFile; 2] {
         ProfileFile {
             name: "ringkeeper.service",
             folder: "/usr/lib/systemd/system",
-            text: unit(&service, ""),
+            text: unit(&service, no_affinity),
             activation: "systemctl daemon-reload",
         },
     ]
@@ -335,16 +337,16 @@ mod tests {
             ..Setup::default()
         };
         let [_, rules, _] = files(&service(), &setup, &Machine::uniform(2));
-        let of_disks: Vec<&str> = rules
+        let disk_rules: Vec<&str> = rules
             .text
             .lines()
             .filter(|line| line.contains("queue/scheduler"))
             .collect();
 
-        assert_eq!(of_disks.len(), 2, "{of_disks:?}");
-        assert!(of_disks[0].contains("\"sda\""), "{}", of_disks[0]);
-        assert!(of_disks[0].ends_with("=\"none\""), "{}", of_disks[0]);
-        assert!(of_disks[1].contains("\"sdb\""), "{}", of_disks[1]);
-        assert!(of_disks[1].ends_with("=\"mq-deadline\""), "{}", of_disks[1]);
+        assert_eq!(disk_rules.len(), 2, "{disk_rules:?}");
+        assert!(disk_rules[0].contains("\"sda\""), "{}", disk_rules[0]);
+        assert!(disk_rules[0].ends_with("=\"none\""), "{}", disk_rules[0]);
+        assert!(disk_rules[1].contains("\"sdb\""), "{}", disk_rules[1]);
+        assert!(disk_rules[1].ends_with("=\"mq-deadline\""), "{}", disk_rules[1]);
     }
 }

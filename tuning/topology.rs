@@ -271,29 +271,12 @@ mod tests {
             cpu_max: "200000 100000".into(),
         });
 
-        assert_eq!(
-            machine.cpus(),
-            [
-                Cpu {
-                    id: 1,
-                    core: 1,
-                    cache: 0,
-                    node: 0
-                },
-                Cpu {
-                    id: 3,
-                    core: 3,
-                    cache: 0,
-                    node: 0
-                },
-                Cpu {
-                    id: 5,
-                    core: 1,
-                    cache: 4,
-                    node: 1
-                },
-            ]
-        );
+        let cpus = machine.cpus();
+        let column = |field: fn(&Cpu) -> usize| cpus.iter().map(field).collect::<Vec<_>>();
+        assert_eq!(column(|cpu| cpu.id), [1, 3, 5]);
+        assert_eq!(column(|cpu| cpu.core), [1, 3, 1]);
+        assert_eq!(column(|cpu| cpu.cache), [0, 0, 4]);
+        assert_eq!(column(|cpu| cpu.node), [0, 0, 1]);
         assert_eq!(machine.usable_cpus(), 2);
         assert!(machine.limited_by_quota());
     }

@@ -63,19 +63,19 @@ impl DirectoryProblem {
                 link.display(),
                 target.display()
             ),
-            DirectoryProblem::NotADirectory(at) => directory.describe(at, "is not a directory"),
-            DirectoryProblem::Closed(at) => format!(
+            DirectoryProblem::NotADirectory(path) => directory.describe(path, "is not a directory"),
+            DirectoryProblem::Closed(path) => format!(
                 "{configured} is inside {}, which user {user} may not enter",
-                at.display()
+                path.display()
             ),
-            DirectoryProblem::NotWritable(at, Errno::ROFS) => {
-                format!("{} is on a file system mounted read-only", at.display())
+            DirectoryProblem::NotWritable(path, Errno::ROFS) => {
+                format!("{} is on a file system mounted read-only", path.display())
             }
-            DirectoryProblem::NotWritable(at, Errno::ACCESS) => {
-                directory.describe(at, &format!("is not writable for user {user}"))
+            DirectoryProblem::NotWritable(path, Errno::ACCESS) => {
+                directory.describe(path, &format!("is not writable for user {user}"))
             }
-            DirectoryProblem::NotWritable(at, errno) => {
-                directory.describe(at, &format!("is not writable for user {user}, {errno}"))
+            DirectoryProblem::NotWritable(path, errno) => {
+                directory.describe(path, &format!("is not writable for user {user}, {errno}"))
             }
         }
     }
@@ -92,19 +92,19 @@ impl DirectoryProblem {
                 "mount the disk that it points to, or change the link; to inspect it: ls -ld {}",
                 quoted(link)
             ),
-            DirectoryProblem::NotADirectory(at) => format!(
+            DirectoryProblem::NotADirectory(path) => format!(
                 "configure another directory; to inspect this path: ls -ld {}",
-                quoted(at)
+                quoted(path)
             ),
-            DirectoryProblem::Closed(at) => format!(
+            DirectoryProblem::Closed(path) => format!(
                 "configure another directory; to check the permissions: ls -ld {}",
-                quoted(at)
+                quoted(path)
             ),
-            DirectoryProblem::NotWritable(at, Errno::ROFS) => format!(
+            DirectoryProblem::NotWritable(path, Errno::ROFS) => format!(
                 "under systemd, allow the service to write there (ReadWritePaths= in sudo systemctl edit ringkeeper); \
                  otherwise check whether it was mounted read-only or became so after an error: findmnt --target {} && \
                  sudo dmesg | tail",
-                quoted(at)
+                quoted(path)
             ),
             DirectoryProblem::NotWritable(..) => match directory.owner() {
                 // Do not suggest chown, which would take the data away from a server running as that user.
@@ -130,10 +130,10 @@ impl Directory {
         }
     }
 
-    /// Describes a problem with `at`. If `at` is a parent, first explains that the directory cannot be created.
-    fn describe(&self, at: &Path, problem: &str) -> String {
-        let text = format!("{} {problem}", at.display());
-        if at.starts_with(&self.configured) {
+    /// Describes a problem with `path`. If `path` is a parent, first explains that the directory cannot be created.
+    fn describe(&self, path: &Path, problem: &str) -> String {
+        let text = format!("{} {problem}", path.display());
+        if path.starts_with(&self.configured) {
             text
         } else {
             format!("cannot create {}: {text}", self.configured.display())
@@ -150,40 +150,44 @@ impl Directory {
 
     /// Returns why the directory cannot be used, if there is a reason. For a missing directory, checks the nearest
     /// existing parent.
-    pub(super) fn problem(&self, create: bool) -> Option<DirectoryProblem> {
-        let at = match self.nearest_existing() {
-            Ok(at) => at,
+    pub(super) fn problem(&self, may_create: bool) -> Option<DirectoryProblem> {
+        let path = match self.nearest_existing() {
+            Ok(path) => path,
             Err(problem) => return Some(problem),
         };
-        let exists = at == self.own;
+        let exists = path == self.own;
 
-        if rustix::fs::access(at, Access::EXEC_OK).is_err() {
-            return Some(DirectoryProblem::Closed(at.to_owned()));
+        if rustix::fs::access(path, Access::EXEC_OK).is_err() {
+            return Some(DirectoryProblem::Closed(path.to_owned()));
         }
-        if !exists && !create {
+        if !exists && !may_create {
             return Some(DirectoryProblem::Missing);
         }
 
-        if let Err(errno) = rustix::fs::access(at, Access::WRITE_OK) {
-            return Some(DirectoryProblem::NotWritable(at.to_owned(), errno));
+        if let Err(errno) = rustix::fs::access(path, Access::WRITE_OK) {
+            return Some(DirectoryProblem::NotWritable(path.to_owned(), errno));
         }
-        if exists { foreign_file(at, CHECKED_DEPTH) } else { None }
+        if exists {
+            unwritable_entry(path, CHECKED_DEPTH)
+        } else {
+            None
+        }
     }
 
     /// Returns the server's directory or its nearest parent that exists, unless something else is in the way.
     fn nearest_existing(&self) -> Result<&Path, DirectoryProblem> {
-        let mut at = self.own.as_path();
+        let mut path = self.own.as_path();
         loop {
-            match fs::metadata(at) {
-                Ok(found) if found.is_dir() => return Ok(at),
-                Ok(_) => return Err(DirectoryProblem::NotADirectory(at.to_owned())),
+            match fs::metadata(path) {
+                Ok(found) if found.is_dir() => return Ok(path),
+                Ok(_) => return Err(DirectoryProblem::NotADirectory(path.to_owned())),
                 Err(_) => {}
             }
-            if let Ok(target) = fs::read_link(at) {
-                let link = at.to_owned();
+            if let Ok(target) = fs::read_link(path) {
+                let link = path.to_owned();
                 return Err(DirectoryProblem::Dangling { link, target });
             }
-            at = match at.parent() {
+            path = match path.parent() {
                 Some(parent) if !parent.as_os_str().is_empty() => parent,
                 _ => Path::new("."),
             };
@@ -197,7 +201,7 @@ fn create_command(path: &Path, owner: &str) -> String {
 
 /// Finds an entry in the server's directory that this process cannot write, as left by a server that ran as another
 /// user.
-fn foreign_file(folder: &Path, depth: u32) -> Option<DirectoryProblem> {
+fn unwritable_entry(folder: &Path, depth: u32) -> Option<DirectoryProblem> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -207,8 +211,8 @@ fn foreign_file(folder: &Path, depth: u32) -> Option<DirectoryProblem> {
     };
 
     for entry in entries.flatten() {
-        let is_checked = entry.file_type().is_ok_and(|kind| !kind.is_symlink());
-        if !is_checked {
+        let may_be_symlink = entry.file_type().map_or(true, |kind| kind.is_symlink());
+        if may_be_symlink {
             continue;
         }
         let path = entry.path();
@@ -219,7 +223,7 @@ fn foreign_file(folder: &Path, depth: u32) -> Option<DirectoryProblem> {
         }
         if depth > 1
             && path.is_dir()
-            && let Some(problem) = foreign_file(&path, depth - 1)
+            && let Some(problem) = unwritable_entry(&path, depth - 1)
         {
             return Some(problem);
         }

@@ -6,6 +6,11 @@ use std::path::PathBuf;
 use super::*;
 use crate::shell::quoted;
 
+/// The values of `datadir.autocreate`.
+const MAY_CREATE: bool = true;
+const MUST_EXIST: bool = false;
+
+/// Returns the requirements of one sleeping executor with `ringkeeper.runtime=auto`.
 fn needs() -> HostRequirements {
     HostRequirements {
         executors: 1,
@@ -32,7 +37,7 @@ fn polling() -> HostRequirements {
 }
 
 /// Returns a host that meets all requirements.
-fn sound() -> HostFacts {
+fn suitable_host() -> HostFacts {
     HostFacts {
         kernel: "6.1.0-13-amd64".to_owned(),
         io_uring_error: None,
@@ -52,30 +57,30 @@ fn only_finding(facts: HostFacts, needs: &HostRequirements) -> Finding {
 
 #[test]
 fn a_sound_host_has_no_findings() {
-    assert_eq!(evaluate(&sound(), &needs()), []);
+    assert_eq!(evaluate(&suitable_host(), &needs()), []);
 
     let host = HostFacts {
         memlock_bytes: None,
         descriptors: None,
-        ..sound()
+        ..suitable_host()
     };
 
     assert_eq!(evaluate(&host, &needs()), []);
 
     let host = HostFacts {
         kernel: "odd".to_owned(),
-        ..sound()
+        ..suitable_host()
     };
 
     assert_eq!(evaluate(&host, &needs()), []);
 }
 
 /// Returns a host whose kernel rejects the flags of the `uring` driver.
-fn old(kernel: &str) -> HostFacts {
+fn old_kernel(kernel: &str) -> HostFacts {
     HostFacts {
         kernel: kernel.to_owned(),
         io_uring_error: Some(Errno::INVAL),
-        ..sound()
+        ..suitable_host()
     }
 }
 
@@ -83,7 +88,7 @@ fn old(kernel: &str) -> HostFacts {
 fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
     let glommio_ring = |kernel| HostFacts {
         io_uring_error: None,
-        ..old(kernel)
+        ..old_kernel(kernel)
     };
 
     for (facts, needs, severity, version) in [
@@ -94,13 +99,13 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
             "5.8",
         ),
         (glommio_ring("5.4.0-150-generic"), polling(), Severity::Advice, "5.8"),
-        (old("5.15.0"), configured(Driver::Uring), Severity::Fatal, "6.1"),
-        (old("5.15.0"), needs(), Severity::Advice, "6.1"),
+        (old_kernel("5.15.0"), configured(Driver::Uring), Severity::Fatal, "6.1"),
+        (old_kernel("5.15.0"), needs(), Severity::Advice, "6.1"),
     ] {
-        let found = only_finding(facts, &needs);
-        assert_eq!(found.subject, FindingSubject::Kernel);
-        assert_eq!(found.severity, severity);
-        assert!(found.problem.contains(&format!("older than {version}")), "{found}");
+        let finding = only_finding(facts, &needs);
+        assert_eq!(finding.subject, FindingSubject::Kernel);
+        assert_eq!(finding.severity, severity);
+        assert!(finding.problem.contains(&format!("older than {version}")), "{finding}");
     }
 
     assert_eq!(
@@ -115,7 +120,7 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
 fn an_old_kernel_with_a_backported_io_uring_has_no_findings() {
     let facts = HostFacts {
         kernel: "5.14.0-570.el9.x86_64".to_owned(),
-        ..sound()
+        ..suitable_host()
     };
     assert_eq!(evaluate(&facts, &configured(Driver::Uring)), []);
 }
@@ -125,7 +130,7 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
     let facts = HostFacts {
         io_uring_error: Some(Errno::NOSYS),
         memlock_bytes: Some(0),
-        ..old("3.10.0")
+        ..old_kernel("3.10.0")
     };
     let requirements = HostRequirements {
         polling_executors: 1,
@@ -144,36 +149,36 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
 fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
     let host = HostFacts {
         memlock_bytes: Some(64 << 10),
-        ..sound()
+        ..suitable_host()
     };
-    let found = only_finding(host, &configured(Driver::Glommio));
+    let finding = only_finding(host, &configured(Driver::Glommio));
 
     let expected = "locked memory is limited to 64 KiB, glommio needs 512 KiB";
-    assert!(found.problem.ends_with(expected), "{found}");
-    assert_eq!(found.severity, Severity::Fatal, "{found:?}");
-    assert!(found.fix.contains("prlimit"), "{found:?}");
+    assert!(finding.problem.ends_with(expected), "{finding}");
+    assert_eq!(finding.severity, Severity::Fatal, "{finding:?}");
+    assert!(finding.fix.contains("prlimit"), "{finding:?}");
 
     let many = HostRequirements {
         executors: 64,
         ..configured(Driver::Glommio)
     };
-    assert_eq!(evaluate(&sound(), &many), []);
+    assert_eq!(evaluate(&suitable_host(), &many), []);
 
     let host = HostFacts {
         kernel: "5.10.0".to_owned(),
-        ..sound()
+        ..suitable_host()
     };
-    let found = only_finding(host, &many);
+    let finding = only_finding(host, &many);
 
     let expected = "locked memory is limited to 8192 KiB, glommio needs 32768 KiB";
-    assert!(found.problem.ends_with(expected), "{found}");
+    assert!(finding.problem.ends_with(expected), "{finding}");
 }
 
 #[test]
 fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
     let facts = HostFacts {
         memlock_bytes: Some(64 << 10),
-        ..sound()
+        ..suitable_host()
     };
     assert_eq!(evaluate(&facts, &needs()), []);
 
@@ -183,16 +188,16 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
     };
     assert_eq!(evaluate(&facts, &requirements), []);
 
-    let found = only_finding(facts, &polling());
-    assert_eq!(found.subject, FindingSubject::LockedMemory);
-    assert_eq!(found.severity, Severity::Advice);
+    let finding = only_finding(facts, &polling());
+    assert_eq!(finding.subject, FindingSubject::LockedMemory);
+    assert_eq!(finding.severity, Severity::Advice);
 }
 
 #[test]
 fn each_reason_for_no_io_uring_has_its_own_command() {
     let failing = |errno| HostFacts {
         io_uring_error: Some(errno),
-        ..sound()
+        ..suitable_host()
     };
     let disabled = HostFacts {
         io_uring_disabled: Some(2),
@@ -220,14 +225,14 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
             (configured(Driver::Uring), Severity::Fatal),
             (needs(), Severity::Advice),
         ] {
-            let found = only_finding(facts.clone(), &needs);
-            assert_eq!(found.subject, FindingSubject::IoUring);
-            assert_eq!(found.severity, severity);
-            assert!(found.fix.contains(command), "{facts:?}: {}", found.fix);
+            let finding = only_finding(facts.clone(), &needs);
+            assert_eq!(finding.subject, FindingSubject::IoUring);
+            assert_eq!(finding.severity, severity);
+            assert!(finding.fix.contains(command), "{facts:?}: {}", finding.fix);
             assert_eq!(
-                found.fix.contains("ringkeeper.runtime=auto"),
+                finding.fix.contains("ringkeeper.runtime=auto"),
                 severity == Severity::Fatal,
-                "{found}"
+                "{finding}"
             );
         }
     }
@@ -237,13 +242,13 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
 fn descriptors_are_compared_with_the_connections_allowed() {
     let host = HostFacts {
         descriptors: Some(1024),
-        ..sound()
+        ..suitable_host()
     };
-    let found = only_finding(host, &needs());
+    let finding = only_finding(host, &needs());
 
-    assert_eq!(found.severity, Severity::Warning);
+    assert_eq!(finding.severity, Severity::Warning);
     assert_eq!(
-        found.problem,
+        finding.problem,
         "open files are limited to 1024, enough for 944 connections; 10080 are needed for 10000 connections"
     );
 
@@ -253,18 +258,22 @@ fn descriptors_are_compared_with_the_connections_allowed() {
     };
     let host = HostFacts {
         descriptors: Some(1024),
-        ..sound()
+        ..suitable_host()
     };
 
     assert_eq!(evaluate(&host, &few), []);
 
     let host = HostFacts {
         descriptors: Some(90),
-        ..sound()
+        ..suitable_host()
     };
-    let found = only_finding(host, &few);
+    let finding = only_finding(host, &few);
 
-    assert_eq!(found.severity, Severity::Fatal, "ten connections are below the minimum");
+    assert_eq!(
+        finding.severity,
+        Severity::Fatal,
+        "ten connections are below the minimum"
+    );
 }
 
 /// Returns a directory laid out like a server's.
@@ -284,18 +293,18 @@ fn missing_directories_are_checked_through_their_parent() {
     fs::write(&file, "").unwrap();
     symlink("nowhere", &link).unwrap();
 
-    assert_eq!(directory(root.path()).problem(true), None);
-    assert_eq!(directory(root.path().join("a/b")).problem(true), None);
+    assert_eq!(directory(root.path()).problem(MAY_CREATE), None);
+    assert_eq!(directory(root.path().join("a/b")).problem(MAY_CREATE), None);
     assert_eq!(
-        directory(root.path().join("a/b")).problem(false),
+        directory(root.path().join("a/b")).problem(MUST_EXIST),
         Some(DirectoryProblem::Missing)
     );
     assert_eq!(
-        directory(&file).problem(true),
+        directory(&file).problem(MAY_CREATE),
         Some(DirectoryProblem::NotADirectory(file.clone()))
     );
     assert_eq!(
-        directory(file.join("below")).problem(true),
+        directory(file.join("below")).problem(MAY_CREATE),
         Some(DirectoryProblem::NotADirectory(file.clone()))
     );
 
@@ -303,39 +312,39 @@ fn missing_directories_are_checked_through_their_parent() {
         link: link.clone(),
         target: "nowhere".into(),
     };
-    assert_eq!(directory(&link).problem(true), Some(dangling.clone()));
-    assert_eq!(directory(link.join("below")).problem(false), Some(dangling));
+    assert_eq!(directory(&link).problem(MAY_CREATE), Some(dangling.clone()));
+    assert_eq!(directory(link.join("below")).problem(MUST_EXIST), Some(dangling));
 
-    let own = directory(root.path());
-    fs::create_dir_all(&own.own).unwrap();
-    assert_eq!(own.problem(false), None);
+    let existing = directory(root.path());
+    fs::create_dir_all(&existing.own).unwrap();
+    assert_eq!(existing.problem(MUST_EXIST), None);
 }
 
 #[test]
 fn every_directory_problem_is_fatal_and_names_the_path() {
-    let place = PathBuf::from("/data");
+    let path = PathBuf::from("/data");
     let problems = [
         DirectoryProblem::Missing,
         DirectoryProblem::Dangling {
-            link: place.clone(),
+            link: path.clone(),
             target: "/mnt".into(),
         },
-        DirectoryProblem::NotADirectory(place.clone()),
-        DirectoryProblem::Closed(place.clone()),
-        DirectoryProblem::NotWritable(place.clone(), Errno::ROFS),
-        DirectoryProblem::NotWritable(place.clone(), Errno::ACCESS),
+        DirectoryProblem::NotADirectory(path.clone()),
+        DirectoryProblem::Closed(path.clone()),
+        DirectoryProblem::NotWritable(path.clone(), Errno::ROFS),
+        DirectoryProblem::NotWritable(path.clone(), Errno::ACCESS),
     ];
 
     for problem in problems {
         let host = HostFacts {
-            directories: vec![(directory(&place), Some(problem))],
-            ..sound()
+            directories: vec![(directory(&path), Some(problem))],
+            ..suitable_host()
         };
-        let found = only_finding(host, &needs());
-        assert_eq!(found.subject, FindingSubject::Directory);
-        assert_eq!(found.severity, Severity::Fatal);
-        assert!(found.problem.contains("/data"), "{found}");
-        assert!(found.fix.contains("/data"), "{found}");
+        let finding = only_finding(host, &needs());
+        assert_eq!(finding.subject, FindingSubject::Directory);
+        assert_eq!(finding.severity, Severity::Fatal);
+        assert!(finding.problem.contains("/data"), "{finding}");
+        assert!(finding.fix.contains("/data"), "{finding}");
     }
 }
 
@@ -343,21 +352,24 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
 #[test]
 fn a_fix_changes_only_the_servers_own_directory() {
     let root = tempfile::tempdir().unwrap();
-    let place = directory(root.path().join("it's new"));
+    let data_dir = directory(root.path().join("it's new"));
 
     assert_eq!(
-        place.give_to("zk"),
-        format!("sudo install -d -o zk {}", quoted(&place.configured))
+        data_dir.give_to("zk"),
+        format!("sudo install -d -o zk {}", quoted(&data_dir.configured))
     );
 
-    fs::create_dir(&place.configured).unwrap();
+    fs::create_dir(&data_dir.configured).unwrap();
     assert_eq!(
-        place.give_to("zk"),
-        format!("sudo install -d -o zk {}", quoted(&place.own))
+        data_dir.give_to("zk"),
+        format!("sudo install -d -o zk {}", quoted(&data_dir.own))
     );
 
-    fs::create_dir_all(&place.own).unwrap();
-    assert_eq!(place.give_to("zk"), format!("sudo chown -R zk {}", quoted(&place.own)));
+    fs::create_dir_all(&data_dir.own).unwrap();
+    assert_eq!(
+        data_dir.give_to("zk"),
+        format!("sudo chown -R zk {}", quoted(&data_dir.own))
+    );
 }
 
 #[test]

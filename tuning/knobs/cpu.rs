@@ -54,12 +54,12 @@ fn nodes(machine: &Machine, plan: &Plan) -> Knob {
     if let [node] = nodes[..] {
         return Knob::right("NUMA", format!("all CPUs of the server are on node {node}"));
     }
-    let first = used.first().and_then(|&cpu| machine.cpu(cpu)).map_or(0, |cpu| cpu.node);
+    let first_node = used.first().and_then(|&cpu| machine.cpu(cpu)).map_or(0, |cpu| cpu.node);
     let found = format!("the server's CPUs are on nodes {}", joined(&nodes, ", "));
     let why = "a request that is served on one node and ordered on the other crosses between them twice";
     let fix = format!(
-        "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if you need more serving cores \
-         than one node has"
+        "numactl --cpunodebind={first_node} --membind={first_node} ringkeeper server; skip this if you need more \
+         serving cores than one node has"
     );
     Knob::wrong("NUMA", found, KnobProblem::of_latency(why, ProbeMetric::WakeUp, fix))
 }
@@ -140,15 +140,14 @@ fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
 fn idle(setup: &Setup) -> Knob {
     let name = "idle CPUs";
     let why = "the hypervisor deschedules a CPU as soon as it is idle, and is slow to resume it";
-    let wrong =
-        |found: &str, fix: &str| Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix));
     match setup.halt_poll_ns {
         _ if setup.is_virtual == Some(false) => Knob::right(name, "physical CPUs, not virtual"),
-        Some(0) => wrong(
-            "halt immediately",
-            "echo 1000000 | sudo tee /sys/module/haltpoll/parameters/guest_halt_poll_ns, which uses more of the \
-             hypervisor's CPU time",
-        ),
+        Some(0) => {
+            let fix = "echo 1000000 | sudo tee /sys/module/haltpoll/parameters/guest_halt_poll_ns, which uses more of \
+                 the hypervisor's CPU time";
+            let problem = KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix);
+            Knob::wrong(name, "halt immediately", problem)
+        }
         Some(ns) => Knob::right(name, format!("poll for up to {} µs before they halt", ns / 1_000)),
         None => Knob::unknown(
             name,
@@ -195,28 +194,28 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
         .iter()
         .filter(|interrupt| is_from_data_disk(setup, interrupt))
         .collect();
-    let log = plan
+    let log_cpu = plan
         .holders(Role::Log)
         .next()
-        .and_then(|log| plan.executors[log].own_cpu());
-    let Some(log) = log else {
+        .and_then(|index| plan.executors[index].own_cpu());
+    let Some(log_cpu) = log_cpu else {
         return Knob::right(name, "any CPU is fine, because the log is not pinned");
     };
 
     let Some(busiest) = disks.iter().max_by_key(|interrupt| interrupt.per_second) else {
         return Knob::unknown(name, "the kernel does not show which interrupts are the disk's");
     };
-    if disks.iter().any(|interrupt| interrupt.cpus.contains(&log)) {
-        return Knob::right(name, format!("they reach CPU {log}, where the log waits for them"));
+    if disks.iter().any(|interrupt| interrupt.cpus.contains(&log_cpu)) {
+        return Knob::right(name, format!("they reach CPU {log_cpu}, where the log waits for them"));
     }
 
     let found = format!(
-        "{} reaches CPU {}, the log is on CPU {log}",
+        "{} reaches CPU {}, the log is on CPU {log_cpu}",
         busiest.name,
         joined(&busiest.cpus, ",")
     );
     let why = "every sync completion has to be passed from one CPU to another";
-    let problem = KnobProblem::of_latency(why, ProbeMetric::Sync, move_interrupt(busiest, &[log]));
+    let problem = KnobProblem::of_latency(why, ProbeMetric::Sync, move_interrupt(busiest, &[log_cpu]));
     Knob::wrong(name, found, problem)
 }
 

@@ -137,12 +137,12 @@ pub(crate) fn scheduler_for(disk: &Disk) -> Option<&str> {
 
 fn scheduler(disk: &Disk) -> Knob {
     let name = "disk scheduler";
-    let (Some(now), Some(wanted)) = (&disk.scheduler, scheduler_for(disk)) else {
+    let (Some(current), Some(wanted)) = (&disk.scheduler, scheduler_for(disk)) else {
         return Knob::unknown(name, format!("cannot read the scheduler of {}", disk.name));
     };
 
-    let found = format!("{} on {}", now.chosen, disk.name);
-    if now.chosen == wanted {
+    let found = format!("{} on {}", current.chosen, disk.name);
+    if current.chosen == wanted {
         return Knob::right(name, found);
     }
 

@@ -8,34 +8,18 @@
 
 use std::cmp::Reverse;
 
-use super::{DEDICATED_SPIN_US, Executor, Neighbors, Plan, PlanOptions, Role, pinned, roles, unpinned};
+use super::{DEDICATED_SPIN_US, Executor, NO_SPIN_US, Neighbors, Plan, PlanOptions, Role, pinned, roles, unpinned};
 use crate::layout::joined;
 use crate::topology::{Cpu, Machine};
 
 /// Plans the `auto` layout, which has one serving executor by default.
 pub(super) fn auto(machine: &Machine, options: &PlanOptions, cpu_count_text: &str) -> Plan {
     let serve_count = options.serving_cores.unwrap_or(1);
-    let needed = polling_roles(options).len() + serve_count;
     let free = unclaimed(machine, options);
+    let Some(obstacle) = obstacle_to_pinning(machine, options, &free, serve_count) else {
+        return place(machine, free, options, serve_count, cpu_count_text);
+    };
 
-    // A server that finds no claims may use two threads of one core, as on a small virtual machine. Later ones may not.
-    let is_first = free.len() == machine.cpus().len();
-    let available = if is_first {
-        free.len()
-    } else {
-        core_count(machine, &free)
-    };
-    let has_room_for_two = machine.cpus().len() >= 2 * (polling_roles(options).len() + 1);
-    let obstacle = match options.neighbors {
-        _ if machine.limited_by_quota() => "a quota reserves no CPU".to_owned(),
-        Neighbors::Hidden { has_cpu_set } if !has_cpu_set || has_room_for_two => {
-            "servers in other containers may use the same CPUs".to_owned()
-        }
-        _ if available < needed => {
-            format!("other servers leave {available} cores unclaimed, and this one needs {needed}")
-        }
-        _ => return place(machine, free, options, serve_count, cpu_count_text),
-    };
     let roles = polling_roles(options)
         .into_iter()
         .chain(std::iter::repeat_n(Role::Serve, serve_count));
@@ -49,6 +33,36 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, cpu_count_text: &st
         executors: roles.map(executor).collect(),
         reason: format!("{cpu_count_text}; not pinned, because {obstacle}"),
     }
+}
+
+/// Returns why the `auto` layout must not pin its executors to the `free` CPUs, if there is a reason.
+fn obstacle_to_pinning(machine: &Machine, options: &PlanOptions, free: &[Cpu], serve_count: usize) -> Option<String> {
+    if machine.limited_by_quota() {
+        return Some("a quota reserves no CPU".to_owned());
+    }
+
+    let polling_count = polling_roles(options).len();
+    let has_room_for_two_servers = machine.cpus().len() >= 2 * (polling_count + 1);
+    if let Neighbors::Hidden { has_cpu_set } = options.neighbors
+        && (!has_cpu_set || has_room_for_two_servers)
+    {
+        return Some("servers in other containers may use the same CPUs".to_owned());
+    }
+
+    // A server that finds no claims may use two threads of one core, as on a small virtual machine. Later ones may not.
+    let is_first = free.len() == machine.cpus().len();
+    let available = if is_first {
+        free.len()
+    } else {
+        core_count(machine, free)
+    };
+    let needed = polling_count + serve_count;
+    if available < needed {
+        return Some(format!(
+            "other servers leave {available} cores unclaimed, and this one needs {needed}"
+        ));
+    }
+    None
 }
 
 /// Plans the `dedicated` layout, in which all remaining CPUs serve by default. It avoids claimed cores if it can.
@@ -133,7 +147,7 @@ fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: 
         executors.push(pinned(vec![role], cpu.id, DEDICATED_SPIN_US));
     }
     for cpu in &serve {
-        executors.push(pinned(vec![Role::Serve], cpu.id, 0));
+        executors.push(pinned(vec![Role::Serve], cpu.id, NO_SPIN_US));
     }
 
     let reason = match avoided[..] {

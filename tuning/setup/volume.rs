@@ -140,8 +140,7 @@ fn disks_below(device: &Path) -> Vec<Disk> {
         Some(parent) if device.join("partition").exists() => parent,
         _ => device,
     };
-    let parts = fs::read_dir(whole.join("slaves")).into_iter().flatten().flatten();
-    let parts: Vec<PathBuf> = parts.filter_map(|part| fs::canonicalize(part.path()).ok()).collect();
+    let parts = underlying_devices(whole);
     if parts.is_empty() {
         return vec![read_disk(whole)];
     }
@@ -150,6 +149,17 @@ fn disks_below(device: &Path) -> Vec<Disk> {
     disks.sort_by(|a, b| a.name.cmp(&b.name));
     disks.dedup();
     disks
+}
+
+/// Returns the devices that a logical volume or RAID consists of. A plain disk has none.
+fn underlying_devices(device: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(device.join("slaves")) else {
+        return Vec::new();
+    };
+    entries
+        .flatten()
+        .filter_map(|entry| fs::canonicalize(entry.path()).ok())
+        .collect()
 }
 
 fn read_disk(folder: &Path) -> Disk {
