@@ -82,8 +82,11 @@ pub async fn recover<H: Host>(
 
     let survivor = Survivor::<H>::open(config, membership).await?;
     let me = membership.my_id;
-    if let Some(recovered) = outcome(survivor.epochs(), true) {
-        return Ok(Some(recovered));
+    if let Some(recovered) = recorded_recovery(survivor.epochs()) {
+        return Ok(Some(Recovered {
+            is_repeated: true,
+            ..recovered
+        }));
     }
     if !survivor.electorate.may_lead(me) {
         return Err(refused(
@@ -111,7 +114,7 @@ pub async fn recover<H: Host>(
 
     save(config, &survivor, recovered_epochs(&survivor)).await?;
     epoch_clock::wait_for_next_epoch().await;
-    Ok(outcome(survivor.epochs(), false))
+    Ok(recorded_recovery(survivor.epochs()))
 }
 
 /// Returns a new recovery seed, with epochs that no earlier history can have used.
@@ -137,20 +140,20 @@ async fn check_others(
 ) -> Result<Vec<(Sid, Report)>, RunError> {
     let lists = &survivor.electorate;
     let epochs = survivor.epochs();
-    let holds = epochs.holds(survivor.last);
+    let own_data = epochs.holds(survivor.last);
     let position = Position::new(epochs.current, survivor.last);
 
     let answers = poll::ask(membership, lists).await?;
     let others: Vec<_> = answers
         .into_iter()
-        .map(|(sid, answer)| (sid, Report::new(answer, holds, position)))
+        .map(|(sid, answer)| (sid, Report::new(answer, own_data, position)))
         .collect();
 
     if let Some(objection) = report::objection(membership.my_id, lists, &others) {
         return Err(refused(&objection));
     }
-    if let Some(doubt) = report::doubt(&others, assumed_lost) {
-        return Err(refused(&doubt));
+    if let Some(objection) = report::unresponsive_objection(&others, assumed_lost) {
+        return Err(refused(&objection));
     }
     Ok(others)
 }
@@ -183,12 +186,12 @@ async fn save(config: &Config, survivor: &Survivor<impl Host>, epochs: Epochs) -
 }
 
 /// Returns the result that these epochs record, if they are those of a recovered member that has not led yet.
-fn outcome(epochs: Epochs, is_repeated: bool) -> Option<Recovered> {
+fn recorded_recovery(epochs: Epochs) -> Option<Recovered> {
     let seed = epochs.seed().filter(|seed| seed.is_recovered())?;
     Some(Recovered {
         seed,
         first_epoch: Epoch::new(epochs.accepted.to_u32().saturating_add(1)),
-        is_repeated,
+        is_repeated: false,
     })
 }
 

@@ -27,7 +27,7 @@ use server::link::configure::link_settings;
 use server::link::links::Links;
 use server::link::messages::{FromLink, LinkEnds, MemberPort, SocketId, ToLink};
 use server::link::{LinkError, LinkSettings};
-use server::mailbox::near;
+use server::mailbox::{Inlet, near};
 use zab::config::EnsembleConfig;
 use zab::election_conns::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
 use zab::electorate::Electorate;
@@ -53,6 +53,7 @@ type Answer = Result<Notification, Report>;
 /// The certificates cannot be read, or the election port cannot be opened.
 pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<BTreeMap<Sid, Answer>, RunError> {
     let settings = LinkSettings {
+        // Open only the election port.
         quorum: Vec::new(),
         bind_retries: Some(1),
         ..link_settings(membership)?
@@ -69,26 +70,7 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
     listen(&links, lists, &stop).await?;
 
     let mut poll = VoterPoll::new(membership.my_id, lists, Rc::clone(&links));
-    let deadline = monotonic().plus(ANSWER_TIMEOUT_MS);
-    let mut repeat_at = monotonic();
-    while monotonic() < deadline && poll.voters.values().any(|voter| voter.answer.is_none()) {
-        if monotonic() >= repeat_at {
-            repeat_at = monotonic().plus(REPEAT_INTERVAL_MS);
-            for sid in lists.voters().iter() {
-                poll.ask(*sid);
-            }
-        }
-        poll.drive(|conns, out| conns.on_tick(monotonic(), out));
-        let tick = async {
-            runtime::sleep(TICK).await;
-            None
-        };
-        if let Some(messages) = future::or(inlet.receive(), tick).await {
-            for message in messages {
-                poll.on_link(message);
-            }
-        }
-    }
+    poll.run(&inlet).await;
 
     links.take([ToLink::End].into_iter());
     // Let the link's tasks close the election port, because a prompt blocks this thread.
@@ -131,9 +113,9 @@ struct Voter {
     round: i64,
     answer: Option<Answer>,
     /// The number of consecutive connection attempts that found it unreachable.
-    misses: usize,
+    unreachable_dials: usize,
     /// Why its last connection was closed or could not be established.
-    closed: Option<Box<str>>,
+    close_reason: Option<Box<str>>,
 }
 
 impl Voter {
@@ -142,8 +124,8 @@ impl Voter {
         if !reason.is_unreachable() {
             return self.note_may_be_running(Some(reason.to_string().into()));
         }
-        self.misses += 1;
-        if self.misses >= addresses {
+        self.unreachable_dials += 1;
+        if self.unreachable_dials >= addresses {
             let text = format!("cannot connect to its election port ({reason})");
             self.answer.get_or_insert(Err(Report::Unknown(text.into())));
         }
@@ -151,10 +133,10 @@ impl Voter {
 
     /// Forgets that earlier attempts found the voter unreachable. `problem` is why the latest one failed, if it did.
     fn note_may_be_running(&mut self, problem: Option<Box<str>>) {
-        self.misses = 0;
+        self.unreachable_dials = 0;
         self.answer.take_if(|answer| answer.is_err());
         if problem.is_some() {
-            self.closed = problem;
+            self.close_reason = problem;
         }
     }
 }
@@ -216,6 +198,31 @@ impl<'l> VoterPoll<'l> {
         poll
     }
 
+    /// Repeats the queries until every voter has answered or the time is up. `inlet` receives the link's messages.
+    async fn run(&mut self, inlet: &Inlet<FromLink>) {
+        let deadline = monotonic().plus(ANSWER_TIMEOUT_MS);
+        let mut repeat_at = monotonic();
+        while monotonic() < deadline && self.voters.values().any(|voter| voter.answer.is_none()) {
+            if monotonic() >= repeat_at {
+                repeat_at = monotonic().plus(REPEAT_INTERVAL_MS);
+                for sid in self.lists.voters().iter() {
+                    self.ask(*sid);
+                }
+            }
+            self.drive(|conns, out| conns.on_tick(monotonic(), out));
+
+            let tick = async {
+                runtime::sleep(TICK).await;
+                None
+            };
+            if let Some(messages) = future::or(inlet.receive(), tick).await {
+                for message in messages {
+                    self.on_link(message);
+                }
+            }
+        }
+    }
+
     fn answer_of(&self, sid: Sid) -> Answer {
         let Some(voter) = self.voters.get(&sid) else {
             return Err(Report::Unknown("an observer does not report its data".into()));
@@ -223,7 +230,7 @@ impl<'l> VoterPoll<'l> {
         if let Some(answer) = &voter.answer {
             return answer.clone();
         }
-        let cause = voter.closed.as_deref().unwrap_or("timed out");
+        let cause = voter.close_reason.as_deref().unwrap_or("timed out");
         Err(Report::Unresponsive(cause.into()))
     }
 
@@ -255,10 +262,11 @@ impl<'l> VoterPoll<'l> {
         let Some(voter) = self.voters.get_mut(&from) else {
             return;
         };
-        let is_fresh = voter.round > 0 && notification.round >= voter.round;
-        if notification.state != PeerState::Looking || has_no_data(&notification) || is_fresh {
+        let answers_second_query = voter.round > 0 && notification.round >= voter.round;
+        if notification.state != PeerState::Looking || has_no_data(&notification) || answers_second_query {
             voter.answer = Some(Ok(notification));
         } else if voter.round == 0 {
+            // This is the reply to the first query. Ask again in the next round.
             voter.round = notification.round.saturating_add(1).max(1);
             voter.answer = None;
             self.ask(from);
@@ -319,7 +327,7 @@ impl<'l> VoterPoll<'l> {
         if let Some(sid) = self.conns.sid_of(conn_of(socket))
             && let Some(voter) = self.voters.get_mut(&sid)
         {
-            voter.closed = Some(reason.to_string().into());
+            voter.close_reason = Some(reason.to_string().into());
         }
         self.drive(|conns, out| conns.on_closed(conn_of(socket), monotonic(), out));
     }
@@ -370,23 +378,7 @@ impl<'l> VoterPoll<'l> {
 
     fn execute(&mut self, action: ElectionConnAction) {
         match action {
-            ElectionConnAction::Dial { sid, address } => {
-                self.dials += 1;
-                let socket = SocketId::dialled(self.dials);
-                let connection = Connection {
-                    dialled: Some(sid),
-                    is_introduced: true,
-                    ..Connection::default()
-                };
-                self.connections.insert(socket, connection);
-                self.send(ToLink::Dial {
-                    socket,
-                    member_port: MemberPort::Election,
-                    host: address.host,
-                    port: address.port,
-                    timeout_ms: DIAL_TIMEOUT_MS,
-                });
-            }
+            ElectionConnAction::Dial { sid, address } => self.dial(sid, address.host, address.port),
             ElectionConnAction::Introduce { conn } => {
                 let own = self
                     .lists
@@ -409,6 +401,26 @@ impl<'l> VoterPoll<'l> {
             }
             ElectionConnAction::Reachability { .. } => {}
         }
+    }
+
+    /// Starts to connect to the election port of `sid`.
+    fn dial(&mut self, sid: Sid, host: Box<str>, port: u16) {
+        self.dials += 1;
+        let socket = SocketId::dialled(self.dials);
+        let connection = Connection {
+            dialled: Some(sid),
+            // Only the side that dials sends an introduction.
+            is_introduced: true,
+            ..Connection::default()
+        };
+        self.connections.insert(socket, connection);
+        self.send(ToLink::Dial {
+            socket,
+            member_port: MemberPort::Election,
+            host,
+            port,
+            timeout_ms: DIAL_TIMEOUT_MS,
+        });
     }
 
     fn write(&self, conn: ElectionConnId, bytes: Vec<u8>) {

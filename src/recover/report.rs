@@ -9,14 +9,18 @@ use zab::vote::{Notification, PeerState};
 
 /// How far a history reaches, in the order in which elections compare histories.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Position(Epoch, Zxid);
+pub(super) struct Position {
+    epoch: Epoch,
+    last: Zxid,
+}
 
 impl Position {
     /// Creates the position of a history that was adopted in `epoch` and ends at `last`.
     pub(super) fn new(epoch: Epoch, last: Zxid) -> Position {
         // ZooKeeper may report the start of an epoch without transactions, where Ringkeeper reports the last
         // transaction.
-        Position(epoch, last.max(Zxid::new(epoch, 0)))
+        let last = last.max(Zxid::new(epoch, 0));
+        Position { epoch, last }
     }
 }
 
@@ -48,8 +52,8 @@ pub enum Report {
 }
 
 impl Report {
-    /// Compares an answer with the survivor's data, which is `holds` up to `own`.
-    pub(super) fn new(answer: Result<Notification, Report>, holds: HeldData, own: Position) -> Report {
+    /// Compares an answer with the survivor's data, which ends at `own_position`.
+    pub(super) fn new(answer: Result<Notification, Report>, own_data: HeldData, own_position: Position) -> Report {
         let notification = match answer {
             Ok(notification) if notification.state == PeerState::Looking => notification,
             Ok(_) => return Report::HasLeader,
@@ -65,10 +69,10 @@ impl Report {
         };
 
         let last = Zxid::from_wire(vote.zxid);
-        let is_ahead = Position::new(Epoch::new(epoch), last) > own;
+        let is_ahead = Position::new(Epoch::new(epoch), last) > own_position;
         match notification.holds {
             HeldData::DataOf(id) if id.is_recovery_seed() => Report::Recovered,
-            HeldData::DataOf(id) if notification.holds.is_foreign_to(holds) => {
+            HeldData::DataOf(id) if notification.holds.is_foreign_to(own_data) => {
                 if id.is_recovered() && is_ahead {
                     Report::Recovered
                 } else {
@@ -103,7 +107,7 @@ pub(super) fn has_no_data(notification: &Notification) -> bool {
 
 /// Returns an objection if a member may be running and is not in `assumed_lost`. Even one that completes no quorum may
 /// be further ahead.
-pub(super) fn doubt(others: &[(Sid, Report)], assumed_lost: &[u64]) -> Option<String> {
+pub(super) fn unresponsive_objection(others: &[(Sid, Report)], assumed_lost: &[u64]) -> Option<String> {
     let mut ids = Vec::new();
     let mut reports = Vec::new();
     for (sid, report) in others {
