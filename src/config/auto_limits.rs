@@ -108,13 +108,12 @@ impl Limits {
 
         // A program may have changed the field after loading it.
         let is_connection_auto = settings.auto_connection_mib == Some(local.connection_memory_mib);
-        // What `auto` adds for a large `jute.maxbuffer` is not taken from the data, because no such request may ever
-        // come.
         let mut connection_mib = u64::from(local.connection_memory_mib);
         let mut usual_connection_mib = connection_mib;
         if is_connection_auto {
             connection_mib = auto_connection_mib(memory_bytes, config.ensemble.jute_max_buffer_bytes);
-            usual_connection_mib = auto_connection_mib(memory_bytes, 0);
+            // The extra room for a large `jute.maxbuffer` is not taken from the data, because it may never be used.
+            usual_connection_mib = usual_auto_connection_mib(memory_bytes);
         }
 
         let shared_mib = shared_mib(local, memory_bytes, usual_connection_mib, copies.frontends);
@@ -126,7 +125,7 @@ impl Limits {
         };
 
         let watches = match settings.watch_mib {
-            Some(mib) => WatchLimit::fixed(limit_of(mib << 20)),
+            Some(mib) => WatchLimit::fixed(zero_as_unlimited(mib << 20)),
             None => WatchLimit {
                 min_bytes: memory_bytes / WATCH_MIN_DIVISOR,
                 shared_bytes: shared_mib << 20,
@@ -141,8 +140,8 @@ impl Limits {
             is_data_bound_by_volume: on_volume_mib < in_memory_mib,
             connection_bytes: connection_mib << 20,
             watches,
-            sessions: settings.sessions.map_or(auto_sessions, limit_of),
-            ephemerals: settings.ephemerals.map_or(auto_ephemerals, limit_of),
+            sessions: settings.sessions.map_or(auto_sessions, zero_as_unlimited),
+            ephemerals: settings.ephemerals.map_or(auto_ephemerals, zero_as_unlimited),
         }
     }
 
@@ -190,9 +189,12 @@ impl LocalSettings {
 
 /// Returns what `ringkeeper.connectionMemoryMb=auto` stands for.
 pub(crate) fn auto_connection_mib(memory_bytes: u64, request_len_max: u32) -> u64 {
-    ((memory_bytes / CONNECTION_DIVISOR) >> 20)
-        .max(CONNECTION_MIN_MIB)
-        .max(connection_mib_min(request_len_max))
+    usual_auto_connection_mib(memory_bytes).max(connection_mib_min(request_len_max))
+}
+
+/// Returns the automatic memory for connections, without any extra room for large requests.
+fn usual_auto_connection_mib(memory_bytes: u64) -> u64 {
+    ((memory_bytes / CONNECTION_DIVISOR) >> 20).max(CONNECTION_MIN_MIB)
 }
 
 /// Returns the least `ringkeeper.connectionMemoryMb` for this `jute.maxbuffer`.
@@ -217,7 +219,7 @@ fn shared_mib(local: &LocalSettings, memory_bytes: u64, connection_mib: u64, fro
 }
 
 /// Converts a setting in which 0 means no limit.
-fn limit_of(setting: u64) -> u64 {
+fn zero_as_unlimited(setting: u64) -> u64 {
     if setting == 0 { u64::MAX } else { setting }
 }
 
@@ -249,6 +251,8 @@ mod tests {
     #[test]
     fn the_trees_share_what_connections_and_results_leave() {
         let data_mib = |copies, resources| limits(&[], copies, resources).auto_data_bytes / MIB;
+
+        // 70 % of 1024 MiB, less 128 MiB for connections and 32 MiB for results.
         assert_eq!(data_mib(ONE_TREE, host(1024)), 556);
         assert_eq!(data_mib(TWO_TREES, host(1024)), 278);
         assert_eq!(data_mib(ONE_TREE, host(256)), 83);

@@ -38,14 +38,15 @@ const COMMANDS: [&str; 19] = [
 ];
 
 /// Builds the configuration. Errors are added to `settings.problems`, and the result is valid only if there are none.
-pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<&str>) -> Config {
+/// If `my_id_text` is given, it is used instead of the contents of the `myid` file.
+pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id_text: Option<&str>) -> Config {
     check_sasl_between_servers(settings);
     let logins = sasl::read(settings);
     let (members, groups) = members::read(settings);
     let tls = tls::clients(settings);
     let (data_dir, data_log_dir) = directories(settings, file);
 
-    let my_id = membership::read_my_id(settings, &data_dir, my_id);
+    let my_id = membership::read_my_id(settings, &data_dir, my_id_text);
     let own_line = membership::own_line(&members, &my_id);
     let (client_addresses, client_port) = client_port::build(settings, file, own_line);
 
@@ -294,6 +295,18 @@ fn whitelist(settings: &mut Settings) -> Whitelist {
     Whitelist::Only(commands)
 }
 
+fn log_strategy(settings: &Settings) -> LogStrategy {
+    match &*settings.text("ringkeeper.log.strategy") {
+        "auto" => LogStrategy::Auto,
+        "buffered" => LogStrategy::Buffered,
+        "blocking" => LogStrategy::Blocking,
+        "direct" => LogStrategy::Direct,
+        "direct-dsync" => LogStrategy::DirectDsync,
+        "mapped" => LogStrategy::Mapped,
+        other => unreachable!("{other} is not an allowed value of the key"),
+    }
+}
+
 fn storage(settings: &mut Settings) -> Storage {
     Storage {
         snap_count: settings.u32("snapCount"),
@@ -302,15 +315,7 @@ fn storage(settings: &mut Settings) -> Storage {
         sync_warning_ms: settings.u32("fsync.warningthresholdms"),
         create_directories: settings.bool("datadir.autocreate"),
         create_database: settings.bool("db.autocreate"),
-        strategy: match &*settings.text("ringkeeper.log.strategy") {
-            "auto" => LogStrategy::Auto,
-            "buffered" => LogStrategy::Buffered,
-            "blocking" => LogStrategy::Blocking,
-            "direct" => LogStrategy::Direct,
-            "direct-dsync" => LogStrategy::DirectDsync,
-            "mapped" => LogStrategy::Mapped,
-            other => unreachable!("{other} is not an allowed value of the key"),
-        },
+        strategy: log_strategy(settings),
         segment_size_kib: segment::size_kib(settings),
         backup_log_max_mib: settings.u32("ringkeeper.backup.retainLogMb"),
         scrub: Scrub {

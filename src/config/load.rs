@@ -41,7 +41,7 @@ impl fmt::Display for LoadError {
 }
 
 impl LoadError {
-    fn of(problem: ConfigDiagnostic) -> LoadError {
+    fn single(problem: ConfigDiagnostic) -> LoadError {
         LoadError {
             problems: vec![problem],
             warnings: Vec::new(),
@@ -107,9 +107,10 @@ pub fn fuzz_zoo_cfg(bytes: &[u8]) {
     for (name, text, origin) in settings.family("server.") {
         let _ = members::parse(name, text, origin);
     }
-    let shown = effective(&settings, true);
+    let is_member = true;
+    let listed = effective(&settings, is_member);
     assert!(
-        shown.iter().all(|setting| keys::find(&setting.key).is_some()),
+        listed.iter().all(|setting| keys::find(&setting.key).is_some()),
         "only known settings have an effect"
     );
 }
@@ -128,7 +129,7 @@ fn merge_file(path: &Path, defines: &[Define]) -> Result<Settings, LoadError> {
     let bytes = user_file::read(path, TEXT_LEN_MAX).map_err(|error| {
         let name = path.display().to_string();
         let text = format!("cannot be read: {error}");
-        LoadError::of(ConfigDiagnostic::new(&Origin::Default, &name, text))
+        LoadError::single(ConfigDiagnostic::new(&Origin::Default, &name, text))
     })?;
     let properties = parse(path, &bytes)?;
 
@@ -143,7 +144,7 @@ fn merge_file(path: &Path, defines: &[Define]) -> Result<Settings, LoadError> {
 fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<properties::Property>, LoadError> {
     properties::parse(bytes).map_err(|error| {
         let origin = line_of(path, error.line);
-        LoadError::of(ConfigDiagnostic::new(&origin, "syntax", error.to_string()))
+        LoadError::single(ConfigDiagnostic::new(&origin, "syntax", error.to_string()))
     })
 }
 
@@ -156,7 +157,7 @@ fn line_of(path: &Path, line: u32) -> Origin {
 
 /// Returns the settings that have an effect on an ensemble member or on a standalone server.
 fn effective(settings: &Settings, is_member: bool) -> Vec<EffectiveSetting> {
-    let mut shown = if is_member { settings.noted.clone() } else { Vec::new() };
+    let mut listed = if is_member { settings.noted.clone() } else { Vec::new() };
     let has_effect = |key: &&keys::Key| match key.state {
         keys::KeySupport::Effective => true,
         keys::KeySupport::Members => is_member,
@@ -167,7 +168,7 @@ fn effective(settings: &Settings, is_member: bool) -> Vec<EffectiveSetting> {
     for key in keys::all().filter(has_effect) {
         for name in names_of(key, settings) {
             if let Some((value, origin)) = settings.display_value(key, &name) {
-                shown.push(EffectiveSetting {
+                listed.push(EffectiveSetting {
                     key: name,
                     value,
                     origin,
@@ -175,7 +176,7 @@ fn effective(settings: &Settings, is_member: bool) -> Vec<EffectiveSetting> {
             }
         }
     }
-    shown
+    listed
 }
 
 /// Returns the name of `key`, or for a family the names that are set and have no entry of their own.

@@ -33,7 +33,7 @@ pub(super) struct ServerLine {
 
 impl ServerLine {
     /// Creates a diagnostic about this line.
-    pub fn remark(&self, text: &str) -> ConfigDiagnostic {
+    pub fn diagnostic(&self, text: &str) -> ConfigDiagnostic {
         ConfigDiagnostic::new(&self.origin, &format!("server.{}", self.member.sid.to_u64()), text)
     }
 
@@ -85,17 +85,17 @@ pub(super) enum LineError {
 /// Reads the server list, sorted by id, from zoo.cfg or the dynamicConfigFile. Problems are added to `settings`.
 pub(super) fn read(settings: &mut Settings) -> (Vec<ServerLine>, Groups) {
     if let Some(path) = settings.text_if_set("dynamicConfigFile") {
-        adopt_dynamic_lines(settings, Path::new(&*path));
+        add_dynamic_lines(settings, Path::new(&*path));
     }
-    let mut listed = each_line(settings, "server.", parse);
-    listed.sort_by_key(|listed| listed.member.sid);
-    let groups = each_line(settings, "group.", parse_group);
-    let weights = each_line(settings, "weight.", |name, text, _| parse_weight(name, text));
+    let mut listed = parse_lines(settings, "server.", parse);
+    listed.sort_by_key(|line| line.member.sid);
+    let groups = parse_lines(settings, "group.", parse_group);
+    let weights = parse_lines(settings, "weight.", |name, text, _| parse_weight(name, text));
     (listed, Groups { groups, weights })
 }
 
 /// Parses the lines with one prefix. Invalid lines are added to the problems.
-fn each_line<T>(
+fn parse_lines<T>(
     settings: &mut Settings,
     family: &str,
     parse: impl Fn(&str, &str, &Origin) -> Result<T, LineError>,
@@ -106,8 +106,8 @@ fn each_line<T>(
         match parse(name, text, origin) {
             Ok(line) => parsed.push(line),
             Err(allowed) => {
-                let remark = format!("found {text:?}; allowed: {allowed}");
-                problems.push(ConfigDiagnostic::new(origin, &format!("{family}{name}"), remark));
+                let message = format!("found {text:?}; allowed: {allowed}");
+                problems.push(ConfigDiagnostic::new(origin, &format!("{family}{name}"), message));
             }
         }
     }
@@ -123,28 +123,28 @@ fn lines_of<'s>(settings: &'s Settings, family: &'s str) -> impl Iterator<Item =
 }
 
 /// Adds the lines of the dynamicConfigFile to the settings. zoo.cfg must then have no such lines itself.
-fn adopt_dynamic_lines(settings: &mut Settings, path: &Path) {
+fn add_dynamic_lines(settings: &mut Settings, path: &Path) {
     for family in FAMILIES {
         let misplaced = lines_of(settings, family).next();
         if let Some((rest, _, origin)) = misplaced {
             let text = "must be in the dynamicConfigFile when one is set";
-            let remark = ConfigDiagnostic::new(origin, &format!("{family}{rest}"), text);
-            settings.problems.push(remark);
+            let problem = ConfigDiagnostic::new(origin, &format!("{family}{rest}"), text);
+            settings.problems.push(problem);
         }
     }
 
     let Some(properties) = dynamic_properties(settings, path) else {
         return;
     };
-    let shared = Arc::new(path.to_path_buf());
+    let shared_path = Arc::new(path.to_path_buf());
     for property in properties {
         let origin = Origin::File {
-            path: shared.clone(),
+            path: shared_path.clone(),
             line: property.line,
         };
         let has_list_prefix = FAMILIES.iter().any(|family| property.key.starts_with(family));
         if has_list_prefix && keys::is_family(&property.key) {
-            settings.adopt(&property.key, property.value.trim(), origin);
+            settings.add_server_list_line(&property.key, property.value.trim(), origin);
         } else {
             let text = "does not belong in a dynamicConfigFile; allowed: server.N, group.N, weight.N";
             settings.problem_at(&origin, &property.key, text);

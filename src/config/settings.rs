@@ -100,7 +100,7 @@ impl Settings {
     }
 
     /// Adds a server list line from the dynamicConfigFile.
-    pub fn adopt(&mut self, name: &str, text: &str, origin: Origin) {
+    pub fn add_server_list_line(&mut self, name: &str, text: &str, origin: Origin) {
         let setting = Setting {
             text: text.to_owned(),
             value: Value::Text(text.into()),

@@ -63,7 +63,7 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, ParseError> {
 /// comments, except that UTF-16 is converted to UTF-8 so that other tools can read it.
 ///
 /// # Errors
-/// The same as `parse`.
+/// On a malformed `\u` escape.
 pub fn without(bytes: &[u8], is_dropped: impl Fn(&str) -> bool) -> Result<Vec<u8>, ParseError> {
     let converted = utf16(bytes);
     // Map each byte to one character, so that any encoding round-trips. Keys are ASCII.

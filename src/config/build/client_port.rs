@@ -44,7 +44,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, own_line: Opti
 
     let is_tls_only = file.is_some() && host.is_none() && settings.is_on("secureClientPort");
     let port = if port == 0 && !is_tls_only {
-        without_port(settings, file, host.is_some())
+        default_port(settings, file, host.is_some())
     } else {
         port
     };
@@ -54,7 +54,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, own_line: Opti
 }
 
 /// Returns the default port. A missing port is a problem unless the server runs without a zoo.cfg.
-fn without_port(settings: &mut Settings, file: Option<&Path>, has_address: bool) -> u16 {
+fn default_port(settings: &mut Settings, file: Option<&Path>, has_address: bool) -> u16 {
     if has_address && file.is_some() {
         settings.problem("clientPortAddress", "is set, but clientPort is not");
     } else if let Some(file) = file {

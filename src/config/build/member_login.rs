@@ -32,14 +32,14 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Opti
         return None;
     };
 
-    let own = section(settings, logins, LEARNER_CONTEXT);
-    let others = section(settings, logins, SERVER_CONTEXT);
-    if matches!(own, Section::Passwords(_)) || matches!(others, Section::Passwords(_)) {
+    let learner_section = section(settings, logins, LEARNER_CONTEXT);
+    let server_section = section(settings, logins, SERVER_CONTEXT);
+    if matches!(learner_section, Section::Passwords(_)) || matches!(server_section, Section::Passwords(_)) {
         check_passwords(settings);
     }
 
-    let own = credentials(settings, logins, own);
-    let others = verifier(settings, logins, others);
+    let own = credentials(settings, logins, learner_section);
+    let others = verifier(settings, logins, server_section);
     let authenticates_itself = settings.bool("quorum.auth.learnerRequireSasl");
     let is_required = settings.bool("quorum.auth.serverRequireSasl");
     if !is_required {

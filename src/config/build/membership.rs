@@ -13,7 +13,7 @@ use ids::Sid;
 
 use super::sasl::LoginFile;
 use super::{member_login, tls};
-use crate::members::{Groups, ServerLine};
+use crate::members::{GroupLine, Groups, ServerLine};
 use crate::membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
 use crate::origin::Origin;
 use crate::settings::Settings;
@@ -37,10 +37,10 @@ pub(super) struct MyId {
 }
 
 /// Reads `myid`. A missing file is not reported here, because only an ensemble needs it.
-/// `known` stands for the file's text, if it is given.
-pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path, known: Option<&str>) -> MyId {
+/// If `text_override` is given, the file is not read.
+pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path, text_override: Option<&str>) -> MyId {
     let path = data_dir.join("myid");
-    let text = match known {
+    let text = match text_override {
         Some(text) => Ok(text.to_owned()),
         None => user_file::read_lossy_text(&path),
     };
@@ -166,7 +166,7 @@ fn is_ensemble(settings: &mut Settings, listed: &[ServerLine]) -> bool {
         _ => return true,
     };
     let last = listed.last().expect("the list has a voter or an observer");
-    settings.problems.push(last.remark(problem));
+    settings.problems.push(last.diagnostic(problem));
     false
 }
 
@@ -188,21 +188,23 @@ fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
         if line.has_more_addresses {
             let text = "has several addresses, which is not supported yet; allowed: one, so remove the others from \
                         this line";
-            settings.problems.push(line.remark(text));
+            settings.problems.push(line.diagnostic(text));
         }
-        if !sids.insert(member.sid) {
+        let is_new_sid = sids.insert(member.sid);
+        if !is_new_sid {
             let text = "is listed twice, with different spellings of the id";
-            settings.problems.push(line.remark(text));
+            settings.problems.push(line.diagnostic(text));
         }
         for port in [member.quorum_port, member.election_port] {
-            if !addresses.insert((&*member.host, port)) {
+            let is_new_address = addresses.insert((&*member.host, port));
+            if !is_new_address {
                 let text = format!("{}:{port} is already used by another server", member.host);
-                settings.problems.push(line.remark(&text));
+                settings.problems.push(line.diagnostic(&text));
             }
         }
         if member.sid.to_u64() > ONE_BYTE_ID_MAX {
             let text = "has an id above 255: session ids may collide between members whose ids have the same low byte";
-            settings.warnings.push(line.remark(text));
+            settings.warnings.push(line.diagnostic(text));
         }
     }
 }
@@ -226,7 +228,7 @@ fn check_voter_count(settings: &mut Settings, listed: &[ServerLine]) {
         .iter()
         .rfind(|line| !line.member.is_observer)
         .expect("there are voters");
-    settings.warnings.push(last.remark(&risk));
+    settings.warnings.push(last.diagnostic(&risk));
 }
 
 fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
@@ -354,29 +356,35 @@ fn version(settings: &Settings) -> Option<u64> {
     u64::try_from(version).ok()
 }
 
+/// Returns the group of each member. A member in several groups is a problem.
+fn group_by_member(settings: &mut Settings, groups: &[GroupLine]) -> BTreeMap<Sid, u64> {
+    let mut group_of = BTreeMap::new();
+    for group in groups {
+        for sid in &group.members {
+            let previous_group = group_of.insert(*sid, group.id);
+            if previous_group.is_some() {
+                let text = format!("server {} is in another group too", sid.to_u64());
+                settings.problem_at(&group.origin, &format!("group.{}", group.id), text);
+            }
+        }
+    }
+    group_of
+}
+
 /// Builds the quorum rule. Any `group.N` or `weight.N` line selects hierarchical quorums, where every voter must be in
 /// a group.
 fn quorum(settings: &mut Settings, listed: &[ServerLine], given: Groups) -> Quorum {
     if given.groups.is_empty() && given.weights.is_empty() {
         return Quorum::Majority;
     }
-    let mut group_of: BTreeMap<Sid, u64> = BTreeMap::new();
-    for group in &given.groups {
-        for sid in &group.members {
-            if group_of.insert(*sid, group.id).is_some() {
-                let text = format!("server {} is in another group too", sid.to_u64());
-                settings.problem_at(&group.origin, &format!("group.{}", group.id), text);
-            }
-        }
-    }
-
+    let group_of = group_by_member(settings, &given.groups);
     let mut weights: BTreeMap<Sid, u64> = given.weights.iter().map(|line| (line.sid, line.weight)).collect();
     let voters = listed.iter().filter(|line| !line.member.is_observer);
     for line in voters {
         weights.entry(line.member.sid).or_insert(1);
         if !group_of.contains_key(&line.member.sid) {
             let text = "is not in a group; with group.N or weight.N lines, every participant must be in one";
-            settings.problems.push(line.remark(text));
+            settings.problems.push(line.diagnostic(text));
         }
     }
 
@@ -385,7 +393,7 @@ fn quorum(settings: &mut Settings, listed: &[ServerLine], given: Groups) -> Quor
         && let Some(last) = listed.last()
     {
         let text = "no group in the server list has a weight above 0, so there can be no quorum";
-        settings.problems.push(last.remark(text));
+        settings.problems.push(last.diagnostic(text));
     }
 
     let mut groups: BTreeMap<u64, Vec<Sid>> = BTreeMap::new();

@@ -274,13 +274,13 @@ pub(super) fn users(options: &BTreeMap<String, String>) -> Users {
 
 /// Returns a system property: one that was set, or one that every JVM on Linux has.
 fn property(settings: &Settings, name: &str) -> Option<String> {
-    let shown = |path: PathBuf| path.display().to_string();
+    let path_text = |path: PathBuf| path.display().to_string();
     if let Some(value) = settings.system_properties.get(name) {
         return Some(value.clone());
     }
     match name {
-        "user.home" => std::env::home_dir().map(shown),
-        "user.dir" => std::env::current_dir().ok().map(shown),
+        "user.home" => std::env::home_dir().map(path_text),
+        "user.dir" => std::env::current_dir().ok().map(path_text),
         "user.name" => user_name(),
         "file.separator" => Some("/".to_owned()),
         "path.separator" => Some(":".to_owned()),
@@ -353,6 +353,8 @@ mod tests {
     #[test]
     fn an_unusable_login_file_gives_a_warning_with_the_reason() {
         let text = format!("Server {{ {SECTION} user_bob=\"b\"; }};");
+        let unrelated_define = "a.b=c";
+
         for (text, define, reason) in [
             (&*text, "zookeeper.fips-mode=true", "fips-mode: forbids DIGEST-MD5"),
             (&text, "zookeeper.sasl.serverconfig=Other", "has no section Other"),
@@ -361,10 +363,14 @@ mod tests {
                 "zookeeper.SASLAuthenticationProvider.superPassword=x",
                 "has no user_super",
             ),
-            (&format!("Server {{ {SECTION}; }};"), "a.b=c", "has no user_NAME"),
+            (
+                &format!("Server {{ {SECTION}; }};"),
+                unrelated_define,
+                "has no user_NAME",
+            ),
             (
                 "Server { com.sun.security.auth.module.Krb5LoginModule required keyTab=\"/nowhere\"; };",
-                "a.b=c",
+                unrelated_define,
                 "Kerberos authentication will fail: /nowhere: ",
             ),
         ] {

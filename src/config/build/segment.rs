@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::auto_limits::volume_bytes;
 use crate::settings::Settings;
 
-/// The same as ZooKeeper's default preAllocSize.
+/// The default segment size, which equals ZooKeeper's default `preAllocSize`.
 const DEFAULT_KIB: u64 = 64 * 1024;
 
 /// On a small volume, a segment is at most the volume's size divided by this, because up to three segments can be
@@ -28,13 +28,13 @@ pub(super) fn size_kib(settings: &mut Settings) -> u32 {
         .div_ceil(1024)
         .min(USUAL_FRAME_KIB);
     // Half a segment must hold the queued writes, one more request, and a record of twice that length.
-    let least_kib = REQUESTS_PER_SEGMENT_MIN * (frame_kib + REQUEST_MARGIN_KIB);
+    let min_kib = REQUESTS_PER_SEGMENT_MIN * (frame_kib + REQUEST_MARGIN_KIB);
 
     let given: Option<u64> = settings.int_if_set("ringkeeper.log.segmentSizeKb");
     let size_kib = given.unwrap_or_else(|| default_kib(settings));
-    if given.is_some() && size_kib < least_kib {
+    if given.is_some() && size_kib < min_kib {
         let text = format!(
-            "found {size_kib}; allowed: at least {least_kib} (room for 16 requests of size jute.maxbuffer, counted as \
+            "found {size_kib}; allowed: at least {min_kib} (room for 16 requests of size jute.maxbuffer, counted as \
              at most 1 MiB each)"
         );
         settings.problem("ringkeeper.log.segmentSizeKb", text);

@@ -17,7 +17,7 @@ use crate::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFi
 
 const SECONDS_PER_DAY: i64 = 24 * 3600;
 /// A certificate that expires within this many seconds causes a warning.
-const EXPIRES_SOON: i64 = 30 * SECONDS_PER_DAY;
+const EXPIRY_WARNING_S: i64 = 30 * SECONDS_PER_DAY;
 
 const VERSIONS: [&str; 2] = ["TLSv1.2", "TLSv1.3"];
 /// Java's name for all supported versions.
@@ -68,13 +68,13 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
 
 /// Builds the TLS settings for connections between members, if TLS is enabled.
 pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
-    let dials = settings.bool("sslQuorum");
-    let takes_plain = settings.bool("portUnification");
-    if !dials && !takes_plain {
+    let dials_with_tls = settings.bool("sslQuorum");
+    let accepts_plaintext = settings.bool("portUnification");
+    if !dials_with_tls && !accepts_plaintext {
         return None;
     }
 
-    let enabled_by = if dials { "sslQuorum" } else { "portUnification" };
+    let enabled_by = if dials_with_tls { "sslQuorum" } else { "portUnification" };
     let stores = stores(settings, "ssl.quorum.", enabled_by)?;
     if stores.trust_store.is_none() {
         settings.problem(
@@ -94,8 +94,8 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     };
 
     Some(MemberTls {
-        dials,
-        takes_plain,
+        dials: dials_with_tls,
+        takes_plain: accepts_plaintext,
         checks_servers,
         checks_clients,
         reverse_dns,
@@ -144,24 +144,9 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
     };
 
     let trust_store = store_file(settings, &format!("{prefix}trustStore"));
-    let contents = match read(&key_store, trust_store.as_ref()) {
-        Ok(contents) => contents,
-        Err(error) => {
-            let store = match error {
-                StoreLoadError::KeyStore(_) => "keyStore",
-                StoreLoadError::TrustStore(_) => "trustStore",
-            };
-            settings.problem(&format!("{prefix}{store}.location"), error.to_string());
-            return None;
-        }
-    };
+    let contents = read_contents(settings, prefix, &key_store, trust_store.as_ref())?;
     let rules = rules(settings, prefix)?;
-
-    match server(&contents, &rules, false) {
-        Ok(_) => {}
-        Err(error @ SettingsError::Ciphers(_)) => settings.problem(&format!("{prefix}ciphersuites"), error.to_string()),
-        Err(error) => settings.problem(&format!("{prefix}keyStore.location"), error.to_string()),
-    }
+    check_usable(settings, prefix, &contents, &rules);
     warn_about_certificates(settings, prefix, &contents);
 
     let revocation = if settings.bool(&format!("{prefix}ocsp")) {
@@ -179,6 +164,39 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
         revocation,
         contents: Arc::new(contents),
     })
+}
+
+/// Reads the keys and certificates of both stores. A failure is a problem.
+fn read_contents(
+    settings: &mut Settings,
+    prefix: &str,
+    key_store: &StoreFile,
+    trust_store: Option<&StoreFile>,
+) -> Option<StoreContents> {
+    let error = match read(key_store, trust_store) {
+        Ok(contents) => return Some(contents),
+        Err(error) => error,
+    };
+    let store = match error {
+        StoreLoadError::KeyStore(_) => "keyStore",
+        StoreLoadError::TrustStore(_) => "trustStore",
+    };
+    settings.problem(&format!("{prefix}{store}.location"), error.to_string());
+    None
+}
+
+/// Records a problem unless a TLS server can be built from `contents` and `rules`.
+fn check_usable(settings: &mut Settings, prefix: &str, contents: &StoreContents, rules: &TlsRules) {
+    let is_slow = false;
+    let Err(error) = server(contents, rules, is_slow) else {
+        return;
+    };
+    let key = if matches!(error, SettingsError::Ciphers(_)) {
+        "ciphersuites"
+    } else {
+        "keyStore.location"
+    };
+    settings.problem(&format!("{prefix}{key}"), error.to_string());
 }
 
 /// Returns the store whose keys begin with `name`, if its location is set.
@@ -306,7 +324,7 @@ fn expiry(certificate: &CertificateDer<'_>, now: i64) -> Option<String> {
     let days = (end - now) / SECONDS_PER_DAY;
     match end - now {
         ..0 => Some(format!("the certificate of {subject} has expired")),
-        0..EXPIRES_SOON => Some(format!("the certificate of {subject} expires in {days} days")),
+        0..EXPIRY_WARNING_S => Some(format!("the certificate of {subject} expires in {days} days")),
         _ => None,
     }
 }
@@ -317,9 +335,9 @@ fn server_certificate_problems(certificate: &CertificateDer<'_>) -> Vec<String> 
         return Vec::new();
     };
     let subject = name::text(parsed.subject());
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     if matches!(parsed.subject_alternative_name(), Ok(None)) {
-        found.push(format!(
+        problems.push(format!(
             "the certificate of {subject} has no subjectAltName: clients that verify the host name will reject it"
         ));
     }
@@ -328,12 +346,12 @@ fn server_certificate_problems(certificate: &CertificateDer<'_>) -> Vec<String> 
         && !usage.value.server_auth
         && !usage.value.any
     {
-        found.push(format!(
+        problems.push(format!(
             "the certificate of {subject} is not a server certificate (extendedKeyUsage lacks serverAuth): clients \
              will reject it"
         ));
     }
-    found
+    problems
 }
 
 #[cfg(test)]
@@ -365,15 +383,16 @@ mod tests {
         let local = &config.local;
         let tls = config.local.tls.clone().unwrap();
         assert_eq!(local.client_port, 0, "there is no plaintext port");
-        assert_eq!(&tls.port, &Some((vec![], 2281)), "there is no plaintext port");
+        assert_eq!(&tls.port, &Some((vec![], 2281)), "TLS is on all addresses");
 
         let StoreContents { identities, trusted } = &*tls.stores.contents;
         assert_eq!(identities.len(), 1);
         assert_eq!(trusted.len(), 1);
         assert_eq!(tls.stores.rules.versions, [true, true]);
 
-        let old = format!("{STORES}secureClientPort=2281\nclientPort=2181\nssl.protocol=TLSv1.2\nssl.clientAuth=WANT");
-        let LoadedConfig { config, .. } = loaded(&old).unwrap();
+        let restricted =
+            format!("{STORES}secureClientPort=2281\nclientPort=2181\nssl.protocol=TLSv1.2\nssl.clientAuth=WANT");
+        let LoadedConfig { config, .. } = loaded(&restricted).unwrap();
         let rules = config.local.tls.unwrap().stores.rules;
         assert_eq!(config.local.client_port, 2181);
         assert_eq!(rules.versions, [true, false]);

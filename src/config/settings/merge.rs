@@ -61,7 +61,7 @@ impl Settings {
             .iter()
             .partition(|define| define.name.starts_with(SYSTEM_PREFIX));
         for define in bare.into_iter().chain(prefixed) {
-            if let Some(setting) = self.take_define(define) {
+            if let Some(setting) = self.parse_define(define) {
                 given.insert(setting.name.clone(), setting);
             }
         }
@@ -74,7 +74,7 @@ impl Settings {
             let name = format!("{SYSTEM_PREFIX}{}", property.key.trim());
             self.system_properties.insert(name, property.value.trim().to_owned());
 
-            let Some(setting) = self.take_property(&path, property) else {
+            let Some(setting) = self.parse_property(&path, property) else {
                 continue;
             };
             if let Some(replaced) = given.insert(setting.name.clone(), setting) {
@@ -94,12 +94,12 @@ impl Settings {
     }
 
     /// Returns the setting that a definition gives. Reports an unknown name, and one with a wrong or missing prefix.
-    fn take_define(&mut self, define: &Define) -> Option<RawSetting> {
+    fn parse_define(&mut self, define: &Define) -> Option<RawSetting> {
         let origin = Origin::Define(define.name.as_str().into());
         let is_prefixed = define.name.starts_with(SYSTEM_PREFIX);
         let name = define.name.strip_prefix(SYSTEM_PREFIX).unwrap_or(&define.name);
         let Some(key) = keys::find(name) else {
-            self.take_unknown(name, &origin, is_prefixed);
+            self.report_unknown(name, &origin, is_prefixed);
             return None;
         };
 
@@ -121,7 +121,7 @@ impl Settings {
     }
 
     /// Returns the setting that a line of the file gives. Reports an unknown name, and one that works only as `-D`.
-    fn take_property(&mut self, path: &Arc<PathBuf>, property: &Property) -> Option<RawSetting> {
+    fn parse_property(&mut self, path: &Arc<PathBuf>, property: &Property) -> Option<RawSetting> {
         let origin = Origin::File {
             path: path.clone(),
             line: property.line,
@@ -129,7 +129,9 @@ impl Settings {
         let name = property.key.trim();
         let value = property.value.trim();
         let Some(key) = keys::find(name) else {
-            self.take_unknown(name, &origin, true);
+            // ZooKeeper reads every line of its file.
+            let is_for_zookeeper = true;
+            self.report_unknown(name, &origin, is_for_zookeeper);
             return None;
         };
 
@@ -155,10 +157,10 @@ impl Settings {
     /// Handles a name that is not in the key table. With the `ringkeeper.` prefix it is an error. In a file or after
     /// `zookeeper.`, it is assumed to be a custom property unless it looks like a misspelling. A bare `-D` is most
     /// likely meant for the JVM.
-    fn take_unknown(&mut self, name: &str, origin: &Origin, is_for_zookeeper: bool) {
-        let meant = self.suggest(name, origin);
+    fn report_unknown(&mut self, name: &str, origin: &Origin, is_for_zookeeper: bool) {
+        let suggestion = self.suggest(name, origin);
         if name.starts_with(OWN_PREFIX) {
-            let hint = meant.map_or_else(String::new, |meant| format!("; did you mean {meant}?"));
+            let hint = suggestion.map_or_else(String::new, |suggestion| format!("; did you mean {suggestion}?"));
             self.problem_at(origin, name, format!("there is no such setting{hint}"));
             return;
         }
@@ -169,10 +171,10 @@ impl Settings {
         if is_for_zookeeper && let Some(rest) = unprefixed {
             let text = format!("has no effect: ZooKeeper adds the prefix itself; did you mean {rest}?");
             self.warning_at(origin, name, text);
-        } else if let Some(meant) = meant {
-            let meant_key = keys::find(meant).expect("resembling() returns a name from the table");
-            if is_for_zookeeper || matches!(meant_key.scope, Scope::Jvm | Scope::PropertyOrBare) {
-                let text = format!("is not a known setting; did you mean {meant}?");
+        } else if let Some(suggestion) = suggestion {
+            let suggested_key = keys::find(suggestion).expect("resembling() returns a name from the table");
+            if is_for_zookeeper || matches!(suggested_key.scope, Scope::Jvm | Scope::PropertyOrBare) {
+                let text = format!("is not a known setting; did you mean {suggestion}?");
                 self.warning_at(origin, name, text);
             }
         }
@@ -197,8 +199,8 @@ impl Settings {
     fn check(&mut self, given: RawSetting) {
         let value = match value::parse(given.key, &given.text) {
             Ok(Value::Raised { found, used }) => {
-                let remark = format!("found {found}; using the minimum, {used}");
-                self.warning_at(&given.origin, &given.name, remark);
+                let message = format!("found {found}; using the minimum, {used}");
+                self.warning_at(&given.origin, &given.name, message);
                 Value::Int(used)
             }
             Ok(value) => value,
@@ -230,8 +232,8 @@ impl Settings {
             origin,
         } = given;
         if let Some(reason) = ineffective::reason(key) {
-            let remark = format!("found {text:?}; allowed: {allowed}; it has {reason}");
-            self.warning_at(&origin, &name, remark);
+            let message = format!("found {text:?}; allowed: {allowed}; it has {reason}");
+            self.warning_at(&origin, &name, message);
             return;
         }
 
@@ -267,8 +269,8 @@ impl Settings {
         let mut warnings = Vec::new();
         for (name, setting) in &self.set {
             let key = keys::find(name).expect("only known settings are set");
-            if let Some(remark) = ineffective::warning(key, name, &setting.value, |switch| self.bool(switch)) {
-                warnings.push(ConfigDiagnostic::new(&setting.origin, name, remark));
+            if let Some(message) = ineffective::warning(key, name, &setting.value, |switch| self.bool(switch)) {
+                warnings.push(ConfigDiagnostic::new(&setting.origin, name, message));
             }
         }
         self.warnings.extend(warnings);
