@@ -17,10 +17,10 @@ pub use ensemble::{GenerationError, ReadError, RegisterError, TruncateError};
 #[non_exhaustive]
 pub enum OpenError {
     /// A system call failed.
-    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+    #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb: "map", "sync".
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -102,9 +102,10 @@ pub enum OpenError {
 pub type VisitError = Box<dyn Error + Send + Sync>;
 
 impl OpenError {
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
+    /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
         move |source| OpenError::Io {
-            doing,
+            action,
             path: path.to_owned(),
             source,
         }
@@ -136,13 +137,13 @@ pub enum AppendError {
 /// success.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
-    "cannot {doing} {path}: {source}{}; the log is closed, because a failed sync cannot be retried safely. Check the \
+    "cannot {action} {path}: {source}{}; the log is closed, because a failed sync cannot be retried safely. Check the \
      disk, then restart the server",
     io_advice(.source)
 )]
 pub struct SyncError {
     /// The operation that failed, as a verb: "write", "sync".
-    pub doing: &'static str,
+    pub action: &'static str,
     /// The affected segment.
     pub path: PathBuf,
     /// The error of the first failure.
@@ -164,10 +165,10 @@ pub enum PrepareError {
         source: io::Error,
     },
     /// A system call failed.
-    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+    #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -177,14 +178,25 @@ pub enum PrepareError {
 
 /// Why old files could not be removed. They do no harm, and the caller can retry after the next snapshot.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+#[error("cannot {action} {path}: {source}{}", io_advice(.source))]
 pub struct PurgeError {
     /// The operation that failed, as a verb.
-    pub doing: &'static str,
+    pub action: &'static str,
     /// The affected file.
     pub path: PathBuf,
     /// The underlying error.
     pub source: io::Error,
+}
+
+impl PurgeError {
+    /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PurgeError {
+        move |source| PurgeError {
+            action,
+            path: path.to_owned(),
+            source,
+        }
+    }
 }
 
 /// Why a repair did nothing, or stopped before it changed the log.
@@ -198,10 +210,10 @@ pub enum RepairError {
     #[error("the log cannot be repaired by truncating it: nothing was changed")]
     Hopeless(#[source] OpenError),
     /// A system call failed.
-    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+    #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -224,7 +236,7 @@ pub enum SnapshotError {
     /// A system call failed.
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -256,17 +268,16 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
-        move |source| match is_no_space(&source) {
-            true => SnapshotError::NoSpace {
-                path: path.to_owned(),
-                source,
-            },
-            false => SnapshotError::Io {
-                doing,
-                path: path.to_owned(),
-                source,
-            },
+    /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error. A full disk
+    /// becomes [`NoSpace`](SnapshotError::NoSpace).
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
+        move |source| {
+            let path = path.to_owned();
+            if is_no_space(&source) {
+                SnapshotError::NoSpace { path, source }
+            } else {
+                SnapshotError::Io { action, path, source }
+            }
         }
     }
 }
@@ -277,8 +288,8 @@ impl fmt::Display for SnapshotError {
             SnapshotError::NoSpace { path, .. } => {
                 write!(f, "no space for the snapshot {}: free some disk space", path.display())
             }
-            SnapshotError::Io { doing, path, source } => {
-                write!(f, "cannot {doing} {}: {source}{}", path.display(), io_advice(source))
+            SnapshotError::Io { action, path, source } => {
+                write!(f, "cannot {action} {}: {source}{}", path.display(), io_advice(source))
             }
             SnapshotError::Damaged { path, offset, reason } => {
                 write!(
@@ -302,7 +313,10 @@ impl fmt::Display for SnapshotError {
                     "none of the {count} snapshots in {dir} can be read: restore one from a backup"
                 )?;
                 // Include the causes in the message. The list is short, because few snapshots are kept.
-                causes.iter().try_for_each(|cause| write!(f, "; {cause}"))
+                for cause in causes {
+                    write!(f, "; {cause}")?;
+                }
+                Ok(())
             }
         }
     }
@@ -336,10 +350,10 @@ pub enum LockError {
         pid: Option<u32>,
     },
     /// A system call failed.
-    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+    #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.

@@ -35,16 +35,18 @@ impl RequestCopier {
         if body.is_empty() || body.len() > SHARED_COPY_MAX_BYTES {
             return Bytes::copy_from_slice(body);
         }
+
         let from_here = &frame.with_rest()[from..];
-        let at = self
-            .distance_to_end
-            .checked_sub(from_here.len())
-            .filter(|at| at + body.len() <= self.copy.len());
-        let at = at.unwrap_or_else(|| {
-            self.copy = Bytes::copy_from_slice(&from_here[..from_here.len().min(SHARED_COPY_MAX_BYTES)]);
-            self.distance_to_end = from_here.len();
-            0
-        });
+        let at = match self.distance_to_end.checked_sub(from_here.len()) {
+            Some(at) if at + body.len() <= self.copy.len() => at,
+            // The shared copy does not hold the whole body, so a new one starts here.
+            _ => {
+                let len = from_here.len().min(SHARED_COPY_MAX_BYTES);
+                self.copy = Bytes::copy_from_slice(&from_here[..len]);
+                self.distance_to_end = from_here.len();
+                0
+            }
+        };
         self.copy.slice(at..at + body.len())
     }
 
@@ -56,43 +58,40 @@ impl RequestCopier {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use super::*;
     use crate::buffer::{Pool, ReceiveBuffer};
 
     fn frames_of(bodies: &[Vec<u8>]) -> Vec<u8> {
-        bodies
-            .iter()
-            .flat_map(|body| [&u32::try_from(body.len()).unwrap().to_be_bytes(), body.as_slice()].concat())
-            .collect()
+        let mut bytes = Vec::new();
+        for body in bodies {
+            bytes.extend_from_slice(&u32::try_from(body.len()).unwrap().to_be_bytes());
+            bytes.extend_from_slice(body);
+        }
+        bytes
     }
 
     fn received(bytes: &[u8]) -> ReceiveBuffer {
-        let mut buffer = ReceiveBuffer::new(&Rc::clone(&Pool::new()));
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            let space = buffer.space();
-            let count = space.len().min(rest.len());
-            space[..count].copy_from_slice(&rest[..count]);
-            buffer.received(count);
-            rest = &rest[count..];
-        }
+        let mut buffer = ReceiveBuffer::new(&Pool::new());
+        buffer.append(bytes);
         buffer
     }
 
     #[test]
     fn copies_equal_the_received_bytes() {
         let lens = [8, 9, 100, 8, 5_000, 9_000, 3_000, 20_000, 30, 16_392, 17];
-        let bodies: Vec<Vec<u8>> = lens.iter().enumerate().map(|(nr, &len)| vec![nr as u8; len]).collect();
+        let bodies: Vec<Vec<u8>> = lens
+            .iter()
+            .enumerate()
+            .map(|(number, &len)| vec![number as u8; len])
+            .collect();
         // Try every subset of the frames.
         for chosen in 0..1_u32 << lens.len() {
             let mut buffer = received(&frames_of(&bodies));
-            let mut kept = RequestCopier::default();
-            for (nr, body) in bodies.iter().enumerate() {
+            let mut copier = RequestCopier::default();
+            for (number, body) in bodies.iter().enumerate() {
                 let frame = buffer.next_frame(100_000).unwrap().unwrap();
-                if chosen & (1 << nr) != 0 {
-                    assert_eq!(kept.body(frame, 8), body[8..], "frame {nr} of choice {chosen:b}");
+                if chosen & (1 << number) != 0 {
+                    assert_eq!(copier.body(frame, 8), body[8..], "frame {number} of choice {chosen:b}");
                 }
             }
         }
@@ -102,8 +101,8 @@ mod tests {
     fn small_requests_share_and_large_ones_do_not() {
         let bodies = [vec![1; 100], vec![2; 200], vec![3; SHARED_COPY_MAX_BYTES + 1]];
         let mut buffer = received(&frames_of(&bodies));
-        let mut kept = RequestCopier::default();
-        let mut next = || kept.body(buffer.next_frame(100_000).unwrap().unwrap(), 0);
+        let mut copier = RequestCopier::default();
+        let mut next = || copier.body(buffer.next_frame(100_000).unwrap().unwrap(), 0);
         let first = next();
         let second = next();
         let large = next();

@@ -84,16 +84,17 @@ pub struct DialTiming {
 }
 
 impl DialTiming {
-    /// Returns the delay after a failure that follows `earlier` others, in ms.
-    pub fn delay_ms(&self, earlier: u32) -> i64 {
-        doubled(self.retry_min_ms, earlier).min(self.retry_max_ms)
+    /// Returns the delay after a failure that was preceded by `earlier_failures`, in ms.
+    pub fn delay_ms(&self, earlier_failures: u32) -> i64 {
+        doubled(self.retry_min_ms, earlier_failures).min(self.retry_max_ms)
     }
 
     /// Returns the delay after `hangups` consecutive connections were accepted and closed without a reply, in ms.
     pub fn hangup_delay_ms(&self, hangups: u32) -> i64 {
-        hangups
-            .checked_sub(HANGUPS_MAX)
-            .map_or(0, |earlier| self.delay_ms(earlier))
+        match hangups.checked_sub(HANGUPS_MAX) {
+            Some(earlier_failures) => self.delay_ms(earlier_failures),
+            None => 0,
+        }
     }
 }
 
@@ -192,7 +193,7 @@ impl ElectionConnManager {
                 self.ensure_connected(sid, now, out);
             }
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Records whether an election is running. While one is, lost connections are redialled.
@@ -225,7 +226,7 @@ impl ElectionConnManager {
         } else {
             self.ensure_connected(to, now, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Dials every server of the configuration that has no connection.
@@ -233,7 +234,7 @@ impl ElectionConnManager {
         for sid in self.sids_where(|peer| peer.link.is_none() && !peer.is_unknown()) {
             self.ensure_connected(sid, now, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Returns the connection to `sid`. If there is none and it is this server's turn to dial, it dials. Knocking is
@@ -281,7 +282,7 @@ impl ElectionConnManager {
             }
             out.push(ElectionConnAction::Close { conn });
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Called when the dial to `sid` was refused or timed out.
@@ -291,6 +292,7 @@ impl ElectionConnManager {
         };
         peer.is_dialling = false;
         if peer.has_knocked {
+            // The server is alive, and the failed dial may have gone to an outdated address.
             peer.has_knocked = false;
             self.dial(sid, DialCause::Knock, out);
         } else {
@@ -302,7 +304,7 @@ impl ElectionConnManager {
                 self.remove_idle_unknown(sid);
             }
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Called when a peer has connected and identified itself as `sid`, listening at `advertised`.
@@ -341,7 +343,7 @@ impl ElectionConnManager {
             }
         }
         self.remove_idle_unknown(sid);
-        self.check();
+        self.check_invariants();
     }
 
     /// Called when the last write to `conn` has completed.
@@ -383,7 +385,7 @@ impl ElectionConnManager {
             self.ensure_connected(sid, now, out);
         }
         self.remove_idle_unknown(sid);
-        self.check();
+        self.check_invariants();
     }
 
     /// Called when a notification arrives on `conn`.
@@ -403,21 +405,21 @@ impl ElectionConnManager {
 
     /// Closes and redials connections that have gone unanswered for too long.
     fn replace_silent(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        let mut given_up = Vec::new();
+        let mut disconnected = Vec::new();
         for (sid, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_unknown()) {
-            let patience_ms = doubled(SILENCE_MIN_MS, peer.silences).min(SILENCE_MAX_MS);
+            let timeout_ms = doubled(SILENCE_MIN_MS, peer.silences).min(SILENCE_MAX_MS);
             let Some(link) = peer.link.as_mut().filter(|link| link.is_unanswered) else {
                 continue;
             };
             let since = *link.silent_since.get_or_insert(now);
-            if now.to_i64() - since.to_i64() >= patience_ms {
+            if now.to_i64() - since.to_i64() >= timeout_ms {
                 peer.disconnect(out);
                 peer.silences = peer.silences.saturating_add(1);
-                given_up.push(*sid);
+                disconnected.push(*sid);
             }
         }
 
-        for sid in given_up {
+        for sid in disconnected {
             self.ensure_connected(sid, now, out);
         }
     }
@@ -437,7 +439,7 @@ impl ElectionConnManager {
         if self.is_looking {
             self.replace_silent(now, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Returns when `on_tick` must next be called, if nothing else happens.
@@ -487,7 +489,7 @@ impl ElectionConnManager {
         }
     }
 
-    fn check(&self) {
+    fn check_invariants(&self) {
         assert!(!self.peers.contains_key(&self.me), "a server is never its own peer");
         assert!(
             self.peers
@@ -495,10 +497,10 @@ impl ElectionConnManager {
                 .all(|peer| !(peer.is_retry_scheduled && peer.is_dialling)),
             "one dial at a time"
         );
-        let unsent =
+        let has_unsent =
             |peer: &RemoteServer| peer.queued.is_some() && peer.link.as_ref().is_some_and(|link| !link.is_writing);
         assert!(
-            !self.peers.values().any(unsent),
+            !self.peers.values().any(has_unsent),
             "an idle connection has no queued notification"
         );
     }
@@ -526,7 +528,7 @@ fn election_addresses(
     by_sid
 }
 
-/// Returns `first_ms` after it has doubled so many `times`.
+/// Returns `first_ms` multiplied by 2 to the power of `times`.
 fn doubled(first_ms: i64, times: u32) -> i64 {
     first_ms.saturating_mul(1 << times.min(DOUBLINGS_MAX))
 }

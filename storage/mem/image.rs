@@ -72,6 +72,7 @@ impl Durable {
         }
     }
 
+    /// Adds an operation to the unsynced ones. A sync instead makes those that it covers durable.
     pub(super) fn record(&mut self, op: &Op) {
         match op {
             Op::CreateDir { dir } => {
@@ -86,11 +87,11 @@ impl Durable {
         }
     }
 
-    fn make_durable(&mut self, covered: impl Fn(&Op) -> bool) {
-        let (settled, open) = std::mem::take(&mut self.unsynced).into_iter().partition(covered);
-        self.unsynced = open;
-        let settled: Vec<Op> = settled;
-        for op in settled.iter() {
+    /// Applies the unsynced operations that a sync covers, in their order.
+    fn make_durable(&mut self, is_covered: impl Fn(&Op) -> bool) {
+        let (covered, rest): (Vec<Op>, Vec<Op>) = std::mem::take(&mut self.unsynced).into_iter().partition(is_covered);
+        self.unsynced = rest;
+        for op in &covered {
             self.apply(op, Fate::Whole);
         }
     }
@@ -141,7 +142,7 @@ impl Durable {
     /// Returns the state after all recorded operations.
     fn now(inner: &Inner) -> Durable {
         let mut durable = inner.base.clone();
-        for op in inner.history.iter() {
+        for op in &inner.history {
             durable.record(op);
         }
         durable
@@ -155,10 +156,11 @@ impl Durable {
         for &file in self.names.values() {
             files[file] = self.files.get(&file).cloned().unwrap_or_default();
         }
-        MemDisk::from_durable(self.dirs.clone(), self.names.clone(), files, inner.forgetful)
+        MemDisk::from_durable(self.dirs.clone(), self.names.clone(), files, inner.is_without_history)
     }
 }
 
+/// Returns the file whose sync makes `op` durable, if there is one.
 fn file_of(op: &Op) -> Option<FileId> {
     match op {
         Op::Write { file, .. } | Op::Allocate { file, .. } => Some(*file),
@@ -166,6 +168,7 @@ fn file_of(op: &Op) -> Option<FileId> {
     }
 }
 
+/// Returns the directory whose sync makes `op` durable, if there is one.
 fn dir_of(op: &Op) -> Option<&Path> {
     match op {
         Op::Create { path, .. } | Op::Remove { path } => path.parent(),
@@ -198,24 +201,24 @@ fn choices(ops: &[Op]) -> Vec<Vec<Fate>> {
         "too many operations without a sync: {}",
         ops.len()
     );
-    let mut all = vec![Vec::new()];
+
+    let mut combinations = vec![Vec::new()];
     for op in ops {
-        let longer = |choice: Vec<Fate>| {
-            fates(op, torn).iter().map(move |&fate| {
-                let mut choice = choice.clone();
-                choice.push(fate);
-                choice
-            })
-        };
-        all = all.into_iter().flat_map(longer).collect();
+        let mut extended = Vec::new();
+        for earlier in &combinations {
+            for &fate in fates(op, torn) {
+                extended.push([earlier.as_slice(), &[fate]].concat());
+            }
+        }
+        combinations = extended;
     }
-    all
+    combinations
 }
 
 impl MemDisk {
-    /// Calls `look` with every disk that a crash at any point of the recorded run could have left. For a disk without
+    /// Calls `visit` with every disk that a crash at any point of the recorded run could have left. For a disk without
     /// history, it covers only a crash at the present point.
-    pub fn images(&self, mut look: impl FnMut(Image)) {
+    pub fn images(&self, mut visit: impl FnMut(Image)) {
         let inner = self.inner.borrow();
         let mut durable = inner.base.clone();
         let mut noted = 0;
@@ -226,7 +229,7 @@ impl MemDisk {
                 for (op, &fate) in unsynced.iter().zip(&choice) {
                     image.apply(op, fate);
                 }
-                look(Image {
+                visit(Image {
                     ops,
                     noted,
                     disk: image.disk(&inner),
@@ -241,18 +244,19 @@ impl MemDisk {
         }
     }
 
-    /// Calls `look` with the path and the bytes of each file as [`crash`](MemDisk::crash) would leave it, without a copy.
+    /// Calls `visit` with the path and the bytes of each file as [`crash`](MemDisk::crash) would leave it, without a
+    /// copy.
     ///
     /// # Panics
     /// If the disk has a history.
-    pub fn visit_durable(&self, mut look: impl FnMut(&Path, &[u8])) {
+    pub fn visit_durable(&self, mut visit: impl FnMut(&Path, &[u8])) {
         let inner = self.inner.borrow();
         assert!(
-            inner.forgetful,
+            inner.is_without_history,
             "only a disk without history keeps its durable state current"
         );
         for (path, file) in &inner.base.names {
-            look(path, inner.base.files.get(file).map_or(&[], Vec::as_slice));
+            visit(path, inner.base.files.get(file).map_or(&[], Vec::as_slice));
         }
     }
 

@@ -125,7 +125,7 @@ pub fn replay<M: DiskMap + Send>(
 
 fn spawn_error(source: io::Error) -> OpenError {
     OpenError::Io {
-        doing: "start a thread to read",
+        action: "start a thread to read",
         path: "the log".into(),
         source,
     }

@@ -9,7 +9,7 @@ use super::{HandlerStage, Leader, LearnerHandler};
 use crate::history::History;
 use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
-use crate::sync::{self, LogLookup, SyncPlan};
+use crate::sync::{self, LogLookup, SyncMethod, SyncPlan};
 
 impl Leader {
     /// Handles the result of looking up a learner's last zxid in the log on disk.
@@ -28,7 +28,7 @@ impl Leader {
             && handler.stage == HandlerStage::Snapshot
         {
             handler.stream_from(zxid);
-            self.pump(history, link, out);
+            self.send_pending(history, link, out);
         }
     }
 
@@ -38,7 +38,7 @@ impl Leader {
             && handler.is_reading()
         {
             handler.on_history_sent(upto);
-            self.pump(history, link, out);
+            self.send_pending(history, link, out);
         }
     }
 
@@ -46,18 +46,18 @@ impl Leader {
     pub fn on_drained(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
         if let Some(handler) = self.handlers.get_mut(&link) {
             handler.on_drained();
-            self.pump(history, link, out);
+            self.send_pending(history, link, out);
         }
     }
 
     /// Sends each learner its pending proposals, commits and confirmation round. Call this at the end of a turn.
     pub fn flush(&mut self, history: &History, out: &mut Outbox) {
-        let base = self.base(history);
+        let commit_point = self.commit_point(history);
         let lacks_packets = |handler: &LearnerHandler| {
-            handler.sent < history.last() || handler.sent_commit < base || !handler.has_sent_new_leader
+            handler.sent < history.last() || handler.sent_commit < commit_point || !handler.has_sent_new_leader
         };
         for link in self.links_where(lacks_packets) {
-            self.pump(history, link, out);
+            self.send_pending(history, link, out);
         }
         self.send_round(out);
     }
@@ -76,7 +76,7 @@ impl Leader {
         let plan = if wants_snapshot || has_no_history {
             SyncPlan::Snap
         } else {
-            sync::decide(handler.last, self.base(history), history, handler.is_ringkeeper)
+            sync::decide(handler.last, self.commit_point(history), history, handler.is_ringkeeper)
         };
         self.follow_plan(history, link, plan, out);
     }
@@ -88,27 +88,27 @@ impl Leader {
             return self.close(link, reason, out);
         }
 
-        let base = self.base(history);
+        let commit_point = self.commit_point(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.sync_kind = plan.kind();
         let method = match plan {
             SyncPlan::Diff { after } => {
-                Probe::LeaderSendsDiff.reach_if(after < base);
+                Probe::LeaderSendsDiff.reach_if(after < commit_point);
                 handler.stream_from(after);
-                out.push(Action::send(link, Packet::Diff { last: base }));
-                "DIFF"
+                out.push(Action::send(link, Packet::Diff { last: commit_point }));
+                SyncMethod::Diff
             }
             SyncPlan::Trunc { last } => {
                 Probe::LeaderTruncatesLearner.reach();
                 handler.stream_from(last);
                 out.push(Action::send(link, Packet::Trunc { last }));
-                "TRUNC"
+                SyncMethod::Trunc
             }
             SyncPlan::Snap => {
                 Probe::LeaderSendsSnapshot.reach();
                 handler.stage = HandlerStage::Snapshot;
                 out.push(Action::SendSnapshot { link });
-                "SNAP"
+                SyncMethod::Snap
             }
             SyncPlan::LookUp => {
                 handler.stage = HandlerStage::Locating;
@@ -117,29 +117,29 @@ impl Leader {
             }
         };
 
-        out.push(Action::Tell(ZabEvent::Syncing {
+        out.push(Action::LogEvent(ZabEvent::Syncing {
             learner: handler.sid,
             from: handler.last,
             by: method,
         }));
-        self.pump(history, link, out);
+        self.send_pending(history, link, out);
     }
 
     /// Sends a learner what its window allows, and NEWLEADER once it has been sent the whole history.
-    fn pump(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
-        let base = self.base(history);
+    fn send_pending(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
+        let commit_point = self.commit_point(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         let learner = handler.sid;
-        let has_all = handler.pump(link, history, base, out);
+        let has_sent_all = handler.send_pending(link, history, commit_point, out);
 
         let starts_lagging = handler.is_serving && handler.is_reading() && !handler.is_lagging;
         if starts_lagging {
             handler.is_lagging = true;
             let at = handler.sent;
-            out.push(Action::Tell(ZabEvent::Lagging { learner, at }));
+            out.push(Action::LogEvent(ZabEvent::Lagging { learner, at }));
         }
 
-        if has_all && !handler.has_sent_new_leader {
+        if has_sent_all && !handler.has_sent_new_leader {
             handler.has_sent_new_leader = true;
             self.send_ensemble_id(link, learner, out);
             let packet = Packet::NewLeader {

@@ -10,7 +10,7 @@
 use ids::{Epoch, Zxid};
 use probe::Probe;
 
-use super::{HandlerStage, Leader, Phase};
+use super::{HandlerStage, HistoryEnd, Leader, Phase};
 use crate::history::History;
 use crate::message::LinkId;
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
@@ -39,6 +39,7 @@ impl Leader {
         }
 
         if self.phase != Phase::AwaitingPromises {
+            // The epoch already has its quorum.
             self.begin_sync(history, link, out);
         } else if let Some(current_epoch) = current_epoch
             && !abstains
@@ -53,8 +54,11 @@ impl Leader {
         let sid = handler.sid;
         let is_voter = !handler.is_observer && self.electorate.is_voter(sid);
 
-        let is_ahead = (current_epoch, handler.last) > self.elected_with;
-        if is_ahead {
+        let theirs = HistoryEnd {
+            current_epoch,
+            last: handler.last,
+        };
+        if theirs > self.elected_with {
             let is_joiner = is_voter && !self.electorate.committed().verifier().is_voter(sid);
             if !is_joiner {
                 Probe::LearnerAheadOfLeader.reach();
@@ -66,12 +70,12 @@ impl Leader {
 
         if is_voter {
             self.promised.insert(sid);
-            self.take_epoch(history, out);
+            self.adopt_epoch(history, out);
         }
     }
 
     /// Adopts the new epoch, if enough members have promised it.
-    pub(super) fn take_epoch(&mut self, history: &mut History, out: &mut Outbox) {
+    pub(super) fn adopt_epoch(&mut self, history: &mut History, out: &mut Outbox) {
         if self.phase != Phase::AwaitingPromises || !self.is_quorum(&self.promised) {
             return;
         }
@@ -82,8 +86,8 @@ impl Leader {
 
         self.phase = Phase::SavingCurrent;
         self.electorate.begin_versions(self.epoch);
-        self.settle_origin();
-        out.push(Action::Tell(ZabEvent::EpochBegins { epoch: self.epoch }));
+        self.choose_origin();
+        out.push(Action::LogEvent(ZabEvent::EpochBegins { epoch: self.epoch }));
         out.push(self.save_current_epoch());
 
         for link in self.links_where(|handler| handler.stage == HandlerStage::Promised) {

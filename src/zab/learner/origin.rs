@@ -19,6 +19,7 @@ impl Learner {
 
     /// Handles the leader's ENSEMBLE packet.
     pub(super) fn on_ensemble(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
+        // Until this member serves, the id is kept to be saved with the epoch.
         if self.stage != LearnerStage::Serving {
             self.leader_origin = Some(origin);
         }
@@ -32,10 +33,16 @@ impl Learner {
         if let Some(seed) = epochs.seed() {
             // The ensemble has run without this member, or the member has lost its record of taking part.
             self.abstains |= origin.decided().is_some_and(|id| id != seed);
-            self.refuses_across_restore(epochs, out);
+            self.stop_if_restore_mismatch(epochs, out);
             return;
         }
 
+        self.compare_ids(origin, epochs, out);
+    }
+
+    /// Leaves a leader whose ensemble id differs from this member's decided one. If this member's id is not decided, it
+    /// may now become so.
+    fn compare_ids(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
         let (Some(ours), Some(theirs)) = (epochs.origin.decided(), origin.id()) else {
             return self.save_decided_id(origin, epochs, out);
         };
@@ -43,7 +50,7 @@ impl Learner {
             return;
         }
         if origin.decided().is_some() {
-            out.push(Action::Refuse {
+            out.push(Action::KeepForeignData {
                 leader: self.leader,
                 ours,
                 theirs,
@@ -54,8 +61,8 @@ impl Learner {
         self.leave_other_ensemble(out);
     }
 
-    /// Ends the process, and returns true, if only one of this member and its leader has restored data.
-    pub(super) fn refuses_across_restore(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
+    /// Ends the process if this member was restored and its leader was not, or the reverse. Returns whether it did.
+    pub(super) fn stop_if_restore_mismatch(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
         let leader = self.leader;
         let leader_origin = self.leader_origin.unwrap_or_default();
         let their_seed = leader_origin.id().and_then(EnsembleId::seed);
@@ -80,8 +87,8 @@ impl Learner {
     /// Saves the id as decided once a quorum has it. This happens at most once per term.
     fn save_decided_id(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
         let is_ours = origin.decided().is_some() && epochs.origin.id() == origin.id();
-        if self.stage == LearnerStage::Serving && is_ours && !self.is_deciding {
-            self.is_deciding = true;
+        if self.stage == LearnerStage::Serving && is_ours && !self.has_saved_decided_id {
+            self.has_saved_decided_id = true;
             let epochs = Epochs { origin, ..epochs };
             out.push(Action::SaveEpochs { epochs, adopt: false });
         }

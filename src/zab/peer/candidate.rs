@@ -3,7 +3,7 @@
 //! - `newcomer`: an empty or damaged member abstains.
 //! - `founding`: an empty member that votes first waits for the other voters.
 //! - `yielding`: a member whose term has failed votes only for others.
-//! - `minority`: so does a member that hears no quorum.
+//! - `minority`: a member that hears no quorum also votes only for others.
 //!
 //! Invariant: a member is a candidate only if it neither abstains nor yields. If both apply, it abstains.
 
@@ -31,10 +31,10 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// Creates the state of a member that has heard no other. With `may_begin`, it may vote although it is empty.
-    pub fn new(may_begin: bool) -> Candidate {
+    /// Creates the state of a member that has heard no other. With `may_start_empty`, it may vote without data.
+    pub fn new(may_start_empty: bool) -> Candidate {
         Candidate {
-            newcomer: Newcomer::new(may_begin),
+            newcomer: Newcomer::new(may_start_empty),
             founding: Founding::default(),
             yielding: Yielding::default(),
             minority: Minority::default(),

@@ -150,11 +150,11 @@ impl Peer {
     /// # Panics
     /// If no save was requested.
     pub fn on_saved(&mut self, now: Millis, out: &mut Outbox) {
-        let before = self.local.epochs();
+        let previous = self.local.epochs();
         self.local.on_saved(out);
         match &mut self.role {
             Role::Leading { leader, .. } => leader.on_saved(self.local.history_mut(), now, out),
-            Role::Learning { learner, .. } => learner.on_saved(self.local.history(), before, now, out),
+            Role::Learning { learner, .. } => learner.on_saved(self.local.history(), previous, now, out),
             Role::Settling(_) | Role::Looking => {}
         }
         self.after_input(now, out);
@@ -217,7 +217,7 @@ impl Peer {
         self.role.forget_successor();
     }
 
-    /// Called when this member's state has turned out to be wrong. Ends its term, or withdraws its vote.
+    /// Called when this member's state has turned out to be damaged. Ends its term, or withdraws its vote.
     pub fn on_damage(&mut self, now: Millis, out: &mut Outbox) {
         self.local.mark_damaged();
         self.role.forget_successor();
@@ -327,21 +327,14 @@ impl Peer {
         self.candidate.note_answer(from, notification, &self.member);
 
         // End the term first, so that the notification is counted in the next election.
-        self.end_term_if_hopeless(from, notification, now, out);
+        self.end_term_if_it_cannot_begin(from, notification, now, out);
         if let Some(leader) = self.role.leader_mut()
             && notification.state == PeerState::Looking
         {
             leader.on_looking(from);
         }
 
-        let mut actions = Vec::new();
-        self.election.on_notification(from, notification, now, &mut actions);
-        if matches!(self.role, Role::Settling(_)) && self.election.state() == PeerState::Leading {
-            // The reply would report that this member still leads, and the others would keep joining it while its disk
-            // stalls.
-            actions.clear();
-        }
-        self.run_election_actions(actions, now, out);
+        self.pass_to_election(from, notification, now, out);
 
         if self.is_looking() && self.member.electorate().is_voter(from) {
             self.candidate
@@ -361,6 +354,20 @@ impl Peer {
 
         self.resign_if_abandoned(now, out);
         self.after_input(now, out);
+    }
+
+    /// Lets the election count or answer a notification.
+    fn pass_to_election(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
+        let mut actions = Vec::new();
+        self.election.on_notification(from, notification, now, &mut actions);
+
+        let has_just_resigned = matches!(self.role, Role::Settling(_)) && self.election.state() == PeerState::Leading;
+        if has_just_resigned {
+            // The reply would report that this member still leads, and the others would keep joining it while its disk
+            // stalls.
+            actions.clear();
+        }
+        self.run_election_actions(actions, now, out);
     }
 
     /// Handles another member's report about its data.
@@ -392,7 +399,7 @@ impl Peer {
             Role::Looking => self.start_election(now, out),
             Role::Leading { leader, .. } if !leader.is_active() => {
                 let reason = "another member has data, and this one has none";
-                out.push(Action::Tell(ZabEvent::Resigns { reason }));
+                out.push(Action::LogEvent(ZabEvent::Resigns { reason }));
                 self.end_term(None, out);
             }
             Role::Learning { learner, .. } => learner.abstain(),
@@ -401,7 +408,7 @@ impl Peer {
     }
 
     /// Ends the term if a notification shows that it cannot begin.
-    fn end_term_if_hopeless(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
+    fn end_term_if_it_cannot_begin(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
         match &mut self.role {
             Role::Leading { leader, support } => {
                 // That voter joins when it gets our reply, and a successor waits for it only briefly anyway.

@@ -44,7 +44,8 @@ impl LookingVoter {
         now <= self.last_heard.plus(2 * looked_ms).plus(suspect_ms)
     }
 
-    /// Returns whether it has looked for longer than every voter does when it starts.
+    /// Returns whether it has kept looking for a suspect timeout. A voter that has only restarted finds its
+    /// leader sooner.
     fn finds_no_leader(&self, suspect_ms: i64) -> bool {
         self.last_heard >= self.first_heard.plus(suspect_ms)
     }
@@ -114,7 +115,7 @@ impl JoinCheck<'_> {
             return Some("another voter is looking for a leader");
         }
 
-        if !self.may_wait_in_vain() {
+        if !self.may_wait_forever() {
             return None;
         }
         if !is_looking_voter || notification.vote.is_abstention() {
@@ -148,7 +149,7 @@ impl JoinCheck<'_> {
     }
 
     /// Returns whether the learner waits for a connection, or for other voters, that may never come.
-    fn may_wait_in_vain(&self) -> bool {
+    fn may_wait_forever(&self) -> bool {
         if self.learner.is_dialling() {
             return true;
         }

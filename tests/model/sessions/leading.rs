@@ -23,7 +23,7 @@ impl Sessions {
             }
             Request::Revalidate { conn, after_sync } => {
                 if after_sync {
-                    state.follower(member).maybe_queued = false;
+                    state.follower(member).may_have_queued_writes = false;
                 }
                 self.on_revalidate(state, member, conn);
             }
@@ -40,6 +40,7 @@ impl Sessions {
         }
     }
 
+    /// Gives the session to `member` unless this is a superseded move, and replies now or after the next commit.
     fn on_revalidate(&self, state: &mut State, member: u8, conn: u8) {
         let is_refused = !state.leader.is_zookeeper && self.refuses_move(state, conn, state.leader.log.len());
         if !is_refused {

@@ -7,12 +7,20 @@ fn restart_damaged(world: &mut World, sid: u64) {
     let epochs = world.nodes[&sid].peer.epochs();
     world.kill(sid);
     world.down.remove(&sid);
-    world.add(sid, config(3), None, epochs, Vec::new());
+    world.add(sid, config(3), epochs, Vec::new());
     world.node(sid).peer.start_damaged();
 }
 
 fn snapshots_sent(world: &World, leader: u64) -> usize {
-    world.count_events(leader, |event| matches!(event, ZabEvent::Syncing { by: "SNAP", .. }))
+    world.count_events(leader, |event| {
+        matches!(
+            event,
+            ZabEvent::Syncing {
+                by: SyncMethod::Snap,
+                ..
+            }
+        )
+    })
 }
 
 /// The damaged member and the one that lags are a quorum, and neither has the write.
@@ -105,7 +113,7 @@ fn a_member_that_reloads_its_state_keeps_its_vote() {
         world.act(reloaded, |peer, _, _| peer.request_reload());
         world.run(3000);
         assert_eq!(world.leader(), 3);
-        assert_eq!(world.nodes[&reloaded].idled, 1);
+        assert_eq!(world.nodes[&reloaded].serving_stops, 1);
 
         world.assert_all_have(last);
     }
@@ -125,7 +133,7 @@ fn a_term_that_ends_with_the_input_that_activates_it_is_not_announced() {
     world.act(1, |peer, _, _| peer.request_reload());
     assert!(world.step_disk(1));
     assert_eq!(world.nodes[&1].serving, ServingState::Idle);
-    assert_eq!(world.nodes[&1].idled, 0);
+    assert_eq!(world.nodes[&1].serving_stops, 0);
 
     world.resume_disk(1);
     world.run(1000);

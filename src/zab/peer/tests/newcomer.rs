@@ -5,6 +5,11 @@ use super::*;
 /// The epochs that a leader skips when it needs a founder's vote.
 const SKIPPED_EPOCHS: u32 = 8192;
 
+/// The ensemble of the members that have data.
+const ENSEMBLE: EnsembleId = EnsembleId::new(7);
+/// A second ensemble, whose data must not mix with that of [`ENSEMBLE`].
+const OTHER_ENSEMBLE: EnsembleId = EnsembleId::new(8);
+
 /// The epochs of an empty member that an operator has allowed to vote.
 const FOUNDER: Epochs = Epochs {
     accepted: Epoch::new(0),
@@ -13,26 +18,27 @@ const FOUNDER: Epochs = Epochs {
 };
 
 /// Returns the epochs of a member that has adopted `epoch` in the ensemble `id`.
-fn epochs_of(id: u64, epoch: u32) -> Epochs {
+fn epochs_of(id: EnsembleId, epoch: u32) -> Epochs {
     let epoch = Epoch::new(epoch);
     Epochs {
         accepted: epoch,
         current: epoch,
-        origin: DataOrigin::Decided(EnsembleId::new(id)),
+        origin: DataOrigin::Decided(id),
     }
 }
 
-fn restarted_as(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
+/// Restarts a member with this state on its disk.
+fn restart_with(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
     world.kill(sid);
     world.down.remove(&sid);
     let config = config(world.nodes.len() as u64);
-    world.add(sid, config, None, epochs, log);
+    world.add(sid, config, epochs, log);
 }
 
 /// Returns three members, of which 2 and 3 are wiped.
 fn with_two_wiped() -> World {
     let mut world = World::new(3);
-    world.add(1, config(3), None, epochs_of(7, 4), [zxid(4, 1), zxid(4, 2)].into());
+    world.add(1, config(3), epochs_of(ENSEMBLE, 4), vec![zxid(4, 1), zxid(4, 2)]);
     world
 }
 
@@ -56,13 +62,16 @@ fn empty_members_abstain_if_another_has_data() {
         );
     }
 
-    restarted_as(&mut world, 2, FOUNDER, Vec::new());
+    restart_with(&mut world, 2, FOUNDER, Vec::new());
     world.run(3000);
     assert_eq!(world.leader(), 1);
 
     for sid in 1..=3 {
         assert_eq!(world.nodes[&sid].log.last(), Some(&zxid(4, 2)), "member {sid}");
-        assert_eq!(world.nodes[&sid].peer.epochs(), epochs_of(7, 4 + SKIPPED_EPOCHS + 1));
+        assert_eq!(
+            world.nodes[&sid].peer.epochs(),
+            epochs_of(ENSEMBLE, 4 + SKIPPED_EPOCHS + 1)
+        );
     }
 }
 
@@ -72,11 +81,11 @@ fn empty_members_abstain_if_another_has_data() {
 fn a_member_with_an_epoch_votes_even_with_an_empty_log() {
     let mut world = World::new(3);
     let tentative = Epochs {
-        origin: DataOrigin::Tentative(EnsembleId::new(7)),
-        ..epochs_of(7, 1)
+        origin: DataOrigin::Tentative(ENSEMBLE),
+        ..epochs_of(ENSEMBLE, 1)
     };
-    world.add(3, config(3), None, epochs_of(7, 1), Vec::new());
-    world.add(2, config(3), None, tentative, Vec::new());
+    world.add(3, config(3), epochs_of(ENSEMBLE, 1), Vec::new());
+    world.add(2, config(3), tentative, Vec::new());
     world.run(3000);
 
     assert!((1..=3).all(|sid| is_serving(&world, sid)));
@@ -88,7 +97,7 @@ fn one_wiped_member_of_three_comes_back_by_itself() {
     world.propose(1);
     world.settle();
 
-    restarted_as(&mut world, 1, Epochs::default(), Vec::new());
+    restart_with(&mut world, 1, Epochs::default(), Vec::new());
     world.run(2000);
     assert_eq!(world.nodes[&1].log, world.nodes[&3].log);
     assert!(is_serving(&world, 1));
@@ -108,13 +117,17 @@ fn a_member_with_data_refuses_another_ensemble() {
 
     let log = vec![zxid(4, 1), zxid(4, 2)];
     world.down.remove(&1);
-    world.add(1, config(3), None, epochs_of(7, 4), log.clone());
+    world.add(1, config(3), epochs_of(ENSEMBLE, 4), log.clone());
     world.run(3000);
     assert_eq!(world.refused, [1].into());
     assert_eq!(world.nodes[&1].log, log, "nothing was changed");
-    assert_eq!(world.nodes[&1].peer.epochs(), epochs_of(7, 4), "nothing was changed");
+    assert_eq!(
+        world.nodes[&1].peer.epochs(),
+        epochs_of(ENSEMBLE, 4),
+        "nothing was changed"
+    );
     assert_eq!(world.leader(), 3, "the others go on");
-    assert_eq!(world.nodes[&3].idled, 0, "without a pause");
+    assert_eq!(world.nodes[&3].serving_stops, 0, "without a pause");
 }
 
 /// Regression: a server of another ensemble was elected because it had the latest epoch, which would have stopped all
@@ -123,9 +136,9 @@ fn a_member_with_data_refuses_another_ensemble() {
 fn a_foreign_member_is_not_elected_despite_a_newer_history() {
     let mut world = World::new(3);
     for sid in [2, 3] {
-        world.add(sid, config(3), None, epochs_of(8, 2), [zxid(2, 1)].into());
+        world.add(sid, config(3), epochs_of(OTHER_ENSEMBLE, 2), vec![zxid(2, 1)]);
     }
-    world.add(1, config(3), None, epochs_of(7, 40), [zxid(40, 1)].into());
+    world.add(1, config(3), epochs_of(ENSEMBLE, 40), vec![zxid(40, 1)]);
     world.run(3000);
 
     assert_eq!(world.leader(), 3);
@@ -138,7 +151,7 @@ fn members_without_an_id_agree_on_one() {
     let mut world = World::new(3);
     let old = epochs_without_id(2);
     for sid in 1..=3 {
-        world.add(sid, config(3), None, old, [zxid(2, 1)].into());
+        world.add(sid, config(3), old, vec![zxid(2, 1)]);
     }
     world.run(1000);
 
@@ -203,7 +216,7 @@ fn founders_do_not_wait_for_absent_voters() {
     let mut world = World::new(3);
 
     for sid in 1..=2 {
-        world.add(sid, config(3), None, FOUNDER, Vec::new());
+        world.add(sid, config(3), FOUNDER, Vec::new());
     }
     world.kill(3);
     world.run(10);
@@ -218,7 +231,7 @@ fn each_recovery_with_a_founder_skips_epochs() {
 
     world.kill(3);
     for recoveries in 1..=2 {
-        restarted_as(&mut world, 2, FOUNDER, Vec::new());
+        restart_with(&mut world, 2, FOUNDER, Vec::new());
         world.run(5000);
         assert_eq!(world.leader(), 1);
         assert_eq!(
@@ -231,7 +244,7 @@ fn each_recovery_with_a_founder_skips_epochs() {
 #[test]
 fn a_founder_that_joins_a_running_ensemble_does_not_change_its_epoch() {
     let mut world = started(3);
-    restarted_as(&mut world, 1, FOUNDER, Vec::new());
+    restart_with(&mut world, 1, FOUNDER, Vec::new());
     world.run(2000);
     assert!(is_serving(&world, 1));
     assert_eq!(world.nodes[&1].peer.epochs().current, Epoch::new(1));
@@ -264,13 +277,13 @@ fn a_leader_with_data_does_not_yield_to_empty_voters() {
     let mut world = with_two_wiped();
 
     for sid in 2..=3 {
-        world.add(sid, config(3), None, FOUNDER, Vec::new());
+        world.add(sid, config(3), FOUNDER, Vec::new());
     }
-    world.blocked.insert(1);
+    world.quorum_port_blocked.insert(1);
     world.run(5000);
     assert!((1..=3).all(|sid| !is_serving(&world, sid)));
 
-    world.blocked.clear();
+    world.quorum_port_blocked.clear();
     world.run(3000);
     assert_eq!(world.leader(), 1);
 }
@@ -279,15 +292,15 @@ fn a_leader_with_data_does_not_yield_to_empty_voters() {
 #[test]
 fn a_leader_that_members_with_data_elected_skips_no_epochs() {
     let mut world = World::new(3);
-    world.add(1, config(3), None, FOUNDER, Vec::new());
+    world.add(1, config(3), FOUNDER, Vec::new());
     for sid in 2..=3 {
-        world.add(sid, config(3), None, epochs_of(7, 4), [zxid(4, 1)].into());
+        world.add(sid, config(3), epochs_of(ENSEMBLE, 4), vec![zxid(4, 1)]);
     }
-    world.blocked.insert(3);
+    world.quorum_port_blocked.insert(3);
     world.run(10);
 
     // The founder's hello arrives first.
-    world.blocked.clear();
+    world.quorum_port_blocked.clear();
     world.run(1000);
     assert_eq!(world.leader(), 3);
     assert_eq!(world.nodes[&3].peer.epochs().current, Epoch::new(5));
@@ -302,7 +315,7 @@ fn a_recovery_skips_epochs_even_if_the_founder_has_promised_one() {
         accepted: Epoch::new(1),
         ..FOUNDER
     };
-    restarted_as(&mut world, 2, founder, Vec::new());
+    restart_with(&mut world, 2, founder, Vec::new());
     world.run(5000);
 
     assert_eq!(world.leader(), 1);
