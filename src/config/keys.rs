@@ -118,6 +118,7 @@ pub enum KeySupport {
     Never(&'static str),
 }
 
+/// Reasons why a setting has no effect, which several topics share.
 const RELOADED: &str = "key stores and trust stores are always reloaded when they change";
 const SYNC: &str = "the synchronization of followers and observers cannot be tuned yet";
 

@@ -44,8 +44,8 @@ pub struct MemberTls {
     pub takes_plain: bool,
     /// `ssl.quorum.hostnameVerification`: the certificate of a member that we dial must name its host. Default true.
     pub checks_servers: bool,
-    /// `ssl.quorum.clientHostnameVerification`, if `checks_servers` is true: the same for members that dial us. Default
-    /// true.
+    /// `ssl.quorum.clientHostnameVerification`: the certificate of a member that dials us must name its host. Default
+    /// true, but always false without `checks_servers`.
     pub checks_clients: bool,
     /// `ssl.quorum.allowReverseDnsLookup`. Default true.
     pub reverse_dns: ReverseDns,

@@ -52,7 +52,7 @@ fn mounted(kind: &str, options: &[&str]) -> Volume {
 }
 
 /// Returns a well-configured host with eight CPUs. A member's replica, link and log poll on CPUs 1, 2 and 3.
-fn sound() -> Setup {
+fn tuned_host() -> Setup {
     Setup {
         online: (0..8).collect(),
         isolated: Some(vec![1, 2, 3]),
@@ -101,7 +101,7 @@ fn only_problem(setup: &Setup) -> (Knob, KnobProblem) {
 fn volume_problem(volume: Volume) -> (Knob, KnobProblem) {
     only_problem(&Setup {
         volumes: vec![volume],
-        ..sound()
+        ..tuned_host()
     })
 }
 
@@ -112,7 +112,7 @@ fn assert_fix_starts_with(problem: &KnobProblem, command: &str) {
 
 #[test]
 fn on_a_sound_host_every_knob_is_right() {
-    for knob in knobs_on(&Machine::uniform(8), &sound()) {
+    for knob in knobs_on(&Machine::uniform(8), &tuned_host()) {
         assert_eq!(knob.verdict, KnobStatus::Right, "{knob:?}");
     }
 }
@@ -142,7 +142,7 @@ fn what_cannot_be_read_is_unknown_and_never_right() {
 fn polling_cpus_should_be_isolated_if_there_are_enough() {
     let setup = Setup {
         isolated: Some(vec![1]),
-        ..sound()
+        ..tuned_host()
     };
     let (knob, problem) = only_problem(&setup);
 
@@ -154,12 +154,12 @@ fn polling_cpus_should_be_isolated_if_there_are_enough() {
         problem.fix
     );
 
-    let two = Setup {
+    let two_cpus = Setup {
         online: vec![0, 1],
         isolated: Some(vec![]),
-        ..sound()
+        ..tuned_host()
     };
-    let knobs = knobs_on(&Machine::uniform(2), &two);
+    let knobs = knobs_on(&Machine::uniform(2), &two_cpus);
     let isolation = knobs.iter().find(|knob| knob.name == "CPU isolation").unwrap();
 
     assert_eq!(isolation.verdict, KnobStatus::Right);
@@ -174,7 +174,10 @@ fn isolated_cpus_that_the_server_is_not_bound_to_are_named() {
         node: 0,
     });
     let interrupts = Some(vec![interrupt(NVME_INTERRUPT, "nvme0q1", &[6])]);
-    let setup = Setup { interrupts, ..sound() };
+    let setup = Setup {
+        interrupts,
+        ..tuned_host()
+    };
     let (knob, problem) = problem_on(&Machine::new(cpus.to_vec(), None), &setup);
 
     assert_eq!(
@@ -186,7 +189,7 @@ fn isolated_cpus_that_the_server_is_not_bound_to_are_named() {
 
 #[test]
 fn a_governor_that_saves_power_is_slow_to_wake() {
-    let mut setup = sound();
+    let mut setup = tuned_host();
     setup.governors[2].1 = "powersave".to_owned();
     let (knob, problem) = only_problem(&setup);
     assert_eq!(knob.found, "powersave on CPU 2");
@@ -202,7 +205,7 @@ fn the_disk_interrupts_the_logs_cpu_and_no_other_device_does() {
         ];
         only_problem(&Setup {
             interrupts: Some(interrupts.to_vec()),
-            ..sound()
+            ..tuned_host()
         })
     };
     let (knob, problem) = with_interrupts_on(1, 0);
@@ -232,7 +235,7 @@ fn cpus_on_several_nodes_are_named() {
     let setup = Setup {
         isolated: Some((1..8).collect()),
         interrupts,
-        ..sound()
+        ..tuned_host()
     };
     let machine = Machine::new(cpus, None);
     let wrong_knobs = |serving_cores| {
@@ -255,7 +258,7 @@ fn cpus_on_several_nodes_are_named() {
 #[test]
 fn a_quota_below_the_cpus_allowed_stops_threads() {
     let machine = Machine::new(Machine::uniform(8).cpus().to_vec(), Some(2));
-    let (knob, problem) = problem_on(&machine, &sound());
+    let (knob, problem) = problem_on(&machine, &tuned_host());
     assert_eq!(knob.name, "CPU quota");
     assert_eq!(problem.shows_in, Some(ProbeMetric::SleepLate));
 }
@@ -293,7 +296,7 @@ fn each_unsuitable_file_system_has_its_risk() {
 
     let setup = Setup {
         volumes: vec![mounted("f2fs", &["relatime"])],
-        ..sound()
+        ..tuned_host()
     };
     let knobs = knobs_on(&Machine::uniform(8), &setup);
 
@@ -344,7 +347,7 @@ fn both_kinds_of_write_cache_are_explained() {
         volume.disks[0].write_cache = Some(cache.to_owned());
         let setup = Setup {
             volumes: vec![volume],
-            ..sound()
+            ..tuned_host()
         };
         let knobs = knobs_on(&Machine::uniform(8), &setup);
         let knob = knobs
@@ -360,7 +363,7 @@ fn both_kinds_of_write_cache_are_explained() {
 fn huge_pages_for_all_are_wrong_unless_the_server_declines() {
     let setup = Setup {
         huge_pages: choice("always", &["always", "never"]),
-        ..sound()
+        ..tuned_host()
     };
     let (knob, _) = only_problem(&setup);
 
@@ -379,7 +382,7 @@ fn huge_pages_for_all_are_wrong_unless_the_server_declines() {
 fn swap_and_a_slow_clock_are_wrong() {
     let setup = Setup {
         swaps: Some(vec!["/swapfile".to_owned()]),
-        ..sound()
+        ..tuned_host()
     };
     let (knob, _) = only_problem(&setup);
 
@@ -387,37 +390,37 @@ fn swap_and_a_slow_clock_are_wrong() {
 
     let setup = Setup {
         clock: choice("hpet", &["tsc", "hpet"]),
-        ..sound()
+        ..tuned_host()
     };
-    let (knob, slow) = only_problem(&setup);
+    let (knob, problem) = only_problem(&setup);
 
     assert_eq!(knob.found, "hpet");
-    assert_eq!(slow.shows_in, Some(ProbeMetric::Clock));
-    assert_fix_starts_with(&slow, "echo tsc | ");
+    assert_eq!(problem.shows_in, Some(ProbeMetric::Clock));
+    assert_fix_starts_with(&problem, "echo tsc | ");
 
     let setup = Setup {
         clock: choice("hpet", &["hpet"]),
-        ..sound()
+        ..tuned_host()
     };
-    let (_, distrusted) = only_problem(&setup);
+    let (_, problem) = only_problem(&setup);
 
-    assert!(distrusted.fix.contains("dmesg"), "{}", distrusted.fix);
+    assert!(problem.fix.contains("dmesg"), "{}", problem.fix);
 }
 
 #[test]
 fn queues_hold_what_the_listener_asks_for() {
     let setup = Setup {
         accept_queue_max: Some(128),
-        ..sound()
+        ..tuned_host()
     };
-    let (knob, short) = only_problem(&setup);
+    let (knob, problem) = only_problem(&setup);
 
     assert_eq!(knob.found, "128 connections, the server asks for 4096");
-    assert_eq!(short.fix, "sudo sysctl -w net.core.somaxconn=4096");
+    assert_eq!(problem.fix, "sudo sysctl -w net.core.somaxconn=4096");
 
     let setup = Setup {
         syn_cookies: Some(0),
-        ..sound()
+        ..tuned_host()
     };
     let (knob, _) = only_problem(&setup);
 
@@ -428,7 +431,7 @@ fn queues_hold_what_the_listener_asks_for() {
 fn idle_virtual_cpus_should_poll_before_halting() {
     let setup = Setup {
         halt_poll_ns: Some(0),
-        ..sound()
+        ..tuned_host()
     };
     let (knob, problem) = only_problem(&setup);
 
@@ -438,7 +441,7 @@ fn idle_virtual_cpus_should_poll_before_halting() {
     let physical = Setup {
         halt_poll_ns: Some(0),
         is_virtual: Some(false),
-        ..sound()
+        ..tuned_host()
     };
 
     for knob in knobs_on(&Machine::uniform(8), &physical) {
@@ -450,25 +453,25 @@ fn idle_virtual_cpus_should_poll_before_halting() {
 fn high_steal_time_advises_against_polling() {
     let stolen = Setup {
         stolen_permille: Some(12),
-        ..sound()
+        ..tuned_host()
     };
-    let (knob, polling) = only_problem(&stolen);
+    let (knob, problem) = only_problem(&stolen);
 
     assert_eq!(
         knob.found,
         "the hypervisor gave 1.2 % of the CPU time to other machines"
     );
-    assert!(polling.fix.contains("ringkeeper.spin=0"), "{polling:?}");
+    assert!(problem.fix.contains("ringkeeper.spin=0"), "{problem:?}");
 
     let setup = Setup {
         online: vec![0, 1],
         isolated: Some(vec![]),
         ..stolen
     };
-    let (_, sleeping) = problem_on(&Machine::uniform(2), &setup);
+    let (_, problem) = problem_on(&Machine::uniform(2), &setup);
 
     assert_eq!(
-        sleeping.fix, "use a machine with dedicated CPUs",
+        problem.fix, "use a machine with dedicated CPUs",
         "one executor does not poll"
     );
 }

@@ -20,6 +20,7 @@ fn dedicated(machine: &Machine) -> Plan {
     plan(machine, &member("dedicated")).unwrap()
 }
 
+/// Returns the options of a member with `count` serving cores.
 fn serving(count: usize, layout: &str) -> PlanOptions {
     PlanOptions {
         serving_cores: Some(count),
@@ -27,6 +28,7 @@ fn serving(count: usize, layout: &str) -> PlanOptions {
     }
 }
 
+/// Adds other servers' claims on `cores` to `options`.
 fn claimed(cores: &[usize], options: PlanOptions) -> PlanOptions {
     PlanOptions {
         neighbors: Neighbors::Visible {
@@ -34,6 +36,11 @@ fn claimed(cores: &[usize], options: PlanOptions) -> PlanOptions {
         },
         ..options
     }
+}
+
+/// Returns a machine with 64 CPUs, of which its control group may use `quota_cpus`.
+fn large_with_quota(quota_cpus: usize) -> Machine {
+    Machine::new(Machine::uniform(64).cpus().to_vec(), Some(quota_cpus))
 }
 
 fn is_unpinned_and_sleeps(plan: &Plan) -> bool {
@@ -61,6 +68,7 @@ fn with_nodes(nodes: usize, cores: usize, cores_per_cache: usize) -> Machine {
     Machine::new((0..2 * cores).map(cpu).collect(), None)
 }
 
+/// Returns the CPUs of the pinned executors, in the plan's order: replica, link, log, and then those that serve.
 fn pins(plan: &Plan) -> Vec<usize> {
     plan.executors.iter().filter_map(Executor::own_cpu).collect()
 }
@@ -182,9 +190,8 @@ fn dedicated_roles_share_a_cache_when_one_is_wide_enough() {
 
 #[test]
 fn a_quota_counts_as_the_machines_size() {
-    let cpus = Machine::uniform(64).cpus().to_vec();
-    assert!(auto(&Machine::new(cpus.clone(), Some(2))).is_single());
-    assert_eq!(dedicated(&Machine::new(cpus, Some(6))).executors.len(), 6);
+    assert!(auto(&large_with_quota(2)).is_single());
+    assert_eq!(dedicated(&large_with_quota(6)).executors.len(), 6);
 }
 
 #[test]
@@ -329,15 +336,12 @@ fn serving_cores_take_whole_cores_first_and_siblings_of_polling_cpus_last() {
 #[test]
 fn serving_cores_are_limited_by_the_usable_cpus() {
     let error = |machine: &Machine, count| plan(machine, &serving(count, "auto")).unwrap_err().to_string();
-    let eight = "found 6; allowed: at most 5, because this process can use 8 CPUs, and the other roles take 3";
-    assert_eq!(error(&Machine::uniform(8), 6), eight);
-    assert_eq!(
-        error(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(8)), 6),
-        eight
-    );
+    let on_eight_cpus = "found 6; allowed: at most 5, because this process can use 8 CPUs, and the other roles take 3";
+    assert_eq!(error(&Machine::uniform(8), 6), on_eight_cpus);
+    assert_eq!(error(&large_with_quota(8), 6), on_eight_cpus);
 
-    let small = "found 2; allowed: 1, because more need at least 4 CPUs, and this process can use 3";
-    assert_eq!(error(&Machine::uniform(3), 2), small);
+    let on_three_cpus = "found 2; allowed: 1, because more need at least 4 CPUs, and this process can use 3";
+    assert_eq!(error(&Machine::uniform(3), 2), on_three_cpus);
     assert!(plan(&Machine::uniform(8), &serving(0, "auto")).is_err());
     assert!(plan(&Machine::uniform(1), &serving(1, "auto")).unwrap().is_single());
 }
@@ -392,7 +396,7 @@ fn dedicated_avoids_claimed_cores_if_it_can_and_is_always_pinned() {
 
 #[test]
 fn under_a_quota_the_default_is_unpinned() {
-    let plan = auto(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(6)));
+    let plan = auto(&large_with_quota(6));
     assert!(is_unpinned_and_sleeps(&plan), "{plan}");
     assert_eq!(plan.executors.len(), 4, "{plan}");
     assert!(
@@ -412,11 +416,8 @@ fn in_a_container_the_default_is_pinned_only_in_a_cpu_set_with_no_room_for_a_sec
     };
 
     let all_cpus = Neighbors::Hidden { has_cpu_set: false };
-    assert!(is_unpinned_and_sleeps(&plan_among(
-        &all_cpus,
-        Machine::uniform(4),
-        "auto"
-    )));
+    let auto_on_all_cpus = plan_among(&all_cpus, Machine::uniform(4), "auto");
+    assert!(is_unpinned_and_sleeps(&auto_on_all_cpus));
     assert_eq!(
         pins(&plan_among(&all_cpus, Machine::uniform(4), "dedicated")),
         [1, 2, 3, 0]

@@ -65,30 +65,31 @@ impl Replacement {
     /// Replaces the matches in `text`. Returns `None` if the pattern matches and the template is invalid.
     pub fn apply(&self, text: &str) -> Option<String> {
         let mut out = String::new();
-        let mut copied = 0;
-        let mut from = 0;
+        let mut copied_len = 0;
+        let mut search_from = 0;
         // Unlike the `regex` crate, Java also replaces an empty match that directly follows another match.
-        while let Some(groups) = self.pattern.captures_at(text, from) {
+        while let Some(groups) = self.pattern.captures_at(text, search_from) {
             let found = groups.get_match();
-            out += &text[copied..found.start()];
+            out += &text[copied_len..found.start()];
             let group = |index| groups.get(index).map_or("", |group| group.as_str());
             for piece in self.template.as_ref()? {
                 out += piece.text(group);
             }
-            copied = found.end();
+            copied_len = found.end();
             if !self.is_global {
                 break;
             }
 
-            from = copied;
+            search_from = copied_len;
+            // Step over one character, or the same empty match would be found again.
             if found.is_empty() {
-                let Some(next) = text[copied..].chars().next() else {
+                let Some(next) = text[copied_len..].chars().next() else {
                     break;
                 };
-                from += next.len_utf8();
+                search_from += next.len_utf8();
             }
         }
-        Some(out + &text[copied..])
+        Some(out + &text[copied_len..])
     }
 }
 
@@ -119,7 +120,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
     let mut out = String::new();
     let mut rest = pattern;
     // Character classes nest.
-    let mut depth = 0usize;
+    let mut class_depth = 0usize;
     while let Some(next) = rest.chars().next() {
         rest = &rest[next.len_utf8()..];
         match next {
@@ -130,19 +131,19 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
                     .into_iter()
                     .find(|start| rest.starts_with(start))
                     .unwrap_or_default();
-                depth += 1;
+                class_depth += 1;
                 rest = &rest[start.len()..];
                 out.push('[');
                 out.push_str(start);
             }
-            ']' if depth > 0 => {
-                depth -= 1;
+            ']' if class_depth > 0 => {
+                class_depth -= 1;
                 out.push(']');
             }
             // `[[:alpha:]]`, `~~` and `--` are operators only in the `regex` crate.
-            ':' | '~' if depth > 0 => out.extend(['\\', next]),
-            '-' if depth > 0 && rest.starts_with('-') => return Err(unsupported("-- in a class")),
-            '*' | '+' | '?' | '}' if depth == 0 && rest.starts_with('+') => {
+            ':' | '~' if class_depth > 0 => out.extend(['\\', next]),
+            '-' if class_depth > 0 && rest.starts_with('-') => return Err(unsupported("-- in a class")),
+            '*' | '+' | '?' | '}' if class_depth == 0 && rest.starts_with('+') => {
                 return Err(unsupported("possessive quantifier"));
             }
             _ => out.push(next),

@@ -125,10 +125,8 @@ impl PrincipalMapping {
             Some(host) => vec![realm, first, host],
             None => vec![realm, first],
         };
-        let outcome = self
-            .rules
-            .iter()
-            .find_map(|rule| rule.apply(&parts, self.realm.as_deref()));
+        let default_realm = self.realm.as_deref();
+        let outcome = self.rules.iter().find_map(|rule| rule.apply(&parts, default_realm));
         let Some(Outcome::Mapped(mut identity)) = outcome else {
             return Some(name.to_owned());
         };
@@ -247,7 +245,7 @@ mod tests {
             "a result that contains @ is rejected"
         );
 
-        for wrong in [
+        for invalid in [
             "default",
             "RULE:[1:$1",
             "RULE:[x:$1]",
@@ -255,7 +253,7 @@ mod tests {
             "RULE:[1:$1]s/a/b",
             "RULE:[1:$1]s/a/b/x",
         ] {
-            assert!(PrincipalMapping::new(wrong).is_err(), "{wrong}");
+            assert!(PrincipalMapping::new(invalid).is_err(), "{invalid}");
         }
     }
 }

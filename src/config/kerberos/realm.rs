@@ -77,8 +77,14 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
         let is_conf = name.ends_with(".conf") && !name.starts_with('.');
         path.is_file() && (is_plain || is_conf)
     };
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(is_included).collect();
+    let Ok(entries) = fs::read_dir(dir) else {
+        return Vec::new();
+    };
+    let mut files: Vec<PathBuf> = entries
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(is_included)
+        .collect();
     files.sort_unstable();
     files
 }

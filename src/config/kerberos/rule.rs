@@ -12,7 +12,8 @@ use regex::Regex;
 
 use super::java_regex::{self, PatternError, Piece, Replacement};
 
-/// The line ends of Java's `.` and `$`, which are more than ours. A name that contains one is not mapped.
+/// The line ends of Java's `.` and `$`, of which the `regex` crate knows only the first. A name that contains one is
+/// not mapped.
 const JAVA_LINE_ENDS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
 
 /// Why a rule cannot be parsed.
@@ -94,8 +95,9 @@ impl Rule {
     pub fn apply(&self, parts: &[&str], default_realm: Option<&str>) -> Option<Outcome> {
         match self {
             Rule::Default => {
-                let is_default_realm = default_realm == Some(parts[0]);
-                is_default_realm.then(|| Outcome::Mapped(parts[1].to_owned()))
+                let realm = parts[0];
+                let first_component = parts[1];
+                (default_realm == Some(realm)).then(|| Outcome::Mapped(first_component.to_owned()))
             }
             Rule::Custom(rule) => rule.apply(parts),
         }

@@ -18,11 +18,11 @@ mod membership;
 mod merge;
 
 /// A temporary directory that contains a zoo.cfg.
-struct Folder(tempfile::TempDir);
+struct ConfigDir(tempfile::TempDir);
 
-impl Folder {
-    fn with(text: &str) -> Folder {
-        let folder = Folder(tempfile::tempdir().unwrap());
+impl ConfigDir {
+    fn new(text: &str) -> ConfigDir {
+        let folder = ConfigDir(tempfile::tempdir().unwrap());
         fs::write(folder.file(), text).unwrap();
         folder
     }
@@ -68,13 +68,15 @@ impl Folder {
 /// The minimal valid zoo.cfg.
 const MINIMAL: &str = "dataDir=/d\nclientPort=2181\n";
 
+const NO_WARNINGS: [&str; 0] = [];
+
 /// Creates a directory whose zoo.cfg is the minimal one, followed by `lines`.
-fn with(lines: &str) -> Folder {
-    Folder::with(&format!("{MINIMAL}{lines}\n"))
+fn minimal_with(lines: &str) -> ConfigDir {
+    ConfigDir::new(&format!("{MINIMAL}{lines}\n"))
 }
 
 fn problems(lines: &str) -> Vec<String> {
-    with(lines).problems(&[])
+    minimal_with(lines).problems(&[])
 }
 
 /// Asserts that there is exactly one diagnostic, and that it starts with `expected`.
@@ -85,7 +87,7 @@ fn assert_only(found: &[String], expected: &str) {
 }
 
 fn config(lines: &str, defines: &[&str]) -> Config {
-    with(lines).config(defines)
+    minimal_with(lines).config(defines)
 }
 
 #[test]
@@ -151,7 +153,7 @@ fn purging_is_on_unless_it_is_switched_off() {
 
 #[test]
 fn the_sample_file_of_zookeeper_is_read() {
-    let folder = Folder::with("");
+    let folder = ConfigDir::new("");
     // Avoid the sample's own dataDir, where the host may have real data.
     let text = format!(
         "# The number of milliseconds of each tick\ntickTime=2000\ninitLimit=10\nsyncLimit=5\n\
@@ -163,7 +165,7 @@ fn the_sample_file_of_zookeeper_is_read() {
     assert_eq!(folder.config(&[]).ensemble.session_timeout_max_ms, 40_000);
     assert_eq!(
         folder.warnings(&[]),
-        [""; 0],
+        NO_WARNINGS,
         "settings that only members need cause no warning"
     );
 }
@@ -171,7 +173,7 @@ fn the_sample_file_of_zookeeper_is_read() {
 #[test]
 fn all_problems_are_reported_in_line_order() {
     let text = "tickTime=0\nmaxClientCnxns=many\nclientPort=65536\nringkeeper.layuot=auto\n";
-    let found = Folder::with(text).problems(&[]);
+    let found = ConfigDir::new(text).problems(&[]);
     assert_eq!(
         found,
         [
@@ -241,8 +243,11 @@ fn checks_between_keys_refuse_what_zookeeper_refuses() {
         assert_only(&found, expected);
     }
 
-    let alone = Folder::with("dataDir=/d\nclientPortAddress=127.0.0.1").problems(&[]);
-    assert_eq!(alone, ["zoo.cfg:2: clientPortAddress: is set, but clientPort is not"]);
+    let without_port = ConfigDir::new("dataDir=/d\nclientPortAddress=127.0.0.1").problems(&[]);
+    assert_eq!(
+        without_port,
+        ["zoo.cfg:2: clientPortAddress: is set, but clientPort is not"]
+    );
 }
 
 #[test]
@@ -254,7 +259,7 @@ fn values_that_zookeeper_raises_are_raised_with_a_warning() {
     ];
 
     for (line, expected) in cases {
-        let warnings = with(line).warnings(&[]);
+        let warnings = minimal_with(line).warnings(&[]);
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(warnings[0].ends_with(expected), "{warnings:?}");
     }
@@ -274,7 +279,7 @@ fn the_whitelist_is_read_as_zookeeper_reads_it() {
         Whitelist::All
     );
 
-    let warnings = with("4lw.commands.whitelist=rouk").warnings(&[]);
+    let warnings = minimal_with("4lw.commands.whitelist=rouk").warnings(&[]);
     assert_eq!(
         warnings,
         ["zoo.cfg:3: 4lw.commands.whitelist: contains \"rouk\", which is not a four-letter command"]
@@ -284,7 +289,7 @@ fn the_whitelist_is_read_as_zookeeper_reads_it() {
 #[test]
 fn secrets_are_compared_and_never_shown() {
     let lines = "DigestAuthenticationProvider.superDigest=super:aGFzaA==\nssl.keyStore.password=hunter2";
-    let folder = with(lines);
+    let folder = minimal_with(lines);
     let loaded = folder.load(&[]).unwrap();
     assert_eq!(
         loaded.config.local.auth.super_digest.as_ref().unwrap().reveal(),
@@ -303,17 +308,17 @@ fn authentication_is_enforced_by_schemes_that_exist() {
     let auth = |lines: &str| config(lines, &[]).local.auth;
     assert!(auth("").enforced_schemes.is_empty());
 
-    let named: Box<str> = "digest".into();
+    let digest: Box<str> = "digest".into();
     assert_eq!(
         auth("enforce.auth.enabled=true\nenforce.auth.schemes=digest").enforced_schemes,
-        [named]
+        [digest]
     );
     assert!(
         auth("enforce.auth.schemes=digest").enforced_schemes.is_empty(),
         "the switch is off"
     );
 
-    let warnings = with("enforce.auth.enabled=true\nenforce.auth.schemes=digest").warnings(&[]);
+    let warnings = minimal_with("enforce.auth.enabled=true\nenforce.auth.schemes=digest").warnings(&[]);
     assert!(
         matches!(&warnings[..], [warning] if warning.contains("does not restrict access")),
         "{warnings:?}"
@@ -321,7 +326,7 @@ fn authentication_is_enforced_by_schemes_that_exist() {
 
     let provider = "authProvider.1=org.apache.zookeeper.server.auth.";
     let without_users = format!("{provider}SASLAuthenticationProvider\nsessionRequireClientSASLAuth=true");
-    let warnings = with(&without_users).warnings(&[]);
+    let warnings = minimal_with(&without_users).warnings(&[]);
     assert!(
         matches!(&warnings[..], [warning] if warning.contains("locks out")),
         "{warnings:?}"
@@ -332,7 +337,7 @@ fn authentication_is_enforced_by_schemes_that_exist() {
     ));
     assert_eq!(ensemble.ensemble_names, Some(vec!["a".into(), "b".into()]));
 
-    let warnings = with("authProvider.1=com.example.Mine").warnings(&[]);
+    let warnings = minimal_with("authProvider.1=com.example.Mine").warnings(&[]);
     assert!(warnings[0].contains("is a Java class"), "{warnings:?}");
 }
 
@@ -348,7 +353,7 @@ fn segments_do_not_grow_with_the_longest_request() {
     assert!(segment_kib("") <= 64 * 1024);
     assert_eq!(segment_kib("ringkeeper.log.segmentSizeKb=65536"), 65_536);
 
-    let found = with("ringkeeper.log.segmentSizeKb=1024").problems(&[]);
+    let found = minimal_with("ringkeeper.log.segmentSizeKb=1024").problems(&[]);
     assert!(found[0].contains("allowed: at least 17408"), "{found:?}");
 }
 
@@ -370,7 +375,7 @@ fn our_own_settings_work_in_a_file_and_as_defines() {
 fn the_number_of_serving_cores_is_optional_and_at_least_one() {
     assert_eq!(config("", &[]).local.serving_cores, None);
     assert_eq!(config("ringkeeper.servingCores=3", &[]).local.serving_cores, Some(3));
-    let found = with("ringkeeper.servingCores=0").problems(&[]);
+    let found = minimal_with("ringkeeper.servingCores=0").problems(&[]);
     assert!(found[0].contains("allowed: a whole number from 1 to 1024"), "{found:?}");
 }
 
@@ -384,18 +389,18 @@ fn the_runtime_setting_selects_a_driver() {
         );
     }
 
-    let found = with("ringkeeper.runtime=tokio").problems(&[]);
+    let found = minimal_with("ringkeeper.runtime=tokio").problems(&[]);
     assert!(found[0].contains("allowed: auto, glommio, uring, epoll"), "{found:?}");
 }
 
 #[test]
 fn relative_directories_become_absolute_with_a_warning() {
-    let folder = Folder::with("dataDir=data\nclientPort=2181");
+    let folder = ConfigDir::new("dataDir=data\nclientPort=2181");
     assert!(folder.config(&[]).local.data_dir.is_absolute());
     assert!(folder.warnings(&[])[0].starts_with("zoo.cfg:1: dataDir: is relative to the server's working directory"));
 
     for windows in ["C:/data", "C:\\\\data", "c:data"] {
-        let warning = &Folder::with(&format!("dataDir={windows}\nclientPort=2181")).warnings(&[])[0];
+        let warning = &ConfigDir::new(&format!("dataDir={windows}\nclientPort=2181")).warnings(&[])[0];
         assert!(
             warning.ends_with("(Windows drive letters are not supported); allowed: a path like /data"),
             "{warning}"
@@ -411,7 +416,7 @@ fn a_file_that_cannot_be_read_is_named() {
         "{error}"
     );
 
-    let huge = Folder::with(&"#\n".repeat(600_000));
+    let huge = ConfigDir::new(&"#\n".repeat(600_000));
     assert!(huge.problems(&[])[0].contains("the file is longer than 1048576 bytes"));
 }
 
@@ -447,7 +452,7 @@ fn connection_memory_follows_the_host_and_holds_a_few_requests() {
     let configured = config("ringkeeper.connectionMemoryMb=8", &[]);
     assert_eq!(configured.local.connection_memory_mib, 8);
 
-    let refused = with("ringkeeper.connectionMemoryMb=31").problems(&["jute.maxbuffer=4194304"]);
+    let refused = minimal_with("ringkeeper.connectionMemoryMb=31").problems(&["jute.maxbuffer=4194304"]);
     assert!(
         refused[0].contains("found 31; allowed: auto, or at least 33"),
         "{refused:?}"
@@ -457,7 +462,7 @@ fn connection_memory_follows_the_host_and_holds_a_few_requests() {
 /// Checks the output of `check-config`. `RINGKEEPER_GOLDEN=write cargo test golden` rewrites the golden file.
 #[test]
 fn effective_settings_are_as_in_the_golden_file() {
-    let folder = with(
+    let folder = minimal_with(
         "tickTime=2000\n4lw.commands.whitelist=*\nserver.1=zoo1:2888:3888\nadmin.enableServer=false\nfoo=bar\n\
          DigestAuthenticationProvider.superDigest=super:x\nringkeeper.connectionMemoryMb=512",
     );

@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn the_server_list_may_name_the_client_port() {
-    let folder = Folder::with("dataDir=/d\nserver.1=zoo1:2888:3888;127.0.0.1:2182");
+    let folder = ConfigDir::new("dataDir=/d\nserver.1=zoo1:2888:3888;127.0.0.1:2182");
     let local = folder.config(&[]).local;
     assert_eq!(local.client_port, 2182);
     assert_eq!(local.client_addresses, [IpAddr::from([127, 0, 0, 1])]);
@@ -82,7 +82,7 @@ fn an_ipv6_address_may_name_its_interface() {
 /// Regression: values derived from another line were reported as "(default)", which hid their real source.
 #[test]
 fn a_value_has_the_origin_of_the_line_that_gives_it() {
-    let folder = Folder::with("");
+    let folder = ConfigDir::new("");
     let list = folder.path().join("list.dynamic");
     let server = "server.1=zoo1:2888:3888:participant;127.0.0.1:2183";
     fs::write(&list, format!("\n\n{server}")).unwrap();
@@ -107,7 +107,7 @@ fn a_value_has_the_origin_of_the_line_that_gives_it() {
 
 #[test]
 fn a_dynamic_file_holds_the_server_list() {
-    let folder = Folder::with("");
+    let folder = ConfigDir::new("");
     let list = folder.path().join("zoo.cfg.dynamic.100000000");
     fs::write(
         folder.file(),
@@ -137,7 +137,7 @@ fn a_dynamic_file_holds_the_server_list() {
 
 #[test]
 fn myid_chooses_the_line_of_the_list() {
-    let folder = Folder::with("");
+    let folder = ConfigDir::new("");
     let text = format!("dataDir={}\nserver.7=zoo1:2888:3888;2184", folder.path().display());
     fs::write(folder.file(), text).unwrap();
     fs::write(folder.path().join("myid"), "7\n").unwrap();

@@ -6,7 +6,7 @@ use crate::keys::{Key, KeySupport, Scope, ValueKind};
 
 /// Loads these lines, which must be accepted with exactly one warning. Returns that warning without its location.
 fn warning(lines: &str) -> String {
-    let warnings = with(lines).warnings(&[]);
+    let warnings = minimal_with(lines).warnings(&[]);
     assert_eq!(warnings.len(), 1, "{lines:?} gave {warnings:?}");
     warnings[0].trim_start_matches("zoo.cfg:3: ").to_owned()
 }
@@ -98,7 +98,7 @@ fn out_of_range_numbers_fall_back_as_in_zookeeper() {
         i32::MAX.unsigned_abs(),
         "Java reads this key as a long"
     );
-    assert_eq!(sync_warning_ms("-1"), 0, "Java reads this key as a long");
+    assert_eq!(sync_warning_ms("-1"), 0, "a negative value is clamped");
     assert_eq!(
         config("maxCnxns=99999999999", &[]).local.max_cnxns,
         0,
@@ -140,7 +140,7 @@ fn values_that_zookeeper_rejects_are_errors() {
     }
 
     for define in ["jute.maxbuffer=0", "jute.maxbuffer=-1"] {
-        assert!(with("").load(&[define]).is_err(), "{define}");
+        assert!(minimal_with("").load(&[define]).is_err(), "{define}");
     }
 }
 
@@ -158,21 +158,21 @@ const STRICT: [&str; 6] = [
 fn every_invalid_value_is_reported_with_its_location_and_allowed_values() {
     let mut checked = 0;
     for key in keys::all().filter(|key| !matches!(key.kind, ValueKind::Text | ValueKind::Secret)) {
-        let wrong = if key.kind == ValueKind::Path { "" } else { "wro ng" };
-        let setting = format!("{}={wrong}", key.name);
-        let (lines, defines, place) = match key.scope {
+        let invalid = if key.kind == ValueKind::Path { "" } else { "wro ng" };
+        let setting = format!("{}={invalid}", key.name);
+        let (lines, defines, location) = match key.scope {
             Scope::Jvm => ("", vec![setting.as_str()], "-D"),
             _ => (setting.as_str(), vec![], "zoo.cfg:3: "),
         };
 
-        let loaded = with(lines).load(&defines);
+        let loaded = minimal_with(lines).load(&defines);
         let is_strict = matches!(key.scope, Scope::File | Scope::Own) || STRICT.contains(&key.name);
         assert_eq!(loaded.is_err(), is_strict, "{}: {loaded:?}", key.name);
         let diagnostics = match loaded {
-            Ok(_) => with(lines).warnings(&defines),
+            Ok(_) => minimal_with(lines).warnings(&defines),
             Err(problems) => problems,
         };
-        let expected = format!("{place}{}: found {wrong:?}; ", key.name);
+        let expected = format!("{location}{}: found {invalid:?}; ", key.name);
         let is_expected = |text: &String| text.starts_with(&expected) && text.contains("allowed: ");
         assert!(diagnostics.iter().any(is_expected), "{}: {diagnostics:?}", key.name);
         checked += 1;
@@ -216,10 +216,13 @@ fn count_no_effect_warnings(key: &Key, value: &str) -> usize {
     let name = key.name.replace('*', "x");
     let setting = format!("{name}={value}");
     let (loaded, expected) = if key.scope == Scope::Jvm {
-        (with(SWITCHED_ON).load(&[&setting]), format!("-D{name}: has no effect"))
+        (
+            minimal_with(SWITCHED_ON).load(&[&setting]),
+            format!("-D{name}: has no effect"),
+        )
     } else {
         let lines = format!("{SWITCHED_ON}{setting}");
-        (with(&lines).load(&[]), format!(": {name}: has no effect"))
+        (minimal_with(&lines).load(&[]), format!(": {name}: has no effect"))
     };
 
     // SASL cannot be required while it is disabled, so one of the values may be an error.
@@ -255,7 +258,7 @@ fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
 
 #[test]
 fn settings_that_request_the_existing_behaviour_cause_no_warning() {
-    let lines = [
+    let cases = [
         "admin.enableServer=false",
         "admin.enableServer=false\nadmin.serverPort=9090",
         "sslQuorum=false\nportUnification=false",
@@ -270,8 +273,12 @@ fn settings_that_request_the_existing_behaviour_cause_no_warning() {
         "metricsProvider.className=org.apache.zookeeper.metrics.impl.DefaultMetricsProvider",
     ];
 
-    for lines in lines {
-        assert_eq!(with(lines).warnings(&["leader.nodelay=true"]), [""; 0], "{lines}");
+    for lines in cases {
+        assert_eq!(
+            minimal_with(lines).warnings(&["leader.nodelay=true"]),
+            NO_WARNINGS,
+            "{lines}"
+        );
     }
 
     for line in ["jvm.pause.monitor=true", "preAllocSize=131072"] {
@@ -282,7 +289,7 @@ fn settings_that_request_the_existing_behaviour_cause_no_warning() {
 /// Regression: a trailing comment silently became part of a directory name.
 #[test]
 fn trailing_comments_and_quotes_cause_a_warning() {
-    let first_warning = |line: &str| Folder::with(&format!("{line}\nclientPort=2181")).warnings(&[])[0].clone();
+    let first_warning = |line: &str| ConfigDir::new(&format!("{line}\nclientPort=2181")).warnings(&[])[0].clone();
     let comment = "the text after # is part of the value; put comments on their own line";
     assert_eq!(
         first_warning("dataDir=/data  # ours"),
@@ -292,19 +299,19 @@ fn trailing_comments_and_quotes_cause_a_warning() {
         first_warning("dataDir='/data'"),
         "zoo.cfg:1: dataDir: found \"'/data'\": the quotes are part of the value"
     );
-    assert_eq!(with("4lw.commands.whitelist=*").warnings(&[]), [""; 0]);
+    assert_eq!(minimal_with("4lw.commands.whitelist=*").warnings(&[]), NO_WARNINGS);
 }
 
 #[test]
 fn common_encodings_and_line_endings_are_accepted() {
     let text =
         "# f\u{fc}r alle\r\ntickTime : 1500 \t\r\ndataDir = /d\u{e4}ta\r\n\tclientPort\t21\\\r\n   81\r\nfoo=bar";
-    let expected = Folder::with(text).config(&[]);
+    let expected = ConfigDir::new(text).config(&[]);
     assert_eq!(expected.ensemble.tick_time_ms, 1500);
     assert_eq!(expected.local.client_port, 2181);
     assert_eq!(expected.local.data_dir, Path::new("/d\u{e4}ta"));
 
-    let folder = Folder::with("");
+    let folder = ConfigDir::new("");
     let utf16 = format!("\u{feff}{text}")
         .encode_utf16()
         .flat_map(u16::to_le_bytes)

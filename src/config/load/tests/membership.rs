@@ -5,30 +5,30 @@ use ids::Sid;
 use super::*;
 use crate::{LocalSessions, Member, MemberLoginMethod, MemberVerifier, Membership, Quorum, Secret};
 
-/// A typical server list, with the settings that an ensemble requires.
-const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=zoo1:2888:3888\nserver.2=zoo2:2888:3888;2181\n\
+/// A server list of three voters and an observer, with the settings that an ensemble requires.
+const ENSEMBLE: &str = "initLimit=10\nsyncLimit=5\nserver.1=zoo1:2888:3888\nserver.2=zoo2:2888:3888;2181\n\
                      server.3=[::3]:2888:3888:observer;10.0.0.3:2183\nserver.10=zoo10:2889:3888\n";
 
 /// Creates a directory with a zoo.cfg and this `myid`. It is also the dataDir.
-fn member(lines: &str, my_id: &str) -> Folder {
-    let folder = Folder::with("");
+fn member(lines: &str, my_id: &str) -> ConfigDir {
+    let folder = ConfigDir::new("");
     let text = format!("dataDir={}\nclientPort=2181\n{lines}\n", folder.path().display());
     fs::write(folder.file(), text).unwrap();
     fs::write(folder.path().join("myid"), my_id).unwrap();
     folder
 }
 
-fn membership(folder: &Folder) -> Membership {
+fn membership(folder: &ConfigDir) -> Membership {
     folder.config(&[]).membership.unwrap()
 }
 
-/// Returns the problems of [`THREE`] with these lines added.
-fn refused(lines: &str, my_id: &str) -> Vec<String> {
-    member(&format!("{THREE}{lines}"), my_id).problems(&[])
+/// Returns the problems of [`ENSEMBLE`] with these lines added.
+fn ensemble_problems(lines: &str, my_id: &str) -> Vec<String> {
+    member(&format!("{ENSEMBLE}{lines}"), my_id).problems(&[])
 }
 
 fn assert_refused(lines: &str, expected: &str) {
-    let found = refused(lines, "1");
+    let found = ensemble_problems(lines, "1");
     assert_only(&found, expected);
 }
 
@@ -71,7 +71,7 @@ fn one_voter_is_standalone() {
 
 #[test]
 fn an_ensemble_has_its_members_and_zookeepers_defaults() {
-    let ensemble = membership(&member(THREE, "2\n"));
+    let ensemble = membership(&member(ENSEMBLE, "2\n"));
     let sids: Vec<u64> = ensemble.members.iter().map(|member| member.sid.to_u64()).collect();
     assert_eq!(sids, [1, 2, 3, 10]);
     assert_eq!(ensemble.voters().count(), 3);
@@ -117,7 +117,7 @@ fn ensemble_timeouts_and_limits_are_configurable() {
     let lines = "tickTime=1000\nconnectToLearnerMasterLimit=3\nleader.maxTimeToWaitForEpoch=77\ncnxTimeout=9\n\
                  quorumCnxnTimeoutMs=8\nelectionPortBindRetry=0\nquorumListenOnAllIPs=true\nleaderServes=no\n\
                  ringkeeper.heartbeatMs=10\nringkeeper.suspectAfterMs=30";
-    let ensemble = membership(&member(&format!("{THREE}{lines}"), "1"));
+    let ensemble = membership(&member(&format!("{ENSEMBLE}{lines}"), "1"));
     assert_eq!(ensemble.connect_limit_ms, 3000);
     assert_eq!(ensemble.epoch_limit_ms, 77);
     assert_eq!(ensemble.election.connect_timeout_ms, 9);
@@ -128,7 +128,7 @@ fn ensemble_timeouts_and_limits_are_configurable() {
     assert_eq!(ensemble.heartbeat_ms, 10);
     assert_eq!(ensemble.suspect_after_ms, 30);
 
-    let folder = member(THREE, "1");
+    let folder = member(ENSEMBLE, "1");
     let loaded = folder
         .load(&["jute.maxbuffer=4000", "zookeeper.jute.maxbuffer.extrasize=2000"])
         .unwrap();
@@ -154,14 +154,15 @@ fn the_text_of_the_list_is_zookeepers() {
     let list = &data[16..data.len() - 4];
 
     assert_eq!(ensemble.text().as_bytes(), list);
-    let clients = membership(&member(THREE, "1")).text();
+
+    let with_client_ports = membership(&member(ENSEMBLE, "1")).text();
     assert!(
-        clients.contains("server.2=zoo2:2888:3888:participant;0.0.0.0:2181\n"),
-        "{clients}"
+        with_client_ports.contains("server.2=zoo2:2888:3888:participant;0.0.0.0:2181\n"),
+        "{with_client_ports}"
     );
     assert!(
-        clients.contains("server.3=[::3]:2888:3888:observer;10.0.0.3:2183\n"),
-        "{clients}"
+        with_client_ports.contains("server.3=[::3]:2888:3888:observer;10.0.0.3:2183\n"),
+        "{with_client_ports}"
     );
 }
 
@@ -184,21 +185,21 @@ fn an_ensemble_needs_limits_and_a_server_id() {
 
     assert_eq!(found, expected);
     assert_eq!(
-        refused("", "four"),
+        ensemble_problems("", "four"),
         ["myid: found \"four\" in myid; allowed: a number up to 2^63-1"]
     );
-    assert_eq!(refused("", "9223372036854775808").len(), 1);
+    assert_eq!(ensemble_problems("", "9223372036854775808").len(), 1);
 
     let unlisted = "myid: found 4 in myid, which has no line in the server list; allowed: 1, 2, 3, 10";
-    assert_eq!(refused("", "4"), [unlisted]);
+    assert_eq!(ensemble_problems("", "4"), [unlisted]);
 
-    let folder = member(THREE, "1");
+    let folder = member(ENSEMBLE, "1");
     fs::write(folder.path().join("myid"), b"\xff\xfe").unwrap();
     assert!(folder.problems(&[])[0].contains("the file is UTF-16"));
 
-    let wide = refused("extendedTypesEnabled=true\nserver.255=z:1:2", "255");
-    assert_eq!(wide.len(), 1, "{wide:?}");
-    assert!(wide[0].contains("at most 254"), "{wide:?}");
+    let id_too_high = ensemble_problems("extendedTypesEnabled=true\nserver.255=z:1:2", "255");
+    assert_eq!(id_too_high.len(), 1, "{id_too_high:?}");
+    assert!(id_too_high[0].contains("at most 254"), "{id_too_high:?}");
 }
 
 #[test]
@@ -224,9 +225,10 @@ fn member_authentication_comes_from_the_login_file() {
     let define = format!("java.security.auth.login.config={}", file.display());
     let load_login = |text: &str, lines: &str| {
         fs::write(&file, text).unwrap();
-        let loaded = member(&format!("{THREE}{lines}"), "1").load(&[&define]);
+        let loaded = member(&format!("{ENSEMBLE}{lines}"), "1").load(&[&define]);
         loaded.map(|loaded| loaded.config.membership.unwrap().login)
     };
+
     let server = "QuorumServer { a.B required user_me=\"x\"; };";
     let learner = "QuorumLearner { a.B required username=\"me\" password=\"x\"; };";
     let lines = "quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\nfips-mode=false\n";
@@ -240,7 +242,7 @@ fn member_authentication_comes_from_the_login_file() {
     assert_eq!(login.others, MemberVerifier::Users([("me".into(), password)].into()));
     assert!(!login.is_required);
 
-    let warnings = member(&format!("{THREE}{lines}"), "1").warnings(&[&define]);
+    let warnings = member(&format!("{ENSEMBLE}{lines}"), "1").warnings(&[&define]);
     assert!(
         warnings
             .iter()
@@ -288,8 +290,8 @@ fn a_krb5_conf_that_the_system_library_ignores_causes_a_warning() {
     let file = dir.path().join("jaas.conf");
     fs::write(&file, "QuorumLearner { a.Krb5LoginModule required keyTab=\"/no\"; };").unwrap();
     let login = format!("java.security.auth.login.config={}", file.display());
-    let folder = member(&format!("{THREE}quorum.auth.enableSasl=true"), "1");
-    let warned = |krb5_conf: &str| {
+    let folder = member(&format!("{ENSEMBLE}quorum.auth.enableSasl=true"), "1");
+    let causes_warning = |krb5_conf: &str| {
         let defines = [Define::parse(&login), Define::parse(krb5_conf)];
         let error = load(Some(&folder.file()), &defines).unwrap_err();
         error
@@ -298,8 +300,8 @@ fn a_krb5_conf_that_the_system_library_ignores_causes_a_warning() {
             .any(|warning| warning.to_string().contains("needs KRB5_CONFIG=/opt/krb5.conf"))
     };
 
-    assert!(warned("java.security.krb5.conf=/opt/krb5.conf"));
-    assert!(!warned("java.security.krb5.conf=/etc/krb5.conf"));
+    assert!(causes_warning("java.security.krb5.conf=/opt/krb5.conf"));
+    assert!(!causes_warning("java.security.krb5.conf=/etc/krb5.conf"));
 }
 
 /// A standalone ZooKeeper server ignores these settings and starts.
@@ -312,17 +314,17 @@ fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
     ] {
         let (key, _) = line.split_once('=').unwrap();
         assert_refused(line, &format!("zoo.cfg:9: {key}: found "));
-        assert!(with(line).warnings(&[])[0].starts_with(&format!("zoo.cfg:3: {key}: found ")));
+        assert!(minimal_with(line).warnings(&[])[0].starts_with(&format!("zoo.cfg:3: {key}: found ")));
     }
 
-    let folder = member(&format!("{THREE}leaderServes=false"), "1");
+    let folder = member(&format!("{ENSEMBLE}leaderServes=false"), "1");
     assert!(membership(&folder).leader_serves, "only \"no\" keeps clients away");
     assert_eq!(folder.warnings(&[]).len(), 1);
 }
 
 #[test]
 fn local_sessions_follow_their_two_settings() {
-    let with_lines = |lines: &str| membership(&member(&format!("{THREE}{lines}"), "1")).local_sessions;
+    let with_lines = |lines: &str| membership(&member(&format!("{ENSEMBLE}{lines}"), "1")).local_sessions;
     assert_eq!(with_lines(""), LocalSessions::Never);
     assert_eq!(with_lines("localSessionsEnabled=true"), LocalSessions::Always);
     assert_eq!(
@@ -330,10 +332,10 @@ fn local_sessions_follow_their_two_settings() {
         LocalSessions::UntilEphemeral
     );
 
-    let alone = member(&format!("{THREE}localSessionsUpgradingEnabled=true"), "1");
-    assert_eq!(membership(&alone).local_sessions, LocalSessions::Never);
+    let upgrading_only = member(&format!("{ENSEMBLE}localSessionsUpgradingEnabled=true"), "1");
+    assert_eq!(membership(&upgrading_only).local_sessions, LocalSessions::Never);
 
-    let warnings = alone.warnings(&[]);
+    let warnings = upgrading_only.warnings(&[]);
     assert!(
         warnings[0].ends_with("has no effect without localSessionsEnabled=true"),
         "{warnings:?}"
@@ -359,7 +361,7 @@ fn lines_that_contradict_each_other_are_refused() {
 
 #[test]
 fn risky_server_lists_cause_warnings() {
-    let warnings = member(&format!("{THREE}server.300=z:1:2\npeerType=observer"), "1").warnings(&[]);
+    let warnings = member(&format!("{ENSEMBLE}server.300=z:1:2\npeerType=observer"), "1").warnings(&[]);
     let expected = [
         "zoo.cfg:9: server.300: has an id above 255: session ids may collide between members whose ids have the same \
          low byte",
@@ -368,8 +370,8 @@ fn risky_server_lists_cause_warnings() {
     ];
 
     assert_eq!(warnings, expected);
-    let two = "initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2";
-    assert!(member(two, "1").warnings(&[])[0].contains("tolerate no failure"));
+    let two_voters = "initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2";
+    assert!(member(two_voters, "1").warnings(&[])[0].contains("tolerate no failure"));
 }
 
 #[test]
@@ -411,7 +413,7 @@ fn groups_and_weights_make_a_hierarchy() {
 
 #[test]
 fn a_dynamic_file_is_shown_line_by_line_and_names_the_version() {
-    let folder = Folder::with("");
+    let folder = ConfigDir::new("");
     let list = folder.path().join("zoo.cfg.dynamic.1a00000005");
     let text = format!(
         "dataDir={}\nclientPort=2181\ninitLimit=10\nsyncLimit=5\ndynamicConfigFile={}",
@@ -438,9 +440,9 @@ fn a_dynamic_file_is_shown_line_by_line_and_names_the_version() {
         );
     }
 
-    let alone = with("initLimit=10").load(&[]).unwrap();
+    let standalone = minimal_with("initLimit=10").load(&[]).unwrap();
     assert!(
-        alone.effective.iter().all(|setting| setting.key != "initLimit"),
+        standalone.effective.iter().all(|setting| setting.key != "initLimit"),
         "initLimit has no effect on a standalone server"
     );
 }

@@ -5,7 +5,7 @@ use crate::settings::merge::COMPARED_MAX;
 
 #[test]
 fn a_file_overrides_a_define_with_a_warning() {
-    let folder = with("snapCount=5000");
+    let folder = minimal_with("snapCount=5000");
     let snap_count = folder.config(&["zookeeper.snapCount=7000"]).local.storage.snap_count;
     assert_eq!(snap_count, 5000);
 
@@ -81,7 +81,7 @@ fn a_property_in_the_wrong_form_is_ignored_with_the_right_form_named() {
     ];
 
     for (define, warning) in cases {
-        assert_eq!(with("").warnings(&[define]), [warning]);
+        assert_eq!(minimal_with("").warnings(&[define]), [warning]);
     }
 
     let silent = [
@@ -92,7 +92,7 @@ fn a_property_in_the_wrong_form_is_ignored_with_the_right_form_named() {
     ];
 
     assert!(
-        with("").warnings(&silent).is_empty(),
+        minimal_with("").warnings(&silent).is_empty(),
         "unrelated properties cause no warning"
     );
 }
@@ -123,9 +123,9 @@ fn a_key_in_the_wrong_form_is_ignored_with_the_right_form_named() {
     ];
 
     for (line, warning) in cases {
-        assert_eq!(with(line).warnings(&[]), [warning]);
+        assert_eq!(minimal_with(line).warnings(&[]), [warning]);
     }
-    assert!(with("my.own.plugin=5").warnings(&[]).is_empty());
+    assert!(minimal_with("my.own.plugin=5").warnings(&[]).is_empty());
 }
 
 #[test]
@@ -139,14 +139,14 @@ fn the_misspelling_check_is_limited_to_the_first_unknown_names() {
     let last = unknown(COMPARED_MAX - 1) + "ticktime=5";
 
     assert_eq!(
-        with(&last).warnings(&[]),
+        minimal_with(&last).warnings(&[]),
         ["zoo.cfg:1002: ticktime: is not a known setting; did you mean tickTime?"]
     );
 
     let beyond = unknown(COMPARED_MAX) + "ticktime=5\nsnapcount=5\ntickTime=7";
     let warning = "is unknown; only the first 1000 unknown names are checked for misspellings";
     assert_eq!(
-        with(&beyond).warnings(&[]),
+        minimal_with(&beyond).warnings(&[]),
         [format!("zoo.cfg:1003: ticktime: {warning}")]
     );
     assert_eq!(
