@@ -8,6 +8,7 @@
 
 use std::path::PathBuf;
 
+use codec::java_dir::MemberEpochs;
 use config::Config;
 use ids::Zxid;
 use process::error::RunError;
@@ -63,9 +64,12 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
 
     let mut tree = load(&disk, advice, &identity_file).await?;
     let last = tree.last_zxid();
-    let (accepted, current) = match epochs::peek(&disk, &paths) {
-        Some(epochs) => (epochs.accepted, epochs.current),
-        None => (last.epoch(), last.epoch()),
+    let epochs = match epochs::peek(&disk, &paths) {
+        Some(epochs) => MemberEpochs {
+            accepted: epochs.accepted,
+            current: epochs.current,
+        },
+        None => MemberEpochs::settled(last.epoch()),
     };
     let recorded = known.reached_as_standalone();
     if last < recorded {
@@ -77,8 +81,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
         seen_at_ms: None,
     };
     let history = History {
-        accepted,
-        current,
+        epochs,
         restored_from: Some(original),
     };
     let unfinished = import::begin(config)?;

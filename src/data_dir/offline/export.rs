@@ -99,7 +99,7 @@ pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<Importe
     }
 
     let state = java_dir::read(&dir, &dir, options, Zxid::MAX).ok()?;
-    let has_digest_mismatch = state.is_digest_right == Some(false);
+    let has_digest_mismatch = state.digest_matches == Some(false);
     if has_digest_mismatch { None } else { Some(state) }
 }
 

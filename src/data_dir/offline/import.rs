@@ -6,13 +6,13 @@
 //! Invariant: before the rename, the server has no data and refuses to start. After it, the server has all the data. An
 //! interrupted import is therefore restarted with the same command. ZooKeeper's files are only read.
 //!
-//! An imported member continues in its ensemble. A restored member (`ImportedState::went_on`) starts a new ensemble
-//! with the members in its own configuration (`zab::restored`).
+//! An imported member continues in its ensemble. A restored member (`ImportedState::continued_to`) starts a new
+//! ensemble with the members in its own configuration (`zab::restored`).
 
 use std::path::Path;
 use std::{fs, io};
 
-use codec::java_dir::{ImportedState, UnreadableData};
+use codec::java_dir::{ImportedState, MemberEpochs, UnreadableData};
 use config::{Config, Membership};
 use ids::{Epoch, Zxid};
 use process::error::RunError;
@@ -34,10 +34,8 @@ use crate::snapshot::{SnapshotBody, metadata};
 /// What is known about the history of a state that becomes a server's data.
 #[derive(Clone, Copy)]
 pub(super) struct History {
-    /// The accepted epoch of the server that had the state.
-    pub(super) accepted: Epoch,
-    /// That server's current epoch.
-    pub(super) current: Epoch,
+    /// The epochs of the server that had the state.
+    pub(super) epochs: MemberEpochs,
     /// Set for a restore, which starts a new ensemble. `None` for an import, which continues in the old one.
     pub(super) restored_from: Option<Original>,
 }
@@ -78,7 +76,7 @@ pub async fn import(
         return Err(RunError::DataDirectory(text.into()));
     }
 
-    let is_restore = state.went_on.is_some();
+    let is_restore = state.continued_to.is_some();
     if is_restore {
         epoch_clock::wait_for_next_epoch().await;
     }
@@ -113,8 +111,8 @@ pub async fn prepare(
         config,
         &mut state.tree,
         state.epochs,
-        state.went_on,
-        state.went_on_at_ms,
+        state.continued_to,
+        state.continued_at_ms,
     )
     .await?;
     Ok(state)
@@ -136,7 +134,7 @@ fn cannot(action: &str, paths: &DataPaths, error: &io::Error) -> RunError {
 }
 
 /// Writes a server's state to `paths`. For a restore, `original_last_zxid` and `original_seen_at_ms` describe the
-/// original, like `went_on` and `went_on_at_ms` in [`ImportedState`].
+/// original, like `continued_to` and `continued_at_ms` in [`ImportedState`].
 ///
 /// # Errors
 /// If the state cannot be written.
@@ -145,7 +143,7 @@ pub async fn write(
     paths: &DataPaths,
     config: &Config,
     tree: &mut Tree,
-    [accepted, current]: [Epoch; 2],
+    epochs: MemberEpochs,
     original_last_zxid: Option<Zxid>,
     original_seen_at_ms: Option<i64>,
 ) -> Result<(), RunError> {
@@ -153,11 +151,7 @@ pub async fn write(
         last_zxid,
         seen_at_ms: original_seen_at_ms,
     });
-    let history = History {
-        accepted,
-        current,
-        restored_from,
-    };
+    let history = History { epochs, restored_from };
     write_state(disk, paths, config, tree, history).await
 }
 
@@ -201,7 +195,7 @@ fn first_new_zxid(config: &Config, tree: &Tree, history: History) -> Zxid {
     let Some(original) = history.restored_from else {
         return Zxid::ZERO;
     };
-    let used_epoch = original.last_zxid.epoch().max(history.accepted);
+    let used_epoch = original.last_zxid.epoch().max(history.epochs.accepted);
     let after_earlier_restores = Zxid::new(epoch_clock::next_epoch(used_epoch, original.seen_at_ms), 1);
     if config.membership.is_some() {
         // A member's epochs skip the zxids of the original.
@@ -218,8 +212,8 @@ fn member_epochs(membership: &Membership, tree: &Tree, history: History) -> Epoc
     let Some(original) = history.restored_from else {
         // ZooKeeper stores no ensemble id: the next leader provides it.
         return Epochs {
-            accepted: history.accepted,
-            current: history.current,
+            accepted: history.epochs.accepted,
+            current: history.epochs.current,
             origin: DataOrigin::Unknown,
         };
     };
@@ -227,7 +221,7 @@ fn member_epochs(membership: &Membership, tree: &Tree, history: History) -> Epoc
     let unused_epoch = first_unused_zxid(original.last_zxid).epoch();
     // The version of a later member list is a zxid, and must be above that of the configured one.
     let list_epoch = Zxid::from_u64(membership.version).epoch();
-    restored_epochs(tree, history.accepted.max(unused_epoch).max(list_epoch))
+    restored_epochs(tree, history.epochs.accepted.max(unused_epoch).max(list_epoch))
 }
 
 async fn write_epochs(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Result<(), RunError> {
