@@ -52,7 +52,7 @@ pub fn unmet_requirements(config: &Config, plan: &Plan) -> Vec<Finding> {
 pub fn exit_for(findings: &[Finding]) -> Option<Exit> {
     let fatal: Vec<&Finding> = findings
         .iter()
-        .filter(|finding| finding.severity == Severity::Stops)
+        .filter(|finding| finding.severity == Severity::Fatal)
         .collect();
     if fatal.is_empty() {
         return None;
@@ -110,16 +110,16 @@ mod tests {
         Finding {
             severity,
             subject,
-            wrong: String::new(),
-            mend: String::new(),
+            problem: String::new(),
+            fix: String::new(),
         }
     }
 
     #[test]
     fn only_fatal_findings_fail_and_directories_have_their_own_exit_code() {
-        let warned = finding(Severity::Warns, FindingSubject::Descriptors);
-        let no_directory = finding(Severity::Stops, FindingSubject::Directory);
-        let no_ring = finding(Severity::Stops, FindingSubject::IoUring);
+        let warned = finding(Severity::Warning, FindingSubject::Descriptors);
+        let no_directory = finding(Severity::Fatal, FindingSubject::Directory);
+        let no_ring = finding(Severity::Fatal, FindingSubject::IoUring);
         assert_eq!(exit_for(&[]), None);
         assert_eq!(exit_for(std::slice::from_ref(&warned)), None);
         assert_eq!(exit_for(&[warned, no_directory.clone()]), Some(Exit::DataDirectory));

@@ -139,7 +139,7 @@ fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>) -> Result<
     }
     let (plan, LoadedConfig { config, .. }) = planned.map_err(report_problems)?;
     let mut findings = preflight::unmet_requirements(&config, &plan);
-    findings.retain(|finding| finding.severity == Severity::Stops);
+    findings.retain(|finding| finding.severity == Severity::Fatal);
     check_startup(&config, &findings)
 }
 
@@ -147,9 +147,9 @@ fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>) -> Result<
 fn check_startup(config: &Config, findings: &[Finding]) -> Result<(), Exit> {
     for finding in findings {
         match finding.severity {
-            Severity::Stops => errln!("error: {finding}"),
-            Severity::Warns => errln!("warning: {finding}"),
-            Severity::Slows => errln!("note: {finding}"),
+            Severity::Fatal => errln!("error: {finding}"),
+            Severity::Warning => errln!("warning: {finding}"),
+            Severity::Advice => errln!("note: {finding}"),
         }
     }
 

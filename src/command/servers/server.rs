@@ -179,9 +179,9 @@ pub fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
     let findings = preflight::unmet_requirements(config, plan);
     for finding in &findings {
         match finding.severity {
-            Severity::Stops => tracing::error!("{finding}"),
-            Severity::Warns => tracing::warn!("{finding}"),
-            Severity::Slows => tracing::info!("{finding}"),
+            Severity::Fatal => tracing::error!("{finding}"),
+            Severity::Warning => tracing::warn!("{finding}"),
+            Severity::Advice => tracing::info!("{finding}"),
         }
     }
     preflight::exit_for(&findings).map_or(Ok(()), Err)

@@ -21,7 +21,7 @@ fn recipes_keep_their_guarantees_under_faults() {
             let trial = RecipeTrial {
                 recipe: Some(recipe),
                 profile,
-                mistake: None,
+                bug: None,
             };
             println!("{trial:?}");
             assert_passes(&trial, 1..=SEEDS);
@@ -59,7 +59,7 @@ fn injected_bugs_are_detected() {
         let trial = RecipeTrial {
             recipe: Some(recipe),
             profile,
-            mistake: Some(mistake),
+            bug: Some(mistake),
         };
         println!("{trial:?}");
         let found = find_bug(&trial, known_seed, 1..=SEEDS_MAX);

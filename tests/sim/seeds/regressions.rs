@@ -23,7 +23,7 @@ fn barrier(profile: Profile) -> RecipeTrial {
     RecipeTrial {
         recipe: Some(Recipe::Barrier),
         profile,
-        mistake: None,
+        bug: None,
     }
 }
 
@@ -95,7 +95,7 @@ fn a_consumer_knows_that_it_has_completed_an_item_whose_name_is_claimed_again() 
     let trial = RecipeTrial {
         recipe: None,
         profile: Profile::Failovers,
-        mistake: None,
+        bug: None,
     };
     assert_passes(&trial, [166_762]);
 }

@@ -82,7 +82,7 @@ impl TuneReport {
     /// Returns the number of problems found. A kernel that is only too old for the preferred driver is not one.
     pub fn problem_count(&self) -> usize {
         let is_problem =
-            |finding: &&Finding| finding.subject != FindingSubject::Kernel || finding.severity != Severity::Slows;
+            |finding: &&Finding| finding.subject != FindingSubject::Kernel || finding.severity != Severity::Advice;
         self.unmet.iter().filter(is_problem).count() + self.faults().count()
     }
 
@@ -131,16 +131,13 @@ impl TuneReport {
 
     fn write_unmet(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Finding {
-            severity,
-            wrong: problem,
-            mend: fix,
-            ..
+            severity, problem, fix, ..
         } in &self.unmet
         {
             let cost = match severity {
-                Severity::Stops => "the server does not start",
-                Severity::Warns => "the server starts, but reaches this limit early",
-                Severity::Slows => "the server starts, but requests may take slightly longer",
+                Severity::Fatal => "the server does not start",
+                Severity::Warning => "the server starts, but reaches this limit early",
+                Severity::Advice => "the server starts, but requests may take slightly longer",
             };
             writeln!(f, "\n  {problem}\n    cost  {cost}\n    fix   {fix}")?;
         }
@@ -159,7 +156,7 @@ impl TuneReport {
             writeln!(
                 f,
                 "\n  {name}: {found}\n    why   {}\n    cost  {cost}\n    fix   {}",
-                fault.why, fault.mend
+                fault.why, fault.fix
             )?;
         }
         Ok(())
@@ -239,7 +236,7 @@ mod tests {
             risk,
             why: "it is".to_owned(),
             shows_in,
-            mend: "true".to_owned(),
+            fix: "true".to_owned(),
         };
         Knob {
             name,
@@ -275,14 +272,14 @@ mod tests {
             report.unmet.push(Finding {
                 severity,
                 subject,
-                wrong: String::new(),
-                mend: String::new(),
+                problem: String::new(),
+                fix: String::new(),
             });
             report.problem_count()
         };
-        assert_eq!(count(FindingSubject::Kernel, Severity::Slows), 0);
-        assert_eq!(count(FindingSubject::Kernel, Severity::Stops), 1);
-        assert_eq!(count(FindingSubject::IoUring, Severity::Slows), 1);
+        assert_eq!(count(FindingSubject::Kernel, Severity::Advice), 0);
+        assert_eq!(count(FindingSubject::Kernel, Severity::Fatal), 1);
+        assert_eq!(count(FindingSubject::IoUring, Severity::Advice), 1);
     }
 
     #[test]
