@@ -26,12 +26,12 @@ use support::wire::create_mode::PERSISTENT;
 use crate::{start, under_test};
 
 /// How long a command may take.
-const LIMIT: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Enough for two log segments and some snapshots.
 const DISK_MIB: u64 = 64;
 /// Enough that the server keeps its older snapshots. It removes them at once if fewer than five segments would fit.
 const AMPLE_DISK_MIB: u64 = 160;
-const PAGE: u64 = 4096;
+const PAGE_LEN: u64 = 4096;
 const NODES: usize = 200;
 /// The part of an error message that blames the disk.
 const DISK_ERROR: &str = "the disk cannot read this page";
@@ -68,7 +68,7 @@ fn is_fully_allocated(path: &Path) -> bool {
     let Ok(file) = path.metadata() else {
         return false;
     };
-    file.len() > PAGE && file.blocks() * STAT_BLOCK_LEN >= file.len()
+    file.len() > PAGE_LEN && file.blocks() * STAT_BLOCK_LEN >= file.len()
 }
 
 /// Returns the path of the file that fills the disk.
@@ -79,13 +79,13 @@ fn ballast(server: &Server) -> PathBuf {
 /// Makes a page unreadable until the ballast file is removed.
 fn lose_page(server: &Server, file: &Path, offset: u64) {
     let offset = offset.to_string();
-    let len = PAGE.to_string();
+    let len = PAGE_LEN.to_string();
     let mut punch = Command::new("fallocate");
     punch.args(["--punch-hole", "--offset", &offset, "--length", &len]);
-    run(punch.arg(file), LIMIT).expect_success("fallocate");
+    run(punch.arg(file), COMMAND_TIMEOUT).expect_success("fallocate");
 
     let mut ballast = File::create(ballast(server)).expect("an empty file needs no space");
-    while ballast.write_all(&[1; PAGE as usize]).is_ok() {}
+    while ballast.write_all(&[1; PAGE_LEN as usize]).is_ok() {}
 }
 
 /// Returns the offset after the file's last non-zero byte.
@@ -95,14 +95,14 @@ fn used_len(file: &Path) -> u64 {
     last_used.expect("something was written") as u64 + 1
 }
 
-fn node(number: usize) -> String {
+fn node_path(number: usize) -> String {
     format!("/node{number:03}")
 }
 
-fn create(session: &mut Session, numbers: Range<usize>) {
+fn create_nodes(session: &mut Session, numbers: Range<usize>) {
     for number in numbers {
         session
-            .create(&node(number), &[7; 1000], PERSISTENT)
+            .create(&node_path(number), &[7; 1000], PERSISTENT)
             .expect("it serves");
     }
 }
@@ -110,7 +110,7 @@ fn create(session: &mut Session, numbers: Range<usize>) {
 #[track_caller]
 fn assert_has_all_nodes(session: &mut Session) {
     for number in 0..NODES {
-        let path = node(number);
+        let path = node_path(number);
         assert!(session.exists(&path, false).is_ok(), "{path} is lost");
     }
 }
@@ -118,17 +118,18 @@ fn assert_has_all_nodes(session: &mut Session) {
 #[test]
 fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
     let mut server = start(Settings::new().disk_mib(DISK_MIB));
-    create(&mut Session::open(server.address()), 0..NODES);
+    create_nodes(&mut Session::open(server.address()), 0..NODES);
     server.kill();
     let log = first_segment(&server);
-    let middle_page = used_len(&log) / 2 / PAGE * PAGE;
+    let middle_page = used_len(&log) / 2 / PAGE_LEN * PAGE_LEN;
     lose_page(&server, &log, middle_page);
 
+    // The first refusal must change nothing, so the second start is refused too.
     for _ in 0..2 {
-        let before = server.log().len();
-        let ended = server.try_restart().expect_err("it must not start without its data");
-        let output = &server.log()[before..];
-        assert!(ended.contains("exit status: 1"), "{ended}\n{output}");
+        let log_start = server.log().len();
+        let exit = server.try_restart().expect_err("it must not start without its data");
+        let output = &server.log()[log_start..];
+        assert!(exit.contains("exit status: 1"), "{exit}\n{output}");
         let name = log.file_name().expect("a segment").to_string_lossy();
         let damage = format!("{name} at byte {middle_page}: {DISK_ERROR}");
         assert!(output.contains(&damage), "{damage} in\n{output}");
@@ -141,12 +142,12 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
     let mut repair = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     repair.arg("repair").arg(server.config_path());
     let disk = server.disk().expect("it has one");
-    run(&mut disk.inside(&repair), LIMIT).expect_success("repair");
+    run(&mut disk.inside(&repair), COMMAND_TIMEOUT).expect_success("repair");
 
     server.restart();
     let mut session = Session::open(server.address());
     let kept = (0..NODES)
-        .take_while(|number| session.exists(&node(*number), false).is_ok())
+        .take_while(|number| session.exists(&node_path(*number), false).is_ok())
         .count();
     assert!(
         (NODES / 4..NODES).contains(&kept),
@@ -158,9 +159,11 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
 fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
     let mut server = start(Settings::new().disk_mib(AMPLE_DISK_MIB).line("snapCount", 10));
     let mut session = Session::open(server.address());
-    create(&mut session, 0..NODES);
+    create_nodes(&mut session, 0..NODES);
     until("there are two snapshots", || {
-        session.set(&node(0), &[8; 100_000], ANY_VERSION).expect("it serves");
+        session
+            .set(&node_path(0), &[8; 100_000], ANY_VERSION)
+            .expect("it serves");
         complete_snapshots(&server).len() >= 2
     });
     server.kill();
@@ -173,18 +176,18 @@ fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
             fs::remove_file(path).expect("it is ours");
         }
     }
-    lose_page(&server, &newest, PAGE);
+    lose_page(&server, &newest, PAGE_LEN);
 
-    let before = server.log().len();
+    let log_start = server.log().len();
     server.restart();
     until("the fallback is logged", || {
-        server.log()[before..].contains("falling back to the previous snapshot")
+        server.log()[log_start..].contains("falling back to the previous snapshot")
     });
 
-    let output = &server.log()[before..];
+    let output = &server.log()[log_start..];
     let name = newest.file_name().expect("a snapshot").to_string_lossy();
     assert!(
-        output.contains(&format!("{name} is damaged at byte {PAGE}: {DISK_ERROR}")),
+        output.contains(&format!("{name} is damaged at byte {PAGE_LEN}: {DISK_ERROR}")),
         "{name} in\n{output}"
     );
     let mut session = Session::open(server.address());
@@ -221,44 +224,55 @@ fn is_leader(server: &Server) -> bool {
     ask(server.address(), "srvr").is_ok_and(|answer| answer.contains("Mode: leader"))
 }
 
+/// Returns whether the log has a fully allocated file besides its first segment.
+fn has_next_segment(server: &Server) -> bool {
+    let current = first_segment(server);
+    let log_files = files(server, "log", "");
+    log_files
+        .iter()
+        .any(|path| *path != current && is_fully_allocated(path))
+}
+
+/// Kills the members at `indices`, starts them again, and waits until they serve.
+fn restart_together(members: &mut [Server], indices: &[usize]) {
+    for &index in indices {
+        members[index].kill();
+    }
+    for &index in indices {
+        members[index].spawn().expect("it starts");
+    }
+    for &index in indices {
+        members[index].wait_until_serving().expect("it serves");
+    }
+}
+
 /// A member caches the transactions that it receives, but not those it had at start. The restart makes the leader read
 /// them from disk.
 #[test]
 fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
+    const NODES_BEFORE_KILL: usize = 50;
     let mut members = start_members();
     let learner = members.iter().position(|member| !is_leader(member)).expect("one leads");
-    create(&mut Session::open(members[learner].address()), 0..50);
+    create_nodes(&mut Session::open(members[learner].address()), 0..NODES_BEFORE_KILL);
 
     members[learner].kill();
-    let learner_log_ends: Vec<u64> = members.iter().map(|member| used_len(&first_segment(member))).collect();
+    let log_ends_at_kill: Vec<u64> = members.iter().map(|member| used_len(&first_segment(member))).collect();
     let others: Vec<usize> = (0..members.len()).filter(|member| *member != learner).collect();
-    create(&mut Session::open(members[others[0]].address()), 50..NODES);
+    create_nodes(
+        &mut Session::open(members[others[0]].address()),
+        NODES_BEFORE_KILL..NODES,
+    );
 
-    for &member in &others {
-        members[member].kill();
-    }
-    for &member in &others {
-        members[member].spawn().expect("it starts");
-    }
-    for &member in &others {
-        members[member].wait_until_serving().expect("it serves");
-    }
-
+    restart_together(&mut members, &others);
     let leader = *others
         .iter()
         .find(|member| is_leader(&members[**member]))
         .expect("one of them leads");
     let mut session = Session::open(members[leader].address());
-    // Wait until the next segment is fully allocated. A failed allocation would free its space again.
-    until("the next segment is allocated", || {
-        let current = first_segment(&members[leader]);
-        let log_files = files(&members[leader], "log", "");
-        log_files
-            .iter()
-            .any(|path| *path != current && is_fully_allocated(path))
-    });
+    // A failed allocation would free its space again, so the disk must be filled only after it.
+    until("the next segment is allocated", || has_next_segment(&members[leader]));
     // The page has transactions that the learner lacks.
-    let lost_page = learner_log_ends[leader].next_multiple_of(PAGE) + 10 * PAGE;
+    let lost_page = log_ends_at_kill[leader].next_multiple_of(PAGE_LEN) + 10 * PAGE_LEN;
     lose_page(&members[leader], &first_segment(&members[leader]), lost_page);
 
     members[learner].restart();
@@ -275,7 +289,7 @@ fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
         members[leader].log().contains(DISK_ERROR)
     });
     session
-        .set(&node(0), b"it leads on", ANY_VERSION)
+        .set(&node_path(0), b"it leads on", ANY_VERSION)
         .expect("the same session at the same leader");
     assert!(is_leader(&members[leader]));
 }

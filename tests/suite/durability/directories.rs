@@ -23,7 +23,7 @@ use crate::command_line::commands::ringkeeper;
 use crate::{start, under_test};
 
 /// How long a command other than a running server may take. Only a server that starts by mistake comes close to it.
-const LIMIT: Duration = Duration::from_secs(120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts a server with a separate log directory. Returns the server and that directory.
 fn start_with_log_dir(settings: Settings) -> (Server, PathBuf) {
@@ -48,10 +48,10 @@ fn has_znode(server: &Server, path: &str) -> bool {
 fn expect_refusal(server: &mut Server) -> String {
     let mut output = String::new();
     for attempt in ["first", "second"] {
-        let before = server.log().len();
-        let ended = server.try_restart().expect_err("it must not start without its data");
-        output = server.log()[before..].to_owned();
-        assert!(ended.contains("exit status: 3"), "{attempt} start: {ended}\n{output}");
+        let log_start = server.log().len();
+        let exit = server.try_restart().expect_err("it must not start without its data");
+        output = server.log()[log_start..].to_owned();
+        assert!(exit.contains("exit status: 3"), "{attempt} start: {exit}\n{output}");
     }
     output
 }
@@ -63,7 +63,7 @@ fn run_suggestion(output: &str, from: &str) {
         .unwrap_or_else(|| panic!("{from} in\n{output}"));
     let line = rest.lines().next().expect("a line");
     let command = format!("{from}{line}");
-    run(Command::new("sh").args(["-c", &command]), LIMIT).expect_success("the suggested command");
+    run(Command::new("sh").args(["-c", &command]), COMMAND_TIMEOUT).expect_success("the suggested command");
 }
 
 fn repair(server: &Server, options: &[&str]) -> Finished {
@@ -84,6 +84,28 @@ fn newest_snapshot_zxid(folder: &Path) -> Option<i64> {
     };
     let entries = fs::read_dir(folder).expect("the test owns it").flatten();
     entries.filter_map(zxid_of).max()
+}
+
+/// Creates `/node1`, `/node2` and so on, until the directory `snapshots` has a complete snapshot.
+fn create_until_snapshot(session: &mut Session, snapshots: &Path) {
+    let mut created = 0;
+    until("a snapshot is written", || {
+        created += 1;
+        session
+            .create(&format!("/node{created}"), b"", PERSISTENT)
+            .expect("it serves");
+        newest_snapshot_zxid(snapshots).is_some()
+    });
+}
+
+/// Checks that `repair` without `--accept-loss` only reports the loss of the transactions after `snapshot_zxid`.
+fn assert_repair_previews_loss(server: &Server, snapshot_zxid: i64) {
+    let preview = repair(server, &[]);
+    let loss = format!("every transaction after zxid 0x{snapshot_zxid:x}");
+    assert_eq!(preview.status.code(), Some(1), "{preview:?}");
+    assert!(preview.stdout.contains(&loss), "{preview:?}");
+    assert!(preview.stderr.contains("--accept-loss"), "{preview:?}");
+    assert!(preview.stderr.contains("nothing was changed"), "{preview:?}");
 }
 
 /// Removes the member list from `settings`.
@@ -153,15 +175,15 @@ fn a_disk_that_is_not_mounted_yet_prevents_the_start() {
     server.kill();
 
     for dir in [server.data_dir(), log_dir.clone()] {
-        let away = dir.with_extension("unmounted");
-        fs::rename(&dir, &away).expect("the test owns it");
+        let set_aside = dir.with_extension("unmounted");
+        fs::rename(&dir, &set_aside).expect("the test owns it");
         fs::create_dir(&dir).expect("the test owns it");
         let output = expect_refusal(&mut server);
         assert!(output.contains("check that the disk is mounted"), "{output}");
 
         // A mount would hide the files that the failed starts left.
         fs::remove_dir_all(&dir).expect("the test owns it");
-        fs::rename(&away, &dir).expect("the test owns it");
+        fs::rename(&set_aside, &dir).expect("the test owns it");
         server.restart();
         assert!(has_znode(&server, "/kept"));
         server.kill();
@@ -188,12 +210,12 @@ fn directories_can_be_moved_together_or_symlinked() {
     server.kill();
 
     let data_dir = server.data_dir();
-    let home = server.directory().join("moved");
-    fs::create_dir(&home).expect("the test owns it");
-    fs::rename(&data_dir, home.join("data")).expect("the test owns it");
-    fs::rename(&log_dir, home.join("log")).expect("the test owns it");
-    symlink(home.join("data"), &data_dir).expect("the test owns it");
-    let moved = home.join("log");
+    let new_parent = server.directory().join("moved");
+    fs::create_dir(&new_parent).expect("the test owns it");
+    fs::rename(&data_dir, new_parent.join("data")).expect("the test owns it");
+    fs::rename(&log_dir, new_parent.join("log")).expect("the test owns it");
+    symlink(new_parent.join("data"), &data_dir).expect("the test owns it");
+    let moved = new_parent.join("log");
     server.change_settings(|settings| settings.line("dataLogDir", moved.display()));
 
     server.restart();
@@ -222,7 +244,7 @@ fn a_log_from_another_server_or_an_older_copy_is_refused() {
 
     let log = subdirectory(&log_dir, "log");
     let copy = log.with_extension("copy");
-    run(Command::new("cp").arg("-a").args([&log, &copy]), LIMIT).expect_success("cp");
+    run(Command::new("cp").arg("-a").args([&log, &copy]), COMMAND_TIMEOUT).expect_success("cp");
 
     server.restart();
     create_znode(&server, "/new");
@@ -230,8 +252,8 @@ fn a_log_from_another_server_or_an_older_copy_is_refused() {
     server.restart();
     server.kill();
 
-    let away = log.with_extension("away");
-    fs::rename(&log, &away).expect("the test owns it");
+    let set_aside = log.with_extension("away");
+    fs::rename(&log, &set_aside).expect("the test owns it");
     fs::rename(subdirectory(&other_log_dir, "log"), &log).expect("the test owns it");
     let output = expect_refusal(&mut server);
     assert!(output.contains("does not belong to the data"), "{output}");
@@ -242,7 +264,7 @@ fn a_log_from_another_server_or_an_older_copy_is_refused() {
     assert!(output.contains("the log is an older copy"), "{output}");
 
     fs::remove_dir_all(&log).expect("the test owns it");
-    fs::rename(&away, &log).expect("the test owns it");
+    fs::rename(&set_aside, &log).expect("the test owns it");
     server.restart();
     assert!(has_znode(&server, "/old"));
     assert!(has_znode(&server, "/new"));
@@ -272,7 +294,7 @@ fn another_members_data_is_refused_but_a_standalone_server_can_become_a_member()
         Some((first_choice, _)) => first_choice,
         None => command,
     };
-    run(Command::new("sh").args(["-c", command]), LIMIT).expect_success("the suggested command");
+    run(Command::new("sh").args(["-c", command]), COMMAND_TIMEOUT).expect_success("the suggested command");
 
     server.change_settings(|settings| as_only_member(settings, 1));
     server.restart();
@@ -305,35 +327,23 @@ fn a_lost_log_is_abandoned_only_with_accept_loss() {
     let (mut server, log_dir) = start_with_log_dir(Settings::new().line("snapCount", 100));
     let mut session = Session::open(server.address());
     let snapshots = subdirectory(&server.data_dir(), "snapshots");
-    let mut created = 0;
-    until("a snapshot is written", || {
-        created += 1;
-        session
-            .create(&format!("/node{created}"), b"", PERSISTENT)
-            .expect("it serves");
-        newest_snapshot_zxid(&snapshots).is_some()
-    });
+    create_until_snapshot(&mut session, &snapshots);
 
     session.create("/lost", b"", PERSISTENT).expect("it serves");
-    let seen = session.last_zxid;
+    let last_seen_zxid = session.last_zxid;
     server.kill();
-    let kept = newest_snapshot_zxid(&snapshots).expect("it is there");
-    assert!(kept < seen);
+    let snapshot_zxid = newest_snapshot_zxid(&snapshots).expect("it is there");
+    assert!(snapshot_zxid < last_seen_zxid);
 
     let log = subdirectory(&log_dir, "log");
-    let lost = log.with_extension("lost");
-    fs::rename(&log, &lost).expect("the test owns it");
+    let lost_log = log.with_extension("lost");
+    fs::rename(&log, &lost_log).expect("the test owns it");
 
     let output = expect_refusal(&mut server);
     let suggestion = format!("ringkeeper repair {}", server.config_path().display());
     assert!(output.contains(&suggestion), "{output}");
 
-    let preview = repair(&server, &[]);
-    let loss = format!("every transaction after zxid 0x{kept:x}");
-    assert_eq!(preview.status.code(), Some(1), "{preview:?}");
-    assert!(preview.stdout.contains(&loss), "{preview:?}");
-    assert!(preview.stderr.contains("--accept-loss"), "{preview:?}");
-    assert!(preview.stderr.contains("nothing was changed"), "{preview:?}");
+    assert_repair_previews_loss(&server, snapshot_zxid);
     expect_refusal(&mut server);
 
     repair(&server, &["--accept-loss"]).expect_success("repair");
@@ -343,7 +353,7 @@ fn a_lost_log_is_abandoned_only_with_accept_loss() {
 
     // A client that has seen lost transactions can reconnect, and no zxid that it has seen is reused.
     let handshake = Handshake {
-        last_zxid_seen: seen,
+        last_zxid_seen: last_seen_zxid,
         ..Handshake::default()
     };
     let mut session = Session::handshake(server.address(), &handshake).expect("the client is accepted");
@@ -353,8 +363,8 @@ fn a_lost_log_is_abandoned_only_with_accept_loss() {
     session.create("/after", b"", PERSISTENT).expect("it serves");
     let zxid = session.exists("/after", false).expect("just made").czxid;
     assert!(
-        zxid > seen,
-        "zxid 0x{zxid:x} is reused: zxids up to 0x{seen:x} were issued before"
+        zxid > last_seen_zxid,
+        "zxid 0x{zxid:x} is reused: zxids up to 0x{last_seen_zxid:x} were issued before"
     );
 
     server.kill();
@@ -364,7 +374,7 @@ fn a_lost_log_is_abandoned_only_with_accept_loss() {
 
     // The lost disk returns, but its log has diverged from the current history.
     fs::remove_dir_all(&log).expect("the test owns it");
-    fs::rename(&lost, &log).expect("the test owns it");
+    fs::rename(&lost_log, &log).expect("the test owns it");
     let output = expect_refusal(&mut server);
     assert!(output.contains("does not belong to the data"), "{output}");
 }

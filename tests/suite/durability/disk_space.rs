@@ -15,7 +15,7 @@ use crate::requests::layouts::on_each_layout;
 use crate::start;
 
 /// The length of a value. A few such values fill one of the short segments used in tests.
-const LARGE: usize = 900_000;
+const LARGE_VALUE_LEN: usize = 900_000;
 
 /// Returns the value of the znode `/n<number>`.
 fn value(number: usize) -> Vec<u8> {
@@ -46,7 +46,7 @@ fn writes_wait_while_a_segment_is_made() {
         Session::open(server.address())
             .create("/large", b"", PERSISTENT)
             .unwrap();
-        let request = record::set_data("/large", &vec![7; LARGE], ANY_VERSION);
+        let request = record::set_data("/large", &vec![7; LARGE_VALUE_LEN], ANY_VERSION);
 
         // More than two segments' worth of data is outstanding at once.
         thread::scope(|scope| {
@@ -74,7 +74,8 @@ fn write_until_refused(session: &mut Session, first: usize) -> usize {
     panic!("the disk never got full");
 }
 
-fn assert_holds(session: &mut Session, count: usize) {
+/// Checks that the first `count` znodes exist and have their values.
+fn assert_has_nodes(session: &mut Session, count: usize) {
     for number in 0..count {
         let (data, _) = session.get(&format!("/n{number}"), false).expect("it was acknowledged");
         assert_eq!(data, Some(value(number)));
@@ -90,16 +91,16 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
         fs::write(&ballast, vec![0; 25 << 20]).expect("the disk has this much");
 
         let mut session = Session::open(server.address());
-        let refused = write_until_refused(&mut session, 0);
+        let first_refused = write_until_refused(&mut session, 0);
         assert!(
-            refused > 200,
-            "{layout}: refused {refused} though two segments hold more"
+            first_refused > 200,
+            "{layout}: refused {first_refused} though two segments hold more"
         );
         assert_eq!(metric(server.address(), "zk_log_has_room"), 0, "{layout}");
         let refusals = metric(server.address(), "zk_writes_refused_no_space_count");
         assert!(refusals > 0, "{layout}");
 
-        assert_holds(&mut session, refused);
+        assert_has_nodes(&mut session, first_refused);
         session.sync();
         assert_eq!(session.delete("/n0", ANY_VERSION), Err(code::SYSTEM_ERROR), "{layout}");
         let new_session = Session::handshake(server.address(), &Handshake::default());
@@ -111,19 +112,19 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
         });
         // The session and its last seen zxid are still valid after the disk was full.
         assert_eq!(
-            session.exists(&format!("/n{refused}"), false),
+            session.exists(&format!("/n{first_refused}"), false),
             Err(code::NO_NODE),
             "{layout}"
         );
         session
-            .create(&format!("/n{refused}"), &value(refused), PERSISTENT)
+            .create(&format!("/n{first_refused}"), &value(first_refused), PERSISTENT)
             .expect(layout);
         Session::open(server.address()).close();
 
         server.kill();
         server.restart();
         let mut session = session.reattach(server.address()).expect("sessions survive a crash");
-        assert_holds(&mut session, refused + 1);
+        assert_has_nodes(&mut session, first_refused + 1);
     });
 }
 
@@ -156,12 +157,12 @@ fn many_sessions_that_expire_at_once_are_all_closed() {
     // After a restart, all sessions start their full timeout at the same time.
     server.kill();
     server.restart();
-    let mut witness = Session::open(server.address());
+    let mut survivor = Session::open(server.address());
     until("all of them expire", || {
-        witness.call(opcode::PING, &[]).expect("the server is running");
+        survivor.call(opcode::PING, &[]).expect("the server is running");
         metric(server.address(), "zk_global_sessions") == 1
     });
 
     assert_eq!(metric(server.address(), "zk_ephemerals_count"), 0);
-    assert_eq!(witness.children("/", false).unwrap(), ["zookeeper"]);
+    assert_eq!(survivor.children("/", false).unwrap(), ["zookeeper"]);
 }

@@ -20,8 +20,8 @@ use support::wire::{ANY_VERSION, code, opcode, record};
 
 use crate::command_line::commands::binary;
 
-/// The strategies that sync in the background and on the executor's own thread.
-const STRATEGIES: [&str; 2] = ["buffered", "blocking"];
+/// The log strategies that call `fdatasync`: in the background, and on the executor's own thread.
+const FDATASYNC_STRATEGIES: [&str; 2] = ["buffered", "blocking"];
 
 /// Starts a server, and returns it with a session that has created `/kept`.
 fn start(settings: Settings, strategy: &str) -> (Server, Session) {
@@ -49,7 +49,7 @@ fn write_and_expect_exit(server: &mut Server, session: &mut Session) {
 on_each_driver!(a_disk_that_fails_stops_the_server);
 
 fn a_disk_that_fails_stops_the_server(driver: Driver) {
-    for strategy in STRATEGIES.into_iter().chain(["direct-dsync"]) {
+    for strategy in FDATASYNC_STRATEGIES.into_iter().chain(["direct-dsync"]) {
         let settings = Settings::new().driver(driver).file_system(FileSystem::Ext4, 512);
         let (mut server, mut session) = start(settings, strategy);
         server.disk().expect("it has its own").fail();
@@ -61,20 +61,17 @@ fn a_disk_that_fails_stops_the_server(driver: Driver) {
 /// the server, and records the calls in the file `trace` in the server's directory.
 fn inject(server: &Server, system_call: &str, fault: &str) -> Child {
     let log_dir = fs::canonicalize(server.data_dir().join("version-2/ringkeeper/log")).expect("it has a log");
-    let segments = fs::read_dir(log_dir)
-        .expect("it is readable")
-        .map(|entry| entry.expect("listed").path());
-    let first = segments
-        .filter(|path| path.to_string_lossy().contains("/segment."))
-        .min()
-        .expect("it has one");
+    let entries = fs::read_dir(log_dir).expect("it is readable");
+    let paths = entries.map(|entry| entry.expect("listed").path());
+    let segments = paths.filter(|path| path.to_string_lossy().contains("/segment."));
+    let first_segment = segments.min().expect("it has one");
 
     let mut strace = needs::program("strace");
     strace.arg("-f");
     strace.args(["-e", &format!("trace={system_call}")]);
     strace.args(["-e", &format!("inject={system_call}:{fault}")]);
     strace.arg("-o").arg(server.directory().join("trace"));
-    strace.arg("-P").arg(first);
+    strace.arg("-P").arg(first_segment);
     strace.args(["-p", &server.process_id().expect("it runs").to_string()]);
     let mut strace = strace
         .stderr(Stdio::piped())
@@ -92,7 +89,7 @@ fn inject(server: &Server, system_call: &str, fault: &str) -> Child {
 #[test]
 fn one_failed_fdatasync_stops_a_server_on_epoll() {
     needs::ptrace();
-    for strategy in STRATEGIES {
+    for strategy in FDATASYNC_STRATEGIES {
         let (mut server, mut session) = start(Settings::new().driver(Driver::Epoll), strategy);
         let mut strace = inject(&server, "fdatasync", "error=EIO:when=1");
         write_and_expect_exit(&mut server, &mut session);

@@ -51,7 +51,8 @@ fn write_until_refused(session: &mut Session, first: usize) -> usize {
     panic!("the disk never got full");
 }
 
-fn assert_holds(session: &mut Session, count: usize) {
+/// Checks that the first `count` znodes exist and have their values.
+fn assert_has_nodes(session: &mut Session, count: usize) {
     for number in 0..count {
         let (data, _) = session.get(&path(number), false).expect("it was acknowledged");
         assert!(data == Some(value(number)), "{}", path(number));
@@ -83,17 +84,17 @@ fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system()
         create_initial_nodes(&mut session);
         // A ramfs has no size limit, so it cannot be filled.
         if system == FileSystem::Ramfs {
-            assert_holds(&mut crash_and_resume(&mut server, &session), INITIAL_NODES);
+            assert_has_nodes(&mut crash_and_resume(&mut server, &session), INITIAL_NODES);
             continue;
         }
 
         let ballast = server.disk().expect("it has its own").fill();
         let refused = write_until_refused(&mut session, INITIAL_NODES);
         assert!(refused < 200, "{refused}");
-        assert_holds(&mut session, refused);
+        assert_has_nodes(&mut session, refused);
 
         let mut session = crash_and_resume(&mut server, &session);
-        assert_holds(&mut session, refused);
+        assert_has_nodes(&mut session, refused);
         let refused = write_until_refused(&mut session, refused);
 
         fs::remove_file(&ballast).expect("it is ours");
@@ -103,13 +104,16 @@ fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system()
         session
             .create(&path(refused), &value(refused), PERSISTENT)
             .expect("there is room");
-        assert_holds(&mut crash_and_resume(&mut server, &session), refused + 1);
+        assert_has_nodes(&mut crash_and_resume(&mut server, &session), refused + 1);
     }
 }
 
 /// Regression: the disk rejected direct writes of 4 KiB, so the server could not create its log.
 #[test]
 fn a_disk_with_large_sectors_is_written_through_the_page_cache() {
+    /// More than a segment holds.
+    const NODES_PER_STRATEGY: usize = 40;
+
     let settings = settings(FileSystem::XfsLargeSectors).line("snapCount", 10);
     let mut server = Server::prepare(&under_test(), settings);
     let mut count = 0;
@@ -117,21 +121,20 @@ fn a_disk_with_large_sectors_is_written_through_the_page_cache() {
         server.change_settings(|settings| settings.property("ringkeeper.log.strategy", strategy));
         server.restart();
         let mut session = Session::open(server.address());
-        assert_holds(&mut session, count);
+        assert_has_nodes(&mut session, count);
 
-        // This is more than a segment holds.
-        for number in count..count + 40 {
+        for number in count..count + NODES_PER_STRATEGY {
             session
                 .create(&path(number), &value(number), PERSISTENT)
                 .expect(strategy);
         }
-        count += 40;
+        count += NODES_PER_STRATEGY;
         server.wait_for_log("snapshot written");
         server.kill();
     }
 
     server.restart();
-    assert_holds(&mut Session::open(server.address()), count);
+    assert_has_nodes(&mut Session::open(server.address()), count);
     let log = server.wait_for_log("O_DIRECT is not available");
     assert!(!log.contains("Invalid argument"), "{log}");
 }
@@ -153,7 +156,7 @@ fn a_snapshotted_btrfs_fills_up_and_recovers() {
         session.create(&path(INITIAL_NODES), b"", PERSISTENT),
         Err(code::SYSTEM_ERROR)
     );
-    assert_holds(&mut session, INITIAL_NODES);
+    assert_has_nodes(&mut session, INITIAL_NODES);
 
     fs::remove_file(&ballast).expect("it is ours");
     until("writes are accepted again", || {
@@ -162,13 +165,13 @@ fn a_snapshotted_btrfs_fills_up_and_recovers() {
     session
         .create(&path(INITIAL_NODES), &value(INITIAL_NODES), PERSISTENT)
         .expect("there is room");
-    assert_holds(&mut crash_and_resume(&mut server, &session), INITIAL_NODES + 1);
+    assert_has_nodes(&mut crash_and_resume(&mut server, &session), INITIAL_NODES + 1);
 }
 
 /// A server that allowed 50 MB requests used to need 764 MiB of disk to start.
 #[test]
 fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {
-    const LONG: usize = 30_000_000;
+    const LONG_VALUE_LEN: usize = 30_000_000;
     on_each_layout(|layout, settings| {
         let settings = settings
             .property("jute.maxbuffer", 50_000_000)
@@ -176,15 +179,18 @@ fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {
         let mut server = start(settings);
         let mut session = Session::open(server.address());
         session.create("/small", b"before", PERSISTENT).expect(layout);
-        session.create("/long", &vec![7; LONG], PERSISTENT).expect(layout);
+        session
+            .create("/long", &vec![7; LONG_VALUE_LEN], PERSISTENT)
+            .expect(layout);
 
         thread::scope(|scope| {
             for writer in 0..3 {
                 let mut session = Session::open(server.address());
                 scope.spawn(move || {
                     session.set("/small", b"beside", ANY_VERSION).expect(layout);
+                    let value = vec![writer; LONG_VALUE_LEN / 4];
                     session
-                        .create(&format!("/long-{writer}"), &vec![writer; LONG / 4], PERSISTENT)
+                        .create(&format!("/long-{writer}"), &value, PERSISTENT)
                         .expect(layout);
                 });
             }
@@ -192,7 +198,7 @@ fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {
 
         let mut session = crash_and_resume(&mut server, &session);
         let (long, _) = session.get("/long", false).expect(layout);
-        assert!(long == Some(vec![7; LONG]), "{layout}");
+        assert!(long == Some(vec![7; LONG_VALUE_LEN]), "{layout}");
         let (small, _) = session.get("/small", false).expect(layout);
         assert_eq!(small, Some(b"beside".to_vec()), "{layout}");
         for writer in 0..3 {

@@ -14,7 +14,7 @@ use support::http;
 use support::server::Kind;
 use support::wire::create_mode::PERSISTENT;
 
-use self::image::{BLOCK, Image};
+use self::image::{BLOCK_LEN, Image};
 use crate::command_line::commands;
 
 /// The log line of a member that finds damage at startup.
@@ -59,7 +59,7 @@ fn damage_log(ensemble: &Ensemble, index: usize) -> Vec<u8> {
         .find(|path| path.exists())
         .expect("the member has a log");
     let mut bytes = fs::read(&path).expect("the member has a log");
-    bytes[BLOCK..2 * BLOCK].fill(0);
+    bytes[BLOCK_LEN..2 * BLOCK_LEN].fill(0);
     fs::write(&path, &bytes).expect("the file is ours");
     bytes
 }
@@ -81,9 +81,9 @@ fn stopped_with_one_behind(settings: Settings) -> Ensemble {
 
 /// Starts a member, and waits until it has found damage.
 fn spawn_damaged(ensemble: &mut Ensemble, index: usize) {
-    let before = ensemble.member(index).log().len();
+    let log_start = ensemble.member(index).log().len();
     ensemble.spawn(index);
-    let new_log = |ensemble: &Ensemble| ensemble.member(index).log().split_off(before);
+    let new_log = |ensemble: &Ensemble| ensemble.member(index).log().split_off(log_start);
     ensemble.wait_for("election", |ensemble| new_log(ensemble).find("looking for a leader"));
     assert!(new_log(ensemble).contains(DAMAGED), "{}", ensemble.logs());
 }
@@ -93,23 +93,27 @@ fn assert_not_serving(ensemble: &Ensemble, index: usize) {
     assert!(answer.contains("not currently serving"), "member {index}: {answer}");
 }
 
+/// Checks that `export` reports a member's damaged log. Only the server may continue with an empty state.
+fn assert_export_reports_damage(ensemble: &Ensemble, index: usize) {
+    let member = ensemble.member(index);
+    let mut export = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    export.arg("export").arg(member.config_path());
+    export.arg(member.directory().join("export"));
+
+    let output = export.output().expect("it runs");
+    let errors = String::from_utf8(output.stderr).expect("it is text");
+    assert!(errors.contains("the log is damaged"), "{errors}");
+}
+
 /// All records are in the one damaged block. Its loss used to look like an empty log, with which the member voted.
 #[test]
 fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
     let mut ensemble = stopped_with_one_behind(settings().admin_port());
-    let damaged = damage_log(&ensemble, 0);
+    let damaged_bytes = damage_log(&ensemble, 0);
 
-    let mut export = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    export
-        .arg("export")
-        .arg(ensemble.member(0).config_path())
-        .arg(ensemble.member(0).directory().join("export"));
-    let errors = String::from_utf8(export.output().unwrap().stderr).unwrap();
-    assert!(
-        errors.contains("the log is damaged"),
-        "only the server starts with an empty state: {errors}"
-    );
+    assert_export_reports_damage(&ensemble, 0);
 
+    // The damaged member and the one that is behind must not serve, not even read-only or after a restart.
     ensemble.change_settings(0, |settings| settings.property("readonlymode.enabled", true));
     for _ in 0..2 {
         let count_waits = |ensemble: &Ensemble| ensemble.member(0).log().matches(WAITING).count();
@@ -130,13 +134,14 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
         }
     }
 
+    // With the intact member there is a leader, from which the damaged member heals.
     for index in 0..3 {
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();
     assert!(ensemble.check_equal().nodes.contains_key("/kept"));
     let set_aside = first_segment(&storage_dir(&ensemble, 0).join("damaged"));
-    assert_eq!(fs::read(set_aside).ok(), Some(damaged));
+    assert_eq!(fs::read(set_aside).ok(), Some(damaged_bytes));
     let metrics = ask(ensemble.address(0), "mntr").unwrap();
     assert!(metrics.contains("zk_self_heal_count\t1\n"), "{metrics}");
 

@@ -14,6 +14,7 @@
 mod held_write;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
@@ -32,10 +33,14 @@ const WRITERS: usize = 4;
 const BATCH_MAX: usize = 8;
 /// The longest time from the start of a round to the kill.
 const KILL_AFTER_MAX_MS: usize = 400;
+/// The share of rounds in which the server is killed again while it recovers.
+const SECOND_KILL_PERCENT: usize = 30;
+/// The longest time from the restart to that second kill.
+const SECOND_KILL_AFTER_MAX_MS: usize = 150;
 
 /// One request of a batch, kept in order to interpret its reply.
 #[derive(Clone, Debug)]
-enum Sent {
+enum Request {
     /// Creates a sequential znode with this value.
     Sequential(String),
     /// Deletes this znode.
@@ -73,13 +78,13 @@ struct WriterSession {
     random: Random,
     next_number: u64,
     /// The path and value of each znode whose create was acknowledged and for which no delete was sent.
-    kept: BTreeMap<String, String>,
+    live_nodes: BTreeMap<String, String>,
     /// The paths whose delete was acknowledged.
-    removed: BTreeSet<String>,
+    deleted: BTreeSet<String>,
     /// The paths whose delete was sent but not answered.
-    undecided: BTreeSet<String>,
+    unanswered_deletes: BTreeSet<String>,
     /// The values of unanswered creates.
-    unanswered: BTreeSet<String>,
+    unanswered_creates: BTreeSet<String>,
     counter: Bounds,
     pair: Bounds,
 }
@@ -99,10 +104,10 @@ impl WriterSession {
             session,
             random: Random::new(seed ^ index as u64),
             next_number: 1,
-            kept: BTreeMap::new(),
-            removed: BTreeSet::new(),
-            undecided: BTreeSet::new(),
-            unanswered: BTreeSet::new(),
+            live_nodes: BTreeMap::new(),
+            deleted: BTreeSet::new(),
+            unanswered_deletes: BTreeSet::new(),
+            unanswered_creates: BTreeSet::new(),
             counter: Bounds::exactly(0),
             pair: Bounds::exactly(0),
         }
@@ -117,61 +122,61 @@ impl WriterSession {
                 batch.push(self.send());
             }
 
-            for (index, sent) in batch.iter().enumerate() {
+            for (index, request) in batch.iter().enumerate() {
                 let Ok(reply) = self.session.receive_reply() else {
                     for unanswered in &batch[index..] {
-                        self.on_lost(unanswered);
+                        self.on_unanswered(unanswered);
                     }
                     return;
                 };
-                self.on_reply(sent, &reply);
+                self.on_reply(request, &reply);
             }
         }
     }
 
     /// Sends a random write.
-    fn send(&mut self) -> Sent {
+    fn send(&mut self) -> Request {
         let number = self.next_number;
         self.next_number += 1;
         match self.random.below(4) {
-            0 if !self.kept.is_empty() => self.send_delete(),
+            0 if !self.live_nodes.is_empty() => self.send_delete(),
             1 => self.send_counter(number),
             2 => self.send_pair(number),
             _ => self.send_sequential(number),
         }
     }
 
-    fn send_delete(&mut self) -> Sent {
-        let index = self.random.below(self.kept.len());
-        let path = self.kept.keys().nth(index).expect("it is in range").clone();
+    fn send_delete(&mut self) -> Request {
+        let index = self.random.below(self.live_nodes.len());
+        let path = self.live_nodes.keys().nth(index).expect("it is in range").clone();
         // From now on the znode may be gone.
-        self.kept.remove(&path);
+        self.live_nodes.remove(&path);
         self.session.send(opcode::DELETE, &record::delete(&path, ANY_VERSION));
-        Sent::Delete(path)
+        Request::Delete(path)
     }
 
-    fn send_counter(&mut self, number: u64) -> Sent {
+    fn send_counter(&mut self, number: u64) -> Request {
         self.counter.sent = number;
         let request = self.set_request("counter", number);
         self.session.send(opcode::SET_DATA, &request);
-        Sent::Counter(number)
+        Request::Counter(number)
     }
 
-    fn send_pair(&mut self, number: u64) -> Sent {
+    fn send_pair(&mut self, number: u64) -> Request {
         self.pair.sent = number;
         let request = wire::multi([
             (opcode::SET_DATA, self.set_request("left", number)),
             (opcode::SET_DATA, self.set_request("right", number)),
         ]);
         self.session.send(opcode::MULTI, &request);
-        Sent::Pair(number)
+        Request::Pair(number)
     }
 
-    fn send_sequential(&mut self, number: u64) -> Sent {
+    fn send_sequential(&mut self, number: u64) -> Request {
         let value = format!("{}:{number}", self.index);
         let request = record::create("/numbers/n-", value.as_bytes(), PERSISTENT_SEQUENTIAL);
         self.session.send(opcode::CREATE, &request);
-        Sent::Sequential(value)
+        Request::Sequential(value)
     }
 
     /// Encodes a request that sets this writer's znode `name` to `number`.
@@ -188,34 +193,49 @@ impl WriterSession {
         text.parse().expect("a number was written")
     }
 
-    fn on_reply(&mut self, sent: &Sent, reply: &Reply) {
-        assert_eq!(reply.err, code::OK, "{sent:?} was refused");
-        match sent {
-            Sent::Sequential(value) => {
+    fn on_reply(&mut self, request: &Request, reply: &Reply) {
+        assert_eq!(reply.err, code::OK, "{request:?} was refused");
+        match request {
+            Request::Sequential(value) => {
                 let path = Reader::new(&reply.body).string().expect("a CreateResponse");
-                assert!(!self.removed.contains(&path), "{path} was assigned a second time");
-                let before = self.kept.insert(path.clone(), value.clone());
+                assert!(!self.deleted.contains(&path), "{path} was assigned a second time");
+                let before = self.live_nodes.insert(path.clone(), value.clone());
                 assert_eq!(before, None, "{path} was assigned twice");
             }
-            Sent::Delete(path) => {
-                self.removed.insert(path.clone());
+            Request::Delete(path) => {
+                self.deleted.insert(path.clone());
             }
-            Sent::Counter(number) => self.counter.acknowledged = *number,
-            Sent::Pair(number) => self.pair.acknowledged = *number,
+            Request::Counter(number) => self.counter.acknowledged = *number,
+            Request::Pair(number) => self.pair.acknowledged = *number,
         }
     }
 
     /// Records a request whose connection ended before the reply. It may or may not have taken effect.
-    fn on_lost(&mut self, sent: &Sent) {
-        match sent {
-            Sent::Sequential(value) => {
-                self.unanswered.insert(value.clone());
+    fn on_unanswered(&mut self, request: &Request) {
+        match request {
+            Request::Sequential(value) => {
+                self.unanswered_creates.insert(value.clone());
             }
-            Sent::Delete(path) => {
-                self.undecided.insert(path.clone());
+            Request::Delete(path) => {
+                self.unanswered_deletes.insert(path.clone());
             }
-            Sent::Counter(_) | Sent::Pair(_) => {}
+            Request::Counter(_) | Request::Pair(_) => {}
         }
+    }
+
+    /// Resumes the session on the restarted server.
+    fn resume(&mut self, address: SocketAddr, round: u64) {
+        let resumed = self
+            .session
+            .reattach(address)
+            .expect("the restarted server accepts the session");
+        assert_eq!(
+            resumed.id(),
+            self.session.id(),
+            "round {round}: the session of writer {}",
+            self.index
+        );
+        self.session = resumed;
     }
 
     /// Compares what the server has with what this writer knows.
@@ -243,8 +263,8 @@ impl WriterSession {
     }
 }
 
-/// Compares the server's sequential znodes with what all writers know.
-fn check_numbers(session: &mut Session, writers: &mut [WriterSession]) {
+/// Returns the path and value of each sequential znode on the server.
+fn read_sequential_nodes(session: &mut Session) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for name in session.children("/numbers", false).expect("made before the first kill") {
         let path = format!("/numbers/{name}");
@@ -253,38 +273,47 @@ fn check_numbers(session: &mut Session, writers: &mut [WriterSession]) {
         found.insert(path, value);
     }
 
+    found
+}
+
+/// Compares the server's sequential znodes with what all writers know, and settles their unanswered requests.
+fn check_sequential_nodes(session: &mut Session, writers: &mut [WriterSession]) {
+    let found = read_sequential_nodes(session);
+
+    // The paths whose existence a request explains.
     let mut explained = BTreeSet::new();
+    // The paths that the server has given to any writer.
     let mut assigned = BTreeSet::new();
     for writer in writers {
-        for (path, value) in &writer.kept {
+        for (path, value) in &writer.live_nodes {
             assert_eq!(found.get(path), Some(value), "{path} was acknowledged");
             assert!(assigned.insert(path.clone()), "{path} was assigned to two writers");
             explained.insert(path.clone());
         }
-        for path in &writer.removed {
+        for path in &writer.deleted {
             assert!(!found.contains_key(path), "{path} came back");
             assert!(assigned.insert(path.clone()), "{path} was assigned to two writers");
         }
 
-        explained.extend(writer.undecided.iter().cloned());
+        explained.extend(writer.unanswered_deletes.iter().cloned());
         // The outcome of each unanswered delete is known now.
-        for path in std::mem::take(&mut writer.undecided) {
+        for path in std::mem::take(&mut writer.unanswered_deletes) {
             if let Some(value) = found.get(&path) {
-                writer.kept.insert(path, value.clone());
+                writer.live_nodes.insert(path, value.clone());
             } else {
-                writer.removed.insert(path);
+                writer.deleted.insert(path);
             }
         }
 
         // An unanswered create that took effect must survive from now on.
         for (path, value) in &found {
-            if writer.unanswered.remove(value) {
+            if writer.unanswered_creates.remove(value) {
                 assert!(assigned.insert(path.clone()), "{path} was assigned twice");
                 explained.insert(path.clone());
-                writer.kept.insert(path.clone(), value.clone());
+                writer.live_nodes.insert(path.clone(), value.clone());
             }
         }
-        writer.unanswered.clear();
+        writer.unanswered_creates.clear();
     }
 
     let unexplained: Vec<_> = found.keys().filter(|path| !explained.contains(*path)).collect();
@@ -318,9 +347,8 @@ fn kills_lose_nothing_that_was_acknowledged(driver: Driver) {
             server.kill();
         });
 
-        // Sometimes kill the server again while it recovers.
-        if random.chance(30) {
-            server.kill_during_start(Duration::from_millis(random.below(150) as u64));
+        if random.chance(SECOND_KILL_PERCENT) {
+            server.kill_during_start(Duration::from_millis(random.below(SECOND_KILL_AFTER_MAX_MS) as u64));
         }
         server.restart();
 
@@ -328,22 +356,12 @@ fn kills_lose_nothing_that_was_acknowledged(driver: Driver) {
             .reattach(server.address())
             .expect("the checking session is still alive");
         for writer in &mut writers {
-            let resumed = writer
-                .session
-                .reattach(server.address())
-                .expect("the restarted server accepts the session");
-            assert_eq!(
-                resumed.id(),
-                writer.session.id(),
-                "round {round}: the session of writer {}",
-                writer.index
-            );
-            writer.session = resumed;
+            writer.resume(server.address(), round);
             writer.check();
         }
 
-        check_numbers(&mut checker, &mut writers);
-        let kept: usize = writers.iter().map(|writer| writer.kept.len()).sum();
+        check_sequential_nodes(&mut checker, &mut writers);
+        let kept: usize = writers.iter().map(|writer| writer.live_nodes.len()).sum();
         println!("round {round}: killed after {pause:?}, {kept} sequential nodes kept");
     }
 }

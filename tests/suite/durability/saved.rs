@@ -31,21 +31,23 @@ const SESSION_TIMEOUT_MS: i32 = 120_000;
 /// This znode contains the ports of one run, so it is not compared.
 const CONFIG: &str = "/zookeeper/config";
 
-fn folder(version: &str) -> PathBuf {
+fn version_dir(version: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/testdata/saved")
         .join(version)
 }
 
 fn versions() -> Vec<String> {
-    let saved = fs::read_dir(folder("")).expect("there are saved directories").flatten();
+    let saved = fs::read_dir(version_dir(""))
+        .expect("there are saved directories")
+        .flatten();
     saved
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
         .collect()
 }
 
 /// Returns the binary and name of the version to create archives for, if one is requested.
-fn to_save() -> Option<(Kind, String)> {
+fn version_to_save() -> Option<(Kind, String)> {
     let kind = Kind::Ringkeeper(PathBuf::from(env::var_os("RINGKEEPER_SAVE")?));
     let version = env::var("RINGKEEPER_SAVE_AS").expect("RINGKEEPER_SAVE_AS names the version");
     Some((kind, version))
@@ -71,11 +73,11 @@ fn tar(arguments: &[&str], directory: &Path, archive: &Path) {
 }
 
 fn pack(server: &Server, version: &str, name: &str) {
-    fs::create_dir_all(folder(version)).expect("the checkout is writable");
+    fs::create_dir_all(version_dir(version)).expect("the checkout is writable");
     tar(
         &["--create", "--gzip", "--sparse", "--file"],
         &server.data_dir(),
-        &folder(version).join(format!("{name}.tar.gz")),
+        &version_dir(version).join(format!("{name}.tar.gz")),
     );
 }
 
@@ -84,13 +86,14 @@ fn unpack(server: &Server, version: &str, name: &str) {
     tar(
         &["--extract", "--gzip", "--file"],
         &server.data_dir(),
-        &folder(version).join(format!("{name}.tar.gz")),
+        &version_dir(version).join(format!("{name}.tar.gz")),
     );
 }
 
 /// Creates every kind of znode, data and ACL. Makes hundreds of changes, so that there are both snapshots and a log.
 pub fn fill(session: &mut Session) {
     create_every_kind(session);
+    create_with_acl(session);
     create_quota(session);
 
     let mut path = String::new();
@@ -118,8 +121,6 @@ pub fn fill(session: &mut Session) {
 }
 
 fn create_every_kind(session: &mut Session) {
-    /// The permission bits that allow reading and administering.
-    const READ_AND_ADMIN: i32 = 17;
     const TTL_MS: i64 = 1_000_000;
 
     create(session, "/plain", Some(b"data"), PERSISTENT);
@@ -141,6 +142,12 @@ fn create_every_kind(session: &mut Session) {
         .long(TTL_MS);
     session.call(opcode::CREATE_TTL, &ttl.done()).expect("/ttl");
     create(session, "/ttl/child", Some(b""), PERSISTENT);
+}
+
+/// Creates `/guarded`, whose ACL has two entries.
+fn create_with_acl(session: &mut Session) {
+    /// The permission bits that allow reading and administering.
+    const READ_AND_ADMIN: i32 = 17;
 
     let user = "user:Tj7CnPCfpjwKb4zrJZ6sDZ0zvjs=";
     let acl_entries = 2;
@@ -191,8 +198,8 @@ fn describe(dump: &Dump) -> String {
 }
 
 /// Checks that a dump equals the saved one, and reports the first line that differs.
-fn compare(found: &Dump, version: &str, name: &str) {
-    let path = folder(version).join(format!("{name}.txt"));
+fn assert_equals_saved(found: &Dump, version: &str, name: &str) {
+    let path = version_dir(version).join(format!("{name}.txt"));
     let expected = fs::read_to_string(&path).expect("every archive has a description file");
     let found = describe(found);
     for (found, expected) in found.lines().zip(expected.lines()) {
@@ -205,14 +212,14 @@ fn compare(found: &Dump, version: &str, name: &str) {
     );
 }
 
-fn save_one(kind: &Kind, version: &str) {
+fn save_standalone(kind: &Kind, version: &str) {
     let mut server = Server::start(kind, settings());
     let mut session = long_session(server.address());
     fill(&mut session);
     let dump = Dump::of(&mut Session::open(server.address())).expect("the tree is readable");
     server.kill();
     pack(&server, version, "one");
-    fs::write(folder(version).join("one.txt"), describe(&dump)).expect("the checkout is writable");
+    fs::write(version_dir(version).join("one.txt"), describe(&dump)).expect("the checkout is writable");
 }
 
 fn ensemble_settings() -> ensemble::Settings {
@@ -223,7 +230,7 @@ fn ensemble_settings() -> ensemble::Settings {
         .line("ringkeeper.log.segmentSizeKb", 2048)
 }
 
-fn save_three(kind: &Kind, version: &str) {
+fn save_ensemble(kind: &Kind, version: &str) {
     let mut ensemble = Ensemble::start(&vec![kind.clone(); MEMBERS], ensemble_settings());
     fill(&mut long_session(ensemble.address(0)));
     let dump = ensemble.check_equal();
@@ -231,20 +238,20 @@ fn save_three(kind: &Kind, version: &str) {
         ensemble.kill(index);
         pack(ensemble.member(index), version, &format!("three-{}", index + 1));
     }
-    fs::write(folder(version).join("three.txt"), describe(&dump)).expect("the checkout is writable");
+    fs::write(version_dir(version).join("three.txt"), describe(&dump)).expect("the checkout is writable");
 }
 
 #[test]
 fn a_released_servers_directory_opens_without_loss() {
-    if let Some((kind, version)) = to_save() {
-        save_one(&kind, &version);
+    if let Some((kind, version)) = version_to_save() {
+        save_standalone(&kind, &version);
     }
     for version in versions() {
         let mut server = Server::prepare(&under_test(), settings());
         unpack(&server, &version, "one");
         server.restart();
         let mut session = Session::open(server.address());
-        compare(&Dump::of(&mut session).expect("the tree is readable"), &version, "one");
+        assert_equals_saved(&Dump::of(&mut session).expect("the tree is readable"), &version, "one");
         session
             .create("/later", b"", PERSISTENT)
             .expect("the server accepts writes");
@@ -259,8 +266,8 @@ fn a_released_servers_directory_opens_without_loss() {
 
 #[test]
 fn a_released_ensembles_directories_open_without_loss() {
-    if let Some((kind, version)) = to_save() {
-        save_three(&kind, &version);
+    if let Some((kind, version)) = version_to_save() {
+        save_ensemble(&kind, &version);
     }
     for version in versions() {
         let mut ensemble = Ensemble::prepare(&vec![under_test(); MEMBERS], ensemble_settings());
@@ -269,7 +276,7 @@ fn a_released_ensembles_directories_open_without_loss() {
             ensemble.spawn(index);
         }
         ensemble.wait_until_all_serve();
-        compare(&ensemble.check_equal(), &version, "three");
+        assert_equals_saved(&ensemble.check_equal(), &version, "three");
 
         ensemble
             .session(0)

@@ -24,20 +24,20 @@ use crate::durability::saved::long_session;
 use crate::start;
 
 /// How long a command may take.
-const LIMIT: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// These fill one segment and half of the next.
 const NODES: usize = 50;
 static VALUE: [u8; 60_000] = [7; 60_000];
-/// A znode in the closed segment.
-const IN_CLOSED: &str = "/node05";
-const PURGE: &str = "autopurge.purgeInterval";
-const FOUND: &str = "the scrubber found that";
-const HEALED: &str = "the damage is healed";
+
+const CLOSED_SEGMENT_ZNODE: &str = "/node05";
+const PURGE_INTERVAL_KEY: &str = "autopurge.purgeInterval";
+const DAMAGE_FOUND: &str = "the scrubber found that";
+const DAMAGE_HEALED: &str = "the damage is healed";
 
 /// Adds small segments, and a scrubber that hardly pauses. Purging is off, so that a restart meets the damaged files.
 fn with_eager_scrubber(settings: Settings) -> Settings {
     settings
-        .line(PURGE, 0)
+        .line(PURGE_INTERVAL_KEY, 0)
         .logged()
         .property("jute.maxbuffer", 65_536)
         .line("ringkeeper.log.segmentSizeKb", 2048)
@@ -122,8 +122,8 @@ fn overwrite(path: &Path, offset: u64) {
     file.sync_all().expect("the disk works");
 }
 
-fn wait_until_healed(server: &Server, times: usize) {
-    until("the damage is healed", || server.log().matches(HEALED).count() >= times);
+fn wait_until_healed(server: &Server) {
+    until("the damage is healed", || server.log().contains(DAMAGE_HEALED));
 }
 
 /// Waits for a pass that begins after this call.
@@ -134,27 +134,24 @@ fn wait_for_a_pass(server: &Server) {
     });
 }
 
-/// Checks that `count` files were reported, each once, and that the last report names `path`.
-fn assert_reported(server: &Server, count: usize, path: &Path) {
+/// Checks that the file at `path` was reported once, and that no other file was.
+fn assert_reported_once(server: &Server, path: &Path) {
     wait_for_a_pass(server);
     let log = server.log();
-    let reports: Vec<&str> = log.lines().filter(|line| line.contains(FOUND)).collect();
-    assert_eq!(reports.len(), count, "{log}");
+    let reports: Vec<&str> = log.lines().filter(|line| line.contains(DAMAGE_FOUND)).collect();
+    assert_eq!(reports.len(), 1, "{log}");
     let damaged_files = metric(server.address(), "zk_scrub_damaged_files_count");
-    assert_eq!(damaged_files, count as i64, "{log}");
+    assert_eq!(damaged_files, 1, "{log}");
 
     let name = path.file_name().expect("it is a file").to_string_lossy();
-    assert!(
-        reports[count - 1].contains(&format!("{name} is damaged at byte ")),
-        "{log}"
-    );
+    assert!(reports[0].contains(&format!("{name} is damaged at byte ")), "{log}");
 }
 
 /// The scrubber is slower than the writes, so files are purged, shortened and reused while it reads them.
 #[test]
 fn files_that_are_purged_during_a_pass_are_not_reported() {
     let settings = with_eager_scrubber(Settings::new())
-        .without(PURGE)
+        .without(PURGE_INTERVAL_KEY)
         .line("snapCount", 10)
         .line("ringkeeper.scrub.rateKb", 4096);
     let server = start(settings);
@@ -181,8 +178,8 @@ fn files_that_are_purged_during_a_pass_are_not_reported() {
 #[test]
 fn a_read_error_is_damage_and_the_file_is_not_reused() {
     needs::ptrace();
-    let (mut server, _session) = start_filled(with_eager_scrubber(Settings::new()).without(PURGE));
-    let (segment, _) = find_in_log(&server, IN_CLOSED);
+    let (mut server, _session) = start_filled(with_eager_scrubber(Settings::new()).without(PURGE_INTERVAL_KEY));
+    let (segment, _) = find_in_log(&server, CLOSED_SEGMENT_ZNODE);
     let segment = fs::canonicalize(segment).expect("it exists");
 
     let mut strace = needs::program("strace");
@@ -199,8 +196,8 @@ fn a_read_error_is_damage_and_the_file_is_not_reused() {
     let message = messages.next().expect("strace reports the result").expect("it is text");
     assert!(message.contains("attached"), "{message}");
 
-    wait_until_healed(&server, 1);
-    assert_reported(&server, 1, &segment);
+    wait_until_healed(&server);
+    assert_reported_once(&server, &segment);
     assert!(
         server.log().contains("cannot read it: Input/output error"),
         "{}",
@@ -228,21 +225,23 @@ fn assert_finds_damage_below_the_cache(system: FileSystem) {
     let (server, _session) = start_filled(with_eager_scrubber(Settings::new()).file_system(system, 64));
     // Freezing moves the data from the journal to its final place.
     drop(server.disk().expect("it has one").stall());
-    let (segment, _) = find_in_log(&server, IN_CLOSED);
+    let (segment, _) = find_in_log(&server, CLOSED_SEGMENT_ZNODE);
 
     // The loop device stores the file system in an image, so a change there leaves the cached file intact.
     let script = format!(
         r#"set -e; device=$(findmnt --noheadings --output SOURCE "$1")
         image=$(losetup --noheadings --output BACK-FILE "$device")
-        grep --text --byte-offset --only-matching {IN_CLOSED} "$image" | cut -d: -f1 | while read -r at; do
+        grep --text --byte-offset --only-matching {CLOSED_SEGMENT_ZNODE} "$image" |
+        cut -d: -f1 | while read -r at; do
             printf damage | dd of="$image" bs=1 seek="$at" conv=notrunc status=none
         done"#
     );
     server.disk().expect("it has one").run(&script);
 
-    wait_until_healed(&server, 1);
-    assert_reported(&server, 1, &segment);
+    wait_until_healed(&server);
+    assert_reported_once(&server, &segment);
 
+    // This file system ignores O_DIRECT, so the snapshot may be cached without the scrubber.
     if system == FileSystem::Ext4DataJournal {
         return;
     }
@@ -250,17 +249,17 @@ fn assert_finds_damage_below_the_cache(system: FileSystem) {
     let snapshot = files(&server, "snapshot.").remove(0);
     let mut fincore = needs::program("fincore");
     fincore.args(["--noheadings", "--output", "PAGES"]).arg(snapshot);
-    let cached_pages = run(&mut fincore, LIMIT).expect_success("fincore");
+    let cached_pages = run(&mut fincore, COMMAND_TIMEOUT).expect_success("fincore");
     assert_eq!(cached_pages.stdout.trim(), "0");
 }
 
 #[test]
 fn damage_is_found_on_a_file_system_without_direct_io() {
     let (mut server, _session) = start_filled(with_eager_scrubber(Settings::new()).file_system(FileSystem::Ramfs, 64));
-    let (segment, offset) = find_in_log(&server, IN_CLOSED);
+    let (segment, offset) = find_in_log(&server, CLOSED_SEGMENT_ZNODE);
     overwrite(&segment, offset);
-    wait_until_healed(&server, 1);
-    assert_reported(&server, 1, &segment);
+    wait_until_healed(&server);
+    assert_reported_once(&server, &segment);
     assert_survives_kill(&mut server);
 }
 
@@ -273,12 +272,12 @@ fn a_backup_reports_the_gap_that_a_damaged_segment_leaves() {
     backup(admin, &backups).expect_success("a backup");
 
     fill(&mut session);
-    let (segment, offset) = find_in_log(&server, IN_CLOSED);
+    let (segment, offset) = find_in_log(&server, CLOSED_SEGMENT_ZNODE);
     overwrite(&segment, offset);
-    wait_until_healed(&server, 1);
+    wait_until_healed(&server);
 
     let second = backup(admin, &backups).expect_success("a backup");
     assert!(second.stderr.contains("a new timeline begins"), "{}", second.stderr);
-    let read = cli_on_backup(&backups, &format!("get {IN_CLOSED}"));
+    let read = cli_on_backup(&backups, &format!("get {CLOSED_SEGMENT_ZNODE}"));
     assert_eq!(read.stdout.len(), VALUE.len() + "\n".len());
 }

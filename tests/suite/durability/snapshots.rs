@@ -22,7 +22,7 @@ const VALUE_LEN: usize = 500_000;
 const SNAP_COUNT: usize = 10;
 /// The bound on disk use, as a multiple of the data. Three snapshots are kept and one is being written, each with a log
 /// of half its size.
-const TIMES_THE_DATA: u64 = 6;
+const DISK_USE_FACTOR_MAX: u64 = 6;
 /// The size of three log segments, which take their full length even when empty: the current one, the next, and a
 /// purged one.
 const SEGMENTS_LEN: u64 = 3 * (17_408 << 10);
@@ -54,7 +54,7 @@ fn bytes_on_disk(folder: &Path) -> u64 {
 }
 
 /// Returns the newest snapshot's name, whether or not it is complete.
-fn newest(server: &Server) -> Option<String> {
+fn newest_snapshot(server: &Server) -> Option<String> {
     let name = snapshots(server).pop()?;
     Some(name.trim_end_matches(".tmp").to_owned())
 }
@@ -68,8 +68,8 @@ fn write_until_snapshot(server: &Server, session: &mut Session) {
         });
     };
     await_completion();
-    let before = newest(server);
-    while newest(server) == before {
+    let before = newest_snapshot(server);
+    while newest_snapshot(server) == before {
         session.set("/n0", &[1; VALUE_LEN], ANY_VERSION).expect("it serves");
     }
     await_completion();
@@ -85,18 +85,22 @@ fn small_writes_do_not_write_large_data_again_and_again() {
             .expect("it serves");
     }
     write_until_snapshot(&server, &mut session);
-    let settled = newest(&server);
+    let before_small_writes = newest_snapshot(&server);
 
     for _ in 0..20 * SNAP_COUNT {
         session.set("/n1", b"small", ANY_VERSION).expect("it serves");
     }
-    assert_eq!(newest(&server), settled, "a few KiB of log must not trigger a snapshot");
+    assert_eq!(
+        newest_snapshot(&server),
+        before_small_writes,
+        "a few KiB of log must not trigger a snapshot"
+    );
 
     // More snapshots are written once there is enough new log. Without purging, these would exceed the bound.
-    for _ in 0..TIMES_THE_DATA {
+    for _ in 0..DISK_USE_FACTOR_MAX {
         write_until_snapshot(&server, &mut session);
     }
-    let bound = TIMES_THE_DATA * (NODES * VALUE_LEN) as u64 + SEGMENTS_LEN;
+    let bound = DISK_USE_FACTOR_MAX * (NODES * VALUE_LEN) as u64 + SEGMENTS_LEN;
     // A snapshot that started late has a longer log, which is kept until later snapshots replace it.
     until("old files are purged", || {
         write_until_snapshot(&server, &mut session);
@@ -117,7 +121,8 @@ fn digests_can_be_enabled_and_disabled_between_starts() {
         server.change_settings(|settings| settings.line("digest.enabled", is_enabled));
         server.restart();
         let mut session = Session::open(server.address());
-        assert_eq!(session.create("/n0", b"", PERSISTENT).is_ok(), round == 0);
+        let is_new = session.create("/n0", b"", PERSISTENT).is_ok();
+        assert_eq!(is_new, round == 0, "the znode survives from the first round");
         write_until_snapshot(&server, &mut session);
         session
             .set("/n0", b"after the snapshot", ANY_VERSION)

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use support::random::Random;
 
 /// The length of the unit in which files are damaged.
-pub const BLOCK: usize = 4096;
+pub const BLOCK_LEN: usize = 4096;
 
 /// What happens to a block.
 #[derive(Clone, Copy, Debug)]
@@ -55,12 +55,12 @@ impl Image {
         for (path, bytes) in &self.files {
             let kind = kind_of(path);
             let age = self.newest_first(kind).take_while(|(other, _)| *other != path).count();
-            let last_written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / BLOCK;
-            for number in 0..bytes.len().div_ceil(BLOCK) {
+            let last_written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / BLOCK_LEN;
+            for number in 0..bytes.len().div_ceil(BLOCK_LEN) {
                 blocks.push(Block {
                     kind,
                     age,
-                    offset: number * BLOCK,
+                    offset: number * BLOCK_LEN,
                     is_at_edge: number < 2 || number.abs_diff(last_written) <= 1,
                 });
             }
@@ -92,7 +92,7 @@ impl Image {
             return false;
         };
         let mut bytes = original.clone();
-        let Some(target) = bytes.chunks_mut(BLOCK).nth(block.offset / BLOCK) else {
+        let Some(target) = bytes.chunks_mut(BLOCK_LEN).nth(block.offset / BLOCK_LEN) else {
             return false;
         };
 
@@ -101,15 +101,7 @@ impl Image {
             Fault::Zeros => target.fill(0),
             Fault::ZerosToEnd => bytes[block.offset..].fill(0),
             Fault::Garbage => target.fill_with(|| random.bits() as u8),
-            Fault::BitFlip => {
-                let written: Vec<usize> = (0..target.len()).filter(|at| target[*at] != 0).collect();
-                let at = if written.is_empty() {
-                    random.below(target.len())
-                } else {
-                    random.pick(&written)
-                };
-                target[at] ^= 1 << random.below(8);
-            }
+            Fault::BitFlip => flip_bit(target, &mut random),
         }
 
         fs::write(path, &bytes).expect("the file is ours");
@@ -121,6 +113,18 @@ impl Image {
     }
 }
 
+/// Flips one bit, in a byte that is not zero if there is one.
+fn flip_bit(block: &mut [u8], random: &mut Random) {
+    let written: Vec<usize> = (0..block.len()).filter(|offset| block[*offset] != 0).collect();
+    let offset = if written.is_empty() {
+        random.below(block.len())
+    } else {
+        random.pick(&written)
+    };
+    block[offset] ^= 1 << random.below(8);
+}
+
+/// Returns the file's name without its extension, such as `segment`.
 fn kind_of(path: &Path) -> &str {
     path.file_stem()
         .and_then(|stem| stem.to_str())

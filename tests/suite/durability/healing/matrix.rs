@@ -21,10 +21,15 @@ const NODES: usize = 10;
 /// Enough writes of [`value`] to fill more than a segment.
 const WRITES: usize = 220;
 
+/// The outcome of a case in which the damaged member healed from the leader.
+const FETCHED_STATE: &str = "fetched the state";
+/// The outcome of a case in which too few members were intact for a quorum.
+const REFUSED_TO_SERVE: &str = "reported the damage and did not serve";
+
 /// The number of cases for each kind of file and each outcome.
 type Counts = BTreeMap<(String, &'static str), usize>;
 
-fn print(counts: &Counts) {
+fn print_counts(counts: &Counts) {
     for ((kind, outcome), count) in counts {
         println!("{count:6} {kind}: {outcome}");
     }
@@ -34,7 +39,7 @@ fn value(write: usize) -> Vec<u8> {
     vec![write as u8 + 1; 6000]
 }
 
-fn write(ensemble: &Ensemble, writes: Range<usize>) {
+fn apply_writes(ensemble: &Ensemble, writes: Range<usize>) {
     let mut session = ensemble.session(0);
     for write in writes {
         let path = format!("/{}", write % NODES);
@@ -62,9 +67,9 @@ fn assert_has_all_writes(ensemble: &Ensemble, index: usize, case: &str) {
 
 /// Returns three members of which the last has missed the final write. All have stopped. The others have snapshots, and
 /// need both a closed and an open segment to recover.
-fn filled() -> Ensemble {
+fn prepare_members() -> Ensemble {
     let mut ensemble = Ensemble::start(&three_members(), settings().line("snapCount", 40));
-    write(&ensemble, 0..WRITES / 3);
+    apply_writes(&ensemble, 0..WRITES / 3);
     for index in 0..3 {
         ensemble.member(index).wait_for_log("snapshot written");
     }
@@ -78,11 +83,11 @@ fn filled() -> Ensemble {
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();
-    write(&ensemble, WRITES / 3..WRITES - 1);
+    apply_writes(&ensemble, WRITES / 3..WRITES - 1);
 
     ensemble.kill(2);
     ensemble.wait_for_leader();
-    write(&ensemble, WRITES - 1..WRITES);
+    apply_writes(&ensemble, WRITES - 1..WRITES);
     for index in [0, 1] {
         ensemble.terminate(index);
     }
@@ -91,7 +96,8 @@ fn filled() -> Ensemble {
 
 /// Returns the blocks to damage, each with its fault.
 fn cases(image: &Image) -> Vec<(Block<'_>, Fault)> {
-    let step = number("RINGKEEPER_DAMAGE_STEP", 97) as usize;
+    const DEFAULT_STEP: u64 = 97;
+    let step = number("RINGKEEPER_DAMAGE_STEP", DEFAULT_STEP) as usize;
     let faults_per_block = if step == 1 { FAULTS.len() } else { 1 };
 
     let mut cases = Vec::new();
@@ -106,25 +112,25 @@ fn cases(image: &Image) -> Vec<(Block<'_>, Fault)> {
 }
 
 /// Starts a member, and returns the zxid and epoch with which it votes, or `None` if it has found damage.
-fn start(ensemble: &mut Ensemble, index: usize) -> Option<String> {
+fn start_and_read_vote(ensemble: &mut Ensemble, index: usize) -> Option<String> {
     // A log with thousands of starts would take longer to read than a case takes to run.
     fs::write(ensemble.member(index).directory().join("server.log"), "").expect("it is ours");
     ensemble.spawn(index);
 
-    let (log, history) = ensemble.wait_for("election", |ensemble| {
+    let (log, vote) = ensemble.wait_for("election", |ensemble| {
         let log = ensemble.member(index).log();
         let (_, rest) = log.split_once("looking for a leader")?;
-        let (history, _) = rest.split_once('\n')?;
-        let history = history.to_owned();
-        Some((log, history))
+        let (vote, _) = rest.split_once('\n')?;
+        let vote = vote.to_owned();
+        Some((log, vote))
     });
-    if log.contains(DAMAGED) { None } else { Some(history) }
+    if log.contains(DAMAGED) { None } else { Some(vote) }
 }
 
 /// Damages the first member in every way, while the others run.
 fn damage_one_member(ensemble: &mut Ensemble, counts: &mut Counts) {
     let image = Image::of(storage_dir(ensemble, 0));
-    let intact = start(ensemble, 0).expect("nothing is damaged yet");
+    let intact_vote = start_and_read_vote(ensemble, 0).expect("nothing is damaged yet");
     for (block, fault) in cases(&image) {
         ensemble.kill(0);
         image.restore();
@@ -133,18 +139,18 @@ fn damage_one_member(ensemble: &mut Ensemble, counts: &mut Counts) {
         }
 
         let case = format!("{fault:?} in {block:?}");
-        let history = start(ensemble, 0);
+        let vote = start_and_read_vote(ensemble, 0);
         assert!(
-            history.as_ref().is_none_or(|history| *history == intact),
-            "{case}: {history:?} instead of {intact}"
+            vote.as_ref().is_none_or(|vote| *vote == intact_vote),
+            "{case}: {vote:?} instead of {intact_vote}"
         );
 
         ensemble.wait_until_serving(0);
         assert_has_all_writes(ensemble, 0, &case);
-        let outcome = if history.is_some() {
+        let outcome = if vote.is_some() {
             "started with all its data"
         } else {
-            "fetched the state"
+            FETCHED_STATE
         };
         *counts.entry((block.kind.to_owned(), outcome)).or_default() += 1;
     }
@@ -154,7 +160,7 @@ fn damage_one_member(ensemble: &mut Ensemble, counts: &mut Counts) {
 
 #[test]
 fn damage_to_any_block_of_one_member_heals_without_loss() {
-    let mut ensemble = filled();
+    let mut ensemble = prepare_members();
     let mut counts = Counts::new();
     for index in [1, 2] {
         ensemble.spawn(index);
@@ -169,24 +175,21 @@ fn damage_to_any_block_of_one_member_heals_without_loss() {
     damage_log(&ensemble, 0);
     ensemble.restart(0);
     ensemble.member(0).wait_for_log(HEALED);
-    write(&ensemble, WRITES - NODES..WRITES);
+    apply_writes(&ensemble, WRITES - NODES..WRITES);
     ensemble.terminate(0);
     fs::remove_dir_all(storage_dir(&ensemble, 0).join("damaged")).unwrap();
     damage_one_member(&mut ensemble, &mut counts);
 
-    print(&counts);
+    print_counts(&counts);
     for kind in ["segment", "snapshot"] {
-        assert!(
-            counts.contains_key(&(kind.to_owned(), "fetched the state")),
-            "{counts:?}"
-        );
+        assert!(counts.contains_key(&(kind.to_owned(), FETCHED_STATE)), "{counts:?}");
     }
 }
 
 /// The only intact member lacks an acknowledged write.
 #[test]
 fn damage_to_a_majority_never_loses_data_silently() {
-    let mut ensemble = filled();
+    let mut ensemble = prepare_members();
     let mut counts = Counts::new();
     let images = [0, 1, 2].map(|index| Image::of(storage_dir(&ensemble, index)));
     for (block, fault) in cases(&images[0]) {
@@ -201,7 +204,7 @@ fn damage_to_a_majority_never_loses_data_silently() {
         let case = format!("{fault:?} in {block:?}");
         let mut voters = 0;
         for index in [2, 0, 1] {
-            if start(&mut ensemble, index).is_some() {
+            if start_and_read_vote(&mut ensemble, index).is_some() {
                 voters += 1;
             }
         }
@@ -209,7 +212,7 @@ fn damage_to_a_majority_never_loses_data_silently() {
             for index in 0..3 {
                 assert_not_serving(&ensemble, index);
             }
-            "reported the damage and did not serve"
+            REFUSED_TO_SERVE
         } else {
             ensemble.wait_until_all_serve();
             assert_has_all_writes(&ensemble, 2, &case);
@@ -222,9 +225,9 @@ fn damage_to_a_majority_never_loses_data_silently() {
         }
     }
 
-    print(&counts);
+    print_counts(&counts);
     assert!(
-        counts.contains_key(&("segment".to_owned(), "reported the damage and did not serve")),
+        counts.contains_key(&("segment".to_owned(), REFUSED_TO_SERVE)),
         "{counts:?}"
     );
 }

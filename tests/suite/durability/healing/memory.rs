@@ -62,10 +62,10 @@ fn flip_bit(server: &Server) {
             }
         }
     }
-    assert_ne!(value(server), INTACT_VALUE, "the tree has no copy");
+    assert_ne!(read_value(server), INTACT_VALUE, "the tree has no copy");
 }
 
-fn value(server: &Server) -> Vec<u8> {
+fn read_value(server: &Server) -> Vec<u8> {
     let (data, _) = Session::open(server.address()).get("/node", false).expect("it exists");
     data.expect("it has data")
 }
@@ -116,5 +116,5 @@ fn a_standalone_server_stops_instead_of_writing_a_corrupt_snapshot() {
     assert_eq!(status.code(), Some(1));
 
     server.restart();
-    assert_eq!(value(&server), INTACT_VALUE);
+    assert_eq!(read_value(&server), INTACT_VALUE);
 }

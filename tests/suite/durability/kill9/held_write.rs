@@ -39,16 +39,17 @@ impl HoldingDisk {
             .expect("it is installed");
         let answers = BufReader::new(process.stdout.take().expect("it is piped"));
         let mut disk = HoldingDisk { process, answers };
-        disk.expect("mounted");
+        disk.expect_answer("mounted");
         disk
     }
 
+    /// Sends a command, and waits for its answer.
     fn command(&mut self, command: &str, answer: &str) {
         writeln!(self.process.stdin.as_mut().expect("it is piped"), "{command}").expect("it runs");
-        self.expect(answer);
+        self.expect_answer(answer);
     }
 
-    fn expect(&mut self, answer: &str) {
+    fn expect_answer(&mut self, answer: &str) {
         let mut line = String::new();
         self.answers.read_line(&mut line).expect("it is text");
         assert_eq!(line.trim_end(), answer);
@@ -57,7 +58,7 @@ impl HoldingDisk {
 
 impl Drop for HoldingDisk {
     fn drop(&mut self) {
-        // This closes its standard input first.
+        // `wait` closes the process's standard input, which makes it exit.
         let _ = self.process.wait();
     }
 }
@@ -92,7 +93,7 @@ fn hold_a_write(server: &Server, disk: &mut HoldingDisk) {
 
         let request = record::set_data("/before", marker.as_bytes(), ANY_VERSION);
         session.send(opcode::SET_DATA, &request);
-        disk.expect("held");
+        disk.expect_answer("held");
 
         if !has_busy_file_thread(server) {
             return true;
@@ -126,7 +127,9 @@ fn a_write_without_a_lock_cannot_overwrite_acknowledged_data() {
     });
 }
 
-/// Runs the test. `after_kill` gets the log's directory.
+/// Kills a server while the disk holds one of its writes, and checks that the next process loses nothing to that write.
+///
+/// `after_kill` runs between the two processes, and gets the log's directory.
 fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
     needs::namespaces();
     needs::fuse();
