@@ -36,30 +36,30 @@ fn start_unlimited(kind: &Kind) -> (Server, SocketAddr) {
 }
 
 /// Collects in `found` the fields of ZooKeeper's JSON that ours lacks or has with a different type.
-fn collect_differences(java: &Value, ours: &Value, at: &str, found: &mut Vec<String>) {
+fn collect_differences(java: &Value, ours: &Value, path: &str, found: &mut Vec<String>) {
     match (java, ours) {
         (Value::Object(java), Value::Object(ours)) => {
             // Numeric keys are session ids and times, which differ between the servers.
             for (key, java) in java.iter().filter(|(key, _)| key.parse::<i64>().is_err()) {
-                let at = format!("{at}/{key}");
+                let path = format!("{path}/{key}");
                 match ours.get(key) {
-                    Some(ours) => collect_differences(java, ours, &at, found),
-                    None => found.push(at),
+                    Some(ours) => collect_differences(java, ours, &path, found),
+                    None => found.push(path),
                 }
             }
         }
         (Value::Array(java), Value::Array(ours)) => {
             if let (Some(java), Some(ours)) = (java.first(), ours.first()) {
-                collect_differences(java, ours, at, found);
+                collect_differences(java, ours, path, found);
             } else if java.len() != ours.len() {
-                found.push(format!("{at}: {} elements instead of {}", ours.len(), java.len()));
+                found.push(format!("{path}: {} elements instead of {}", ours.len(), java.len()));
             }
         }
         (Value::Number(_), Value::Number(_))
         | (Value::String(_), Value::String(_))
         | (Value::Bool(_), Value::Bool(_))
         | (Value::Null, Value::Null) => {}
-        (java, ours) => found.push(format!("{at}: {ours} instead of {java}")),
+        (java, ours) => found.push(format!("{path}: {ours} instead of {java}")),
     }
 }
 
@@ -122,8 +122,10 @@ fn command_responses_have_the_same_fields_as_zookeepers() {
 
 /// Returns the value of a response header.
 fn header(head: &str, name: &str) -> Option<String> {
-    head.lines()
-        .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
+    let value = head
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))?;
+    Some(value.to_owned())
 }
 
 /// The parts of a response to the `snapshot` command that must equal ZooKeeper's.
@@ -303,6 +305,23 @@ fn zookeeper_restores_our_snapshot_at_its_zxid() {
     assert_eq!(data, Some(b"1".to_vec()));
 }
 
+/// Checks that each metric is declared once, and is followed by its own samples. Returns each `<name> <type>`.
+fn check_prometheus_format(text: &str) -> BTreeSet<&str> {
+    let mut declarations = BTreeSet::new();
+    let mut metric = "";
+    for line in text.lines() {
+        if let Some(declaration) = line.strip_prefix("# TYPE ") {
+            metric = declaration.split(' ').next().expect("it has a name");
+            assert!(declarations.insert(declaration), "{declaration} comes twice");
+        } else if !line.starts_with('#') {
+            let (name, value) = line.rsplit_once(' ').expect("a name and a value");
+            assert!(name.starts_with(metric), "{line} is listed under {metric}");
+            assert!(value.parse::<f64>().is_ok(), "{line}");
+        }
+    }
+    declarations
+}
+
 #[test]
 fn metrics_are_in_prometheus_format_and_health_probes_respond() {
     let (server, admin) = start(&under_test());
@@ -316,20 +335,8 @@ fn metrics_are_in_prometheus_format_and_health_probes_respond() {
 
     let (status, text) = get(admin, "/metrics");
     assert_eq!(status, 200);
-    let mut kinds = BTreeSet::new();
-    let mut current = String::new();
-    for line in text.lines() {
-        if let Some(kind) = line.strip_prefix("# TYPE ") {
-            current = kind.split(' ').next().expect("it has a name").to_owned();
-            assert!(kinds.insert(kind.to_owned()), "{kind} comes twice");
-        } else if !line.starts_with('#') {
-            let (name, value) = line.rsplit_once(' ').expect("a name and a value");
-            assert!(name.starts_with(&current), "{line} is listed under {current}");
-            assert!(value.parse::<f64>().is_ok(), "{line}");
-        }
-    }
-
-    for kind in [
+    let declarations = check_prometheus_format(&text);
+    for declaration in [
         "znode_count gauge",
         "outstanding_requests gauge",
         "connection_request_count counter",
@@ -337,7 +344,10 @@ fn metrics_are_in_prometheus_format_and_health_probes_respond() {
         "updatelatency summary",
         "ringkeeper_stage_sync_seconds histogram",
     ] {
-        assert!(kinds.contains(kind), "{kind} is missing in\n{text}");
+        assert!(
+            declarations.contains(declaration),
+            "{declaration} is missing in\n{text}"
+        );
     }
     assert!(
         text.contains("\nquota_count_limit_per_namespace{key=\"a\",} 5.0\n"),

@@ -6,12 +6,14 @@ mod recipes;
 mod states;
 
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use support::browser::Browser;
+use support::certificates::Authority;
 use support::client::Session;
 use support::command;
 use support::ensemble::{self, Ensemble};
@@ -26,7 +28,10 @@ use crate::security::admin_access::SUPER_DIGEST;
 use crate::security::tls::authority;
 use crate::{start, under_test};
 
+/// How long a tool may run, or a condition may take to become true.
 const LIMIT: Duration = Duration::from_secs(120);
+/// What [`Browser::take_errors`] returns if the page's script has not failed.
+const NO_ERRORS: [&str; 0] = [];
 
 /// Prepares three members with admin ports. Their member lists include the client addresses.
 fn prepare_three() -> Ensemble {
@@ -60,23 +65,23 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
         ensemble.spawn(index);
     }
     let leader = ensemble.wait_for_agreement();
-    let here = (leader + 1) % 3;
+    let page_member = (leader + 1) % 3;
     // The headline starts with "Server" or has "server" in its middle.
     let name = |index: usize| format!("erver {} ", index + 1);
-    let directory = ensemble.member(here).directory().join("browser");
-    let mut browser = Browser::open(&directory, &format!("http://{}/", ensemble.admin_address(here)));
+    let directory = ensemble.member(page_member).directory().join("browser");
+    let mut browser = Browser::open(&directory, &format!("http://{}/", ensemble.admin_address(page_member)));
     wait_for_headline(
         &mut browser,
         &[&name(leader), "is the leader. All 3 members are serving."],
     );
-    assert_eq!(browser.take_errors(), [""; 0]);
+    assert_eq!(browser.take_errors(), NO_ERRORS);
 
-    let page = ensemble.admin_address(here);
+    let page = ensemble.admin_address(page_member);
     let uptime_ms = || charts::status(page)["server"]["uptime_ms"].as_u64().unwrap();
     let uptime_before_ms = uptime_ms();
     ensemble.kill(leader);
-    let next = ensemble.wait_for_leader();
-    let new_leader = format!("{}is the leader", name(next));
+    let successor = ensemble.wait_for_leader();
+    let new_leader = format!("{}is the leader", name(successor));
     let old_leader = format!("{}is not responding", name(leader));
     wait_for_headline(&mut browser, &[&new_leader, &old_leader, "If one more member fails"]);
     browser.wait_for("document.querySelector('#members tbody').innerText.includes('not responding')");
@@ -84,8 +89,8 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     assert!(uptime_ms() >= uptime_before_ms);
 
     // The three indices add up to 3.
-    let other = 3 - leader - here;
-    ensemble.kill(other);
+    let third_member = 3 - leader - page_member;
+    ensemble.kill(third_member);
     wait_for_headline(
         &mut browser,
         &[
@@ -95,13 +100,13 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     );
 
     ensemble.restart(leader);
-    ensemble.restart(other);
+    ensemble.restart(third_member);
     wait_for_headline(&mut browser, &["is the leader. All 3 members are serving."]);
 
     // Kill and restart the server that serves the page.
-    ensemble.kill(here);
+    ensemble.kill(page_member);
     wait_for_headline(&mut browser, &["This server has not responded since"]);
-    ensemble.restart(here);
+    ensemble.restart(page_member);
     wait_for_headline(&mut browser, &["is the leader. All 3 members are serving."]);
 }
 
@@ -111,12 +116,13 @@ fn start_one(settings: Settings) -> (Server, SocketAddr) {
     (start(settings.admin_port(page)), page)
 }
 
+/// Opens the page in a browser. `hash` is the URL's fragment with its `#`, or empty.
 fn open(server: &Server, page: SocketAddr, hash: &str) -> Browser {
     Browser::open(&server.directory().join("browser"), &format!("http://{page}/{hash}"))
 }
 
 /// Creates a znode that only this identity may read.
-fn create_for(session: &mut Session, path: &str, scheme: &str, id: &str) {
+fn create_private(session: &mut Session, path: &str, scheme: &str, id: &str) {
     let acl_entries = 1;
     let request = Writer::new().string(path).buffer(Some(b"a secret")).int(acl_entries);
     let request = request.int(ALL_PERMISSIONS).string(scheme).string(id).int(PERSISTENT);
@@ -162,7 +168,7 @@ fn user_data_is_never_rendered_as_markup() {
         browser.value("document.querySelectorAll('img, pre *, #children script').length"),
         0
     );
-    assert_eq!(browser.take_errors(), [""; 0]);
+    assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 
 /// A page user must not inherit the server's own address, which some ACLs trust.
@@ -170,8 +176,8 @@ fn user_data_is_never_rendered_as_markup() {
 fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
     let (server, page) = start_one(Settings::new().line("ringkeeper.page.writable", true));
     let mut session = Session::open(server.address());
-    create_for(&mut session, "/here", "ip", "127.0.0.1");
-    create_for(&mut session, "/bob", "digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=");
+    create_private(&mut session, "/here", "ip", "127.0.0.1");
+    create_private(&mut session, "/bob", "digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=");
 
     let mut browser = open(&server, page, "#tree=/here");
     let problem = "document.querySelector('#problem').textContent";
@@ -202,7 +208,7 @@ fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
     browser.wait_for("document.querySelector('#above').textContent.includes('child')");
     browser.wait_for("document.querySelector('#change [name=delete]').click(), location.hash === '#tree=/bob'");
     browser.wait_for("document.querySelector('#summary').textContent.startsWith('0 children')");
-    assert_eq!(browser.take_errors(), [""; 0]);
+    assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 
 /// Sends a request that another site's script or an older browser could send. Returns the status and the response text.
@@ -308,14 +314,29 @@ fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
         reached.push(focus["what"].as_str().unwrap_or_default().to_owned());
     }
 
-    for what in [
+    for expected in [
         "#members", "#tree", "window", "slider", "path", "user", "submit", "data",
     ] {
         assert!(
-            reached.iter().any(|control| control == what),
-            "{what} is not reached: {reached:?}"
+            reached.iter().any(|control| control == expected),
+            "{expected} is not reached: {reached:?}"
         );
     }
+}
+
+/// Returns the `zoo.cfg` of a server whose only client port is a TLS port, and whose page is writable.
+fn tls_only_config(authority: &Authority, data_dir: &Path, secure_port: u16, page: SocketAddr) -> String {
+    let mut text = format!(
+        "dataDir={}\nsecureClientPort={secure_port}\nsecureClientPortAddress=127.0.0.1\nringkeeper.page.writable=true\n\
+         superDigest={SUPER_DIGEST}\nadmin.serverAddress={}\nadmin.serverPort={}\n",
+        data_dir.display(),
+        page.ip(),
+        page.port()
+    );
+    for (key, value) in authority.settings("ssl.", "server") {
+        text.push_str(&format!("{key}={value}\n"));
+    }
+    text
 }
 
 /// Clients need TLS and a certificate. So does the page's own connection, which uses the server's certificate.
@@ -325,17 +346,8 @@ fn the_page_changes_nodes_where_clients_need_tls() {
     let page = free_address();
     let folder = tempfile::tempdir().expect("there is room");
     let port = free_address().port();
-    let mut text = format!(
-        "dataDir={}\nsecureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nringkeeper.page.writable=true\n\
-         superDigest={SUPER_DIGEST}\nadmin.serverAddress={}\nadmin.serverPort={}\n",
-        folder.path().join("data").display(),
-        page.ip(),
-        page.port()
-    );
-    for (key, value) in authority.settings("ssl.", "server") {
-        text.push_str(&format!("{key}={value}\n"));
-    }
     let file = folder.path().join("zoo.cfg");
+    let text = tls_only_config(&authority, &folder.path().join("data"), port, page);
     std::fs::write(&file, text).expect("it is ours");
 
     let mut server = Command::new(env!("CARGO_BIN_EXE_ringkeeper"))

@@ -104,7 +104,7 @@ fn assert_fails(finished: &Finished, reason: &str) {
     assert!(finished.stderr.contains(reason), "{finished:?}");
 }
 
-fn gauge(address: SocketAddr, name: &str) -> u64 {
+fn read_metric(address: SocketAddr, name: &str) -> u64 {
     support::four_letter::metric(address, &format!("zk_{name}")).cast_unsigned()
 }
 
@@ -132,19 +132,19 @@ fn shed_connections_closes_a_share_of_the_direct_connections() {
         assert!(response["error"].as_str().unwrap().starts_with(error), "{response}");
     }
 
-    let none =
+    let nothing_shed =
         json!({ "command": "shed_connections", "error": null, "connections_shed": 0, "percentage_requested": 0 });
-    assert_eq!(shed("shed", r#"{"percentage": 0}"#), (200, none));
+    assert_eq!(shed("shed", r#"{"percentage": 0}"#), (200, nothing_shed));
 
     let (_, response) = shed("shed_connections", r#"{"percentage": "50"}"#);
-    let half = response["connections_shed"].as_u64().unwrap() as usize;
-    assert!((1..SESSIONS).contains(&half), "{half}");
-    assert_eq!(count_open(&mut sessions), SESSIONS - half);
+    let shed_count = response["connections_shed"].as_u64().unwrap() as usize;
+    assert!((1..SESSIONS).contains(&shed_count), "{shed_count}");
+    assert_eq!(count_open(&mut sessions), SESSIONS - shed_count);
 
     let (_, response) = shed("shed_connections", r#"{"percentage": 100}"#);
-    assert_eq!(response["connections_shed"], SESSIONS - half);
+    assert_eq!(response["connections_shed"], SESSIONS - shed_count);
     assert_eq!(count_open(&mut sessions), 0);
-    assert_eq!(gauge(server.address(), "connections_shed"), SESSIONS as u64);
+    assert_eq!(read_metric(server.address(), "connections_shed"), SESSIONS as u64);
 
     assert!(is_open(&mut health_check));
     assert!(is_open(&mut proxied));
@@ -177,6 +177,7 @@ fn a_drain_closes_health_checks_first_and_proxied_connections_last() {
                 assert!(elapsed >= Duration::from_secs(4), "{elapsed:?}");
             }
             if direct_closed > 0 {
+                // The direct connections follow after a second, at the rate of ten per second.
                 let earliest = Duration::from_millis(1000 + 100 * direct_closed as u64);
                 assert!(!is_any_health_open, "{direct_closed}, {elapsed:?}");
                 assert!(elapsed >= earliest, "{direct_closed}, {elapsed:?}");
@@ -212,7 +213,7 @@ fn a_drained_leader_follows_and_refuses_clients_until_the_drain_is_undone() {
 
     assert_eq!(get(admin, "/ready").0, 503);
     assert_eq!(get(admin, "/live").0, 200);
-    assert_eq!(gauge(address, "draining"), 1);
+    assert_eq!(read_metric(address, "draining"), 1);
     let (_, metrics) = get(admin, "/metrics");
     assert!(metrics.contains("\ndraining 1"), "{metrics}");
 
@@ -222,13 +223,13 @@ fn a_drained_leader_follows_and_refuses_clients_until_the_drain_is_undone() {
 
     drain(admin, &["--undo"]).expect_success("undo");
     assert_eq!(get(admin, "/ready").0, 200);
-    assert_eq!(gauge(address, "draining"), 0);
+    assert_eq!(read_metric(address, "draining"), 0);
     ensemble.moved(&client, leader).exists("/after", false).unwrap();
 
     drain(admin, &[]).expect_success("drain");
     ensemble.terminate(leader);
     ensemble.restart(leader);
-    assert_eq!(gauge(address, "draining"), 0);
+    assert_eq!(read_metric(address, "draining"), 0);
 }
 
 /// Regression: the destination was checked only at the start, so all sessions expired once it failed.
@@ -266,29 +267,29 @@ fn a_server_without_snapshot_and_restore_routes_cannot_be_drained_unless_that_is
 #[test]
 fn leadership_ends_at_the_only_member_that_is_not_draining() {
     let ensemble = start_three(Settings::new());
-    let first = ensemble.wait_for_agreement();
+    let old_leader = ensemble.wait_for_agreement();
     // Without a preference, the leader would hand over to the higher of the two others.
-    let others: Vec<usize> = (0..3).filter(|index| *index != first).collect();
+    let others: Vec<usize> = (0..3).filter(|index| *index != old_leader).collect();
     let lower = others[0];
     let higher = others[1];
 
     drain(ensemble.admin_address(higher), &["--force"]).expect_success("drain of a follower");
-    drain(ensemble.admin_address(first), &["--force"]).expect_success("drain of the leader");
+    drain(ensemble.admin_address(old_leader), &["--force"]).expect_success("drain of the leader");
     ensemble.wait_for("handover", |ensemble| {
         ensemble.leader().filter(|leader| *leader == lower)
     });
 
-    let last = ensemble.admin_address(lower);
-    assert_fails(&drain(last, &[]), "no other member is known to accept clients");
-    assert_eq!(get(last, "/ready").0, 200);
+    let last_admin = ensemble.admin_address(lower);
+    assert_fails(&drain(last_admin, &[]), "no other member is known to accept clients");
+    assert_eq!(get(last_admin, "/ready").0, 200);
     assert_fails(
-        &drain(last, &["--force", "--timeout", "2"]),
+        &drain(last_admin, &["--force", "--timeout", "2"]),
         "leadership not handed over",
     );
 
     // The member is still draining, and hands over as soon as another can lead.
-    drain(ensemble.admin_address(first), &["--undo"]).expect_success("undo");
+    drain(ensemble.admin_address(old_leader), &["--undo"]).expect_success("undo");
     ensemble.wait_for("handover", |ensemble| {
-        ensemble.leader().filter(|leader| *leader == first)
+        ensemble.leader().filter(|leader| *leader == old_leader)
     });
 }

@@ -30,23 +30,32 @@ struct Outputs {
 }
 
 /// Two servers with the same history, and the sessions that created it.
-struct Pair {
+struct ServerPair {
     zookeeper: Server,
     ours: Server,
-    sessions: [Vec<Session>; 2],
+    zookeeper_sessions: Vec<Session>,
+    our_sessions: Vec<Session>,
 }
 
-impl Pair {
+impl ServerPair {
     fn start() -> Self {
         let settings = Settings::new().line("maxSessionTimeout", 60_000);
         let zookeeper = Server::start(&Kind::ZooKeeper395, settings.clone());
         let ours = Server::start(&under_test(), settings);
-        let sessions = [history(&zookeeper), history(&ours)];
         Self {
+            zookeeper_sessions: create_history(&zookeeper),
+            our_sessions: create_history(&ours),
             zookeeper,
             ours,
-            sessions,
         }
+    }
+
+    /// Returns each server with its sessions.
+    fn each_mut(&mut self) -> [(&Server, &mut Vec<Session>); 2] {
+        [
+            (&self.zookeeper, &mut self.zookeeper_sessions),
+            (&self.ours, &mut self.our_sessions),
+        ]
     }
 
     /// Returns both servers' output for a command, with each session id replaced by the session's index.
@@ -59,26 +68,26 @@ impl Pair {
             text
         };
         Outputs {
-            zookeeper: ask_server(&self.zookeeper, &self.sessions[0]),
-            ours: ask_server(&self.ours, &self.sessions[1]),
+            zookeeper: ask_server(&self.zookeeper, &self.zookeeper_sessions),
+            ours: ask_server(&self.ours, &self.our_sessions),
         }
     }
 
     /// Repeats a command until both outputs are equal after `mask`. The servers notice closed connections at different
     /// times.
-    fn agree(&self, command: &str, mask: impl Fn(&str) -> String) -> Outputs {
+    fn wait_until_equal(&self, command: &str, mask: impl Fn(&str) -> String) -> Outputs {
         let deadline = Instant::now() + LIMIT;
         loop {
-            let answers = self.ask(command);
-            let original = mask(&answers.zookeeper);
-            let ours = mask(&answers.ours);
-            if original == ours {
-                return answers;
+            let outputs = self.ask(command);
+            let zookeeper = mask(&outputs.zookeeper);
+            let ours = mask(&outputs.ours);
+            if zookeeper == ours {
+                return outputs;
             }
             assert!(
                 Instant::now() < deadline,
-                "{command}: masked output of ZooKeeper:\n{original}\nand of the server under \
-                     test:\n{ours}\nunmasked:\n{answers:#?}"
+                "{command}: masked output of ZooKeeper:\n{zookeeper}\nand of the server under \
+                     test:\n{ours}\nunmasked:\n{outputs:#?}"
             );
             thread::sleep(Duration::from_millis(50));
         }
@@ -86,7 +95,7 @@ impl Pair {
 }
 
 /// Creates something for every report: znodes, an ephemeral, watches in both tables, and a failed request.
-fn history(server: &Server) -> Vec<Session> {
+fn create_history(server: &Server) -> Vec<Session> {
     let mut first = Session::open(server.address());
     let mut second = Session::open(server.address());
     first.create("/a", b"value", PERSISTENT).expect("a fresh server");
@@ -146,9 +155,9 @@ fn keys(text: &str, separator: char) -> Vec<&str> {
 
 #[test]
 fn fixed_answers_are_the_same() {
-    let pair = Pair::start();
+    let pair = ServerPair::start();
     for command in ["ruok", "isro", "gtmk", "crst", "srst"] {
-        pair.agree(command, str::to_owned);
+        pair.wait_until_equal(command, str::to_owned);
     }
     assert_eq!(pair.ask("ruok").ours, "imok");
 
@@ -173,20 +182,20 @@ fn fixed_answers_are_the_same() {
 
 #[test]
 fn srvr_and_stat_have_the_same_form_and_counts() {
-    let pair = Pair::start();
+    let pair = ServerPair::start();
     let exact = ["Zxid", "Mode", "Node count", "Connections", "Outstanding"];
     for command in ["srvr", "stat"] {
-        let answers = pair.agree(command, |text| {
+        let outputs = pair.wait_until_equal(command, |text| {
             let lines = text.lines().filter(|line| !line.starts_with("Zookeeper version:"));
             let lines = lines.map(|line| masked_unless(line, ':', &exact));
             sorted_clients(lines.collect())
         });
 
-        let version = answers.ours.lines().next().unwrap_or_default();
+        let version = outputs.ours.lines().next().unwrap_or_default();
         let number = version.strip_prefix("Zookeeper version: ").unwrap_or_default();
         assert!(number.starts_with("3.9."), "{version}");
         assert!(number.contains(", built on "), "{version}");
-        assert!(answers.ours.ends_with('\n'));
+        assert!(outputs.ours.ends_with('\n'));
     }
 }
 
@@ -217,14 +226,14 @@ fn masked_conf(text: &str, server: &Server) -> Vec<String> {
 
 #[test]
 fn conf_has_the_same_lines() {
-    let pair = Pair::start();
-    let answers = pair.ask("conf");
-    let original = masked_conf(&answers.zookeeper, &pair.zookeeper);
-    let ours = masked_conf(&answers.ours, &pair.ours);
+    let pair = ServerPair::start();
+    let outputs = pair.ask("conf");
+    let zookeeper = masked_conf(&outputs.zookeeper, &pair.zookeeper);
+    let ours = masked_conf(&outputs.ours, &pair.ours);
 
     // Ringkeeper's own lines, which describe the layout, follow those that ZooKeeper has.
-    let (common, own) = ours.split_at(original.len().min(ours.len()));
-    assert_eq!(common, original, "conf");
+    let (common, own) = ours.split_at(zookeeper.len().min(ours.len()));
+    assert_eq!(common, zookeeper, "conf");
     assert!(own.iter().all(|line| line.starts_with("ringkeeper.")), "{own:?}");
 }
 
@@ -241,12 +250,12 @@ fn masked_connection(line: &str) -> String {
 
 #[test]
 fn cons_has_the_same_fields() {
-    let pair = Pair::start();
-    let answers = pair.agree("cons", |text| {
+    let pair = ServerPair::start();
+    let outputs = pair.wait_until_equal("cons", |text| {
         let lines = text.lines().map(masked_connection);
         sorted_clients(lines.collect())
     });
-    assert!(answers.ours.ends_with("\n\n"), "an empty line ends the report");
+    assert!(outputs.ours.ends_with("\n\n"), "an empty line ends the report");
 }
 
 /// Returns which lines the output of `dump` has, with their indentation. The expiry buckets depend on timing, so only
@@ -279,20 +288,20 @@ fn masked_dump(text: &str) -> String {
 
 #[test]
 fn dump_lists_sessions_and_ephemerals() {
-    let pair = Pair::start();
-    let answers = pair.agree("dump", masked_dump);
+    let pair = ServerPair::start();
+    let outputs = pair.wait_until_equal("dump", masked_dump);
 
-    assert!(answers.ours.contains("\t/a/e\n"), "{}", answers.ours);
-    assert!(answers.ours.contains("Session Sets ("), "{}", answers.ours);
-    assert!(answers.ours.contains("\tip: /127.0.0.1:"), "{}", answers.ours);
+    assert!(outputs.ours.contains("\t/a/e\n"), "{}", outputs.ours);
+    assert!(outputs.ours.contains("Session Sets ("), "{}", outputs.ours);
+    assert!(outputs.ours.contains("\tip: /127.0.0.1:"), "{}", outputs.ours);
 
     // Both servers expire the `dump` connection at the end of the same interval, unless an interval ends between the
     // two requests.
     until("both servers expire the connection at the same time", || {
         let dumps = pair.ask("dump");
-        let original = dump_connection_expiry(&dumps.zookeeper);
+        let zookeeper = dump_connection_expiry(&dumps.zookeeper);
         let ours = dump_connection_expiry(&dumps.ours);
-        (original - ours).abs() <= 1
+        (zookeeper - ours).abs() <= 1
     });
 }
 
@@ -315,16 +324,16 @@ fn dump_connection_expiry(dump: &str) -> i32 {
 /// Checks that a date has the format `EEE MMM dd HH:mm:ss zzz yyyy`.
 fn check_date(date: &str) {
     let words: Vec<&str> = date.split(' ').collect();
-    let [day, month, number, time, zone, year] = words[..] else {
+    let [weekday, month, day, time, zone, year] = words[..] else {
         panic!("no date: {date}")
     };
     assert!(
-        ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"].contains(&day),
+        ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"].contains(&weekday),
         "{date}"
     );
     assert!("JanFebMarAprMayJunJulAugSepOctNovDec".contains(month), "{date}");
     assert_eq!(month.len(), 3, "{date}");
-    assert_eq!(number.len(), 2, "{date}");
+    assert_eq!(day.len(), 2, "{date}");
     assert_eq!(time.len(), 8, "{date}");
     assert!(!zone.is_empty(), "{date}");
     assert_eq!(year.len(), 4, "{date}");
@@ -333,11 +342,11 @@ fn check_date(date: &str) {
 #[test]
 fn watch_reports_name_the_same_watches() {
     const ANY_WATCH: i32 = 3;
-    let mut pair = Pair::start();
+    let mut pair = ServerPair::start();
     compare_watch_reports(&pair);
 
     // A connection whose data watches had fired used to be missing. One that removes its last watch is not listed.
-    for (server, sessions) in [&pair.zookeeper, &pair.ours].into_iter().zip(&mut pair.sessions) {
+    for (server, sessions) in pair.each_mut() {
         sessions[0].set("/b", b"", ANY_VERSION).expect("it exists");
         let mut removing = Session::open(server.address());
         let mut child_watcher = Session::open(server.address());
@@ -349,7 +358,7 @@ fn watch_reports_name_the_same_watches() {
     }
     compare_watch_reports(&pair);
 
-    for sessions in &mut pair.sessions {
+    for (_, sessions) in pair.each_mut() {
         sessions.remove(0).close();
     }
     compare_watch_reports(&pair);
@@ -372,16 +381,16 @@ fn sorted_blocks(text: &str) -> String {
     blocks.concat().join("\n")
 }
 
-fn compare_watch_reports(pair: &Pair) {
-    pair.agree("wchs", str::to_owned);
+fn compare_watch_reports(pair: &ServerPair) {
+    pair.wait_until_equal("wchs", str::to_owned);
     for command in ["wchc", "wchp"] {
-        pair.agree(command, sorted_blocks);
+        pair.wait_until_equal(command, sorted_blocks);
     }
     assert!(pair.ask("wchc").ours.ends_with("\n\n"));
 }
 
 /// Substrings of the names of ZooKeeper metrics for components that Ringkeeper does not have.
-const ABSENT: [&str; 36] = [
+const ABSENT_METRICS: [&str; 36] = [
     // Ensemble metrics.
     "commit_propagation_latency",
     "inflight_",
@@ -427,7 +436,7 @@ const ABSENT: [&str; 36] = [
 
 #[test]
 fn mntr_has_every_zookeeper_metric() {
-    let pair = Pair::start();
+    let pair = ServerPair::start();
     let exact = [
         "zk_server_state",
         "zk_znode_count",
@@ -439,24 +448,24 @@ fn mntr_has_every_zookeeper_metric() {
         "zk_outstanding_requests",
         "zk_num_alive_connections",
     ];
-    let answers = pair.agree("mntr", |text| {
+    let outputs = pair.wait_until_equal("mntr", |text| {
         let is_exact = |line: &&str| exact.contains(&line.split('\t').next().unwrap_or_default());
         let mut lines: Vec<&str> = text.lines().filter(is_exact).collect();
         lines.sort_unstable();
         lines.join("\n")
     });
 
-    let original = keys(&answers.zookeeper, '\t');
-    let ours = keys(&answers.ours, '\t');
-    let is_absent = |key: &str| ABSENT.iter().any(|part| key.contains(part));
-    let missing: Vec<_> = original
+    let zookeeper = keys(&outputs.zookeeper, '\t');
+    let ours = keys(&outputs.ours, '\t');
+    let is_absent = |key: &str| ABSENT_METRICS.iter().any(|part| key.contains(part));
+    let missing: Vec<_> = zookeeper
         .iter()
         .filter(|key| !ours.contains(key) && !is_absent(key))
         .collect();
     assert!(missing.is_empty(), "missing: {missing:?}");
 
     assert_eq!(ours[..2], ["zk_version", "zk_server_state"]);
-    for line in answers.ours.lines().skip(2) {
+    for line in outputs.ours.lines().skip(2) {
         let (key, value) = line.split_once('\t').unwrap_or_else(|| panic!("no tab: {line}"));
         assert!(key.starts_with("zk_"), "{line}");
         assert!(value.parse::<f64>().is_ok(), "{line}");
@@ -476,40 +485,39 @@ fn a_dropped_connection_is_counted_and_a_closed_session_is_not() {
 
 #[test]
 fn envi_keeps_what_tools_read() {
-    let pair = Pair::start();
-    let answers = pair.ask("envi");
-    assert!(answers.ours.starts_with("Environment:\n"), "{}", answers.ours);
-    assert_eq!(keys(&answers.ours, '='), keys(&answers.zookeeper, '='));
+    let pair = ServerPair::start();
+    let outputs = pair.ask("envi");
+    assert!(outputs.ours.starts_with("Environment:\n"), "{}", outputs.ours);
+    assert_eq!(keys(&outputs.ours, '='), keys(&outputs.zookeeper, '='));
     for key in ["os.name", "os.arch", "os.version", "user.name", "user.home"] {
         let value = |text: &str| {
-            text.lines()
-                .find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
-                .map(str::to_owned)
+            let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+            value.map(str::to_owned)
         };
-        assert_eq!(value(&answers.ours), value(&answers.zookeeper), "{key}");
+        assert_eq!(value(&outputs.ours), value(&outputs.zookeeper), "{key}");
     }
 }
 
 #[test]
 fn dirs_and_hash_have_zookeepers_format() {
-    let mut pair = Pair::start();
+    let mut pair = ServerPair::start();
     assert_eq!(masked(&pair.ask("dirs").ours), "datadir_size: #\nlogdir_size: #\n");
 
     // Snapshots and log share a directory here.
-    pair.agree("dirs", |text| {
+    pair.wait_until_equal("dirs", |text| {
         let sizes: BTreeSet<&str> = text.lines().filter_map(|line| line.split(' ').nth(1)).collect();
         format!("{} size", sizes.len())
     });
 
     // A digest is kept for every zxid that is a multiple of 128.
-    for sessions in &mut pair.sessions {
+    for (_, sessions) in pair.each_mut() {
         for _ in 0..300 {
             sessions[0].set("/a", b"", ANY_VERSION).expect("it is there");
         }
     }
 
     // Digests include timestamps, so only the zxids can be compared.
-    pair.agree("hash", |text| {
+    pair.wait_until_equal("hash", |text| {
         let mut zxids = Vec::new();
         for line in text.lines() {
             let (zxid, digest) = line.split_once(": ").unwrap_or_else(|| panic!("no digest: {line}"));

@@ -25,9 +25,9 @@ use tempfile::TempDir;
 use crate::under_test;
 
 /// How long a server may take to exit. Only a server that blocks on its log output comes close to it.
-const END_LIMIT: Duration = Duration::from_secs(60);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The length of a log message that a client can cause. A few such messages overflow the log queue.
-const LONG: usize = 900_000;
+const LONG_MESSAGE_LEN: usize = 900_000;
 
 fn binary() -> PathBuf {
     match under_test() {
@@ -83,7 +83,7 @@ impl LoggingServer {
     }
 
     /// Makes the server log a message of at least `len` bytes: the audit line of a failed create, with its path.
-    fn log(&self, len: usize) {
+    fn cause_log_message(&self, len: usize) {
         let path = format!("/missing/{}", "x".repeat(len));
         let refused = Session::open(self.address).create(&path, b"", PERSISTENT);
         assert_eq!(refused, Err(code::NO_NODE));
@@ -112,7 +112,7 @@ fn a_closed_log_pipe_does_not_stop_the_server() {
     let mut server = LoggingServer::start(Stdio::piped());
     drop(server.child.stderr.take());
     for _ in 0..3 {
-        server.log(1);
+        server.cause_log_message(1);
     }
 
     assert!(server.serves());
@@ -131,7 +131,7 @@ fn a_stalled_log_reader_does_not_block_the_server_and_the_loss_is_reported() {
     let mut server = LoggingServer::start(Stdio::piped());
     let stderr = server.child.stderr.take().expect("it is a pipe");
     for _ in 0..10 {
-        server.log(LONG);
+        server.cause_log_message(LONG_MESSAGE_LEN);
     }
 
     assert!(server.serves());
@@ -150,7 +150,7 @@ fn a_server_exits_although_its_log_is_not_read() {
     let mut server = LoggingServer::start(Stdio::piped());
     let _unread = server.child.stderr.take();
     for _ in 0..2 {
-        server.log(LONG);
+        server.cause_log_message(LONG_MESSAGE_LEN);
     }
     assert!(server.terminate().success());
 }
@@ -166,7 +166,7 @@ fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
     // Write more than fits, to fill the disk.
     let _ = fs::write(&ballast, vec![1; 2 << 20]);
     for _ in 0..3 {
-        server.log(5_000);
+        server.cause_log_message(5_000);
     }
     let text = || fs::read_to_string(&log).expect("it is text");
     until("a message is truncated by the full disk", || !text().ends_with('\n'));
@@ -174,7 +174,7 @@ fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
 
     fs::remove_file(&ballast).expect("it was written as far as possible");
     until("the log reports the lost messages", || {
-        server.log(1);
+        server.cause_log_message(1);
         text().contains("messages were lost")
     });
 
@@ -193,23 +193,25 @@ fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
 /// Regression: each attempt was logged, so a client in a retry loop filled the log's disk.
 #[test]
 fn refused_clients_cannot_flood_the_log() {
+    /// The throttle lets this many lines pass at once.
     const BURST: usize = 20;
+    /// After a burst, the throttle lets one line pass in this time.
     const PAUSE_SECONDS: usize = 10;
     let mut server = Server::start(&Kind::Ringkeeper(binary()), Settings::new());
     let began = Instant::now();
-    let ahead = Handshake {
+    let ahead_of_server = Handshake {
         last_zxid_seen: 1 << 40,
         ..Handshake::default()
     };
-    let unknown = Handshake {
+    let unknown_session = Handshake {
         session_id: 7,
         ..Handshake::default()
     };
 
     for _ in 0..3 * BURST {
-        assert!(Session::handshake(server.address(), &ahead).is_err());
+        assert!(Session::handshake(server.address(), &ahead_of_server).is_err());
 
-        let refused = Session::handshake(server.address(), &unknown).expect("the server responds");
+        let refused = Session::handshake(server.address(), &unknown_session).expect("the server responds");
         assert_eq!(refused.id(), 0);
         drop(refused);
 
@@ -277,6 +279,7 @@ fn a_stranger_cannot_forge_a_log_line() {
 /// Regression: each connection was logged, and these ports need no credentials by default.
 #[test]
 fn strangers_on_the_election_port_cannot_flood_the_log() {
+    /// The throttle lets this many lines pass at once, and then one per second.
     const BURST: usize = 100;
     let mut ensemble = lone_member();
     let began = Instant::now();
@@ -301,7 +304,7 @@ fn unwritable_command_output_is_an_error_and_not_a_panic() {
         binary().display(),
         server.address
     );
-    let shell = |script: String| run(Command::new("sh").args(["-c", &script]), END_LIMIT);
+    let shell = |script: String| run(Command::new("sh").args(["-c", &script]), EXIT_TIMEOUT);
 
     let full = shell(format!("{command} >/dev/full"));
     assert_eq!(full.status.code(), Some(1), "{full:?}");
@@ -310,8 +313,8 @@ fn unwritable_command_output_is_an_error_and_not_a_panic() {
     let closed = shell(format!("({command}; echo $? >&2) | true"));
     assert!(!closed.stderr.contains("panicked"), "{closed:?}");
 
-    let mute = shell(format!("{command} 2>/dev/full >/dev/full"));
-    assert_eq!(mute.status.code(), Some(1), "{mute:?}");
+    let both_full = shell(format!("{command} 2>/dev/full >/dev/full"));
+    assert_eq!(both_full.status.code(), Some(1), "{both_full:?}");
 }
 
 /// The server is a crate of its own, so its modules are not really below `ringkeeper::`.

@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PROBE_LIMIT: Duration = Duration::from_millis(500);
 
 /// The metrics whose values follow from the history.
-const COUNTED: [&str; 15] = [
+const EXACT_METRICS: [&str; 15] = [
     "approximate_data_size",
     "ephemerals_count",
     "global_sessions",
@@ -46,7 +46,7 @@ const COUNTED: [&str; 15] = [
 ];
 
 /// The metrics that are zero or non-zero depending on the member's role. Their exact values depend on the start order.
-const ROLE_DEPENDENT: [&str; 6] = [
+const ROLE_DEPENDENT_METRICS: [&str; 6] = [
     "cnt_election_time",
     "cnt_follower_sync_time",
     "cnt_leader_unavailable_time",
@@ -59,7 +59,7 @@ const ROLE_DEPENDENT: [&str; 6] = [
 const TEXT_SUFFIXES: [&str; 5] = ["version", "server_state", "peer_state", "_state", "_last_zxid"];
 
 /// Two ensembles with the same history.
-struct Both {
+struct EnsemblePair {
     zookeeper: Ensemble,
     ours: Ensemble,
 }
@@ -69,7 +69,7 @@ fn start_with_history(kind: Kind) -> Ensemble {
     let settings = Settings::new().observers(1).property("readonlymode.enabled", true);
     let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], settings);
     for mode in [Mode::Leader, Mode::Follower, Mode::Observer] {
-        let mut session = ensemble.session(member(&ensemble, mode));
+        let mut session = ensemble.session(wait_for_member(&ensemble, mode));
         let path = format!("/{mode:?}");
         session.create(&path, b"value", PERSISTENT).expect("a fresh ensemble");
         session
@@ -81,31 +81,31 @@ fn start_with_history(kind: Kind) -> Ensemble {
     ensemble
 }
 
-fn member(ensemble: &Ensemble, mode: Mode) -> usize {
+fn wait_for_member(ensemble: &Ensemble, mode: Mode) -> usize {
     ensemble.wait_for("member", |ensemble| {
         (0..ensemble.size()).find(|index| ensemble.mode(*index) == Some(mode))
     })
 }
 
-fn command_output(ensemble: &Ensemble, index: usize, word: &str) -> String {
-    ask(ensemble.address(index), word).unwrap_or_else(|error| panic!("{word}: {error}\n{}", ensemble.logs()))
+fn command_output(ensemble: &Ensemble, index: usize, command: &str) -> String {
+    ask(ensemble.address(index), command).unwrap_or_else(|error| panic!("{command}: {error}\n{}", ensemble.logs()))
 }
 
 /// Calls `probe` on both ensembles until the results agree. Members notice events at different times.
-fn agree(both: &Both, what: &str, probe: impl Fn(&Ensemble) -> Vec<String>) {
+fn wait_until_equal(pair: &EnsemblePair, what: &str, probe: impl Fn(&Ensemble) -> Vec<String>) {
     let deadline = Instant::now() + LIMIT;
     loop {
-        let original = probe(&both.zookeeper);
-        let ours = probe(&both.ours);
-        if original == ours {
+        let zookeeper = probe(&pair.zookeeper);
+        let ours = probe(&pair.ours);
+        if zookeeper == ours {
             return;
         }
         if Instant::now() > deadline {
             assert_eq!(
                 ours,
-                original,
+                zookeeper,
                 "{what}: the server under test, then ZooKeeper\n{}",
-                both.ours.logs()
+                pair.ours.logs()
             );
         }
         thread::sleep(POLL_INTERVAL);
@@ -160,52 +160,59 @@ fn kind_of(value: &str) -> &'static str {
 
 #[test]
 fn monitoring_output_matches_zookeeper_for_every_role() {
-    let mut both = Both {
+    let mut pair = EnsemblePair {
         zookeeper: start_with_history(Kind::ZooKeeper395),
         ours: start_with_history(under_test()),
     };
     for mode in [Mode::Leader, Mode::Follower, Mode::Observer] {
-        let output = |ensemble: &Ensemble, word| command_output(ensemble, member(ensemble, mode), word);
-        agree(&both, "srvr", |ensemble| summary(&output(ensemble, "srvr")));
-        agree(&both, "stat", |ensemble| summary(&output(ensemble, "stat")));
-        agree(&both, "mntr", |ensemble| {
+        let output = |ensemble: &Ensemble, command| command_output(ensemble, wait_for_member(ensemble, mode), command);
+        wait_until_equal(&pair, "srvr", |ensemble| summary(&output(ensemble, "srvr")));
+        wait_until_equal(&pair, "stat", |ensemble| summary(&output(ensemble, "stat")));
+        wait_until_equal(&pair, "mntr", |ensemble| {
             let text = output(ensemble, "mntr");
-            [states(&text), selected_metrics(&text, &COUNTED)].concat()
+            [states(&text), selected_metrics(&text, &EXACT_METRICS)].concat()
         });
-        let original = output(&both.zookeeper, "mntr");
-        let ours = output(&both.ours, "mntr");
-        check_metrics(mode, &metrics(&original), &metrics(&ours));
+        let zookeeper = output(&pair.zookeeper, "mntr");
+        let ours = output(&pair.ours, "mntr");
+        check_metrics(mode, &metrics(&zookeeper), &metrics(&ours));
     }
-    check_reset(&both);
+    check_reset(&pair);
+    check_read_only(&mut pair);
+}
 
-    // Without the leader, the other two members have no quorum.
-    for ensemble in [&mut both.zookeeper, &mut both.ours] {
-        let leader = member(ensemble, Mode::Leader);
+/// Kills the leader, which leaves the other two members without a quorum, and compares their output.
+fn check_read_only(pair: &mut EnsemblePair) {
+    for ensemble in [&mut pair.zookeeper, &mut pair.ours] {
+        let leader = wait_for_member(ensemble, Mode::Leader);
         ensemble.kill(leader);
     }
-    let survivor_output = |ensemble: &Ensemble, word| {
+    let survivor_output = |ensemble: &Ensemble, command| {
         let index = (0..ensemble.size())
             .find(|index| ensemble.is_running(*index))
             .expect("two of them run");
-        command_output(ensemble, index, word)
+        command_output(ensemble, index, command)
     };
     let is_read_only = |ensemble: &Ensemble| survivor_output(ensemble, "isro") == "ro";
-    for ensemble in [&both.zookeeper, &both.ours] {
+    for ensemble in [&pair.zookeeper, &pair.ours] {
         ensemble.wait_for("read-only service", |ensemble| is_read_only(ensemble).then_some(()));
     }
-    agree(&both, "srvr, read-only", |ensemble| {
+    wait_until_equal(pair, "srvr, read-only", |ensemble| {
         summary(&survivor_output(ensemble, "srvr"))
     });
-    agree(&both, "mntr, read-only", |ensemble| {
+    wait_until_equal(pair, "mntr, read-only", |ensemble| {
         states(&survivor_output(ensemble, "mntr"))
     });
 }
 
-fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
+/// Checks that we have each ZooKeeper metric that a tool reads, with a value of the same type.
+fn check_metrics(mode: Mode, zookeeper: &[(&str, &str)], ours: &[(&str, &str)]) {
     let find = |name| ours.iter().find(|(other, _)| *other == name).map(|(_, value)| *value);
-    for (name, value) in original {
+    for (name, value) in zookeeper {
         let Some(ours) = find(*name) else {
-            assert!(!monitoring_agents::is_read(name), "{mode:?}: {name} is missing");
+            assert!(
+                !monitoring_agents::is_read_by_a_tool(name),
+                "{mode:?}: {name} is missing"
+            );
             continue;
         };
         // Java writes large and small decimals with an exponent: `4.3078488E7`.
@@ -215,7 +222,7 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
             kind_of(mantissa),
             "{mode:?}: {name} is {ours:?}, which is not the same type as {value:?}"
         );
-        if ROLE_DEPENDENT.contains(name) {
+        if ROLE_DEPENDENT_METRICS.contains(name) {
             assert_eq!(ours == "0", *value == "0", "{mode:?}: {name} is {ours}, not {value}");
         }
     }
@@ -234,9 +241,9 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
 }
 
 /// A monitor that resets the statistics on every poll must get only what happened since the reset.
-fn check_reset(both: &Both) {
-    agree(both, "srst", |ensemble| {
-        let leader = member(ensemble, Mode::Leader);
+fn check_reset(pair: &EnsemblePair) {
+    wait_until_equal(pair, "srst", |ensemble| {
+        let leader = wait_for_member(ensemble, Mode::Leader);
         let reset = command_output(ensemble, leader, "srst");
         let text = command_output(ensemble, leader, "mntr");
         let names = [
@@ -256,7 +263,7 @@ fn a_leader_has_metrics_for_each_learner_that_it_counts() {
         &[under_test(), under_test(), under_test()],
         Settings::new().observers(1),
     );
-    let leader = member(&ensemble, Mode::Leader);
+    let leader = wait_for_member(&ensemble, Mode::Leader);
     // The timer may fire between the two commands, but not in every iteration.
     for _ in 0..10 {
         let text = ensemble.wait_for("two learners", |ensemble| {
@@ -276,6 +283,7 @@ fn a_leader_has_metrics_for_each_learner_that_it_counts() {
 struct ZonedServer {
     child: Child,
     folder: TempDir,
+    /// A date from the output of `dump`.
     date: String,
 }
 
@@ -300,9 +308,9 @@ impl ZonedServer {
         fs::write(&path, text).expect("our own directory is writable");
 
         // ZooKeeper gets two time zone settings. The first takes effect, and it is empty, so `TZ` applies.
-        let zone = kind.is_java().then(|| "-Duser.timezone=".to_owned());
+        let zone_option = kind.is_java().then(|| "-Duser.timezone=".to_owned());
         let log = File::create(folder.path().join("log")).expect("our own directory is writable");
-        let mut command = kind.command(zone.into_iter(), true);
+        let mut command = kind.command(zone_option.into_iter(), true);
         command.arg(path).current_dir(folder.path()).env("TZ", tz);
         let child = command
             .stdin(Stdio::null())
@@ -337,7 +345,7 @@ impl ZonedServer {
     }
 
     /// Returns the date's zone name, and its day and time in minutes.
-    fn zone(&self) -> (String, i64) {
+    fn zone_and_minutes(&self) -> (String, i64) {
         let words: Vec<&str> = self.date.split(' ').collect();
         let [_, _, day, time, zone, _] = words[..] else {
             panic!("no date: {}", self.date)
@@ -352,10 +360,10 @@ impl ZonedServer {
 #[test]
 fn dates_follow_tz_as_javas_do() {
     for tz in ["Asia/Kolkata", ":/etc/localtime", "GMT-2"] {
-        let original = ZonedServer::start(&Kind::ZooKeeper395, tz);
+        let zookeeper = ZonedServer::start(&Kind::ZooKeeper395, tz);
         let ours = ZonedServer::start(&under_test(), tz);
-        let (zone, minutes) = original.zone();
-        let (our_zone, our_minutes) = ours.zone();
+        let (zone, minutes) = zookeeper.zone_and_minutes();
+        let (our_zone, our_minutes) = ours.zone_and_minutes();
 
         assert_eq!(our_zone, zone, "TZ={tz}");
         // The day is the day of the month, and a month may end between the two requests.
@@ -363,7 +371,7 @@ fn dates_follow_tz_as_javas_do() {
         assert!(
             (our_minutes - minutes).abs() < 5 || is_first_day,
             "TZ={tz}: {} {}",
-            original.date,
+            zookeeper.date,
             ours.date
         );
     }

@@ -33,6 +33,7 @@ static READS: LazyLock<Reads> = LazyLock::new(|| {
 #[serde(deny_unknown_fields)]
 struct Reads {
     reader: Vec<Reader>,
+    /// The metrics that Ringkeeper does not have, as groups of space-separated names.
     lacks: BTreeMap<String, String>,
 }
 
@@ -76,12 +77,13 @@ fn is_among(name: &str, names: &str) -> bool {
         .any(|other| other == name || Some(other) == summary)
 }
 
+/// Returns whether `reads.toml` lists this metric as one that Ringkeeper does not have.
 fn is_lacking(name: &str) -> bool {
     READS.lacks.values().any(|names| is_among(name, names))
 }
 
 /// Returns whether any tool reads this `mntr` metric, unless it is listed as lacking.
-pub fn is_read(name: &str) -> bool {
+pub fn is_read_by_a_tool(name: &str) -> bool {
     let reads = |reader: &Reader| {
         [&reader.number, &reader.whole, &reader.leader]
             .iter()
@@ -108,21 +110,23 @@ impl MonitoredServer {
     }
 }
 
+/// The values in a response, by name.
 type Fields = BTreeMap<String, String>;
 
-fn fields(request: &str, answer: &str) -> Fields {
+/// Parses the response to `request`. Four-letter commands other than `mntr` have no fields.
+fn parse_fields(request: &str, response: &str) -> Fields {
     let mut found = Fields::new();
     match request {
         "mntr" => {
-            let metrics = answer.lines().filter_map(|line| line.strip_prefix("zk_"));
+            let metrics = response.lines().filter_map(|line| line.strip_prefix("zk_"));
             for (name, value) in metrics.filter_map(|metric| metric.split_once('\t')) {
                 found.insert(name.to_owned(), value.to_owned());
             }
         }
-        "/metrics" => samples(answer, &mut found),
+        "/metrics" => collect_samples(response, &mut found),
         _ if request.starts_with('/') => {
-            let json = serde_json::from_str(answer).expect("it answers in JSON");
-            flatten("", &json, &mut found);
+            let json = serde_json::from_str(response).expect("it answers in JSON");
+            collect_leaves("", &json, &mut found);
         }
         _ => {}
     }
@@ -130,14 +134,14 @@ fn fields(request: &str, answer: &str) -> Fields {
 }
 
 /// Collects the Prometheus samples. A summary counts as present only if its quantiles, sum and count all are.
-fn samples(answer: &str, found: &mut Fields) {
-    let sample_lines = answer.lines().filter(|line| !line.starts_with('#'));
+fn collect_samples(response: &str, found: &mut Fields) {
+    let sample_lines = response.lines().filter(|line| !line.starts_with('#'));
     for (sample, value) in sample_lines.filter_map(|line| line.rsplit_once(' ')) {
         let name = sample.split('{').next().unwrap_or(sample);
         found.insert(name.to_owned(), value.to_owned());
     }
 
-    let declarations = answer.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    let declarations = response.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     for name in declarations.filter_map(|declaration| declaration.strip_suffix(" summary")) {
         let has_sum = found.contains_key(&format!("{name}_sum"));
         let has_count = found.contains_key(&format!("{name}_count"));
@@ -148,7 +152,7 @@ fn samples(answer: &str, found: &mut Fields) {
 }
 
 /// Collects the JSON leaves under dotted names. Only the first element of a list is used.
-fn flatten(name: &str, value: &Value, found: &mut Fields) {
+fn collect_leaves(name: &str, value: &Value, found: &mut Fields) {
     match value {
         Value::Object(object) => {
             for (key, value) in object {
@@ -157,12 +161,12 @@ fn flatten(name: &str, value: &Value, found: &mut Fields) {
                 } else {
                     format!("{name}.{key}")
                 };
-                flatten(&name, value, found);
+                collect_leaves(&name, value, found);
             }
         }
         Value::Array(list) => {
             if let Some(first) = list.first() {
-                flatten(name, first, found);
+                collect_leaves(name, first, found);
             }
         }
         Value::String(text) => {
@@ -181,48 +185,48 @@ fn pattern(text: &str) -> Regex {
 impl Reader {
     /// Returns the problems that this tool would have with the server's response.
     fn problems(&self, server: &MonitoredServer) -> Vec<String> {
-        let answer = server.query(&self.asks);
-        let mut complaints = Vec::new();
-        if self.form.as_ref().is_some_and(|form| !pattern(form).is_match(&answer)) {
-            complaints.push(format!("unexpected response format: {answer}"));
+        let response = server.query(&self.asks);
+        let mut problems = Vec::new();
+        if self
+            .form
+            .as_ref()
+            .is_some_and(|form| !pattern(form).is_match(&response))
+        {
+            problems.push(format!("unexpected response format: {response}"));
         }
         if let Some(each_line) = self.each_line.as_deref().map(pattern) {
-            let others = answer.lines().filter(|line| !each_line.is_match(line));
-            complaints.extend(others.map(|line| format!("unexpected line format: {line}")));
+            let others = response.lines().filter(|line| !each_line.is_match(line));
+            problems.extend(others.map(|line| format!("unexpected line format: {line}")));
         }
 
-        let fields = fields(&self.asks, self.part_read(&answer));
-        self.check_fields(&fields, server.role == "leader", &mut complaints);
+        let fields = parse_fields(&self.asks, self.part_read(&response));
+        self.check_fields(&fields, server.role == "leader", &mut problems);
 
         let context = format!("{} ({}), {} at a {}", self.tool, self.source, self.asks, server.role);
-        complaints
-            .iter()
-            .map(|complaint| format!("{context}: {complaint}"))
-            .collect()
+        problems.iter().map(|problem| format!("{context}: {problem}")).collect()
     }
 
-    /// Returns the complete lines that the tool reads of `answer`. Its last line may be truncated.
-    fn part_read<'a>(&self, answer: &'a str) -> &'a str {
-        let start = self.first_bytes.and_then(|len| answer.get(..len));
-        match start.and_then(|start| start.rsplit_once('\n')) {
-            Some((lines, _)) => lines,
-            None => answer,
-        }
+    /// Returns the complete lines that the tool reads of `response`. Its last line may be truncated.
+    fn part_read<'a>(&self, response: &'a str) -> &'a str {
+        let Some(start) = self.first_bytes.and_then(|len| response.get(..len)) else {
+            return response;
+        };
+        start.rsplit_once('\n').map_or(response, |(lines, _)| lines)
     }
 
-    fn check_fields(&self, fields: &Fields, is_leader: bool, complaints: &mut Vec<String>) {
+    fn check_fields(&self, fields: &Fields, is_leader: bool, problems: &mut Vec<String>) {
         let mut check = |names: &str, is_valid: fn(&str) -> bool| {
             for name in names.split_whitespace() {
                 match fields.get(name) {
-                    Some(value) if !is_valid(value) => complaints.push(format!("{name} is {value:?}")),
-                    None if !is_lacking(name) => complaints.push(format!("{name} is missing")),
+                    Some(value) if !is_valid(value) => problems.push(format!("{name} is {value:?}")),
+                    None if !is_lacking(name) => problems.push(format!("{name} is missing")),
                     _ => {}
                 }
                 let longer = fields.keys().find(|other| *other != name && other.starts_with(name));
                 if self.by_prefix
                     && let Some(other) = longer
                 {
-                    complaints.push(format!("{other} would be mistaken for {name}"));
+                    problems.push(format!("{other} would be mistaken for {name}"));
                 }
             }
         };
@@ -277,16 +281,16 @@ fn monitoring_made_for_zookeeper_finds_what_it_reads() {
         session.exists(&path, false).expect("it was just created");
     }
 
-    let mut complaints = Vec::new();
+    let mut problems = Vec::new();
     for server in &servers {
         for reader in &READS.reader {
-            complaints.extend(reader.problems(server));
+            problems.extend(reader.problems(server));
         }
     }
-    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 
     let leader = &servers[1];
-    let mut metrics = fields("/metrics", &leader.query("/metrics"));
+    let mut metrics = parse_fields("/metrics", &leader.query("/metrics"));
     metrics.retain(|name, _| is_lacking(name));
     assert!(
         metrics.is_empty(),

@@ -11,7 +11,7 @@ use support::wire::{self, ANY_VERSION, Writer, opcode, record};
 use crate::{start, under_test};
 
 /// Returns the sorted `mntr` lines of all namespaces but `zookeeper`, which ZooKeeper itself reads.
-fn lines(server: &Server) -> Vec<String> {
+fn namespace_lines(server: &Server) -> Vec<String> {
     let text = ask(server.address(), "mntr").expect("it serves");
     let lines = text
         .lines()
@@ -33,7 +33,7 @@ fn create_many(session: &mut Session, paths: impl IntoIterator<Item = String>) {
         .expect("the paths are new");
 }
 
-/// Includes requests that fail, and replies that are built in slices.
+/// Reads and writes in two namespaces. Includes requests that fail, and replies that are built in slices.
 fn send_requests(server: &Server) {
     let mut session = Session::open(server.address());
     for path in ["/shop", "/shop/cart", "/shopping"] {
@@ -71,9 +71,9 @@ fn send_requests(server: &Server) {
 
 #[test]
 fn the_values_are_zookeepers_with_any_number_of_frontends() {
-    let original = Server::start(&Kind::ZooKeeper395, Settings::new());
-    send_requests(&original);
-    assert_eq!(lines(&original).len(), 20);
+    let zookeeper = Server::start(&Kind::ZooKeeper395, Settings::new());
+    send_requests(&zookeeper);
+    assert_eq!(namespace_lines(&zookeeper).len(), 20);
 
     let allowed = rustix::thread::sched_getaffinity(None).expect("the process has CPUs");
     let cpu = (0..rustix::thread::CpuSet::MAX_CPU)
@@ -90,13 +90,15 @@ fn the_values_are_zookeepers_with_any_number_of_frontends() {
         send_requests(&ours);
 
         // The frontend that records the writes may apply the last one later than the client's frontend.
-        let writes = |server| {
-            lines(server)
+        let write_count = |server| {
+            namespace_lines(server)
                 .into_iter()
                 .find(|line| line.starts_with("zk_cnt_shopping_write"))
         };
-        until("the last write is recorded", || writes(&ours) == writes(&original));
-        assert_eq!(lines(&ours), lines(&original), "{layout}");
+        until("the last write is recorded", || {
+            write_count(&ours) == write_count(&zookeeper)
+        });
+        assert_eq!(namespace_lines(&ours), namespace_lines(&zookeeper), "{layout}");
     }
 }
 
@@ -119,7 +121,7 @@ fn prometheus_has_a_summary_with_a_key() {
         "zk_write_per_namespace_sum{key=\"a_22b\"}\t18.0",
         "zk_write_per_namespace{key=\"a_22b\",quantile=\"0.5\"}\t6.0",
     ];
-    assert_eq!(lines(&server), expected);
+    assert_eq!(namespace_lines(&server), expected);
 }
 
 #[test]
@@ -135,9 +137,9 @@ fn a_quota_keeps_a_name_that_cannot_break_a_line() {
         session.create(path, b"", PERSISTENT).expect("it serves");
     }
 
-    let all = lines(&server);
+    let lines = namespace_lines(&server);
     let name = "zk_app:prod_quota_count_limit_per_namespace";
-    assert!(all.iter().any(|line| line.starts_with(name)), "{all:?}");
+    assert!(lines.iter().any(|line| line.starts_with(name)), "{lines:?}");
 }
 
 #[test]
@@ -151,9 +153,9 @@ fn names_are_escaped_and_bounded() {
     create_many(&mut session, [format!("/{}", "x".repeat(5000))]);
     create_many(&mut session, (0..300).map(|number| format!("/{number}")));
 
-    let all = lines(&server);
+    let lines = namespace_lines(&server);
     let plain = Regex::new(r"^zk_[A-Za-z0-9_.-]{1,100}\t-?[0-9.]+$").expect("it is valid");
-    assert!(all.iter().all(|line| plain.is_match(line)), "{all:?}");
+    assert!(lines.iter().all(|line| plain.is_match(line)), "{lines:?}");
 
     // `zookeeper` and the first two names leave room for 253 more.
     for expected in [
@@ -161,11 +163,11 @@ fn names_are_escaped_and_bounded() {
         &format!("zk_cnt_{}_write_per_namespace\t1", "x".repeat(64)),
     ] {
         assert!(
-            all.iter().any(|line| line == expected),
-            "{expected} is missing in {all:?}"
+            lines.iter().any(|line| line == expected),
+            "{expected} is missing in {lines:?}"
         );
     }
 
     ask(server.address(), "srst").expect("it serves");
-    assert!(lines(&server).iter().all(|line| line.contains("quota")));
+    assert!(namespace_lines(&server).iter().all(|line| line.contains("quota")));
 }

@@ -49,16 +49,16 @@ fn addresses(rows: &[Row]) -> Vec<SocketAddr> {
 fn one_member_is_enough_to_find_all_even_without_a_leader() {
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());
     let port = ensemble.address(0).port();
-    let all: Vec<SocketAddr> = (1..=3)
+    let members: Vec<SocketAddr> = (1..=3)
         .map(|host| SocketAddr::from(([127, 0, 0, host], port)))
         .collect();
     let line = |index: usize| {
         let quorum = ensemble.quorum_address(index).port();
         let election = ensemble.election_address(index).port();
-        format!("{}:{quorum}:{election}", all[index].ip())
+        format!("{}:{quorum}:{election}", members[index].ip())
     };
     let lines = [0, 1, 2].map(line);
-    for (index, address) in all.iter().enumerate() {
+    for (index, address) in members.iter().enumerate() {
         ensemble.change_settings(index, |settings| {
             let mut settings = settings
                 .line("clientPort", port)
@@ -72,11 +72,13 @@ fn one_member_is_enough_to_find_all_even_without_a_leader() {
 
     let check_without_leader = |ensemble: &Ensemble| {
         ensemble.wait_for("idle member", |_| {
-            ask(all[0], "srvr").ok().filter(|text| text.contains("not currently"))
+            ask(members[0], "srvr")
+                .ok()
+                .filter(|text| text.contains("not currently"))
         });
-        let (finished, rows) = status(&all[..1], &["--all"]);
+        let (finished, rows) = status(&members[..1], &["--all"]);
         assert_eq!(finished.status.code(), Some(1), "{finished:?}");
-        assert_eq!(addresses(&rows), all.clone(), "{finished:?}");
+        assert_eq!(addresses(&rows), members, "{finished:?}");
     };
 
     ensemble.spawn(0);
@@ -86,10 +88,10 @@ fn one_member_is_enough_to_find_all_even_without_a_leader() {
         ensemble.spawn(index);
     }
     let rows = ensemble.wait_for("success", |_| {
-        let (finished, rows) = status(&all[1..2], &["--all"]);
+        let (finished, rows) = status(&members[1..2], &["--all"]);
         finished.status.success().then_some(rows)
     });
-    assert_eq!(addresses(&rows), all);
+    assert_eq!(addresses(&rows), members);
 
     for index in 1..3 {
         ensemble.kill(index);
@@ -103,13 +105,13 @@ fn a_removed_member_is_not_a_follower_and_a_protected_list_needs_credentials() {
         .line("reconfigEnabled", true)
         .line("superDigest", SUPER_DIGEST);
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
-    let all = ensemble.addresses();
+    let members = ensemble.addresses();
     // The members differ only in their client ports, so all have to be named.
-    let (_, rows) = status(&all, &["--all"]);
-    assert_eq!(addresses(&rows), all);
+    let (_, rows) = status(&members, &["--all"]);
+    assert_eq!(addresses(&rows), members);
 
     let removed = (ensemble.wait_for_leader() + 1) % 3;
-    let server = all[removed].to_string();
+    let server = members[removed].to_string();
     let id = (removed + 1).to_string();
     let as_super = |command: &str, arguments: &[&str]| {
         let connection = [command, "--server", &server, "--auth", SUPER_AUTH];
@@ -117,12 +119,12 @@ fn a_removed_member_is_not_a_follower_and_a_protected_list_needs_credentials() {
     };
     as_super("reconfig", &["--remove", &id]).expect_success("reconfig");
     ensemble.wait_for("non-member", |_| {
-        let (_, rows) = status(&[all[removed]], &[]);
+        let (_, rows) = status(&[members[removed]], &[]);
         (rows[0].mode == "non-member").then_some(())
     });
 
-    let (finished, rows) = status(&all, &["--all"]);
-    let mut remaining = all.clone();
+    let (finished, rows) = status(&members, &["--all"]);
+    let mut remaining = members.clone();
     remaining.remove(removed);
     assert_eq!(addresses(&rows), remaining);
     assert!(
@@ -130,9 +132,17 @@ fn a_removed_member_is_not_a_follower_and_a_protected_list_needs_credentials() {
         "{finished:?}"
     );
 
-    assert!(ask(all[removed], "srvr members").expect("it runs").contains("server."));
+    assert!(
+        ask(members[removed], "srvr members")
+            .expect("it runs")
+            .contains("server.")
+    );
     as_super("cli", &["setAcl", "/zookeeper/config", "auth::r"]).expect_success("setAcl");
-    assert!(!ask(all[removed], "srvr members").expect("it runs").contains("server."));
-    let (finished, _) = status(&[all[removed]], &["--all"]);
+    assert!(
+        !ask(members[removed], "srvr members")
+            .expect("it runs")
+            .contains("server.")
+    );
+    let (finished, _) = status(&[members[removed]], &["--all"]);
     assert!(finished.stderr.contains("permission denied"), "{finished:?}");
 }

@@ -11,7 +11,7 @@ use support::http::get;
 use support::server::Settings;
 use support::wire::ANY_VERSION;
 
-use super::{LIMIT, open, prepare_three, start_one, wait_for_headline};
+use super::{LIMIT, NO_ERRORS, open, prepare_three, start_one, wait_for_headline};
 
 /// Returns the data that the page polls.
 pub(super) fn status(page: SocketAddr) -> Value {
@@ -35,7 +35,7 @@ fn load_until(browser: &mut Browser, server: SocketAddr, expression: &str) {
 }
 
 /// Returns an expression for the number of series that a chart has drawn.
-fn drawn(chart: &str) -> String {
+fn series_count(chart: &str) -> String {
     format!("document.querySelectorAll('#{chart} :is(.line, .area):not([d=\"\"])').length")
 }
 
@@ -57,19 +57,20 @@ fn every_member_is_charted_or_has_a_note() {
         ensemble.spawn(index);
     }
     let leader = ensemble.wait_for_agreement();
-    let (here, other) = if leader == 0 { (1, 0) } else { (0, 1) };
+    let (page_member, other_member) = if leader == 0 { (1, 0) } else { (0, 1) };
 
     // The margin covers the rounding to ms.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let opened_ms = now.as_millis() as u64 + 5;
-    let page = ensemble.admin_address(here);
-    let mut browser = open(ensemble.member(here), page, "");
+    let page = ensemble.admin_address(page_member);
+    let mut browser = open(ensemble.member(page_member), page, "");
     wait_for_headline(&mut browser, &["All 3 members are serving."]);
 
-    let counts = ["requests", "commits", "stages"].map(drawn).join(", ");
+    // Requests have a series for each member. Commits have two series, and stages have six.
+    let counts = ["requests", "commits", "stages"].map(series_count).join(", ");
     load_until(
         &mut browser,
-        ensemble.address(here),
+        ensemble.address(page_member),
         &format!("[{counts}].join() === '3,2,6'"),
     );
     let colors = "[...document.querySelectorAll('#requests .line')].map((line) => getComputedStyle(line).stroke)";
@@ -80,21 +81,21 @@ fn every_member_is_charted_or_has_a_note() {
     );
     assert_eq!(member_cell(&mut browser, leader, LAG_COLUMN), "–");
     ensemble.wait_for("a role that is older than the page", |_| {
-        let since_ms = status(page)["members"][other]["since_ms"].as_u64();
+        let since_ms = status(page)["members"][other_member]["since_ms"].as_u64();
         since_ms.filter(|since_ms| *since_ms <= opened_ms)
     });
 
     // The stages of another member can be chosen.
     let menu = "document.querySelector('#stages select')";
-    browser.value(&format!("{menu}.value = '{}'", other + 1));
+    browser.value(&format!("{menu}.value = '{}'", other_member + 1));
     load_until(
         &mut browser,
-        ensemble.address(here),
+        ensemble.address(page_member),
         "/total [\\d.]+ .?s/.test(document.querySelector('#stages > .legend').textContent)",
     );
     browser.value(&format!("{menu}.value = '3'"));
     browser.wait_for("document.querySelector('#stages .message').textContent.includes('server 3')");
-    assert_eq!(browser.take_errors(), [""; 0]);
+    assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 
 /// Regression: every member's charts began with a red band.
@@ -138,7 +139,7 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
 
     // The pointer, the keyboard and a touch each select a time.
     let tip = "document.querySelector('#requests .tip')";
-    let shown = format!("!{tip}.hidden && /^\\d\\d:\\d\\d:\\d\\d.*this server/.test({tip}.textContent)");
+    let is_tip_visible = format!("!{tip}.hidden && /^\\d\\d:\\d\\d:\\d\\d.*this server/.test({tip}.textContent)");
     let plot = "document.querySelector('#requests .plot')";
     let mut pointer = browser.value(&format!(
         "(({{ x, y }}) => ({{ x: x + 200, y: y + 100 }}))({plot}.getBoundingClientRect())"
@@ -146,7 +147,7 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
     let touch = json!({ "type": "touchStart", "touchPoints": [pointer] });
     pointer["type"] = json!("mouseMoved");
     browser.call("Input.dispatchMouseEvent", pointer);
-    browser.wait_for(&shown);
+    browser.wait_for(&is_tip_visible);
 
     browser.call(
         "Input.dispatchMouseEvent",
@@ -156,12 +157,12 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
 
     browser.value(&format!("{plot}.focus({{ preventScroll: true }})"));
     browser.press("ArrowLeft");
-    browser.wait_for(&shown);
+    browser.wait_for(&is_tip_visible);
     browser.value(&format!("{plot}.blur()"));
     browser.wait_for(&format!("{tip}.hidden"));
 
     browser.call("Input.dispatchTouchEvent", touch);
-    browser.wait_for(&shown);
+    browser.wait_for(&is_tip_visible);
     browser.call(
         "Input.dispatchTouchEvent",
         json!({ "type": "touchEnd", "touchPoints": [] }),
@@ -174,5 +175,5 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
     let lists = "['#clients', '#children', '#defaults'].every((id) => document.querySelector(`${id} tbody tr`))";
     load_until(&mut browser, server.address(), lists);
     browser.wait_for("document.documentElement.scrollWidth <= document.documentElement.clientWidth");
-    assert_eq!(browser.take_errors(), [""; 0]);
+    assert_eq!(browser.take_errors(), NO_ERRORS);
 }

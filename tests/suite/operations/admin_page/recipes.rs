@@ -10,7 +10,7 @@ use support::wire::create_mode::{EPHEMERAL, EPHEMERAL_SEQUENTIAL, PERSISTENT};
 use support::wire::{self, ALL_PERMISSIONS, Writer, opcode, record};
 
 use super::states::wait_for_text;
-use super::{open, request, start_one};
+use super::{NO_ERRORS, open, request, start_one};
 
 /// Displays a child of the root.
 fn visit(browser: &mut Browser, name: &str) {
@@ -18,11 +18,11 @@ fn visit(browser: &mut Browser, name: &str) {
     wait_for_text(browser, "#above", &format!(" {name}$"));
 }
 
-/// Creates the znodes of one contender in one transaction.
-fn contend(session: &mut Session, prefix: &str, endings: &[&str], owner: &str) {
+/// Creates a sequential znode `<prefix><marker>` for each marker, in one multi. The marker identifies the recipe.
+fn create_contender(session: &mut Session, prefix: &str, markers: &[&str], owner: &str) {
     let mut creates = Vec::new();
-    for ending in endings {
-        let create = record::create(&format!("{prefix}{ending}"), owner.as_bytes(), EPHEMERAL_SEQUENTIAL);
+    for marker in markers {
+        let create = record::create(&format!("{prefix}{marker}"), owner.as_bytes(), EPHEMERAL_SEQUENTIAL);
         creates.push((opcode::CREATE, create));
     }
     session
@@ -81,8 +81,8 @@ fn a_lock_is_displayed_as_its_holders_and_waiters() {
     // By name, the holder is not on the first page.
     for index in 0..70 {
         let prefix = format!("/long/{}", 99 - index);
-        let endings = ["-lock-", "-__WRIT__", "__lock__"];
-        contend(&mut session, &prefix, &endings, &format!("host{index}"));
+        let markers = ["-lock-", "-__WRIT__", "__lock__"];
+        create_contender(&mut session, &prefix, &markers, &format!("host{index}"));
     }
     visit(&mut browser, "long");
     wait_for_text(
@@ -91,20 +91,20 @@ fn a_lock_is_displayed_as_its_holders_and_waiters() {
         r"1 holder and 66 waiters among the first 200[^]*holder\thost0\t.*\nwaiter\thost1\t",
     );
 
-    for ending in ["-__READ__", "__rlock__", "-__WRIT__", "-__READ__"] {
-        contend(&mut session, "/shared/a", &[ending], "owner");
+    for marker in ["-__READ__", "__rlock__", "-__WRIT__", "-__READ__"] {
+        create_contender(&mut session, "/shared/a", &[marker], "owner");
     }
     visit(&mut browser, "shared");
     wait_for_text(&mut browser, "#recipe", r"Lock: 2 holders and 2 waiters\.");
 
-    contend(&mut session, "/election/a", &["-lock-", "-latch-"], "owner");
+    create_contender(&mut session, "/election/a", &["-lock-", "-latch-"], "owner");
     visit(&mut browser, "election");
     wait_for_text(&mut browser, "#recipe", "Election: 1 leader and 0 candidates");
 
-    contend(&mut session, "/queue/", &["block-"], "item");
+    create_contender(&mut session, "/queue/", &["block-"], "item");
     visit(&mut browser, "queue");
     assert_eq!(browser.value("document.querySelector('#recipe').hidden"), true);
-    assert_eq!(browser.take_errors(), [""; 0]);
+    assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 
 #[test]

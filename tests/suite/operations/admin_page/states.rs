@@ -12,7 +12,7 @@ use support::server::Settings;
 use support::wire::create_mode::PERSISTENT;
 
 use super::charts::status;
-use super::{SUPER_DIGEST, open, prepare_three, start_one, wait_for_headline};
+use super::{NO_ERRORS, SUPER_DIGEST, open, prepare_three, start_one, wait_for_headline};
 use crate::command_line::commands::ringkeeper;
 
 /// Waits until the text of an element matches a regular expression.
@@ -45,15 +45,15 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
         ensemble.spawn(index);
     }
     let leader = ensemble.wait_for_agreement();
-    let here = (leader + 1) % 3;
-    let next = (leader + 2) % 3;
-    let page = ensemble.admin_address(here);
-    let mut browser = open(ensemble.member(here), page, "");
+    let page_member = (leader + 1) % 3;
+    let successor = (leader + 2) % 3;
+    let page = ensemble.admin_address(page_member);
+    let mut browser = open(ensemble.member(page_member), page, "");
     wait_for_headline(&mut browser, &["All 3 members are serving."]);
 
     let before_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
-    let server = ensemble.address(here).to_string();
-    let id = (next + 1).to_string();
+    let server = ensemble.address(page_member).to_string();
+    let id = (successor + 1).to_string();
     let auth = "digest:super:secret";
     let transfer = ["transfer-leader", "--to", &id, "--server", &server, "--auth", auth];
     ringkeeper(&transfer, None).expect_success("a transfer");
@@ -82,9 +82,10 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
         assert_no_outage_warning(ensemble.admin_address(index), before_ms);
     }
 
-    for (drained, text) in [(here, "is draining."), (leader, "are draining.")] {
+    for (drained, text) in [(page_member, "is draining."), (leader, "are draining.")] {
         let admin = ensemble.admin_address(drained).to_string();
         ringkeeper(&["drain", "--force", &admin], None).expect_success("a drain");
+        // The headline has "Server" or "server", depending on the position.
         wait_for_headline(&mut browser, &[&format!("erver {} ", drained + 1), text]);
         wait_for_text(
             &mut browser,
@@ -92,7 +93,7 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
             &format!(r"{}\tfollower, draining", drained + 1),
         );
     }
-    assert_eq!(browser.take_errors(), [""; 0]);
+    assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 
 #[test]
@@ -151,7 +152,7 @@ fn memory_disk_and_scrubbing_are_displayed() {
     );
     wait_for_text(&mut browser, "#usage tbody", r"\d KiB of 1.00 MiB\t.*\d\d:\d\d\t0\t0");
     wait_for_text(&mut browser, "#remarks", "80% of ringkeeper.dataMemoryMb");
-    assert_eq!(browser.take_errors(), [""; 0]);
+    assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 
 /// Calls the page's function with states that are slow or brief in a real ensemble. Each had a false headline.
@@ -165,19 +166,22 @@ fn the_headline_claims_only_what_is_known() {
     let (server, page) = start_one(Settings::new());
     let mut browser = open(&server, page, "");
 
-    // `server` overrides the state of the page's server, and `first` is the state of the other member.
-    let mut check = |server: Value, first: Value, end: &str| {
+    // `server` overrides the state of the page's server, and `other_member` is the state of the other member.
+    let mut check = |server: Value, other_member: Value, ending: &str| {
         let text = browser.value(&format!(
             "(() => {{ {script}
                 const server = {{
                     mode: 'leader', leader: 2, has_room: true, leader_serves: true, leaderless_since_ms: null,
                     ...{server}
                 }};
-                const members = [{{ id: 1, ...{first} }}, {{ id: 2, is_here: true, mode: server.mode }}];
+                const members = [{{ id: 1, ...{other_member} }}, {{ id: 2, is_here: true, mode: server.mode }}];
                 return headline({{ server, members, silent_since_ms: null }}).text;
             }})()"
         ));
-        assert!(text.as_str().unwrap().ends_with(end), "{server} and {first}: {text}");
+        assert!(
+            text.as_str().unwrap().ends_with(ending),
+            "{server} and {other_member}: {text}"
+        );
     };
 
     check(

@@ -1,7 +1,7 @@
 //! `ringkeeper rebalance` and `ringkeeper.rebalanceRate`.
 
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{iter, thread};
 
 use support::client::Session;
 use support::command::Finished;
@@ -12,7 +12,7 @@ use support::wait::until;
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::EPHEMERAL_SEQUENTIAL;
 
-use super::{assert_fails, busy_session, count_open, ensemble_of, gauge, is_open, proxy_connection, start_three};
+use super::{assert_fails, busy_session, count_open, ensemble_of, is_open, proxy_connection, read_metric, start_three};
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
@@ -24,6 +24,7 @@ struct Clients {
 }
 
 impl Clients {
+    /// Opens one session on each of `members`, which may repeat.
     fn open(ensemble: &Ensemble, members: impl Iterator<Item = usize>) -> Clients {
         Clients {
             sessions: members.map(|member| (ensemble.session(member), member)).collect(),
@@ -48,6 +49,7 @@ impl Clients {
         }
     }
 
+    /// Runs `command`, and keeps resuming the sessions until it has ended.
     fn reconnect_during(&mut self, ensemble: &Ensemble, command: impl FnOnce() -> Finished + Send) -> Finished {
         thread::scope(|scope| {
             let command = scope.spawn(command);
@@ -61,13 +63,13 @@ impl Clients {
     }
 
     /// Returns the number of sessions on each member, smallest first.
-    fn shares(&self) -> [usize; 3] {
-        let mut shares = [0; 3];
+    fn sorted_counts(&self) -> [usize; 3] {
+        let mut sorted_counts = [0; 3];
         for (_, member) in &self.sessions {
-            shares[*member] += 1;
+            sorted_counts[*member] += 1;
         }
-        shares.sort_unstable();
-        shares
+        sorted_counts.sort_unstable();
+        sorted_counts
     }
 }
 
@@ -96,19 +98,19 @@ fn sessions_that_a_restart_left_uneven_end_within_ten_percent() {
         dry_run.stdout.contains("more than the mean")
     });
     clients.reconnect(&ensemble);
-    assert_eq!(clients.shares()[0], 0);
+    assert_eq!(clients.sorted_counts()[0], 0);
 
     assert_fails(&rebalance(&servers, &["--rate", "3", "--timeout", "0"]), "error");
     for index in 0..3 {
-        assert!(gauge(ensemble.address(index), "connections_shed") <= 3);
+        assert!(read_metric(ensemble.address(index), "connections_shed") <= 3);
     }
 
     clients
         .reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]))
         .expect_success("rebalance");
-    let [fewest, _, most] = clients.shares();
+    let [fewest, _, most] = clients.sorted_counts();
     // The members' queries to each other add up to two connections to their counts.
-    assert!(most - fewest <= fewest / 10 + 2, "{:?}", clients.shares());
+    assert!(most - fewest <= fewest / 10 + 2, "{:?}", clients.sorted_counts());
 }
 
 /// Regression: the members tried to fill the observer with 400 disconnects, and the command failed.
@@ -121,8 +123,9 @@ fn an_observer_that_no_client_lists_is_left_out() {
     let finished = clients.reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]));
     assert!(finished.status.success(), "{finished:?}");
     assert!(finished.stderr.contains("member 4 is left out"), "{finished:?}");
-    let shed = [0, 1, 2].map(|index| gauge(ensemble.address(index), "connections_shed"));
-    // The trials take 48. Evening out the voters adds some, as does each query that counts as the observer's client.
+    let shed = [0, 1, 2].map(|index| read_metric(ensemble.address(index), "connections_shed"));
+    // Finding out that no client moves to the observer takes 48 disconnects. Evening out the voters adds some, and so
+    // does each query that is counted as a client of the observer.
     assert!(shed.iter().sum::<u64>() <= 200, "{shed:?}");
 }
 
@@ -133,10 +136,10 @@ fn the_setting_rebalances_without_an_admin_port() {
     ensemble.change_settings(0, |settings| settings.line("admin.enableServer", false));
     ensemble.restart(0);
 
-    let mut clients = Clients::open(&ensemble, [0; 24].into_iter());
+    let mut clients = Clients::open(&ensemble, iter::repeat_n(0, 24));
     until("the first member has shed", || {
         clients.reconnect(&ensemble);
-        let [_, _, most] = clients.shares();
+        let [_, _, most] = clients.sorted_counts();
         most <= 14
     });
 }
@@ -157,6 +160,7 @@ fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
         session.delete(&path, ANY_VERSION).unwrap();
         session
     };
+    // A request for the feature flags identifies a ClickHouse client.
     let mut clickhouse = global_session();
     clickhouse.get("/chroot/keeper/feature_flags", false).unwrap_err();
     let mut ephemeral_owner = ensemble.session(0);
@@ -171,19 +175,19 @@ fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
     thread::scope(|scope| {
         let command = scope.spawn(|| rebalance(&servers, &[]));
         assert!(movable.connection().closes());
-        let first = movable.reattach(address);
+        let first_return = movable.reattach(address);
         assert!(
-            first.is_err() || began.elapsed() >= Duration::from_secs(3),
+            first_return.is_err() || began.elapsed() >= Duration::from_secs(3),
             "a prompt first return is refused"
         );
-        movable = first.or_else(|_| movable.reattach(address)).unwrap();
+        movable = first_return.or_else(|_| movable.reattach(address)).unwrap();
         assert_fails(&command.join().unwrap(), "its clients are spared");
     });
 
     assert!(is_open(movable.connection()));
     assert!(is_open(&mut proxied));
     assert_eq!(count_open(&mut spared), 10);
-    assert_eq!(gauge(address, "connections_shed"), 1);
+    assert_eq!(read_metric(address, "connections_shed"), 1);
 }
 
 #[test]
@@ -201,7 +205,7 @@ fn busy_and_proxied_connections_are_spared_and_a_hanging_member_stops_all_moves(
     let _movable = ensemble.session(crowded);
     ensemble.stop(hanging);
     assert_fails(&rebalance(&admin, &["--timeout", "0"]), "does not respond");
-    assert_eq!(gauge(address, "connections_shed"), 0);
+    assert_eq!(read_metric(address, "connections_shed"), 0);
 }
 
 #[test]
@@ -214,5 +218,9 @@ fn a_zookeeper_member_takes_clients_and_is_not_asked_to_shed() {
         finished.stderr.contains("That server closes no connections"),
         "{finished:?}"
     );
-    assert!(clients.shares()[0] >= 10, "{:?}: {finished:?}", clients.shares());
+    assert!(
+        clients.sorted_counts()[0] >= 10,
+        "{:?}: {finished:?}",
+        clients.sorted_counts()
+    );
 }
