@@ -1,5 +1,5 @@
 //! `ringkeeper proxy`: forwarding, threads, signals and the metrics port. The submodules cover its limits, member list,
-//! settings and TLS. `kept_clients` covers failures of members under real clients.
+//! settings and TLS. `proxy_failover` covers failures of members under real clients.
 
 mod http_ports;
 mod identities;
@@ -34,23 +34,23 @@ fn start_behind_proxy(arguments: &[&str]) -> (Server, Proxy) {
     (server, proxy)
 }
 
-/// Starts three members, and a proxy in front of the first follower and the leader. The follower has the sessions,
-/// because its weight is far higher. Returns its index too.
+/// Starts three members, and a proxy in front of a follower and the leader. The follower gets all sessions, because its
+/// weight is far higher. The last value returned is the follower's index.
 fn start_on_follower(settings: ensemble::Settings, arguments: &[&str]) -> (Ensemble, Proxy, usize) {
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let leader = ensemble.wait_for_leader();
     let follower = (leader + 1) % 3;
-    let heavy = ensemble.address(follower);
-    let light = ensemble.address(leader);
-    let servers = format!("--server={heavy}=1000,{light}");
-    let fixed = [
+    let follower_address = ensemble.address(follower);
+    let leader_address = ensemble.address(leader);
+    let servers = format!("--server={follower_address}=1000,{leader_address}");
+    let base_arguments = [
         servers.as_str(),
         "--policy=round-robin",
         "--moves-per-second=0",
         "--threads=1",
         "--check-timeout-ms=60000",
     ];
-    let proxy = Proxy::spawn(Command::new(BINARY), &[&fixed[..], arguments].concat());
+    let proxy = Proxy::spawn(Command::new(BINARY), &[&base_arguments[..], arguments].concat());
     proxy.wait_for("both members", |proxy| proxy.sum("member_status", "in_step") == 2);
     (ensemble, proxy, follower)
 }
@@ -147,7 +147,7 @@ fn requests_that_precede_a_close_are_forwarded() {
     });
 }
 
-/// The close is behind more requests than the proxy reads ahead. A move would take the session from its new connection.
+/// The close follows more requests than the proxy reads ahead. A move would take the session from its new connection.
 #[test]
 fn the_session_of_a_client_that_has_left_is_not_moved() {
     let (mut ensemble, proxy, follower) = start_on_follower(ensemble::Settings::new(), &[]);
@@ -239,6 +239,7 @@ fn the_proxy_notifies_systemd_and_stops_on_a_signal() {
 
         let mut session = Session::open(proxy.address());
         proxy.send_signal(signal);
+        // During the delay the proxy still serves. A second signal ends the delay.
         if delay_ms > 0 {
             proxy.wait_for("a failing probe", |proxy| proxy.get("/ready").1.contains("stopping"));
             session.sync();

@@ -140,7 +140,7 @@ fn real_clients_stay_connected_while_each_member_is_drained() {
 fn a_proxy_does_not_take_back_a_session_whose_client_has_reconnected() {
     let mut cluster = start(Settings::new());
     let (first_member, other_member) = cluster.follower_and_leader();
-    let second = Proxy::start(
+    let second_proxy = Proxy::start(
         binary(),
         &[cluster.ensemble.address(other_member)],
         &["--fixed-members"],
@@ -148,7 +148,7 @@ fn a_proxy_does_not_take_back_a_session_whose_client_has_reconnected() {
     let routes = [
         cluster.ensemble.address(first_member),
         cluster.ensemble.address(other_member),
-        second.address(),
+        second_proxy.address(),
     ];
 
     let reconnect = |address| {
@@ -198,13 +198,13 @@ fn the_session_of_a_dead_client_expires() {
     let mut cluster = start(Settings::new());
     let (follower, leader) = cluster.follower_and_leader();
     let mut observer = cluster.ensemble.session(leader);
-    let short = Handshake {
+    let short_timeout = Handshake {
         timeout_ms: 10_000,
         ..Handshake::default()
     };
-    let mut silent = cluster.session_with(&short, follower);
+    let mut silent = cluster.session_with(&short_timeout, follower);
     silent.create("/silent", b"", EPHEMERAL).unwrap();
-    let mut crashed = cluster.session_with(&short, follower);
+    let mut crashed = cluster.session_with(&short_timeout, follower);
     crashed.create("/crashed", b"", EPHEMERAL).unwrap();
 
     drop(crashed);

@@ -32,9 +32,11 @@ const TRUSTED: &str = "127.0.0.1";
 const UNTRUSTED: &str = "127.0.0.2";
 /// The client that headers name. No traffic goes to this address.
 const CLIENT: &str = "192.0.2.7:4711";
-const CLIENT_ID: &str = "ip:192.0.2.7";
-const HELLO: Option<ProxyHello> = Some(ProxyHello { is_health_check: false });
+const CLIENT_IDENTITY: &str = "ip:192.0.2.7";
+/// Marks a handshake as one that a proxy sends for a client.
+const PROXY_HELLO: Option<ProxyHello> = Some(ProxyHello { is_health_check: false });
 
+/// Encodes a PROXY protocol header that names `client`, and the subject of its certificate if one is given.
 fn header(client: &str, subject: Option<&str>) -> Vec<u8> {
     let client: SocketAddr = client.parse().expect("an address");
     Header {
@@ -52,8 +54,8 @@ fn header_without_client() -> Vec<u8> {
     .encode()
 }
 
-/// Connects from the loopback address `source`, and sends `first`.
-fn connect(source: &str, address: SocketAddr, first: &[u8]) -> TcpStream {
+/// Connects from the loopback address `source`, and sends `first_bytes`.
+fn connect(source: &str, address: SocketAddr, first_bytes: &[u8]) -> TcpStream {
     let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
     let socket = socket.expect("a socket can be made");
     let source = SocketAddr::new(source.parse().expect("an address"), 0);
@@ -65,7 +67,7 @@ fn connect(source: &str, address: SocketAddr, first: &[u8]) -> TcpStream {
         .set_read_timeout(Some(FRAME_LIMIT))
         .expect("the timeout is not zero");
     // The server may have closed the connection already, which the next read reports.
-    let _ = stream.write_all(first);
+    let _ = stream.write_all(first_bytes);
     stream
 }
 
@@ -88,9 +90,9 @@ fn connect_tls(address: SocketAddr, header: &[u8], authority: &Authority, name: 
 
     let config = Arc::new(client(&contents, &rules, false).expect("the defaults are valid"));
     let mut session = ClientConnection::new(config, address.ip().into()).expect("the settings fit");
-    let mut first = header.to_vec();
-    session.write_tls(&mut first).expect("a vector takes all bytes");
-    StreamOwned::new(session, connect(TRUSTED, address, &first))
+    let mut first_bytes = header.to_vec();
+    session.write_tls(&mut first_bytes).expect("a vector takes all bytes");
+    StreamOwned::new(session, connect(TRUSTED, address, &first_bytes))
 }
 
 /// Sends a four-letter command after `header`. Returns an empty text if the server closes the connection.
@@ -108,7 +110,7 @@ struct Client<S> {
 }
 
 impl<S: Read + Write> Client<S> {
-    /// Returns `None` if the server closes the connection.
+    /// Opens a session, as a proxy if `hello` is given. Returns `None` if the server closes the connection.
     fn open(stream: S, hello: Option<ProxyHello>) -> Option<Self> {
         let plain = Handshake::default().encode();
         let request: ConnectRequest<'_> = proto::jute::decode(&plain).expect("it is valid");
@@ -189,11 +191,14 @@ on_each_driver!(the_header_names_the_client);
 fn the_header_names_the_client(driver: Driver) {
     let server = start(Settings::new().proxy_protocol_port().driver(driver));
     let port = server.proxy_protocol_address();
-    let seen = |header: &[u8]| identities_on(connect(TRUSTED, port, header), None).expect("a session");
-    assert_eq!(seen(&header(CLIENT, None)), CLIENT_ID);
-    assert_eq!(seen(&header("[2001:db8::7]:1", None)), "ip:2001:db8:0:0:0:0:0:7");
+    let identities_after = |header: &[u8]| identities_on(connect(TRUSTED, port, header), None).expect("a session");
+    assert_eq!(identities_after(&header(CLIENT, None)), CLIENT_IDENTITY);
     assert_eq!(
-        seen(&header_without_client()),
+        identities_after(&header("[2001:db8::7]:1", None)),
+        "ip:2001:db8:0:0:0:0:0:7"
+    );
+    assert_eq!(
+        identities_after(&header_without_client()),
         "",
         "the sender's address is no identity"
     );
@@ -210,7 +215,7 @@ fn the_header_names_the_client(driver: Driver) {
     }
     assert_eq!(
         identities_on(stream, None).as_deref(),
-        Some(CLIENT_ID),
+        Some(CLIENT_IDENTITY),
         "a header may arrive in pieces"
     );
 }
@@ -238,14 +243,14 @@ fn a_missing_or_bad_header_closes_the_connection() {
     let server = start(one_frontend());
     let port = server.proxy_protocol_address();
     // The fixed part of a header has 16 bytes, and ends with the length of the rest.
-    let mut long = header(CLIENT, None);
-    long[14..16].copy_from_slice(&20_000_u16.to_be_bytes());
-    long.resize(16 + 20_000, 0);
+    let mut oversized = header(CLIENT, None);
+    oversized[14..16].copy_from_slice(&20_000_u16.to_be_bytes());
+    oversized.resize(16 + 20_000, 0);
     // A TCP health check sends nothing, and is not an error.
     drop(connect(TRUSTED, port, &[]));
 
-    for first in [&b""[..], b"PROXY TCP4 192.0.2.7 192.0.2.8 1 2\r\n", &long] {
-        assert_eq!(ask(TRUSTED, port, first, "ruok"), "");
+    for first_bytes in [&b""[..], b"PROXY TCP4 192.0.2.7 192.0.2.8 1 2\r\n", &oversized] {
+        assert_eq!(ask(TRUSTED, port, first_bytes, "ruok"), "");
     }
     assert!(has_metric(&server, "proxy_protocol_header_error_count", 3));
     for advice in ["send-proxy-v2", "fewer optional fields"] {
@@ -295,16 +300,16 @@ fn a_certificate_is_the_clients_unless_the_header_has_a_subject() {
     let bob = "ip:192.0.2.7 x509:CN=bob,O=Example super:";
     for (name, subject, hello, expected) in [
         ("bob", None, None, bob),
-        ("bob", None, HELLO, ""),
-        ("bob", Some(""), HELLO, CLIENT_ID),
-        ("bob", Some("CN=carol"), HELLO, "ip:192.0.2.7 x509:CN=carol"),
+        ("bob", None, PROXY_HELLO, ""),
+        ("bob", Some(""), PROXY_HELLO, CLIENT_IDENTITY),
+        ("bob", Some("CN=carol"), PROXY_HELLO, "ip:192.0.2.7 x509:CN=carol"),
         ("alice", Some("CN=bob,O=Example"), None, bob),
     ] {
-        let seen = identities_on(connect_tls(port, &header(CLIENT, subject), &authority, name), hello);
-        assert_eq!(seen.as_deref(), Some(expected), "{name}, {subject:?}, {hello:?}");
+        let found = identities_on(connect_tls(port, &header(CLIENT, subject), &authority, name), hello);
+        assert_eq!(found.as_deref(), Some(expected), "{name}, {subject:?}, {hello:?}");
     }
 
-    let without_header = identities_on(connect_tls(secure, &[], &authority, "bob"), HELLO);
+    let without_header = identities_on(connect_tls(secure, &[], &authority, "bob"), PROXY_HELLO);
     assert_eq!(without_header.as_deref(), Some(""));
     assert_eq!(
         ask(TRUSTED, port, &header(CLIENT, None), "ruok"),
@@ -348,7 +353,7 @@ fn only_a_trusted_sender_is_told_the_port() {
     let server = start(Settings::new().proxy_protocol_port());
     let port = server.proxy_protocol_address();
     let announced_port = |stream| {
-        let client = Client::open(stream, HELLO).expect("a session");
+        let client = Client::open(stream, PROXY_HELLO).expect("a session");
         client.welcome.expect("a welcome").proxy_protocol_port
     };
 
@@ -366,7 +371,7 @@ fn a_proxys_connection_works_without_identities_under_a_java_leader() {
     let settings = ensemble::Settings::new().line("audit.enable", true).observers(1);
     let ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper395, under_test()], settings);
     let mut client = ensemble.wait_for("session", |_| {
-        Client::open(connect(TRUSTED, ensemble.address(2), &[]), HELLO)
+        Client::open(connect(TRUSTED, ensemble.address(2), &[]), PROXY_HELLO)
     });
     assert_eq!(client.identities(), "");
     assert_eq!(client.create("/local", "ip", TRUSTED), code::OK);

@@ -18,19 +18,19 @@ use crate::start;
 // The types of watch events.
 const CREATED: i32 = 1;
 const DELETED: i32 = 2;
-const CHANGED: i32 = 3;
-const CHILDREN: i32 = 4;
+const DATA_CHANGED: i32 = 3;
+const CHILDREN_CHANGED: i32 = 4;
 
-fn create(path: &str, mode: i32) -> Vec<u8> {
+fn create_request(path: &str, mode: i32) -> Vec<u8> {
     record::create(path, b"v", mode)
 }
 
-fn set(path: &str, version: i32) -> Vec<u8> {
+fn set_request(path: &str, version: i32) -> Vec<u8> {
     record::set_data(path, b"w", version)
 }
 
-/// Returns a session that has created `paths`.
-fn writer(address: SocketAddr, paths: &[&str]) -> Session {
+/// Opens a direct session, and creates `paths`.
+fn session_with_nodes(address: SocketAddr, paths: &[&str]) -> Session {
     let mut session = Session::open(address);
     for path in paths {
         session.create(path, b"", PERSISTENT).expect("a new node");
@@ -64,28 +64,49 @@ fn make_transient_changes(session: &mut Session) {
 
 /// Resumes `old` with one watch at a time, and checks the first event of [`make_transient_changes`] for each. On its
 /// own, no watch may be mistaken for one whose node is unchanged.
-fn assert_single_watches_replay(old: &Proxied, address: SocketAddr, after: i64) {
+fn assert_single_watches_replay(old: &Proxied, address: SocketAddr, after_zxid: i64) {
     let assert_first_event = |watches: Watches<'_>, kind: i32, path: &str| {
         let replayed = old
             .moved(address)
-            .resume(after, watches, &[])
+            .resume(after_zxid, watches, &[])
             .expect("the member can replay it");
         assert_events(&replayed[..1], &[(kind, path)]);
     };
-    let none = Watches::default();
+    let no_watches = Watches::default();
 
     let exist = &["/brief"];
-    assert_first_event(Watches { exist, ..none }, CREATED, "/brief");
+    assert_first_event(Watches { exist, ..no_watches }, CREATED, "/brief");
     let data = &["/again"];
-    assert_first_event(Watches { data, ..none }, DELETED, "/again");
+    assert_first_event(Watches { data, ..no_watches }, DELETED, "/again");
     let child = &["/kept"];
-    assert_first_event(Watches { child, ..none }, CHILDREN, "/kept");
+    assert_first_event(Watches { child, ..no_watches }, CHILDREN_CHANGED, "/kept");
     let persistent = &["/leaf"];
-    assert_first_event(Watches { persistent, ..none }, CHILDREN, "/leaf");
+    assert_first_event(
+        Watches {
+            persistent,
+            ..no_watches
+        },
+        CHILDREN_CHANGED,
+        "/leaf",
+    );
     let recursive = &["/leaf"];
-    assert_first_event(Watches { recursive, ..none }, CREATED, "/leaf/child");
+    assert_first_event(
+        Watches {
+            recursive,
+            ..no_watches
+        },
+        CREATED,
+        "/leaf/child",
+    );
     let recursive = &["/tree/a"];
-    assert_first_event(Watches { recursive, ..none }, CHANGED, "/tree/a");
+    assert_first_event(
+        Watches {
+            recursive,
+            ..no_watches
+        },
+        DATA_CHANGED,
+        "/tree/a",
+    );
 }
 
 #[test]
@@ -94,7 +115,7 @@ fn a_replay_has_the_events_that_set_watches_gets_wrong() {
     let nodes = [
         "/again", "/both", "/one", "/two", "/kept", "/tree", "/tree/a", "/leaf", "/quiet",
     ];
-    let mut other = writer(server.address(), &nodes);
+    let mut other = session_with_nodes(server.address(), &nodes);
     let mut old = Proxied::open(server.address());
     let watches = Watches {
         data: &["/again", "/both", "/one", "/two", "/quiet"],
@@ -103,23 +124,23 @@ fn a_replay_has_the_events_that_set_watches_gets_wrong() {
         persistent: &["/kept"],
         recursive: &["/tree", "/leaf"],
     };
-    let after = old.watch(watches);
+    let after_zxid = old.watch(watches);
     make_transient_changes(&mut other);
     let (live, _) = old.sync();
 
     let mut new = old.moved(server.address());
-    assert_eq!(new.resume(after, watches, &[]).as_ref(), Ok(&live));
+    assert_eq!(new.resume(after_zxid, watches, &[]).as_ref(), Ok(&live));
     let expected = [
         (CREATED, "/brief"),
-        (CHILDREN, "/kept"),
-        (CHILDREN, "/kept"),
+        (CHILDREN_CHANGED, "/kept"),
+        (CHILDREN_CHANGED, "/kept"),
         (CREATED, "/leaf/child"),
         (DELETED, "/leaf/child"),
         (DELETED, "/again"),
         (DELETED, "/both"),
-        (CHANGED, "/two"),
-        (CHANGED, "/one"),
-        (CHANGED, "/tree/a"),
+        (DATA_CHANGED, "/two"),
+        (DATA_CHANGED, "/one"),
+        (DATA_CHANGED, "/tree/a"),
     ];
     assert_events(&live, &expected);
     assert_eq!(metric(server.address(), "zk_resume_count"), 1);
@@ -130,9 +151,16 @@ fn a_replay_has_the_events_that_set_watches_gets_wrong() {
         other.set(path, b"", ANY_VERSION).unwrap();
     }
     let (later, _) = new.sync();
-    assert_events(&later, &[(CHANGED, "/quiet"), (CHANGED, "/kept"), (CHANGED, "/tree")]);
+    assert_events(
+        &later,
+        &[
+            (DATA_CHANGED, "/quiet"),
+            (DATA_CHANGED, "/kept"),
+            (DATA_CHANGED, "/tree"),
+        ],
+    );
 
-    assert_single_watches_replay(&old, server.address(), after);
+    assert_single_watches_replay(&old, server.address(), after_zxid);
 }
 
 /// Sends every kind of write, some of which fail. Returns their xids.
@@ -141,18 +169,18 @@ fn send_all_writes(session: &mut Proxied) -> Vec<i32> {
     let set_acl = Writer::new().string("/a").open_acl().int(ANY_VERSION).done();
     let multi = wire::multi([
         check(1),
-        (opcode::CREATE, create("/a/m-", PERSISTENT_SEQUENTIAL)),
-        (opcode::SET_DATA, set("/a", 1)),
+        (opcode::CREATE, create_request("/a/m-", PERSISTENT_SEQUENTIAL)),
+        (opcode::SET_DATA, set_request("/a", 1)),
     ]);
-    let failing_multi = wire::multi([(opcode::SET_DATA, set("/a", ANY_VERSION)), check(0)]);
+    let failing_multi = wire::multi([(opcode::SET_DATA, set_request("/a", ANY_VERSION)), check(0)]);
 
     let writes = [
-        (opcode::CREATE, create("/a", PERSISTENT)),
-        (opcode::CREATE, create("/a", PERSISTENT)),
-        (opcode::CREATE2, create("/a/n-", EPHEMERAL_SEQUENTIAL)),
-        (opcode::CREATE_CONTAINER, create("/a/box", CONTAINER)),
-        (opcode::SET_DATA, set("/a", ANY_VERSION)),
-        (opcode::SET_DATA, set("/a", 7)),
+        (opcode::CREATE, create_request("/a", PERSISTENT)),
+        (opcode::CREATE, create_request("/a", PERSISTENT)),
+        (opcode::CREATE2, create_request("/a/n-", EPHEMERAL_SEQUENTIAL)),
+        (opcode::CREATE_CONTAINER, create_request("/a/box", CONTAINER)),
+        (opcode::SET_DATA, set_request("/a", ANY_VERSION)),
+        (opcode::SET_DATA, set_request("/a", 7)),
         (opcode::SET_ACL, set_acl),
         (opcode::MULTI, multi),
         (opcode::MULTI, failing_multi),
@@ -170,7 +198,7 @@ fn recovered_replies_and_their_notifications_equal_the_live_ones_on_each_layout(
             recursive: &["/"],
             ..Watches::default()
         };
-        let after = old.watch(watches);
+        let after_zxid = old.watch(watches);
         let mut xids = send_all_writes(&mut old);
         let (live, _) = old.sync();
         assert_eq!(live.iter().filter(|frame| frame.xid > 0).count(), xids.len());
@@ -178,7 +206,7 @@ fn recovered_replies_and_their_notifications_equal_the_live_ones_on_each_layout(
         let never_sent = 1_000_000;
         xids.push(never_sent);
         // The old connection stays open, so the new one goes to another frontend if there is one.
-        assert_eq!(old.moved(server.address()).resume(after, watches, &xids), Ok(live));
+        assert_eq!(old.moved(server.address()).resume(after_zxid, watches, &xids), Ok(live));
         assert_eq!(metric(server.address(), "zk_resume_recovered_replies_count"), 10);
     });
 }
@@ -188,14 +216,14 @@ fn only_listed_writes_of_the_session_after_the_given_zxid_are_answered() {
     let server = start(Settings::new());
     let mut old = Proxied::open(server.address());
     let mut other = Proxied::open(server.address());
-    let early = old.call(opcode::CREATE, &create("/a", PERSISTENT));
-    let listed = old.call(opcode::CREATE, &create("/b", PERSISTENT));
-    let _unlisted = old.call(opcode::CREATE, &create("/c", PERSISTENT));
+    let early = old.call(opcode::CREATE, &create_request("/a", PERSISTENT));
+    let listed = old.call(opcode::CREATE, &create_request("/b", PERSISTENT));
+    let _unlisted = old.call(opcode::CREATE, &create_request("/c", PERSISTENT));
     // These writes advance the other session's xid beyond those of `old`.
     for path in ["/d", "/e", "/f"] {
-        other.call(opcode::CREATE, &create(path, PERSISTENT));
+        other.call(opcode::CREATE, &create_request(path, PERSISTENT));
     }
-    let foreign = other.call(opcode::CREATE, &create("/g", PERSISTENT));
+    let foreign = other.call(opcode::CREATE, &create_request("/g", PERSISTENT));
 
     let xids = [early.xid, listed.xid, foreign.xid];
     let replayed = old
@@ -207,7 +235,7 @@ fn only_listed_writes_of_the_session_after_the_given_zxid_are_answered() {
 #[test]
 fn replayed_events_are_filtered_by_the_acl_at_the_time_of_the_change() {
     let server = start(Settings::new());
-    let mut other = writer(server.address(), &["/a", "/b"]);
+    let mut other = session_with_nodes(server.address(), &["/a", "/b"]);
     let mut grant_and_change = |path: &str, permissions| {
         let acl_entries = 1;
         let request = Writer::new().string(path).int(acl_entries);
@@ -221,7 +249,7 @@ fn replayed_events_are_filtered_by_the_acl_at_the_time_of_the_change() {
         persistent: &["/b"],
         ..Watches::default()
     };
-    let after = old.watch(watches);
+    let after_zxid = old.watch(watches);
 
     const READ: i32 = 1;
     let unreadable = ALL_PERMISSIONS & !READ;
@@ -231,22 +259,22 @@ fn replayed_events_are_filtered_by_the_acl_at_the_time_of_the_change() {
     grant_and_change("/b", unreadable);
 
     let (live, _) = old.sync();
-    assert_events(&live, &[(CHANGED, "/b")]);
-    assert_eq!(old.moved(server.address()).resume(after, watches, &[]), Ok(live));
+    assert_events(&live, &[(DATA_CHANGED, "/b")]);
+    assert_eq!(old.moved(server.address()).resume(after_zxid, watches, &[]), Ok(live));
 }
 
 #[test]
 fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
     let server = start(Settings::new().line("ringkeeper.resultBufferMb", 1));
-    let mut other = writer(server.address(), &["/busy", "/quiet"]);
+    let mut other = session_with_nodes(server.address(), &["/busy", "/quiet"]);
     assert_eq!(
         metric(server.address(), "zk_result_buffer_bytes"),
         0,
         "nothing is kept before a proxy connects"
     );
     let old = Proxied::open(server.address());
-    let after = old.zxid;
-    assert_eq!(old.replays_after, after);
+    let after_zxid = old.zxid;
+    assert_eq!(old.replays_after, after_zxid);
 
     // A create's path is kept twice: in its reply and in its change.
     let long_path = format!("/busy/{}", "x".repeat(100_000));
@@ -256,14 +284,14 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
     let ring_len = metric(server.address(), "zk_result_buffer_bytes");
     assert!((1..=1 << 20).contains(&ring_len), "{ring_len}");
 
-    let none = Watches::default();
+    let no_watches = Watches::default();
     let busy = Watches {
         child: &["/busy"],
         ..Watches::default()
     };
-    for (watches, xids) in [(busy, &[][..]), (none, &[1])] {
+    for (watches, xids) in [(busy, &[][..]), (no_watches, &[1])] {
         let mut new = old.moved(server.address());
-        assert_eq!(new.resume(after, watches, xids), Err(code::RUNTIME_INCONSISTENCY));
+        assert_eq!(new.resume(after_zxid, watches, xids), Err(code::RUNTIME_INCONSISTENCY));
         assert!(new.connection.closes());
     }
     assert_eq!(metric(server.address(), "zk_resume_gap_count"), 2);
@@ -272,15 +300,21 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
         data: &["/quiet"],
         exist: &["/quiet/missing"],
         recursive: &["/quiet"],
-        ..none
+        ..no_watches
     };
-    for watches in [none, quiet] {
-        assert_eq!(old.moved(server.address()).resume(after, watches, &[]), Ok(Vec::new()));
+    for watches in [no_watches, quiet] {
+        assert_eq!(
+            old.moved(server.address()).resume(after_zxid, watches, &[]),
+            Ok(Vec::new())
+        );
     }
 
     let mut new = old.moved(server.address());
-    let floor = new.replays_after;
-    assert_eq!(new.resume(floor, busy, &[]).map(|frames| frames[0].zxid), Ok(floor + 1));
+    let oldest_zxid = new.replays_after;
+    assert_eq!(
+        new.resume(oldest_zxid, busy, &[]).map(|frames| frames[0].zxid),
+        Ok(oldest_zxid + 1)
+    );
 }
 
 #[test]
@@ -345,16 +379,19 @@ fn a_resume_that_is_out_of_place_ends_the_connection() {
     assert!(malformed.connection.closes());
 
     let mut watching = Proxied::open(server.address());
-    let after = watching.watch(watches);
-    assert_eq!(watching.resume(after, watches, &[]), Err(code::BAD_ARGUMENTS));
+    let after_zxid = watching.watch(watches);
+    assert_eq!(watching.resume(after_zxid, watches, &[]), Err(code::BAD_ARGUMENTS));
 
     let mut greedy = Proxied::open(server.address());
     let too_many_xids: Vec<i32> = (0..=65_536).collect();
-    assert_eq!(greedy.resume(after, watches, &too_many_xids), Err(code::BAD_ARGUMENTS));
+    assert_eq!(
+        greedy.resume(after_zxid, watches, &too_many_xids),
+        Err(code::BAD_ARGUMENTS)
+    );
 
     // The zxid of a reply would imply that no event is missing.
     let mut interrupted = Proxied::open(server.address());
-    interrupted.send_resume(after, watches, &[], false);
+    interrupted.send_resume(after_zxid, watches, &[], false);
     interrupted.until(RESUME_XID);
     interrupted.send(opcode::PING, &[]);
     assert!(interrupted.connection.closes());

@@ -19,12 +19,14 @@ use super::BINARY;
 use crate::security::tls;
 use crate::start;
 
-const READY: &[u8] = b"GET /ready HTTP/1.0\r\n\r\n";
+const READY_REQUEST: &[u8] = b"GET /ready HTTP/1.0\r\n\r\n";
 /// The version and command bytes of a PROXY protocol header: for a health check, and for a relayed connection.
 const LOCAL: u8 = 0x20;
 const PROXY: u8 = 0x21;
 /// The length of the body of the header that AWS sends with a health check.
-const AWS_LEN: u16 = 84;
+const AWS_BODY_LEN: u16 = 84;
+/// The length of a body with two IPv4 addresses and two ports.
+const IPV4_BODY_LEN: u16 = 12;
 
 fn with_ports(admin: SocketAddr, metrics: SocketAddr) -> Settings {
     Settings::new()
@@ -39,7 +41,7 @@ fn with_ports(admin: SocketAddr, metrics: SocketAddr) -> Settings {
 
 fn wait_until_ready(address: SocketAddr) {
     until("the port is ready", || {
-        try_exchange(address, READY).is_ok_and(|(status, _, _)| status == 200)
+        try_exchange(address, READY_REQUEST).is_ok_and(|(status, _, _)| status == 200)
     });
 }
 
@@ -52,18 +54,18 @@ fn header(command: u8, len: u16) -> Vec<u8> {
 }
 
 /// Connects, and sends a header byte by byte.
-fn after_header(address: SocketAddr) -> TcpStream {
+fn connect_with_header(address: SocketAddr) -> TcpStream {
     let mut stream = TcpStream::connect(address).expect("it listens");
     stream.set_nodelay(true).expect("the option is valid");
     stream.set_read_timeout(Some(FRAME_LIMIT)).expect("the option is valid");
-    for byte in header(LOCAL, AWS_LEN) {
+    for byte in header(LOCAL, AWS_BODY_LEN) {
         stream.write_all(&[byte]).expect("the port accepts the header");
     }
     stream
 }
 
 fn assert_ready(mut stream: impl Read + Write) {
-    stream.write_all(READY).expect("the port accepts the request");
+    stream.write_all(READY_REQUEST).expect("the port accepts the request");
     let mut status = [0; 12];
     stream.read_exact(&mut status).expect("a response");
     assert_eq!(&status, b"HTTP/1.0 200");
@@ -79,22 +81,22 @@ fn a_proxy_protocol_header_reaches_the_probes_and_no_commands() {
         wait_until_ready(address);
         // An empty line before a request begins like a header.
         for prefix in [
-            header(LOCAL, AWS_LEN),
+            header(LOCAL, AWS_BODY_LEN),
             header(LOCAL, 0),
-            header(PROXY, 12),
+            header(PROXY, IPV4_BODY_LEN),
             header(PROXY, u16::MAX),
             b"\r\n".to_vec(),
         ] {
-            let (status, _, _) = exchange(address, &[&prefix, READY].concat());
+            let (status, _, _) = exchange(address, &[&prefix, READY_REQUEST].concat());
             assert_eq!(status, 200, "{} bytes", prefix.len());
         }
-        assert_ready(after_header(address));
+        assert_ready(connect_with_header(address));
     }
 
     let command: &[u8] = b"GET /commands/dump HTTP/1.0\r\n\r\n";
     let (direct, _, _) = exchange(admin, command);
     assert_eq!(direct, 200);
-    let (relayed, _, _) = exchange(admin, &[&header(PROXY, 12), command].concat());
+    let (relayed, _, _) = exchange(admin, &[&header(PROXY, IPV4_BODY_LEN), command].concat());
     assert_eq!(relayed, 404);
 }
 
@@ -111,7 +113,7 @@ fn tls_follows_the_header() {
 
     let config = ::tls::files::client(&authority.path("ca.pem"), None, None).unwrap();
     let session = ClientConnection::new(Arc::new(config), admin.ip().into()).unwrap();
-    assert_ready(StreamOwned::new(session, after_header(admin)));
+    assert_ready(StreamOwned::new(session, connect_with_header(admin)));
 }
 
 #[test]
@@ -121,7 +123,7 @@ fn a_connection_with_an_incomplete_header_is_closed() {
     wait_until_ready(admin);
     for len in [0, 5, 20] {
         let mut connection = Connection::open(admin);
-        connection.send(&header(LOCAL, AWS_LEN)[..len]);
+        connection.send(&header(LOCAL, AWS_BODY_LEN)[..len]);
         assert!(connection.closes(), "{len} bytes");
     }
 }
@@ -142,22 +144,22 @@ fn the_wildcard_address_includes_ipv6() {
             &["--server", &server.connect_string()],
         );
 
-        let at = |ip, address: SocketAddr| SocketAddr::new(ip, address.port());
+        let with_ip = |ip, address: SocketAddr| SocketAddr::new(ip, address.port());
         let v4 = IpAddr::from(Ipv4Addr::LOCALHOST);
         let v6 = IpAddr::from(Ipv6Addr::LOCALHOST);
         for address in [admin, metrics, probes] {
-            wait_until_ready(at(v4, address));
-            assert_eq!(get(at(v6, address), "/ready").0, 200);
+            wait_until_ready(with_ip(v4, address));
+            assert_eq!(get(with_ip(v6, address), "/ready").0, 200);
         }
 
         let acl_entries = 1;
         let request = Writer::new().string("/").int(acl_entries);
         let request = request.int(ALL_PERMISSIONS).string("ip").string("127.0.0.1");
-        let mut session = Session::open(at(v4, clients));
+        let mut session = Session::open(with_ip(v4, clients));
         session.call(opcode::SET_ACL, &request.int(ANY_VERSION).done()).unwrap();
         drop(session);
 
-        let snapshot_status = |ip| get_as(at(ip, admin), "/commands/snapshot", Some("ip")).0;
+        let snapshot_status = |ip| get_as(with_ip(ip, admin), "/commands/snapshot", Some("ip")).0;
         assert_eq!(snapshot_status(v6), 403);
         assert_eq!(snapshot_status(v4), 200, "an IPv4 caller keeps its identity");
     });

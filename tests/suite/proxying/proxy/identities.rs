@@ -22,8 +22,8 @@ use crate::start;
 
 /// A client address that differs from the proxy's.
 pub const OTHER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
-const IP: &str = "ip:127.0.0.2";
-const ALICE: &str = "x509:CN=alice,O=Example";
+const IP_IDENTITY: &str = "ip:127.0.0.2";
+const ALICE_IDENTITY: &str = "x509:CN=alice,O=Example";
 
 /// Connects to `address` from the local address `source`. Reads have a timeout.
 pub fn connect_from(source: Ipv4Addr, address: SocketAddr) -> TcpStream {
@@ -49,7 +49,7 @@ fn connect_tls(address: SocketAddr, authority: &Authority, key: Option<&str>) ->
 pub struct Client<S>(S);
 
 impl<S: Read + Write> Client<S> {
-    /// Returns `None` if the connection is closed instead.
+    /// Opens a session. Returns `None` if the connection is closed instead.
     pub fn open(stream: S) -> Option<Self> {
         let mut client = Client(stream);
         client.exchange(&Handshake::default().encode())?;
@@ -71,6 +71,7 @@ impl<S: Read + Write> Client<S> {
         Reply::decode(&reply.expect("a reply")).expect("a reply header")
     }
 
+    /// Returns the session's identities as `scheme:id`, sorted and separated by spaces.
     fn identities(&mut self) -> String {
         let body = self.call(opcode::WHO_AM_I, &[]).body;
         let found = Reader::new(&body).vector(|reader| {
@@ -97,6 +98,7 @@ impl<S: Read + Write> Client<S> {
     }
 }
 
+/// Returns the identities of a new session on `stream`, or `None` if it is refused.
 fn identities(stream: impl Read + Write) -> Option<String> {
     Client::open(stream).map(|mut client| client.identities())
 }
@@ -115,15 +117,15 @@ fn proxy_in(authority: &Authority, member: impl ToString, arguments: &str) -> Pr
 fn a_client_has_the_rights_of_its_own_address_or_none() {
     let server = start(Settings::new().proxy_protocol_port());
     let modes = [
-        ("auto", server.address(), IP),
-        ("always", server.proxy_protocol_address(), IP),
+        ("auto", server.address(), IP_IDENTITY),
+        ("always", server.proxy_protocol_address(), IP_IDENTITY),
         ("never", server.address(), ""),
     ];
     for (mode, member, expected) in modes {
         let proxy = Proxy::start(BINARY, &[member], &["--proxy-protocol", mode]);
         let mut client = Client::open(connect_from(OTHER_ADDRESS, proxy.address())).expect("a session");
         assert_eq!(client.identities(), expected, "{mode}");
-        assert_eq!(client.has_rights_of(IP), mode != "never", "{mode}");
+        assert_eq!(client.has_rights_of(IP_IDENTITY), mode != "never", "{mode}");
         assert!(!client.has_rights_of("ip:127.0.0.1"), "{mode}");
         assert_eq!(ask(proxy.address(), "ruok").expect("an answer"), "imok");
     }
@@ -133,28 +135,33 @@ fn a_client_has_the_rights_of_its_own_address_or_none() {
 #[test]
 fn a_client_has_the_rights_of_its_own_certificate_and_never_the_proxys() {
     let authority = tls::authority();
-    let front = free_address();
-    let (settings, secure) = tls::settings(&authority);
+    let proxy_tls_address = free_address();
+    let (settings, member_tls_address) = tls::settings(&authority);
     let _server = start(settings.proxy_protocol_port());
-    let both_ways =
-        format!("--tls ca.pem --tls-key bob.pem --secure-listen {front} --secure-key server.pem --secure-trust ca.pem");
+    let tls_on_both_sides = format!(
+        "--tls ca.pem --tls-key bob.pem \
+         --secure-listen {proxy_tls_address} --secure-key server.pem --secure-trust ca.pem"
+    );
 
-    let arguments = format!("{both_ways} --optional-client-certificate");
-    let proxy = proxy_in(&authority, secure, &arguments);
+    let arguments = format!("{tls_on_both_sides} --optional-client-certificate");
+    let proxy = proxy_in(&authority, member_tls_address, &arguments);
     proxy.wait_until_ready();
-    let mut alice = Client::open(connect_tls(front, &authority, Some("alice.pem"))).expect("a session");
-    assert_eq!(alice.identities(), format!("{IP} {ALICE}"));
-    assert!(alice.has_rights_of(ALICE));
+    let mut alice = Client::open(connect_tls(proxy_tls_address, &authority, Some("alice.pem"))).expect("a session");
+    assert_eq!(alice.identities(), format!("{IP_IDENTITY} {ALICE_IDENTITY}"));
+    assert!(alice.has_rights_of(ALICE_IDENTITY));
     assert!(!alice.has_rights_of("x509:CN=bob,O=Example"));
-    assert_eq!(identities(connect_tls(front, &authority, None)).as_deref(), Some(IP));
+    assert_eq!(
+        identities(connect_tls(proxy_tls_address, &authority, None)).as_deref(),
+        Some(IP_IDENTITY)
+    );
     assert_eq!(
         identities(connect_from(OTHER_ADDRESS, proxy.address())).as_deref(),
-        Some(IP)
+        Some(IP_IDENTITY)
     );
 
     let proxy = proxy_in(
         &authority,
-        secure,
+        member_tls_address,
         "--tls ca.pem --tls-key bob.pem --proxy-protocol never",
     );
     assert_eq!(
@@ -166,14 +173,18 @@ fn a_client_has_the_rights_of_its_own_certificate_and_never_the_proxys() {
 #[test]
 fn zookeeper_is_used_with_the_proxys_certificate_only_if_that_is_allowed() {
     let authority = tls::authority();
-    let (settings, secure) = tls::settings(&authority);
+    let (settings, member_tls_address) = tls::settings(&authority);
     let _server = Server::start(&Kind::ZooKeeper395, settings);
-    let sharing = proxy_in(&authority, secure, "--tls ca.pem --tls-key alice.pem --share-identity");
+    let sharing = proxy_in(
+        &authority,
+        member_tls_address,
+        "--tls ca.pem --tls-key alice.pem --share-identity",
+    );
     sharing.wait_until_ready();
     let shared = identities(connect_from(OTHER_ADDRESS, sharing.address())).expect("a session");
-    assert!(shared.contains(ALICE), "{shared}");
+    assert!(shared.contains(ALICE_IDENTITY), "{shared}");
 
-    let strict = proxy_in(&authority, secure, "--tls ca.pem --tls-key alice.pem");
+    let strict = proxy_in(&authority, member_tls_address, "--tls ca.pem --tls-key alice.pem");
     assert_eq!(identities(connect_from(OTHER_ADDRESS, strict.address())), None);
     strict.wait_for_log("would give clients the proxy's certificate");
     assert_eq!(strict.get("/ready").0, 503);
@@ -182,22 +193,23 @@ fn zookeeper_is_used_with_the_proxys_certificate_only_if_that_is_allowed() {
 #[test]
 fn clients_need_a_trusted_certificate_and_a_reload_replaces_the_proxys() {
     let authority = tls::authority();
-    let other = Authority::new();
-    let front = free_address();
-    other.issue("server", "/CN=localhost", LOOPBACK);
+    let new_authority = Authority::new();
+    let proxy_tls_address = free_address();
+    new_authority.issue("server", "/CN=localhost", LOOPBACK);
     authority.openssl("req -x509 -newkey ed25519 -nodes -keyout stranger.key -out stranger.crt -subj /CN=stranger");
     authority.store("stranger");
     fs::write(authority.path("password"), format!("{PASSWORD}\n")).expect("the directory is writable");
 
     let server = start(Settings::new());
     let arguments = format!(
-        "--secure-listen {front} --secure-key server.p12 --secure-trust trust.jks --secure-password-file password"
+        "--secure-listen {proxy_tls_address} --secure-key server.p12 --secure-trust trust.jks \
+         --secure-password-file password"
     );
     let proxy = proxy_in(&authority, server.address(), &arguments);
 
-    assert!(Client::open(connect_tls(front, &authority, None)).is_none());
-    assert!(Client::open(connect_tls(front, &authority, Some("stranger.pem"))).is_none());
-    assert!(Client::open(connect_from(OTHER_ADDRESS, front)).is_none());
+    assert!(Client::open(connect_tls(proxy_tls_address, &authority, None)).is_none());
+    assert!(Client::open(connect_tls(proxy_tls_address, &authority, Some("stranger.pem"))).is_none());
+    assert!(Client::open(connect_from(OTHER_ADDRESS, proxy_tls_address)).is_none());
     for reason in [
         "it sent no certificate",
         "no authority in --secure-trust",
@@ -205,14 +217,15 @@ fn clients_need_a_trusted_certificate_and_a_reload_replaces_the_proxys() {
     ] {
         proxy.wait_for_log(reason);
     }
-    let mut early = Client::open(connect_tls(front, &authority, Some("alice.pem"))).expect("a session");
+    let mut connected_before_reload =
+        Client::open(connect_tls(proxy_tls_address, &authority, Some("alice.pem"))).expect("a session");
 
-    fs::copy(other.path("server.p12"), authority.path("server.p12")).expect("the file exists");
-    fs::copy(authority.path("alice.pem"), other.path("alice.pem")).expect("the file exists");
+    fs::copy(new_authority.path("server.p12"), authority.path("server.p12")).expect("the file exists");
+    fs::copy(authority.path("alice.pem"), new_authority.path("alice.pem")).expect("the file exists");
     proxy.send_signal("HUP");
     proxy.wait_for("the reload", |proxy| proxy.sum("reloads_total", "ok") == 1);
-    assert!(Client::open(connect_tls(front, &other, Some("alice.pem"))).is_some());
-    assert_eq!(early.identities(), "");
+    assert!(Client::open(connect_tls(proxy_tls_address, &new_authority, Some("alice.pem"))).is_some());
+    assert_eq!(connected_before_reload.identities(), "");
     assert!(!proxy.log().contains(PASSWORD));
 }
 
@@ -220,14 +233,14 @@ fn clients_need_a_trusted_certificate_and_a_reload_replaces_the_proxys() {
 fn a_member_is_used_only_if_its_certificate_is_trusted_and_names_it() {
     let authority = tls::authority();
     authority.issue("server", "/CN=other", "subjectAltName=DNS:localhost");
-    let (settings, secure) = tls::settings(&authority);
+    let (settings, member_tls_address) = tls::settings(&authority);
     let _server = start(settings);
-    let by_name = format!("localhost:{}", secure.port());
+    let by_name = format!("localhost:{}", member_tls_address.port());
     proxy_in(&authority, &by_name, "--tls ca.pem --tls-key bob.pem").wait_until_ready();
 
     for (member, arguments, reason) in [
         (
-            secure.to_string(),
+            member_tls_address.to_string(),
             "--tls ca.pem --tls-key bob.pem",
             "its certificate names another host",
         ),

@@ -20,6 +20,8 @@ use super::{BINARY, get_request, start_behind_proxy, start_on_follower};
 use crate::start;
 
 const MEGABYTE: usize = 1_000_000;
+/// More replies of a megabyte than the sockets can hold.
+const UNREAD_REPLIES: usize = 40;
 /// How much a proxy with a buffer limit of 32 MiB may grow. The rest is for memory other than buffers.
 const GROWTH_MAX_MIB: u64 = 32 + 4;
 
@@ -38,6 +40,7 @@ fn slow_reader(proxy: &Proxy, count: usize) -> Session {
     session
 }
 
+/// Returns a field of the proxy's `/proc/<pid>/status`, such as `VmHWM:`.
 fn memory_kib(proxy: &Proxy, field: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", proxy.process_id())).expect("the process exists");
     let line = status
@@ -105,12 +108,12 @@ fn the_proxy_survives_running_out_of_descriptors() {
         current: Some(3),
         ..getrlimit(Resource::Nofile)
     };
-    let before = prlimit(pid, Resource::Nofile, only_standard_streams).expect("the process is ours");
+    let original_limit = prlimit(pid, Resource::Nofile, only_standard_streams).expect("the process is ours");
     let waiting = Connection::open(proxy.address());
     until("accept fails", || proxy.log().contains("cannot accept connections"));
     session.sync();
 
-    prlimit(pid, Resource::Nofile, before).expect("the hard limit is unchanged");
+    prlimit(pid, Resource::Nofile, original_limit).expect("the hard limit is unchanged");
     let mut accepted = Session::handshake_on(waiting, &Handshake::default()).expect("a session");
     accepted.sync();
 }
@@ -119,7 +122,7 @@ fn the_proxy_survives_running_out_of_descriptors() {
 fn invalid_input_closes_only_its_own_connection() {
     let (_server, proxy) = start_behind_proxy(&["--max-request-bytes=2000", "--max-reply-bytes=1500"]);
     let mut bystander = Session::open(proxy.address());
-    for first in [
+    for first_bytes in [
         &[0xff; 4][..],
         &1025_i32.to_be_bytes(),
         b"GET / HTTP/1.1\r\n\r\n",
@@ -127,8 +130,8 @@ fn invalid_input_closes_only_its_own_connection() {
         &frame(b"short"),
     ] {
         let mut connection = Connection::open(proxy.address());
-        connection.send(first);
-        assert!(connection.closes(), "{first:?}");
+        connection.send(first_bytes);
+        assert!(connection.closes(), "{first_bytes:?}");
     }
 
     let mut session = Session::open(proxy.address());
@@ -172,9 +175,9 @@ fn a_connection_without_a_handshake_is_closed() {
 #[test]
 fn a_slow_reader_holds_little_memory_and_loses_nothing() {
     let (_server, proxy) = start_behind_proxy(&["--send-timeout-ms=600000"]);
-    let mut session = slow_reader(&proxy, 40);
+    let mut session = slow_reader(&proxy, UNREAD_REPLIES);
     proxy.wait_for("waiting replies", |proxy| proxy.metric("buffer_bytes") >= 256 << 10);
-    for _ in 0..40 {
+    for _ in 0..UNREAD_REPLIES {
         assert!(proxy.metric("buffer_bytes") < 6 * MEGABYTE as u64);
         assert!(session.receive_reply().expect("a reply").body.len() > MEGABYTE);
     }
@@ -183,7 +186,7 @@ fn a_slow_reader_holds_little_memory_and_loses_nothing() {
 #[test]
 fn a_client_that_never_reads_is_dropped() {
     let (_server, proxy) = start_behind_proxy(&["--send-timeout-ms=200"]);
-    let _session = slow_reader(&proxy, 40);
+    let _session = slow_reader(&proxy, UNREAD_REPLIES);
     proxy.wait_for("the drop", |proxy| proxy.sum("rejections_total", "slow_reader") == 1);
     proxy.wait_for("freed memory", |proxy| {
         proxy.metric("connections") + proxy.metric("buffer_bytes") == 0
@@ -192,6 +195,7 @@ fn a_client_that_never_reads_is_dropped() {
 
 #[test]
 fn a_client_is_not_read_while_its_member_hangs() {
+    const WRITES: usize = 30;
     let (server, proxy) = start_behind_proxy(&[]);
     let mut session = Session::open(proxy.address());
     session.create("/a", b"", PERSISTENT).expect("a new znode");
@@ -200,7 +204,7 @@ fn a_client_is_not_read_while_its_member_hangs() {
     let set = record::set_data("/a", &vec![0; MEGABYTE], ANY_VERSION);
     thread::scope(|scope| {
         scope.spawn(|| {
-            for _ in 0..30 {
+            for _ in 0..WRITES {
                 session.send(opcode::SET_DATA, &set);
             }
         });
@@ -210,7 +214,7 @@ fn a_client_is_not_read_while_its_member_hangs() {
         assert!(held_bytes < 8 * MEGABYTE as u64, "{held_bytes}");
     });
 
-    for _ in 0..30 {
+    for _ in 0..WRITES {
         assert_eq!(session.receive_reply().expect("a reply").err, code::OK);
     }
 }
@@ -272,6 +276,7 @@ fn slow_senders_of_long_requests_keep_the_process_within_the_limit() {
         }
     }
 
+    // At most 33 frames of a megabyte fit into 32 MiB.
     proxy.wait_for("the drops", |proxy| proxy.metric("connections") <= 33);
     let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
     assert!(grown_mib <= GROWTH_MAX_MIB, "{grown_mib} MiB");
@@ -292,12 +297,13 @@ fn the_default_memory_limit_is_a_quarter_of_the_containers() {
 
 #[test]
 fn a_session_moves_in_the_middle_of_a_long_reply() {
+    const REPLIES: usize = 60;
     let (mut ensemble, proxy, follower) = start_on_follower(ensemble::Settings::new(), &[]);
-    let mut session = slow_reader(&proxy, 60);
-    let first = session.receive_reply().expect("a reply");
+    let mut session = slow_reader(&proxy, REPLIES);
+    let first_reply = session.receive_reply().expect("a reply");
     ensemble.kill(follower);
-    for _ in 1..60 {
-        assert!(session.receive_reply().expect("a reply").body == first.body);
+    for _ in 1..REPLIES {
+        assert!(session.receive_reply().expect("a reply").body == first_reply.body);
     }
     assert_eq!(proxy.metric("moves_total"), 1);
 }
@@ -306,11 +312,11 @@ fn a_session_moves_in_the_middle_of_a_long_reply() {
 fn an_idle_client_takes_at_most_4_kib() {
     const CLIENTS: u64 = 1_000;
     let limit = getrlimit(Resource::Nofile);
-    let highest = Rlimit {
+    let raised_limit = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    setrlimit(Resource::Nofile, highest).expect("the soft limit can be raised");
+    setrlimit(Resource::Nofile, raised_limit).expect("the soft limit can be raised");
 
     let server = start(Settings::new().line("forceSync", "no"));
     let proxy = Proxy::start(BINARY, &[server.address()], &["--threads=1", "--runtime", "auto"]);
@@ -324,7 +330,7 @@ fn an_idle_client_takes_at_most_4_kib() {
         sessions
     };
 
-    let _first = open(200);
+    let _warm_up = open(200);
     let before_kib = memory_kib(&proxy, "RssAnon:");
     let _idle = open(CLIENTS);
     let bytes_each = memory_kib(&proxy, "RssAnon:").saturating_sub(before_kib) * 1024 / CLIENTS;

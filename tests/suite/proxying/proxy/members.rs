@@ -22,7 +22,7 @@ use crate::under_test;
 const CHECKS_MIN: usize = 3;
 
 /// Returns the members that the proxy uses, sorted by name.
-fn listed(proxy: &Proxy) -> String {
+fn listed_members(proxy: &Proxy) -> String {
     let samples = proxy.samples("member_sessions");
     let names: Vec<&str> = samples
         .iter()
@@ -113,47 +113,58 @@ fn imitate_member(mut stream: TcpStream, has_header: bool, configs: &[String], s
     }
 }
 
-/// Checks the list that results from `arguments` and the configurations, whose members are separated by spaces. `P` is
-/// the port of a member on 127.0.0.1 that reports them, and `Q` is a port without a listener. `A` to `C` are 127.0.0.1
-/// to 3.
+/// Runs [`imitate_member`] on each connection of `listener`. Returns its count of health checks.
+fn spawn_fake_member(listener: TcpListener, has_header: bool, configs: Vec<String>) -> Arc<AtomicUsize> {
+    let syncs = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&syncs);
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let configs = configs.clone();
+            let counter = Arc::clone(&counter);
+            thread::spawn(move || imitate_member(stream, has_header, &configs, &counter));
+        }
+    });
+    syncs
+}
+
+/// Starts a proxy with `--server <arguments>` in front of a fake member, and waits until it lists `expected`.
+///
+/// The member reports `configs` in turn. Each is a version, and members separated by spaces. In all three parameters:
+/// - `A`, `B` and `C` stand for 127.0.0.1, 127.0.0.2 and 127.0.0.3;
+/// - `P` stands for the port of the fake member, which listens on `A`;
+/// - `Q` stands for a port without a listener.
 fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
     let member = free_address();
-    let unused = free_address().port().to_string();
+    let unused_port = free_address().port().to_string();
     let listener = TcpListener::bind(member).expect("the port is free");
-    let fill = |text: &str| {
+    let expand = |text: &str| {
         let hosts = text
             .replace('A', "127.0.0.1")
             .replace('B', "127.0.0.2")
             .replace('C', "127.0.0.3");
-        hosts.replace('P', &member.port().to_string()).replace('Q', &unused)
+        hosts
+            .replace('P', &member.port().to_string())
+            .replace('Q', &unused_port)
     };
 
     let mut texts = Vec::new();
     for (version, members) in configs {
         let mut text = String::new();
         for (id, member) in (1..).zip(members.split(' ')) {
-            text += &format!("server.{id}={}\n", fill(member));
+            text += &format!("server.{id}={}\n", expand(member));
         }
         texts.push(format!("{text}version={version:x}"));
     }
 
-    let syncs = Arc::new(AtomicUsize::new(0));
     let has_header = arguments.contains("always");
-    let counter = Arc::clone(&syncs);
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let texts = texts.clone();
-            let counter = Arc::clone(&counter);
-            thread::spawn(move || imitate_member(stream, has_header, &texts, &counter));
-        }
-    });
+    let syncs = spawn_fake_member(listener, has_header, texts);
 
-    let words = fill(&format!("--threads=1 --server {arguments}"));
+    let words = expand(&format!("--threads=1 --server {arguments}"));
     let proxy = Proxy::spawn(Command::new(BINARY), &words.split(' ').collect::<Vec<_>>());
-    let mut expected: Vec<_> = expected.split(' ').map(fill).collect();
+    let mut expected: Vec<_> = expected.split(' ').map(expand).collect();
     expected.sort();
     proxy.wait_for(&words, |proxy| {
-        syncs.load(Ordering::Relaxed) >= CHECKS_MIN && listed(proxy) == expected.join(" ")
+        syncs.load(Ordering::Relaxed) >= CHECKS_MIN && listed_members(proxy) == expected.join(" ")
     });
 }
 
@@ -233,7 +244,7 @@ fn sessions_leave_a_member_that_reconfig_removes() {
         for session in &mut sessions {
             session.sync();
         }
-        !listed(proxy).contains(&ensemble.address(removed).to_string())
+        !listed_members(proxy).contains(&ensemble.address(removed).to_string())
     });
     assert_eq!(proxy.metric("connections_total"), 3);
 }

@@ -102,9 +102,9 @@ fn invalid_settings_are_named_and_exit_with_2() {
         ("+tls = 'missing.pem'", missing.as_str()),
     ] {
         fs::write(&file, text.replacen('+', &valid, 1)).expect("the directory is writable");
-        let ended = ringkeeper(&["proxy", "--config"], Some(&file));
-        assert_eq!(ended.status.code(), Some(2), "{text}: {ended:?}");
-        assert!(ended.stderr.contains(problem), "{text}: {ended:?}");
+        let finished = ringkeeper(&["proxy", "--config"], Some(&file));
+        assert_eq!(finished.status.code(), Some(2), "{text}: {finished:?}");
+        assert!(finished.stderr.contains(problem), "{text}: {finished:?}");
     }
 }
 
@@ -124,9 +124,12 @@ fn a_port_that_is_in_use_is_named_and_exits_with_1() {
             "--metrics-listen",
             metrics,
         ];
-        let ended = ringkeeper(&arguments, None);
-        assert_eq!(ended.status.code(), Some(1), "{ended:?}");
-        assert!(ended.stderr.contains(&format!("cannot listen on {taken}")), "{ended:?}");
+        let finished = ringkeeper(&arguments, None);
+        assert_eq!(finished.status.code(), Some(1), "{finished:?}");
+        assert!(
+            finished.stderr.contains(&format!("cannot listen on {taken}")),
+            "{finished:?}"
+        );
     }
 }
 

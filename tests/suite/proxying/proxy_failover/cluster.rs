@@ -75,9 +75,9 @@ impl Cluster {
         self.session_with(&Handshake::default(), member)
     }
 
-    /// Like `session_on`, with a given handshake.
+    /// Opens a session with `handshake` that the proxy places on `member`.
     pub fn session_with(&self, handshake: &Handshake, member: usize) -> Session {
-        // The sessions on other members stay open until then, because the proxy chooses the member with the fewest.
+        // Sessions that reach another member stay open, so that the proxy prefers `member` for the next one.
         let mut others = Vec::new();
         let session = self.ensemble.wait_for("session on the member", |_| {
             let mut session = Session::handshake(self.address(), handshake).expect("the proxy grants a session");

@@ -49,10 +49,10 @@ fn a_member_of_another_ensemble_that_takes_an_address_gets_no_session() {
     let proxy = Proxy::start(binary(), &ours.addresses(), &options);
     let mut session = Session::open(proxy.address());
 
-    let gone = (ours.wait_for_agreement() + 1) % 3;
-    ours.kill(gone);
+    let killed = (ours.wait_for_agreement() + 1) % 3;
+    ours.kill(killed);
     proxy.wait_for("the failure", |proxy| proxy.sum("member_status", "in_step") == 2);
-    forward(ours.address(gone), theirs.address(0));
+    forward(ours.address(killed), theirs.address(0));
     proxy.wait_for("the other server", |proxy| {
         proxy.log().contains(REFUSAL) || proxy.sum("member_status", "in_step") == 3
     });

@@ -21,7 +21,7 @@ use crate::under_test;
 /// The length of a value that stands out in a socket's queue, and still fits into its buffer.
 const LARGE_LEN: usize = 20_000;
 /// The follower with the higher id. If it wins the election, no other member can claim a session before it.
-const FROZEN: usize = 1;
+const FROZEN_MEMBER: usize = 1;
 /// The ZooKeeper member of [`start_with_java_leader`].
 const JAVA_LEADER: usize = 2;
 
@@ -52,19 +52,19 @@ fn start_with_java_leader() -> Cluster {
     cluster
 }
 
-/// Suspends [`FROZEN`], which has this session, and sends it a sequential create.
+/// Suspends [`FROZEN_MEMBER`], which has this session, and sends it a sequential create.
 fn create_on_frozen_member(ensemble: &mut Ensemble, session: &mut Session) {
-    ensemble.stop(FROZEN);
+    ensemble.stop(FROZEN_MEMBER);
     session.send(opcode::CREATE, &record::create("/job-", b"", PERSISTENT_SEQUENTIAL));
 }
 
-/// Kills the ZooKeeper leader and resumes [`FROZEN`]. Returns the number of sequential znodes after the election.
+/// Kills the ZooKeeper leader and resumes [`FROZEN_MEMBER`]. Counts the sequential znodes after the election.
 fn count_after_election(ensemble: &mut Ensemble) -> usize {
     ensemble.kill(JAVA_LEADER);
-    ensemble.cont(FROZEN);
+    ensemble.cont(FROZEN_MEMBER);
     ensemble.wait_for_leader();
     // This write follows all that the member has kept.
-    let mut session = ensemble.session(FROZEN);
+    let mut session = ensemble.session(FROZEN_MEMBER);
     session.set("/", b"", ANY_VERSION).expect("it serves");
     let children = session.children("/", false).expect("it serves");
     children.iter().filter(|name| name.starts_with("job-")).count()
@@ -187,6 +187,7 @@ fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
     session.create("/node", b"", PERSISTENT).unwrap();
     session.get("/node", true).unwrap();
 
+    // The first write reaches the leader. The second does not get beyond the Java member.
     cluster.ensemble.stop(leader);
     let applied_xid = send_large_set(&mut session, "/node");
     wait_for_unread_value(cluster.ensemble.quorum_address(leader));
@@ -225,9 +226,9 @@ fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
 fn a_write_that_was_repeated_under_a_java_leader_is_applied_once() {
     let mut cluster = start_with_java_leader();
     let route = free_address();
-    forward(route, cluster.ensemble.address(FROZEN));
+    forward(route, cluster.ensemble.address(FROZEN_MEMBER));
     cluster.proxy = Proxy::start(binary(), &[route, cluster.ensemble.address(0)], &["--fixed-members"]);
-    let mut session = cluster.session_on(FROZEN);
+    let mut session = cluster.session_on(FROZEN_MEMBER);
     create_on_frozen_member(&mut cluster.ensemble, &mut session);
     assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(code::OK));
     assert_eq!(count_after_election(&mut cluster.ensemble), 1);
@@ -235,11 +236,12 @@ fn a_write_that_was_repeated_under_a_java_leader_is_applied_once() {
     assert!(session.set("/", b"", ANY_VERSION).is_ok());
 }
 
-/// Regression: the same, without a proxy. The client had already seen that its write was not applied.
+/// Regression: a follower forwarded a write from an abandoned connection to the next leader. The client had already
+/// seen that its write was not applied.
 #[test]
 fn a_write_that_its_client_abandoned_under_a_java_leader_is_not_applied_later() {
     let mut ensemble = start_with_java_leader().ensemble;
-    let mut old = ensemble.session(FROZEN);
+    let mut old = ensemble.session(FROZEN_MEMBER);
     create_on_frozen_member(&mut ensemble, &mut old);
     let mut new = ensemble.moved(&old, JAVA_LEADER);
     new.sync();

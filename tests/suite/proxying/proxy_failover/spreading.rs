@@ -59,20 +59,20 @@ fn run_group(address: SocketAddr, progress: &Progress) {
 }
 
 /// Returns whether the members have all sessions, and their shares differ by at most 10%.
-fn is_even(mut shares: [usize; 3]) -> bool {
-    shares.sort_unstable();
-    let [least, _, most] = shares;
-    shares.iter().sum::<usize>() >= SESSIONS && most * 10 <= least * 11
+fn is_even(mut counts: [usize; 3]) -> bool {
+    counts.sort_unstable();
+    let [least, _, most] = counts;
+    counts.iter().sum::<usize>() >= SESSIONS && most * 10 <= least * 11
 }
 
 #[test]
 fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
     let limit = getrlimit(Resource::Nofile);
-    let highest = Rlimit {
+    let raised_limit = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    setrlimit(Resource::Nofile, highest).unwrap();
+    setrlimit(Resource::Nofile, raised_limit).unwrap();
 
     let mut cluster = start(Settings::new());
     let address = cluster.address();
@@ -90,17 +90,17 @@ fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
     }
 
     let restarted = Instant::now();
-    let shares = || [0, 1, 2].map(|member| cluster.sessions_on(member).len());
-    println!("shares after the last restart: {:?}", shares());
-    while !is_even(shares()) {
+    let counts = || [0, 1, 2].map(|member| cluster.sessions_on(member).len());
+    println!("shares after the last restart: {:?}", counts());
+    while !is_even(counts()) {
         cluster.assert_no_closes();
-        assert!(restarted.elapsed() < LIMIT, "the shares remain uneven: {:?}", shares());
+        assert!(restarted.elapsed() < LIMIT, "the shares remain uneven: {:?}", counts());
         thread::sleep(Duration::from_secs(1));
     }
     println!(
         "shares {:.0?} later: {:?}, after {} moves",
         restarted.elapsed(),
-        shares(),
+        counts(),
         cluster.moves()
     );
 

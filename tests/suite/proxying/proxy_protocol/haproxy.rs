@@ -12,7 +12,7 @@ use super::{Client, connect};
 use crate::under_test;
 
 /// The `maxClientCnxns` of each member.
-const PER_ADDRESS: usize = 2;
+const CONNECTIONS_PER_ADDRESS: usize = 2;
 
 /// Returns the documented configuration with the addresses of `ensemble`.
 fn configuration(listen: SocketAddr, ensemble: &Ensemble) -> String {
@@ -40,17 +40,20 @@ fn configuration(listen: SocketAddr, ensemble: &Ensemble) -> String {
 #[test]
 fn the_documented_configuration_passes_on_client_addresses_and_avoids_a_dead_member() {
     let settings = Settings::new().proxy_protocol_port().admin_port();
-    let settings = settings.line("audit.enable", true).line("maxClientCnxns", PER_ADDRESS);
+    let settings = settings
+        .line("audit.enable", true)
+        .line("maxClientCnxns", CONNECTIONS_PER_ADDRESS);
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let follower = (ensemble.wait_for_agreement() + 1) % 3;
     let listen = free_address();
     let haproxy = Haproxy::start(&configuration(listen, &ensemble));
     let open = |host: usize| Client::open(connect(&format!("127.0.1.{host}"), listen, &[]), None);
 
-    let mut clients: Vec<_> = (1..=3 * PER_ADDRESS + 1)
+    // One connection more than the three members allow for an address: from different addresses, and then from one.
+    let mut clients: Vec<_> = (1..=3 * CONNECTIONS_PER_ADDRESS + 1)
         .map(|host| open(host).expect("it has its own limit"))
         .collect();
-    let same_address: Vec<_> = (0..=3 * PER_ADDRESS).map(|_| open(100)).collect();
+    let same_address: Vec<_> = (0..=3 * CONNECTIONS_PER_ADDRESS).map(|_| open(100)).collect();
     assert!(same_address[0].is_some());
     assert!(same_address.iter().any(Option::is_none));
 
