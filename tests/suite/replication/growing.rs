@@ -17,7 +17,7 @@ use crate::under_test;
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
 /// Returns three stopped servers without any member list.
-fn servers() -> Ensemble {
+fn prepare_servers() -> Ensemble {
     let settings = Settings::new()
         .line("syncLimit", 60)
         .line("ringkeeper.suspectAfterMs", 10_000);
@@ -54,22 +54,22 @@ fn reconfig(ensemble: &Ensemble, options: &[&str]) -> Finished {
 
 /// Counts up the version of `/counter` on one connection, until the sender is dropped. Every write must succeed.
 fn keep_writing(mut session: Session) -> (Sender<()>, JoinHandle<i32>) {
-    let (running, stopped) = mpsc::channel();
+    let (stop_sender, stop_receiver) = mpsc::channel();
     let writer = thread::spawn(move || {
         let mut version = 0;
         let mut is_last = false;
         while !is_last {
-            is_last = stopped.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Disconnected);
+            is_last = stop_receiver.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Disconnected);
             version = session.set("/counter", b"", version).expect("no write fails").version;
         }
         version
     });
-    (running, writer)
+    (stop_sender, writer)
 }
 
 #[test]
 fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_write() {
-    let mut ensemble = servers();
+    let mut ensemble = prepare_servers();
     let mut transcript = Transcript::section(
         env!("CARGO_BIN_EXE_ringkeeper"),
         "operating/members.md",
@@ -83,11 +83,11 @@ fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_writ
         .session(0)
         .create("/counter", b"", PERSISTENT)
         .expect("it serves");
-    let patient = Handshake {
+    let long_timeout = Handshake {
         timeout_ms: 120_000,
         ..Handshake::default()
     };
-    let mut session = Session::handshake(ensemble.address(0), &patient).expect("it serves");
+    let mut session = Session::handshake(ensemble.address(0), &long_timeout).expect("it serves");
     session.create("/ephemeral", b"", EPHEMERAL).expect("it serves");
 
     // The error used to name only reconfigEnabled, which does not help a standalone server.
@@ -100,7 +100,7 @@ fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_writ
 
     ensemble.terminate(0);
     start_member(&mut ensemble, 0);
-    let (running, writer) = keep_writing(ensemble.moved(&session, 0));
+    let (stop_sender, writer) = keep_writing(ensemble.moved(&session, 0));
     for index in [1, 2] {
         start_member(&mut ensemble, index);
     }
@@ -112,7 +112,7 @@ fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_writ
 
     transcript.repeat_next();
     transcript.finish();
-    drop(running);
+    drop(stop_sender);
     let version = writer.join().expect("the writer succeeds");
 
     ensemble.kill(0);
@@ -128,29 +128,39 @@ fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_writ
 /// A dry run used to reject every list with one voter, and some reasons were only in the leader's log.
 #[test]
 fn reconfig_explains_its_refusals_and_allows_a_single_voter() {
-    let mut ensemble = servers();
+    let mut ensemble = prepare_servers();
     start_member(&mut ensemble, 0);
-    let second = ensemble.line(1);
-    let early = reconfig(&ensemble, &["--add", &second, "--dry-run"]);
-    assert_eq!(early.status.code(), Some(1), "{early:?}");
-    assert!(early.stdout.contains("is not connected: start it first"), "{early:?}");
-    let premature = reconfig(&ensemble, &["--add", &second]);
+    let second_line = ensemble.line(1);
+    let dry_run = reconfig(&ensemble, &["--add", &second_line, "--dry-run"]);
+    assert_eq!(dry_run.status.code(), Some(1), "{dry_run:?}");
+    assert!(
+        dry_run.stdout.contains("is not connected: start it first"),
+        "{dry_run:?}"
+    );
+    let premature = reconfig(&ensemble, &["--add", &second_line]);
     assert!(
         premature.stderr.contains("start the missing members first"),
         "{premature:?}"
     );
 
-    let (peer_ports, _) = second.split_once(';').expect("the line has a client port");
+    let (peer_ports, _) = second_line.split_once(';').expect("the line has a client port");
     let without_client = reconfig(&ensemble, &["--add", peer_ports]);
     assert!(
         without_client.stderr.contains("with all three ports"),
         "{without_client:?}"
     );
-    reconfig(&ensemble, &["--add", &second.replace(';', ":observer;"), "--dry-run"]).expect_success("an observer");
+    reconfig(
+        &ensemble,
+        &["--add", &second_line.replace(';', ":observer;"), "--dry-run"],
+    )
+    .expect_success("an observer");
 
     start_member(&mut ensemble, 1);
     ensemble.wait_for("the second voter", |ensemble| {
-        reconfig(ensemble, &["--add", &second]).status.success().then_some(())
+        reconfig(ensemble, &["--add", &second_line])
+            .status
+            .success()
+            .then_some(())
     });
     reconfig(&ensemble, &["--remove", "2", "--dry-run"]).expect_success("a dry run");
     reconfig(&ensemble, &["--remove", "2"]).expect_success("back to one voter");

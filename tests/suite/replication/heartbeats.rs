@@ -73,13 +73,13 @@ impl StoppedThread {
 
 impl Drop for StoppedThread {
     fn drop(&mut self) {
-        // This closes the tracer's standard input first.
+        // `wait` closes the tracer's standard input, which makes it exit.
         self.0.wait().expect("the tracer is our child");
     }
 }
 
 /// Returns settings for one executor, with a `syncLimit` that no test reaches.
-fn patient_settings() -> Settings {
+fn lenient_settings() -> Settings {
     Settings::new()
         .line("syncLimit", 200)
         .property("ringkeeper.layout", "single")
@@ -90,7 +90,7 @@ fn start(members: usize, settings: Settings) -> Ensemble {
 }
 
 /// Returns how many elections each member has logged.
-fn elections(ensemble: &Ensemble) -> Vec<usize> {
+fn election_counts(ensemble: &Ensemble) -> Vec<usize> {
     (0..ensemble.size())
         .map(|index| ensemble.member(index).log().matches("looking for a leader").count())
         .collect()
@@ -101,11 +101,11 @@ fn elections(ensemble: &Ensemble) -> Vec<usize> {
 fn assert_survives_stall(ensemble: &Ensemble, index: usize, role: &str) {
     let running = (0..ensemble.size()).filter(|index| ensemble.is_running(*index));
     let mut sessions: Vec<_> = running.map(|index| ensemble.session(index)).collect();
-    let before = elections(ensemble);
+    let before = election_counts(ensemble);
 
     let stopped = StoppedThread::of(ensemble, index, role);
     thread::sleep(STALL);
-    assert_eq!(elections(ensemble), before, "{}", ensemble.logs());
+    assert_eq!(election_counts(ensemble), before, "{}", ensemble.logs());
     ensemble.wait_for("log line about the stall", |ensemble| {
         let log = ensemble.member(index).log();
         log.find("this member is stalled: sending heartbeats")
@@ -115,7 +115,7 @@ fn assert_survives_stall(ensemble: &Ensemble, index: usize, role: &str) {
     for session in &mut sessions {
         assert!(session.set("/", b"", ANY_VERSION).is_ok(), "{}", ensemble.logs());
     }
-    assert_eq!(elections(ensemble), before, "{}", ensemble.logs());
+    assert_eq!(election_counts(ensemble), before, "{}", ensemble.logs());
 }
 
 /// Stalls the leader, and then the only follower that is left, which the leader needs for its quorum.
@@ -130,7 +130,7 @@ fn assert_both_roles_survive(settings: Settings, role: &str) {
 #[test]
 fn stalled_members_keep_their_roles_with_quorum_tls() {
     let authority = tls::authority();
-    let mut settings = patient_settings().line("sslQuorum", true);
+    let mut settings = lenient_settings().line("sslQuorum", true);
     for (key, value) in tls::member_lines(&authority) {
         settings = settings.line(&key, value);
     }
@@ -140,17 +140,17 @@ fn stalled_members_keep_their_roles_with_quorum_tls() {
 #[test]
 fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
     let kinds = [under_test(), Kind::ZooKeeper395];
-    let ensemble = Ensemble::start(&kinds, patient_settings().line("standaloneEnabled", false));
+    let ensemble = Ensemble::start(&kinds, lenient_settings().line("standaloneEnabled", false));
     assert_eq!(ensemble.wait_for_agreement(), 1, "the higher id wins");
     let mut session = ensemble.session(0);
-    let before = elections(&ensemble);
+    let before = election_counts(&ensemble);
 
     let stopped = StoppedThread::of(&ensemble, 0, "replica");
     thread::sleep(STALL);
     drop(stopped);
 
     assert!(session.set("/", b"", ANY_VERSION).is_ok(), "{}", ensemble.logs());
-    assert_eq!(elections(&ensemble), before, "{}", ensemble.logs());
+    assert_eq!(election_counts(&ensemble), before, "{}", ensemble.logs());
     assert!(
         !ensemble.member(0).log().contains("sending heartbeats"),
         "{}",
@@ -161,18 +161,18 @@ fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
 /// Each copy or checksum of such a value is one long turn.
 #[test]
 fn values_of_40_mb_cost_no_client_its_connection() {
-    let settings = patient_settings()
+    let settings = lenient_settings()
         .property("jute.maxbuffer", 41_000_000)
         .property("ringkeeper.log.segmentSizeKb", 131_072);
     let ensemble = start(3, settings);
     ensemble.wait_for_agreement();
     let mut sessions = [0, 1, 2].map(|index| ensemble.session(index));
-    let before = elections(&ensemble);
+    let before = election_counts(&ensemble);
 
     let value = vec![7; 40_000_000];
     for session in &mut sessions {
         session.connection().set_limit(ensemble::LIMIT);
         assert!(session.set("/", &value, ANY_VERSION).is_ok(), "{}", ensemble.logs());
     }
-    assert_eq!(elections(&ensemble), before, "{}", ensemble.logs());
+    assert_eq!(election_counts(&ensemble), before, "{}", ensemble.logs());
 }

@@ -30,14 +30,14 @@ const PIECE_PAUSE: Duration = Duration::from_millis(25);
 const MEMBERS: usize = 3;
 
 /// Returns how many elections a member's log reports, after the first one has ended.
-fn elections(member: &Server) -> usize {
+fn election_count(member: &Server) -> usize {
     member
         .wait_for_log("serving clients")
         .matches("looking for a leader")
         .count()
 }
 
-fn write(mut session: Session, path: &str) {
+fn write_large_values(mut session: Session, path: &str) {
     session.connection().set_limit(ensemble::LIMIT);
     session.create(path, b"", PERSISTENT).expect("the name is new");
     let body = record::set_data(path, &vec![7; VALUE_LEN], ANY_VERSION);
@@ -61,14 +61,14 @@ fn many_megabyte_writes_do_not_disconnect_a_follower() {
     let mut ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], settings);
     let leader = ensemble.wait_for_agreement();
     let slow = (leader + 1) % MEMBERS;
-    let counts = |ensemble: &Ensemble| [0, 1, 2].map(|index| elections(ensemble.member(index)));
+    let counts = |ensemble: &Ensemble| [0, 1, 2].map(|index| election_count(ensemble.member(index)));
     let before = counts(&ensemble);
 
     ensemble.stop(slow);
     thread::scope(|scope| {
         for writer in 0..WRITERS {
             let session = ensemble.session(leader);
-            scope.spawn(move || write(session, &format!("/writer-{writer}")));
+            scope.spawn(move || write_large_values(session, &format!("/writer-{writer}")));
         }
     });
     ensemble.cont(slow);
@@ -88,9 +88,9 @@ fn slow_proxy(to: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback has free ports");
     let address = listener.local_addr().expect("it is bound");
     thread::spawn(move || {
-        for caller in listener.incoming().flatten() {
-            let Ok(callee) = TcpStream::connect(to) else { continue };
-            for (source, target) in [(&caller, &callee), (&callee, &caller)] {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(to) else { continue };
+            for (source, target) in [(&client, &server), (&server, &client)] {
                 let source = source.try_clone().expect("the socket can be duplicated");
                 let target = target.try_clone().expect("the socket can be duplicated");
                 thread::spawn(move || trickle(source, target));
@@ -100,6 +100,7 @@ fn slow_proxy(to: SocketAddr) -> SocketAddr {
     address
 }
 
+/// Copies `source` to `target`, and pauses after each full piece.
 fn trickle(mut source: TcpStream, mut target: TcpStream) {
     let mut piece = [0; PIECE_LEN];
     while let Ok(len @ 1..) = source.read(&mut piece) {
@@ -116,22 +117,22 @@ fn trickle(mut source: TcpStream, mut target: TcpStream) {
 }
 
 /// Starts members that reach each other's quorum port through slow proxies.
-fn far_members() -> Vec<Server> {
+fn start_with_slow_links() -> Vec<Server> {
     let quorum: [SocketAddr; MEMBERS] = std::array::from_fn(|_| free_address());
     let election: [SocketAddr; MEMBERS] = std::array::from_fn(|_| free_address());
     let proxies = quorum.map(slow_proxy);
 
     let mut members = Vec::new();
-    for (own, own_address) in quorum.iter().enumerate() {
+    for (own_index, own_address) in quorum.iter().enumerate() {
         let mut settings = Settings::new().logged().line("initLimit", 40).line("syncLimit", 20);
-        for (other, proxy) in proxies.iter().enumerate() {
-            let route = if other == own { own_address } else { proxy };
-            let addresses = format!("{route}:{}", election[other].port());
-            settings = settings.line(&format!("server.{}", other + 1), addresses);
+        for (other_index, proxy) in proxies.iter().enumerate() {
+            let route = if other_index == own_index { own_address } else { proxy };
+            let addresses = format!("{route}:{}", election[other_index].port());
+            settings = settings.line(&format!("server.{}", other_index + 1), addresses);
         }
         let member = Server::prepare(&under_test(), settings);
         fs::create_dir_all(member.data_dir()).expect("the directory is ours");
-        fs::write(member.data_dir().join("myid"), format!("{}\n", own + 1)).expect("the directory is ours");
+        fs::write(member.data_dir().join("myid"), format!("{}\n", own_index + 1)).expect("the directory is ours");
         members.push(member);
     }
 
@@ -150,8 +151,8 @@ fn far_members() -> Vec<Server> {
 /// every member, including the leader, sends values over the slow links in both directions.
 #[test]
 fn a_slow_transfer_is_not_mistaken_for_a_silent_member() {
-    let members = far_members();
-    let counts = || members.iter().map(elections).collect::<Vec<_>>();
+    let members = start_with_slow_links();
+    let counts = || members.iter().map(election_count).collect::<Vec<_>>();
     let before = counts();
     for (index, member) in members.iter().enumerate() {
         let mut session = Session::open(member.address());

@@ -12,21 +12,21 @@ use crate::under_test;
 fn a_leader_leaves_clients_to_the_others() {
     let kinds = [under_test(), under_test(), under_test()];
     let mut ensemble = Ensemble::start(&kinds, Settings::new().line("leaderServes", "no"));
-    let first = ensemble.wait_for_agreement();
-    let refused = Session::handshake(ensemble.address(first), &Handshake::default());
+    let old_leader = ensemble.wait_for_agreement();
+    let refused = Session::handshake(ensemble.address(old_leader), &Handshake::default());
     assert!(matches!(refused, Err(Received::Closed)), "{refused:?}");
 
-    let others: Vec<usize> = (0..3).filter(|index| *index != first).collect();
+    let others: Vec<usize> = (0..3).filter(|index| *index != old_leader).collect();
     let mut sessions: Vec<Session> = others.iter().map(|index| ensemble.session(*index)).collect();
     sessions[0]
         .create("/before", b"", PERSISTENT)
         .expect("a follower forwards it");
 
-    ensemble.terminate(first);
-    let next = ensemble.wait_for_leader();
+    ensemble.terminate(old_leader);
+    let new_leader = ensemble.wait_for_leader();
     let position = others
         .iter()
-        .position(|index| *index == next)
+        .position(|index| *index == new_leader)
         .expect("one of the others leads");
     let mut at_leader = sessions.remove(position);
     let mut at_follower = sessions.remove(0);

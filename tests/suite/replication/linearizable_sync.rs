@@ -11,12 +11,12 @@ use support::wire::{ANY_VERSION, Reader, opcode, record};
 use crate::under_test;
 
 /// Ten minutes, in ms. No session expires during a test.
-const NEVER_MS: i32 = 600_000;
+const SESSION_TIMEOUT_MS: i32 = 600_000;
 
 /// Opens a session on `member`, and creates `/value` with the data `old`.
-fn reader(ensemble: &Ensemble, member: usize) -> Session {
+fn session_with_value(ensemble: &Ensemble, member: usize) -> Session {
     let handshake = Handshake {
-        timeout_ms: NEVER_MS,
+        timeout_ms: SESSION_TIMEOUT_MS,
         ..Handshake::default()
     };
     let mut session = Session::handshake(ensemble.address(member), &handshake).expect("it serves");
@@ -47,7 +47,7 @@ fn receive_sync_and_get(session: &mut Session) -> Option<String> {
 /// The Java follower is needed for every quorum. Its commit processor also depends on the order of the answers.
 #[test]
 fn a_java_follower_confirms_the_leader_and_no_write_overtakes_a_sync() {
-    let settings = Settings::new().line("maxSessionTimeout", NEVER_MS);
+    let settings = Settings::new().line("maxSessionTimeout", SESSION_TIMEOUT_MS);
     let mut ensemble = Ensemble::prepare(&[Kind::ZooKeeper395, under_test()], settings);
     for index in 0..2 {
         ensemble.spawn(index);
@@ -60,7 +60,7 @@ fn a_java_follower_confirms_the_leader_and_no_write_overtakes_a_sync() {
     );
 
     for member in 0..2 {
-        let mut session = reader(&ensemble, member);
+        let mut session = session_with_value(&ensemble, member);
         session.sync();
         let values: Vec<String> = (0..100).map(|number| number.to_string()).collect();
         for value in &values {

@@ -20,6 +20,7 @@ fn prepare_three(kind: &Kind, settings: Settings) -> Ensemble {
     Ensemble::prepare(&[kind.clone(), kind.clone(), kind.clone()], settings)
 }
 
+/// Starts all members, and returns the index of their leader.
 fn start_all(ensemble: &mut Ensemble) -> usize {
     for index in 0..3 {
         ensemble.spawn(index);
@@ -69,7 +70,7 @@ fn with_own_resolver(dir: &Path) -> Kind {
 }
 
 /// Starts members that are listed by name, and resolve names with the file `hosts` in `dir`.
-fn listed_by_name(dir: &Path, settings: Settings) -> Ensemble {
+fn start_listed_by_name(dir: &Path, settings: Settings) -> Ensemble {
     let mut ensemble = prepare_three(&with_own_resolver(dir), settings);
     for listed in 0..3 {
         let sid = listed + 1;
@@ -89,7 +90,7 @@ fn listed_by_name(dir: &Path, settings: Settings) -> Ensemble {
 fn members_listen_on_the_address_to_which_their_name_has_moved() {
     network::within(0, |_| {
         let dir = tempfile::tempdir().expect("there is room");
-        let mut ensemble = listed_by_name(dir.path(), Settings::new());
+        let mut ensemble = start_listed_by_name(dir.path(), Settings::new());
 
         // The third address belongs to no host, so that member must stay where it is.
         let hosts = "127.0.0.11 m1.test\n127.0.0.12 m2.test\n192.0.2.13 m3.test\n";
@@ -122,7 +123,7 @@ enum Dns {
 fn assert_fails_over_without_dns(settings: Settings, dns: Dns) {
     network::within(0, |_| {
         let dir = tempfile::tempdir().expect("there is room");
-        let mut ensemble = listed_by_name(dir.path(), settings);
+        let mut ensemble = start_listed_by_name(dir.path(), settings);
         let _silent_name_server = match dns {
             Dns::Refuses => None,
             Dns::Hangs => Some(UdpSocket::bind("127.0.0.1:53").expect("the network is ours")),
@@ -154,18 +155,20 @@ fn a_leader_is_replaced_with_quorum_tls_while_dns_hangs() {
 fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
     // Eight connections take a member with backoff a little over a second.
     const CONNECTIONS: u64 = 9;
+    const LOG_INTERVAL_SECONDS: u64 = 5;
+
     let proxy = TcpListener::bind(address).expect("the port is free");
     proxy.set_nonblocking(true).expect("it is a socket");
 
-    let begun = Instant::now();
+    let began = Instant::now();
     ensemble.spawn(member);
     for _ in 0..CONNECTIONS {
         ensemble.wait_for("connection", |_| proxy.accept().ok());
     }
     assert!(
-        begun.elapsed() > Duration::from_secs(1),
+        began.elapsed() > Duration::from_secs(1),
         "{CONNECTIONS} connections in {:?}",
-        begun.elapsed()
+        began.elapsed()
     );
 
     let line = format!("{address}: connections are accepted and closed without a reply");
@@ -173,7 +176,7 @@ fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
         let count = ensemble.member(member).log().matches(&line).count();
         (count > 0).then_some(count)
     });
-    let lines_max = 1 + begun.elapsed().as_secs() / 5;
+    let lines_max = 1 + began.elapsed().as_secs() / LOG_INTERVAL_SECONDS;
     assert!(lines as u64 <= lines_max, "{}", ensemble.logs());
 }
 
@@ -200,7 +203,7 @@ fn a_proxy_on_the_quorum_port_of_the_leader_is_redialled_with_backoff() {
     expect_backoff(&mut ensemble, proxy, 0);
 }
 
-fn reconfigurable() -> Ensemble {
+fn start_reconfigurable() -> Ensemble {
     let settings = Settings::new()
         .line("reconfigEnabled", true)
         .line("standaloneEnabled", false);
@@ -223,9 +226,8 @@ fn moved_lines(ensemble: &Ensemble) -> Vec<String> {
 /// Returns the file that a member's zoo.cfg names as its member list.
 fn list_file(ensemble: &Ensemble, index: usize) -> Option<String> {
     let text = fs::read_to_string(ensemble.member(index).config_path()).ok()?;
-    text.lines()
-        .find_map(|line| line.strip_prefix("dynamicConfigFile="))
-        .map(str::to_owned)
+    let file = text.lines().find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
+    Some(file.to_owned())
 }
 
 /// Waits until member `index` has saved exactly `lines`.
@@ -253,7 +255,7 @@ fn reconfigure(ensemble: &Ensemble, lines: &[String]) {
 
 /// Returns a stopped ensemble whose data contains a reconfiguration, and the lines of that change.
 fn stopped_after_a_reconfig() -> (Ensemble, Vec<String>) {
-    let mut ensemble = reconfigurable();
+    let mut ensemble = start_reconfigurable();
     let mut lines: Vec<String> = (0..3)
         .map(|index| ensemble.line(index).replace(';', ":participant;"))
         .collect();
@@ -270,7 +272,7 @@ fn stopped_after_a_reconfig() -> (Ensemble, Vec<String>) {
 }
 
 /// Makes `lines` the member list of a stopped member, in a file without a version.
-fn edit(ensemble: &Ensemble, index: usize, lines: &[String]) {
+fn replace_list(ensemble: &Ensemble, index: usize, lines: &[String]) {
     let file = ensemble.member(index).config_path();
     let list = ensemble.member(index).directory().join("members");
     fs::write(&list, lines.join("\n")).expect("the directory is ours");
@@ -282,7 +284,7 @@ fn edit(ensemble: &Ensemble, index: usize, lines: &[String]) {
 
 #[test]
 fn a_reconfig_moves_the_quorum_and_election_ports() {
-    let mut ensemble = reconfigurable();
+    let mut ensemble = start_reconfigurable();
     reconfigure(&ensemble, &moved_lines(&ensemble));
     for index in 0..3 {
         for old in [ensemble.quorum_address(index), ensemble.election_address(index)] {
@@ -299,7 +301,7 @@ fn a_reconfig_moves_the_quorum_and_election_ports() {
 
 #[test]
 fn a_member_takes_its_new_port_once_that_is_free() {
-    let ensemble = reconfigurable();
+    let ensemble = start_reconfigurable();
     let follower = (ensemble.wait_for_leader() + 1) % 3;
     let old = ensemble.quorum_address(follower);
     let listener = TcpListener::bind(free_address()).expect("the port is free");
@@ -322,7 +324,7 @@ fn a_survivor_that_is_listed_alone_serves() {
     let (mut ensemble, lines) = stopped_after_a_reconfig();
     // The second start finds the same edited file, as after a crash before the list was saved.
     for _ in 0..2 {
-        edit(&ensemble, 0, &lines[..1]);
+        replace_list(&ensemble, 0, &lines[..1]);
         ensemble.restart(0);
         assert_eq!(served_list(&ensemble, 0), lines[..1]);
         ensemble.wait_for("saved member list", |ensemble| {
@@ -343,7 +345,7 @@ fn members_that_are_moved_in_their_files_keep_the_new_addresses() {
     let (mut ensemble, _) = stopped_after_a_reconfig();
     let moved = moved_lines(&ensemble);
     for index in 0..3 {
-        edit(&ensemble, index, &moved);
+        replace_list(&ensemble, index, &moved);
     }
     start_all(&mut ensemble);
     for index in 0..3 {

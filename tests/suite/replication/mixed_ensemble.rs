@@ -27,7 +27,7 @@ use crate::under_test;
 const LONG_TIMEOUT_MS: i32 = 600_000;
 
 /// Resumes the session on member `to`. The session's last seen zxid includes the zxids of ping replies.
-fn moved(ensemble: &Ensemble, session: &Session, to: usize) -> Session {
+fn resume_on(ensemble: &Ensemble, session: &Session, to: usize) -> Session {
     let moved = session.reattach(ensemble.address(to));
     let moved = moved.unwrap_or_else(|end| panic!("member {to} rejects the client: {end:?}\n{}", ensemble.logs()));
     assert_eq!(
@@ -43,6 +43,16 @@ fn ping(session: &mut Session) -> i64 {
     session.try_call(opcode::PING, &[]).expect("pings are answered").zxid
 }
 
+/// Returns whether a member grants a read-only session to a client that has seen `last_zxid_seen`.
+fn accepts_read_only_client(ensemble: &Ensemble, member: usize, last_zxid_seen: i64) -> bool {
+    let handshake = Handshake {
+        last_zxid_seen,
+        read_only: Some(true),
+        ..Handshake::default()
+    };
+    Session::handshake(ensemble.address(member), &handshake).is_ok()
+}
+
 /// Before the first write of an epoch, a Java leader answers pings with the epoch's first zxid. Ringkeeper members used
 /// to reject its clients, whose sessions then expired.
 #[test]
@@ -53,29 +63,31 @@ fn clients_of_an_idle_java_leader_are_accepted() {
         .line("maxSessionTimeout", LONG_TIMEOUT_MS)
         .property("readonlymode.enabled", true);
     let mut ensemble = Ensemble::start(&kinds, settings);
-    let patient = Handshake {
+    let long_timeout = Handshake {
         timeout_ms: LONG_TIMEOUT_MS,
         ..Handshake::default()
     };
     let leader = ensemble.wait_for_agreement();
-    let mut session = Session::handshake(ensemble.address(leader), &patient).expect("the leader accepts clients");
+    let mut session = Session::handshake(ensemble.address(leader), &long_timeout).expect("the leader accepts clients");
 
     ensemble.make_leader(0);
     session = ensemble.moved(&session, 0);
     let epoch_start = ping(&mut session);
-    assert!(epoch_start > 0, "the epoch must have no writes: {epoch_start:#x}");
+    assert!(epoch_start > 0, "{epoch_start:#x}");
+    let counter = epoch_start as u32;
+    assert_eq!(counter, 0, "the epoch must have no writes: {epoch_start:#x}");
     assert!(
         epoch_start.trailing_zeros() >= 32,
         "the epoch must have no writes: {epoch_start:#x}"
     );
 
-    for ours in [1, 2] {
-        session = moved(&ensemble, &session, ours);
+    for member in [1, 2] {
+        session = resume_on(&ensemble, &session, member);
         let ahead = Handshake {
             last_zxid_seen: epoch_start + 1,
             ..session.resume_handshake()
         };
-        let refused = Session::handshake(ensemble.address(ours), &ahead);
+        let refused = Session::handshake(ensemble.address(member), &ahead);
         assert_eq!(
             refused.err(),
             Some(Received::Closed),
@@ -85,24 +97,15 @@ fn clients_of_an_idle_java_leader_are_accepted() {
 
     // An isolated member also has everything from before that epoch.
     kill_all_but(&mut ensemble, 1);
-    for (last_zxid_seen, is_accepted) in [(epoch_start, true), (epoch_start + 1, false)] {
-        let read_only = Handshake {
-            last_zxid_seen,
-            read_only: Some(true),
-            ..Handshake::default()
-        };
-        assert_eq!(
-            Session::handshake(ensemble.address(1), &read_only).is_ok(),
-            is_accepted,
-            "{last_zxid_seen:#x}"
-        );
-    }
+    assert!(accepts_read_only_client(&ensemble, 1, epoch_start));
+    assert!(!accepts_read_only_client(&ensemble, 1, epoch_start + 1));
 
     // The next epoch has no writes either, and a Ringkeeper member leads it.
     ensemble.spawn(2);
     let leader = ensemble.wait_for_leader();
-    for ours in [leader, 3 - leader] {
-        session = ensemble.moved(&session, ours);
+    let follower = if leader == 1 { 2 } else { 1 };
+    for member in [leader, follower] {
+        session = ensemble.moved(&session, member);
     }
 
     // A Java follower accepts a client that has seen no more than a Ringkeeper member reports. A client that has seen
@@ -116,8 +119,18 @@ fn clients_of_an_idle_java_leader_are_accepted() {
     assert_eq!(resumed.id(), session.id());
 }
 
+/// Returns the zxid that a member reports in `srvr`.
+fn last_zxid(ensemble: &Ensemble, member: usize) -> Zxid {
+    let srvr = four_letter::ask(ensemble.address(member), "srvr").expect("the member answers");
+    let digits = srvr
+        .lines()
+        .find_map(|line| line.strip_prefix("Zxid: 0x"))
+        .expect("a line of srvr");
+    Zxid::from_u64(u64::from_str_radix(digits, 16).expect("a number"))
+}
+
 /// A fake observer without a tree, which forwards any request with any identities.
-struct Observer {
+struct FakeObserver {
     stream: TcpStream,
     decoder: Decoder,
     received: Vec<u8>,
@@ -125,22 +138,17 @@ struct Observer {
     cxid: i32,
 }
 
-impl Observer {
+impl FakeObserver {
     /// Connects to the leader, synchronizes with it, and creates a session.
     fn join(ensemble: &Ensemble, leader: usize) -> Self {
-        let srvr = four_letter::ask(ensemble.address(leader), "srvr").expect("a leader answers");
-        let last = srvr
-            .lines()
-            .find_map(|line| line.strip_prefix("Zxid: 0x"))
-            .expect("a line of srvr");
-        let last = Zxid::from_u64(u64::from_str_radix(last, 16).expect("a number"));
-
+        let last_zxid = last_zxid(ensemble, leader);
         let stream = TcpStream::connect(ensemble.quorum_address(leader)).expect("a leader listens");
         stream
             .set_read_timeout(Some(Duration::from_secs(60)))
             .expect("the timeout is not zero");
 
         let decoder = Decoder::new(Limits::from_settings(1 << 20, None));
+        // The highest byte of a session id is the id of the server that created it.
         let session = SessionId::new(0x0900_0000_0000_0000 + leader as i64);
         let mut observer = Self {
             stream,
@@ -150,36 +158,38 @@ impl Observer {
             cxid: 0,
         };
 
-        let accepted_epoch = Epoch::new(0);
+        observer.synchronize(last_zxid);
+        observer.forward(opcode::CREATE_SESSION, &LONG_TIMEOUT_MS.to_be_bytes(), &[]);
+        observer
+    }
+
+    /// Performs a learner's handshake. It claims to have the history up to `last_zxid`, so that it needs no snapshot.
+    fn synchronize(&mut self, last_zxid: Zxid) {
         let hello = Hello {
             sid: Sid::new(9),
             is_observer: true,
-            accepted_epoch,
+            accepted_epoch: Epoch::new(0),
             config_version: 0,
             is_ringkeeper: false,
             origin: None,
         };
-        observer.send(&PeerPacket::Zab(Packet::Hello(hello)));
+        self.send(&PeerPacket::Zab(Packet::Hello(hello)));
+
         loop {
-            match observer.receive() {
-                Packet::LeaderInfo { .. } => {
-                    let ack = Packet::AckEpoch {
-                        last,
-                        current_epoch: None,
-                    };
-                    observer.send(&PeerPacket::Zab(ack));
-                }
-                Packet::NewLeader { epoch, .. } => {
-                    let zxid = Zxid::new(epoch, 0);
-                    observer.send(&PeerPacket::Zab(Packet::Ack { zxid }));
-                }
-                Packet::UpToDate => break,
+            let reply = match self.receive() {
+                Packet::LeaderInfo { .. } => Packet::AckEpoch {
+                    last: last_zxid,
+                    current_epoch: None,
+                },
+                Packet::NewLeader { epoch, .. } => Packet::Ack {
+                    zxid: Zxid::new(epoch, 0),
+                },
+                Packet::UpToDate => return,
                 Packet::Snap { .. } => panic!("the leader sent a snapshot to an up-to-date observer"),
-                _ => {}
-            }
+                _ => continue,
+            };
+            self.send(&PeerPacket::Zab(reply));
         }
-        observer.forward(opcode::CREATE_SESSION, &LONG_TIMEOUT_MS.to_be_bytes(), &[]);
-        observer
     }
 
     fn send(&mut self, packet: &PeerPacket) {
@@ -277,7 +287,7 @@ fn create_for(path: &str, (scheme, id): Id<'_>) -> Vec<u8> {
 /// Returns a transcript of how a leader handles forwarded requests from clients that authenticated with certificates or
 /// SASL.
 fn identity_transcript(ensemble: &Ensemble, leader: usize) -> Vec<String> {
-    let mut observer = Observer::join(ensemble, leader);
+    let mut observer = FakeObserver::join(ensemble, leader);
     let mut lines = Vec::new();
 
     // Which identities does an `auth` ACL expand to?
@@ -365,6 +375,15 @@ fn fatal_writes() -> Vec<(i32, Vec<u8>)> {
     ]
 }
 
+/// Sends a request and returns its error code. For a multi, this is the code of its first result.
+fn error_code(session: &mut Session, op: i32, body: &[u8]) -> i32 {
+    match session.call(op, body) {
+        Ok(results) if op == opcode::MULTI => MultiHeader::read(&mut Reader::new(&results)).expect("a result").err,
+        Ok(_) => code::OK,
+        Err(code) => code,
+    }
+}
+
 /// A Ringkeeper leader used to accept each of these writes, which stopped its Java followers permanently.
 #[test]
 fn writes_that_crash_java_members_are_refused_in_a_mixed_ensemble() {
@@ -391,14 +410,7 @@ fn writes_that_crash_java_members_are_refused_in_a_mixed_ensemble() {
     for member in [2, 0, 1] {
         let mut session = ensemble.session(member);
         for (op, body) in fatal_writes() {
-            let answer = match session.call(op, &body) {
-                // The first result is the one that failed.
-                Ok(results) if op == opcode::MULTI => {
-                    MultiHeader::read(&mut Reader::new(&results)).expect("a result").err
-                }
-                Ok(_) => code::OK,
-                Err(code) => code,
-            };
+            let answer = error_code(&mut session, op, &body);
             assert_eq!(answer, code::BAD_ARGUMENTS, "member {member}, opcode {op}: {body:02x?}");
             // A successful write shows that the answering member has applied everything before it.
             session

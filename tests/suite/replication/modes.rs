@@ -88,7 +88,7 @@ pub fn kill_all_but(ensemble: &mut Ensemble, alone: usize) {
     });
 }
 
-fn bring_back(ensemble: &mut Ensemble, alone: usize) {
+fn restart_all_but(ensemble: &mut Ensemble, alone: usize) {
     for index in (0..ensemble.size()).filter(|index| *index != alone) {
         ensemble.spawn(index);
     }
@@ -96,7 +96,7 @@ fn bring_back(ensemble: &mut Ensemble, alone: usize) {
 }
 
 /// Performs a handshake. Returns its outcome as text, and the session if one was granted.
-fn outcome(address: SocketAddr, handshake: &Handshake) -> (String, Option<Session>) {
+fn try_handshake(address: SocketAddr, handshake: &Handshake) -> (String, Option<Session>) {
     match Session::handshake(address, handshake) {
         Err(Received::Closed) => ("closed".to_owned(), None),
         Err(other) => panic!("{other:?} instead of a handshake response"),
@@ -106,6 +106,38 @@ fn outcome(address: SocketAddr, handshake: &Handshake) -> (String, Option<Sessio
             Some(session),
         ),
     }
+}
+
+/// Returns how a read-only member responds to clients that need to write, and to sessions that it has not created
+/// itself. `global` is a global session from before the member was isolated.
+fn other_handshakes_transcript(address: SocketAddr, global: &Session) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut attempt = |what: &str, handshake: Handshake| {
+        let (outcome, _) = try_handshake(address, &handshake);
+        lines.push(format!("{what}: {outcome}"));
+    };
+
+    for read_only in [None, Some(false)] {
+        let handshake = Handshake {
+            read_only,
+            ..Handshake::default()
+        };
+        attempt(&format!("a client with read_only {read_only:?}"), handshake);
+    }
+
+    let resume_global = Handshake {
+        read_only: Some(true),
+        ..global.resume_handshake()
+    };
+    attempt("a global session", resume_global);
+
+    let resume_unknown = Handshake {
+        session_id: 0x0900_0000_0000_0001,
+        password: Some(vec![7; PASSWORD_LEN]),
+        ..read_only_handshake()
+    };
+    attempt("an unknown session", resume_unknown);
+    lines
 }
 
 /// Returns a transcript of how a member responds after it has lost all others, and of what happens to its clients when
@@ -118,29 +150,10 @@ fn isolated_member_transcript(ensemble: &mut Ensemble, alone: usize) -> Vec<Stri
         .expect("the first ephemeral makes the session global");
     kill_all_but(ensemble, alone);
 
-    let mut lines = Vec::new();
+    let mut lines = other_handshakes_transcript(address, &global);
     let mut note = |what: &str, outcome: String| lines.push(format!("{what}: {outcome}"));
-    for read_only in [None, Some(false)] {
-        let handshake = Handshake {
-            read_only,
-            ..Handshake::default()
-        };
-        let (refused, _) = outcome(address, &handshake);
-        note(&format!("a client with read_only {read_only:?}"), refused);
-    }
-    let global = Handshake {
-        read_only: Some(true),
-        ..global.resume_handshake()
-    };
-    note("a global session", outcome(address, &global).0);
-    let unknown = Handshake {
-        session_id: 0x0900_0000_0000_0001,
-        password: Some(vec![7; PASSWORD_LEN]),
-        ..read_only_handshake()
-    };
-    note("an unknown session", outcome(address, &unknown).0);
 
-    let (granted, session) = outcome(address, &read_only_handshake());
+    let (granted, session) = try_handshake(address, &read_only_handshake());
     note("a client that only reads", granted);
     let mut session = session.expect("the session is granted");
     for (name, op, body) in requests() {
@@ -152,23 +165,23 @@ fn isolated_member_transcript(ensemble: &mut Ensemble, alone: usize) -> Vec<Stri
         note("srvr", line.to_owned());
     }
 
-    let again = Handshake {
+    let resume = Handshake {
         read_only: Some(true),
         ..session.resume_handshake()
     };
-    let (granted, again) = outcome(address, &again);
+    let (granted, resumed) = try_handshake(address, &resume);
     note("the same session again", granted);
     note("its first connection", format!("{:?}", session.connection().receive()));
-    let mut again = again.expect("the member knows the session");
-    assert_eq!(again.id(), session.id());
+    let mut resumed = resumed.expect("the member knows the session");
+    assert_eq!(resumed.id(), session.id());
     Session::handshake(address, &read_only_handshake())
         .expect("another session is granted")
         .close();
 
-    bring_back(ensemble, alone);
+    restart_all_but(ensemble, alone);
     note(
         "the connection when there is a quorum",
-        format!("{:?}", again.connection().receive()),
+        format!("{:?}", resumed.connection().receive()),
     );
     note("isro", four_letter::ask(address, "isro").expect("it answers"));
     lines
@@ -186,11 +199,22 @@ fn an_isolated_member_responds_like_zookeeper() {
         .create("/a", b"here", PERSISTENT)
         .expect("a fresh ensemble");
 
-    let original = isolated_member_transcript(&mut ensemble, 0);
+    let zookeeper = isolated_member_transcript(&mut ensemble, 0);
     let ours = isolated_member_transcript(&mut ensemble, 1);
-    assert_eq!(ours, original, "{}", ensemble.logs());
+    assert_eq!(ours, zookeeper, "{}", ensemble.logs());
     let refused_write: Result<(), i32> = Err(code::NOT_READ_ONLY);
     assert!(ours.contains(&format!("setData: {refused_write:?}")), "{ours:#?}");
+}
+
+/// Runs a command in ZooKeeper's shell as a read-only client, and checks that it prints the line `expected`.
+#[track_caller]
+fn assert_zkcli_prints(server: SocketAddr, words: &[&str], expected: &str) {
+    let mut zkcli = peers::java(128, None);
+    let server = server.to_string();
+    zkcli.args(["org.apache.zookeeper.ZooKeeperMain", "-r", "-server", &server]);
+    let finished = command::run(zkcli.args(words), LIMIT);
+    let output = finished.stdout + &finished.stderr;
+    assert!(output.lines().any(|line| line == expected), "{words:?}: {output}");
 }
 
 /// Without local sessions, ZooKeeper sends a malformed handshake response, so no read-only client can connect.
@@ -205,17 +229,8 @@ fn defect_9_read_only_clients_can_connect_to_an_isolated_member() {
     ensemble.session(1).sync();
     kill_all_but(&mut ensemble, 1);
 
-    for (line, expected) in [
-        (&["get", "/a"][..], "here"),
-        (&["set", "/a", "x"], "Not a read-only call: /a"),
-    ] {
-        let mut zkcli = peers::java(128, None);
-        let server = ensemble.address(1).to_string();
-        zkcli.args(["org.apache.zookeeper.ZooKeeperMain", "-r", "-server", &server]);
-        let finished = command::run(zkcli.args(line), LIMIT);
-        let output = finished.stdout + &finished.stderr;
-        assert!(output.lines().any(|printed| printed == expected), "{line:?}: {output}");
-    }
+    assert_zkcli_prints(ensemble.address(1), &["get", "/a"], "here");
+    assert_zkcli_prints(ensemble.address(1), &["set", "/a", "x"], "Not a read-only call: /a");
 
     let addresses: Vec<String> = ensemble.addresses().iter().map(SocketAddr::to_string).collect();
     let mut kazoo = peers::python()
@@ -229,7 +244,7 @@ fn defect_9_read_only_clients_can_connect_to_an_isolated_member() {
     output.read_line(&mut line).expect("the output is UTF-8");
     assert_eq!(line.trim(), "reads");
 
-    bring_back(&mut ensemble, 1);
+    restart_all_but(&mut ensemble, 1);
     assert!(
         kazoo.wait().expect("it is ours").success(),
         "kazoo must notice that it can write again"
@@ -246,7 +261,7 @@ fn session_count(address: SocketAddr, kind: &str) -> String {
 
 /// Tries to resume `session` at `address`, and describes the result.
 fn resume_outcome(session: &Session, address: SocketAddr) -> &'static str {
-    match outcome(address, &session.resume_handshake()) {
+    match try_handshake(address, &session.resume_handshake()) {
         (_, None) => "expired",
         (_, Some(moved)) if moved.id() == session.id() => "known",
         (_, Some(_)) => "another session",
@@ -265,12 +280,18 @@ fn creates_ephemeral_in_multi(session: &mut Session) -> bool {
 
 /// Returns a transcript of the life cycle of sessions on one member.
 fn session_transcript(ensemble: &Ensemble, member: usize, upgrades: bool) -> Vec<String> {
-    let here = ensemble.address(member);
+    let address = ensemble.address(member);
     let neighbour = (member + 1) % ensemble.size();
-    let counts = || format!("{} {}", session_count(here, "local"), session_count(here, "global"));
+    let counts = || {
+        format!(
+            "{} {}",
+            session_count(address, "local"),
+            session_count(address, "global")
+        )
+    };
     // This member may not yet have applied the end of sessions on other members.
     ensemble.wait_for("end of all sessions", |_| {
-        session_count(here, "global").ends_with("\t0").then_some(())
+        session_count(address, "global").ends_with("\t0").then_some(())
     });
     let mut lines = Vec::new();
 
@@ -301,7 +322,7 @@ fn session_transcript(ensemble: &Ensemble, member: usize, upgrades: bool) -> Vec
     }
     session.close();
 
-    // The same applies to an ephemeral in a multi.
+    // An ephemeral in a multi also makes a session global, if upgrades are enabled.
     let mut other = ensemble.session(member);
     ensemble.wait_for("end of the ephemeral", |_| other.exists("/ephemeral", false).err());
     let is_created = creates_ephemeral_in_multi(&mut other);
@@ -328,8 +349,8 @@ fn local_sessions_are_the_same_at_every_member_under_every_leader() {
             }
         }
 
-        for other in &transcripts {
-            assert_eq!(other, &transcripts[0], "{}", ensemble.logs());
+        for transcript in &transcripts {
+            assert_eq!(transcript, &transcripts[0], "{}", ensemble.logs());
         }
         let ephemeral = if upgrades {
             Ok("/ephemeral".to_owned())

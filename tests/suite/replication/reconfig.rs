@@ -91,13 +91,24 @@ fn check_previews(ensemble: &Ensemble, leader_sid: &str) {
         assert!(handover.stdout.contains(phrase), "{phrase}\n{}", handover.stdout);
     }
 
-    let stranger = preview(&["--add", "server.9=127.0.0.1:1:2;3"]).expect_success("a dry run");
+    let unconnected = preview(&["--add", "server.9=127.0.0.1:1:2;3"]).expect_success("a dry run");
     let warning = "server.9  joins and votes; is not connected";
-    assert!(stranger.stdout.contains(warning), "{stranger:?}");
+    assert!(unconnected.stdout.contains(warning), "{unconnected:?}");
 
     let too_few = preview(&["--remove", "1", "--remove", "2"]);
     assert_eq!(too_few.status.code(), Some(1), "{too_few:?}");
     assert!(too_few.stdout.contains("has 1, but needs at least 2"), "{too_few:?}");
+}
+
+/// Waits until the member list that a member's zoo.cfg names has `count` members.
+fn wait_for_saved_members(ensemble: &Ensemble, index: usize, count: usize) {
+    let file = ensemble.member(index).config_path();
+    ensemble.wait_for("the updated configuration files", |_| {
+        let text = fs::read_to_string(&file).ok()?;
+        let list = text.lines().find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
+        let saved_count = fs::read_to_string(list).ok()?.lines().count();
+        (saved_count == count).then_some(())
+    });
 }
 
 #[test]
@@ -125,32 +136,26 @@ fn reconfig_previews_and_applies_a_membership_change() {
 
     // After all members are killed at once, the remaining ones start with the committed configuration from their own
     // files.
-    let staying: Vec<usize> = (0..ensemble.size()).filter(|index| *index != leader).collect();
-    for index in &staying {
-        let file = ensemble.member(*index).config_path();
-        ensemble.wait_for("the updated configuration files", |_| {
-            let text = fs::read_to_string(&file).ok()?;
-            let list = text.lines().find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
-            let lines = fs::read_to_string(list).ok()?.lines().count();
-            (lines == staying.len()).then_some(())
-        });
+    let remaining: Vec<usize> = (0..ensemble.size()).filter(|index| *index != leader).collect();
+    for index in &remaining {
+        wait_for_saved_members(&ensemble, *index, remaining.len());
     }
 
     // The removed member leads until it has handed over.
     ensemble.wait_for("a leader among the remaining members", |ensemble| {
-        ensemble.leader().filter(|leader| staying.contains(leader))
+        ensemble.leader().filter(|leader| remaining.contains(leader))
     });
 
     for index in 0..ensemble.size() {
         ensemble.kill(index);
     }
-    for index in &staying {
+    for index in &remaining {
         ensemble.spawn(*index);
     }
-    for index in &staying {
+    for index in &remaining {
         ensemble.wait_until_serving(*index);
     }
-    assert_eq!(served_config(&ensemble, staying[0]), changed.stdout.trim_end());
+    assert_eq!(served_config(&ensemble, remaining[0]), changed.stdout.trim_end());
 }
 
 /// Returns the reason why a change was refused, or would be refused.
@@ -169,35 +174,40 @@ fn a_dry_run_reports_the_same_refusal_and_changes_nothing() {
     let ours = Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into());
     for kind in [ours, Kind::ZooKeeper395] {
         for enabled in [false, true] {
-            let settings = Settings::new()
-                .line("reconfigEnabled", enabled)
-                .property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
-            let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind.clone()], settings);
-            let leader = ensemble.wait_for_leader();
-            let before = served_config(&ensemble, leader);
-            let follower_sid = ((leader + 1) % 3 + 1).to_string();
-
-            let outdated = [&AUTH[..], &["--if-version", "7777"]].concat();
-            let cases = [
-                (&[][..], "no permission to write"),
-                (&outdated, "version does not match"),
-            ];
-            for (options, reason) in cases {
-                let change = [options, &["--remove", &follower_sid]].concat();
-                let dry_run = [&change[..], &["--dry-run"]].concat();
-                let previewed = refusal(&reconfig(&ensemble, &dry_run));
-                let actual = refusal(&reconfig(&ensemble, &change));
-                assert_eq!(previewed, actual, "{kind}, enabled {enabled}, {change:?}");
-
-                let expected = if enabled { reason } else { "reconfigEnabled=false" };
-                assert!(previewed.contains(expected), "{kind}: {previewed}");
-            }
-
-            let valid_dry_run = [&AUTH[..], &["--remove", &follower_sid, "--dry-run"]].concat();
-            reconfig(&ensemble, &valid_dry_run);
-            assert_eq!(served_config(&ensemble, leader), before, "{kind}");
+            check_dry_runs(&kind, enabled);
         }
     }
+}
+
+/// Compares dry runs with real changes on three members of `kind`, whose `reconfigEnabled` is `enabled`.
+fn check_dry_runs(kind: &Kind, enabled: bool) {
+    let settings = Settings::new()
+        .line("reconfigEnabled", enabled)
+        .property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
+    let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind.clone()], settings);
+    let leader = ensemble.wait_for_leader();
+    let before = served_config(&ensemble, leader);
+    let follower_sid = ((leader + 1) % 3 + 1).to_string();
+
+    let outdated = [&AUTH[..], &["--if-version", "7777"]].concat();
+    let cases = [
+        (&[][..], "no permission to write"),
+        (&outdated, "version does not match"),
+    ];
+    for (options, reason) in cases {
+        let change = [options, &["--remove", &follower_sid]].concat();
+        let dry_run = [&change[..], &["--dry-run"]].concat();
+        let previewed = refusal(&reconfig(&ensemble, &dry_run));
+        let actual = refusal(&reconfig(&ensemble, &change));
+        assert_eq!(previewed, actual, "{kind}, enabled {enabled}, {change:?}");
+
+        let expected = if enabled { reason } else { "reconfigEnabled=false" };
+        assert!(previewed.contains(expected), "{kind}: {previewed}");
+    }
+
+    let valid_dry_run = [&AUTH[..], &["--remove", &follower_sid, "--dry-run"]].concat();
+    reconfig(&ensemble, &valid_dry_run);
+    assert_eq!(served_config(&ensemble, leader), before, "{kind}");
 }
 
 #[test]

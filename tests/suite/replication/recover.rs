@@ -15,7 +15,7 @@ use support::certificates::Authority;
 use support::command::{Finished, run, run_with_stdin};
 use support::ensemble::{Ensemble, Settings};
 use support::needs;
-use support::server::Kind;
+use support::server::{Kind, Server};
 use support::transcript::Transcript;
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
@@ -37,9 +37,10 @@ fn settings() -> Settings {
         .line("ringkeeper.suspectAfterMs", 10_000)
 }
 
+/// Starts `size` members, all of which have the znode `/kept`.
 fn start(size: usize, settings: Settings) -> Ensemble {
     let ensemble = Ensemble::start(&vec![under_test(); size], settings);
-    write(&ensemble, 0, "/kept");
+    create_znode(&ensemble, 0, "/kept");
     for index in 0..size {
         assert!(has_znode(&ensemble, index, "/kept"));
     }
@@ -47,7 +48,7 @@ fn start(size: usize, settings: Settings) -> Ensemble {
 }
 
 /// Creates a znode, and returns its zxid.
-fn write(ensemble: &Ensemble, index: usize, path: &str) -> i64 {
+fn create_znode(ensemble: &Ensemble, index: usize, path: &str) -> i64 {
     ensemble.wait_for("a write", |ensemble| {
         let mut session = ensemble.session(index);
         // An earlier attempt may have created it.
@@ -63,7 +64,7 @@ fn has_znode(ensemble: &Ensemble, index: usize, path: &str) -> bool {
 }
 
 /// Stops a member, and waits until the remaining ones serve.
-fn stop(ensemble: &mut Ensemble, index: usize) {
+fn stop_member(ensemble: &mut Ensemble, index: usize) {
     ensemble.terminate(index);
     ensemble.wait_for_leader();
     for index in (0..ensemble.size()).filter(|index| ensemble.is_running(*index)) {
@@ -79,6 +80,20 @@ pub fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
     ensemble.wait_for("the election port", |ensemble| {
         (starts(ensemble) > before).then_some(())
     });
+}
+
+/// Overwrites the first block of records in a stopped member's log with zeros.
+pub fn damage_log(member: &Server) {
+    const BLOCK_LEN: usize = 4096;
+    let segment = member
+        .data_dir()
+        .join("version-2/ringkeeper/log/segment.0000000000000001");
+    let file = fs::File::options()
+        .write(true)
+        .open(segment)
+        .expect("the member has a log");
+    file.write_all_at(&[0; BLOCK_LEN], BLOCK_LEN as u64)
+        .expect("the file is ours");
 }
 
 fn recover(ensemble: &Ensemble, index: usize, options: &[&str]) -> Finished {
@@ -105,7 +120,7 @@ fn state_dir(ensemble: &Ensemble, index: usize) -> PathBuf {
     ensemble.member(index).data_dir().join("version-2/ringkeeper")
 }
 
-fn epochs(ensemble: &Ensemble, index: usize) -> Vec<u8> {
+fn read_epochs(ensemble: &Ensemble, index: usize) -> Vec<u8> {
     fs::read(state_dir(ensemble, index).join("epochs")).expect("a member has epochs")
 }
 
@@ -141,13 +156,13 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
         "stop that server first",
     );
 
-    stop(&mut ensemble, 0);
-    let lost = write(&ensemble, 1, "/lost");
+    stop_member(&mut ensemble, 0);
+    let lost_zxid = create_znode(&ensemble, 1, "/lost");
     for index in [1, 2] {
         ensemble.kill(index);
     }
     ensemble.wipe(1);
-    let before = epochs(&ensemble, 0);
+    let before = read_epochs(&ensemble, 0);
     assert_fails(&recover(&ensemble, 0, &[]), EXIT_REFUSED, "pass --yes");
 
     let mut transcript = Transcript::page(BINARY, "operating/lost-majority.md")
@@ -156,28 +171,32 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
         .alias("/app", "/kept")
         .varying("0x[0-9a-f]+|5afe[0-9a-f]{12}|epoch [0-9]+|[0-9]+ znodes");
     transcript.run_next();
-    assert_eq!(epochs(&ensemble, 0), before);
+    assert_eq!(read_epochs(&ensemble, 0), before);
     transcript.run_next();
 
-    let after = epochs(&ensemble, 0);
-    let again = recover(&ensemble, 0, &["--yes"]).expect_success("a second run");
-    assert!(again.stdout.contains("already been recovered"), "{}", again.stdout);
-    assert_eq!(epochs(&ensemble, 0), after, "{}", again.stdout);
+    let after = read_epochs(&ensemble, 0);
+    let second_run = recover(&ensemble, 0, &["--yes"]).expect_success("a second run");
+    assert!(
+        second_run.stdout.contains("already been recovered"),
+        "{}",
+        second_run.stdout
+    );
+    assert_eq!(read_epochs(&ensemble, 0), after, "{}", second_run.stdout);
 
     spawn_until_looking(&mut ensemble, 0);
     // The lost member is further ahead, and takes part in the first election.
-    let old = epochs(&ensemble, 2);
+    let lost_member_epochs = read_epochs(&ensemble, 2);
     spawn_until_looking(&mut ensemble, 2);
     ensemble.restart(1);
     transcript.repeat_next();
-    assert!(write(&ensemble, 1, "/new") > lost);
+    assert!(create_znode(&ensemble, 1, "/new") > lost_zxid);
 
     ensemble.member(2).wait_for_log(JOIN_ADVICE);
-    assert_eq!(epochs(&ensemble, 2), old);
+    assert_eq!(read_epochs(&ensemble, 2), lost_member_epochs);
     rejoin_after_refusal(&mut ensemble, 2);
 
     // The new ensemble does not depend on the survivor.
-    stop(&mut ensemble, 0);
+    stop_member(&mut ensemble, 0);
     for index in [1, 2] {
         assert_has_recovered_history(&ensemble, index);
     }
@@ -211,18 +230,18 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
     let login = format!("-Djava.security.auth.login.config={login_file}");
     let assert_refuses = |ensemble: &Ensemble, index: usize, text: &str| {
         dry_run_until(ensemble, index, &[&login], text);
-        let before = epochs(ensemble, index);
+        let before = read_epochs(ensemble, index);
         assert_fails(&recover(ensemble, index, &[&login, "--yes"]), EXIT_REFUSED, text);
-        assert_eq!(epochs(ensemble, index), before);
+        assert_eq!(read_epochs(ensemble, index), before);
     };
 
     for index in [1, 4] {
-        stop(&mut ensemble, index);
+        stop_member(&mut ensemble, index);
     }
-    write(&ensemble, 2, "/later");
+    create_znode(&ensemble, 2, "/later");
 
     // Neither a rejected login nor a TLS handshake that times out shows that a member is lost.
-    let plain = TcpListener::bind(ensemble.election_address(4)).expect("that member is stopped");
+    let silent_listener = TcpListener::bind(ensemble.election_address(4)).expect("that member is stopped");
     let wrong_login = authority.path("wrong.conf");
     fs::write(&wrong_login, logins.replace("\"p\"", "\"wrong\"")).expect("the directory is ours");
     let wrong_login = format!("-Djava.security.auth.login.config={}", wrong_login.display());
@@ -231,7 +250,7 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
         EXIT_REFUSED,
         "--assume-lost 1,3,4,5",
     );
-    drop(plain);
+    drop(silent_listener);
 
     assert_refuses(&ensemble, 1, "has a leader");
     ensemble.kill(3);
@@ -246,9 +265,9 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
     let verdict = "member 2   has nothing that the survivor lacks";
     dry_run_until(&ensemble, 4, &[&login], verdict).expect_success("dry run");
 
-    let done = recover(&ensemble, 2, &[&login, "--yes"]).expect_success("recover");
-    let unreachable = done.stdout.matches("could not be asked: cannot connect").count();
-    assert_eq!(unreachable, 3, "{}", done.stdout);
+    let recovered = recover(&ensemble, 2, &[&login, "--yes"]).expect_success("recover");
+    let unreachable = recovered.stdout.matches("could not be asked: cannot connect").count();
+    assert_eq!(unreachable, 3, "{}", recovered.stdout);
 
     spawn_until_looking(&mut ensemble, 2);
     assert_refuses(&ensemble, 4, "member 3 already belongs to a recovered ensemble");
@@ -264,9 +283,9 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
 fn recover_asks_zookeeper_members_and_lets_an_empty_one_join() {
     let kinds = [under_test(), Kind::ZooKeeper395, under_test(), under_test()];
     let mut ensemble = Ensemble::start(&kinds, settings());
-    write(&ensemble, 0, "/kept");
-    stop(&mut ensemble, 0);
-    write(&ensemble, 1, "/later");
+    create_znode(&ensemble, 0, "/kept");
+    stop_member(&mut ensemble, 0);
+    create_znode(&ensemble, 1, "/later");
     for index in [1, 2, 3] {
         ensemble.kill(index);
     }
@@ -310,18 +329,18 @@ fn recover_on_terminal(zoo_cfg: &Path, answer: &str) -> Finished {
 #[test]
 fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() {
     let mut ensemble = start(3, settings());
-    stop(&mut ensemble, 0);
+    stop_member(&mut ensemble, 0);
     for index in [1, 2] {
         ensemble.stop(index);
     }
 
-    let before = epochs(&ensemble, 0);
+    let before = read_epochs(&ensemble, 0);
     assert_fails(
         &recover(&ensemble, 0, &["--yes", "--assume-lost", "2"]),
         EXIT_REFUSED,
         "pass --assume-lost 3",
     );
-    assert_eq!(epochs(&ensemble, 0), before);
+    assert_eq!(read_epochs(&ensemble, 0), before);
 
     for index in [1, 2] {
         ensemble.cont(index);
@@ -338,7 +357,7 @@ fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
         ensemble.terminate(index);
     }
 
-    let before = epochs(&ensemble, 0);
+    let before = read_epochs(&ensemble, 0);
     let screen = ensemble.member(0).directory().join("screen");
     let line = format!("{BINARY} recover {}", ensemble.member(0).config_path().display());
     let mut script = needs::program("script");
@@ -355,22 +374,26 @@ fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
     let finished = command.join().unwrap();
     assert_eq!(finished.status.code(), Some(EXIT_REFUSED), "{finished:?}");
     assert!(finished.stdout.contains("nothing was changed"), "{finished:?}");
-    assert_eq!(epochs(&ensemble, 0), before, "{finished:?}");
+    assert_eq!(read_epochs(&ensemble, 0), before, "{finished:?}");
 }
 
 /// Empty members once elected the survivor with the higher id, even if it was behind.
 #[test]
 fn empty_members_vote_for_neither_of_two_recovered_survivors() {
     let mut ensemble = start(4, settings());
-    stop(&mut ensemble, 1);
-    write(&ensemble, 0, "/later");
+    stop_member(&mut ensemble, 1);
+    create_znode(&ensemble, 0, "/later");
     for index in [0, 2, 3] {
         ensemble.terminate(index);
     }
 
     for index in [0, 1] {
-        let done = recover(&ensemble, index, &["--yes"]).expect_success("recover");
-        assert!(done.stdout.contains("recover no other member"), "{}", done.stdout);
+        let recovered = recover(&ensemble, index, &["--yes"]).expect_success("recover");
+        assert!(
+            recovered.stdout.contains("recover no other member"),
+            "{}",
+            recovered.stdout
+        );
     }
 
     for index in [0, 1] {
@@ -404,16 +427,16 @@ fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
             .find_map(|line| line.strip_prefix("dynamicConfigFile=").map(PathBuf::from))
     });
 
-    stop(&mut ensemble, 0);
-    let lost = write(&ensemble, 1, "/lost");
+    stop_member(&mut ensemble, 0);
+    let lost_zxid = create_znode(&ensemble, 1, "/lost");
     for index in [1, 2] {
         ensemble.kill(index);
     }
 
-    let before = epochs(&ensemble, 0);
+    let before = read_epochs(&ensemble, 0);
     let declined = recover_on_terminal(&zoo_cfg, "y\n");
     assert_eq!(declined.status.code(), Some(EXIT_REFUSED), "{declined:?}");
-    assert_eq!(epochs(&ensemble, 0), before, "{declined:?}");
+    assert_eq!(read_epochs(&ensemble, 0), before, "{declined:?}");
     recover_on_terminal(&zoo_cfg, "yes\n").expect_success("recover");
 
     fs::write(list, ensemble.line(0)).expect("the file is ours");
@@ -423,7 +446,7 @@ fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
     fs::write(&zoo_cfg, lines.join("\n")).expect("it is ours");
 
     ensemble.restart(0);
-    assert!(write(&ensemble, 0, "/new") > lost);
+    assert!(create_znode(&ensemble, 0, "/new") > lost_zxid);
     ensemble.spawn(1);
     ensemble
         .member(1)
@@ -435,49 +458,52 @@ fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
     assert_eq!(ensemble.mode(1), None);
 }
 
+/// Checks that `recover` rejects an observer, an empty member and a standalone server.
+///
+/// The last of the three stopped members must be an observer. The second loses its data.
+fn assert_unfit_servers_are_rejected(ensemble: &Ensemble) {
+    let on_observer = recover(ensemble, 2, &["--yes"]);
+    assert_fails(&on_observer, EXIT_REFUSED, "it has no vote");
+
+    fs::remove_dir_all(state_dir(ensemble, 1)).expect("the directory is ours");
+    let on_empty_member = recover(ensemble, 1, &["--yes"]);
+    assert_fails(&on_empty_member, EXIT_DATA_DIRECTORY, "no usable data");
+
+    let standalone_config = ensemble.member(1).directory().join("alone.cfg");
+    let text = format!(
+        "dataDir={}\nclientPort={}\n",
+        ensemble.member(1).data_dir().display(),
+        ensemble.address(1).port()
+    );
+    fs::write(&standalone_config, text).expect("the directory is ours");
+    let on_standalone = ringkeeper(&["recover", "--yes"], Some(&standalone_config));
+    assert_fails(&on_standalone, EXIT_REFUSED, "standalone");
+}
+
 #[test]
 fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survivor() {
     let mut ensemble = start(3, settings().observers(1).line("audit.enable", true));
     for index in (0..3).rev() {
         ensemble.terminate(index);
     }
-    assert_fails(&recover(&ensemble, 2, &["--yes"]), EXIT_REFUSED, "it has no vote");
+    assert_unfit_servers_are_rejected(&ensemble);
 
-    fs::remove_dir_all(state_dir(&ensemble, 1)).expect("the directory is ours");
-    assert_fails(
-        &recover(&ensemble, 1, &["--yes"]),
-        EXIT_DATA_DIRECTORY,
-        "no usable data",
-    );
-
-    let alone = ensemble.member(1).directory().join("alone.cfg");
-    let text = format!(
-        "dataDir={}\nclientPort={}\n",
-        ensemble.member(1).data_dir().display(),
-        ensemble.address(1).port()
-    );
-    fs::write(&alone, text).expect("the directory is ours");
-    assert_fails(
-        &ringkeeper(&["recover", "--yes"], Some(&alone)),
-        EXIT_REFUSED,
-        "standalone",
-    );
-
-    let home = ensemble.member(0).directory();
-    let is_root = home.metadata().expect("it exists").uid() == 0;
+    // When root runs the command, the files must keep their owner.
+    let member_dir = ensemble.member(0).directory();
+    let is_root = member_dir.metadata().expect("it exists").uid() == 0;
     if is_root {
-        run(Command::new("chown").args(["-R", "65534"]).arg(home), LIMIT).expect_success("chown");
+        run(Command::new("chown").args(["-R", "65534"]).arg(member_dir), LIMIT).expect_success("chown");
     }
-    let file = home.join("audit.log");
+    let file = member_dir.join("audit.log");
     let _frozen = TcpListener::bind(ensemble.election_address(1)).expect("that member is stopped");
     let audit = format!("-Dringkeeper.audit.file={}", file.display());
-    let done = recover(&ensemble, 0, &["--yes", "--assume-lost", "2", &audit]);
-    let done = done.expect_success("recover");
+    let recovered = recover(&ensemble, 0, &["--yes", "--assume-lost", "2", &audit]);
+    let recovered = recovered.expect_success("recover");
     for verdict in [
         "member 3   could not be asked: an observer",
         "member 2   may be running, but did not answer",
     ] {
-        assert!(done.stdout.contains(verdict), "{}", done.stdout);
+        assert!(recovered.stdout.contains(verdict), "{}", recovered.stdout);
     }
 
     let audited = fs::read_to_string(&file).expect("the audit log exists");
@@ -486,9 +512,10 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
         "{audited}"
     );
 
-    let owner = home.metadata().expect("it exists").uid().to_string();
-    let others = run(Command::new("find").arg(home).args(["!", "-uid", &owner]), LIMIT).expect_success("find");
-    assert_eq!(others.stdout, "");
+    let owner = member_dir.metadata().expect("it exists").uid().to_string();
+    let foreign_files =
+        run(Command::new("find").arg(member_dir).args(["!", "-uid", &owner]), LIMIT).expect_success("find");
+    assert_eq!(foreign_files.stdout, "");
 }
 
 #[test]
@@ -497,14 +524,7 @@ fn a_member_with_damaged_data_has_no_usable_data_and_joins_after_the_documented_
     for index in 0..3 {
         ensemble.terminate(index);
     }
-    let segment = state_dir(&ensemble, 1).join("log/segment.0000000000000001");
-    let file = fs::File::options()
-        .write(true)
-        .open(segment)
-        .expect("the member has a log");
-    const BLOCK_LEN: usize = 4096;
-    file.write_all_at(&[0; BLOCK_LEN], BLOCK_LEN as u64)
-        .expect("the file is ours");
+    damage_log(ensemble.member(1));
     ensemble.wipe(2);
 
     spawn_until_looking(&mut ensemble, 1);

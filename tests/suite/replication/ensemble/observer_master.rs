@@ -27,7 +27,7 @@ fn voters_migrate_before_their_observers() {
 }
 
 /// Returns settings that require TLS and SASL between five members.
-fn secured(authority: &Authority) -> Settings {
+fn secured_settings(authority: &Authority) -> Settings {
     let hosts = [2, 3, 4, 5].map(|host| format!(",IP:127.0.0.{host}")).concat();
     authority.issue("server", "/CN=localhost", &format!("{LOOPBACK}{hosts}"));
 
@@ -52,10 +52,13 @@ fn secured(authority: &Authority) -> Settings {
     settings
 }
 
-/// An observer picks a voter at random, so only member 0 gets the port here. Member 3 is an observer that migrated
-/// first.
+/// An observer picks a voter at random, so only the first member gets the port here.
 #[test]
 fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
+    /// An observer that has migrated before the voters.
+    const OUR_OBSERVER: usize = 3;
+    const JAVA_OBSERVER: usize = 4;
+
     let authority = Authority::new();
     let port = free_address().port();
     let kinds = [
@@ -65,7 +68,10 @@ fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
         under_test(),
         Kind::ZooKeeper395,
     ];
-    let mut ensemble = Ensemble::prepare(&kinds, secured(&authority).observers(2).observer_master_port(port));
+    let mut ensemble = Ensemble::prepare(
+        &kinds,
+        secured_settings(&authority).observers(2).observer_master_port(port),
+    );
     for voter in [1, 2] {
         ensemble.change_settings(voter, |settings| settings.line("observerMasterPort", 0));
     }
@@ -73,23 +79,23 @@ fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
         ensemble.spawn(member);
     }
 
-    let mut session = ensemble.session(4);
+    let mut session = ensemble.session(JAVA_OBSERVER);
     session.create("/held", b"", EPHEMERAL).expect("it does not exist yet");
     for leader in [2, 1, 0] {
         ensemble.wait_for_agreement();
         ensemble.make_leader(leader);
-        session = ensemble.moved(&session, 4);
+        session = ensemble.moved(&session, JAVA_OBSERVER);
         session
             .set("/held", b"", ANY_VERSION)
             .expect("the ephemeral znode still exists");
         session.sync();
-        assert_eq!(metric(ensemble.address(4), "zk_observer_master_id"), 1);
+        assert_eq!(metric(ensemble.address(JAVA_OBSERVER), "zk_observer_master_id"), 1);
     }
 
     ensemble.member(0).wait_for_log("relaying an observer to the leader");
     ensemble.check_equal();
     assert!(
-        TcpStream::connect((ensemble.quorum_address(3).ip(), port)).is_err(),
+        TcpStream::connect((ensemble.quorum_address(OUR_OBSERVER).ip(), port)).is_err(),
         "an observer opens no such port"
     );
 }

@@ -3,16 +3,13 @@
 //! Each test runs in the default layout of a small host and in that of a large one. `RINGKEEPER_SEED` selects the
 //! requests.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt;
-
 use support::ensemble::{Ensemble, Settings};
 use support::history::pipeline::check::assert_ordered;
 use support::history::pipeline::load::{Load, SUPER_DIGEST};
 use support::server;
 
 use crate::command_line::commands::ringkeeper;
-use crate::replication::recover::spawn_until_looking;
+use crate::replication::recover::{damage_log, spawn_until_looking};
 use crate::{number, start, under_test};
 
 /// The sessions of a run without faults, and those before and after each fault.
@@ -123,14 +120,7 @@ fn an_ensemble_survives_its_leader_after_a_member_has_healed(host: Host) {
     let damaged = if leader == 0 { 1 } else { 0 };
     load.run_around(SESSIONS_AROUND_FAULT, || {
         ensemble.terminate(damaged);
-        let segment = ensemble
-            .member(damaged)
-            .data_dir()
-            .join("version-2/ringkeeper/log/segment.0000000000000001");
-        let file = File::options().write(true).open(segment).expect("the member has a log");
-        const BLOCK_LEN: usize = 4096;
-        file.write_all_at(&[0; BLOCK_LEN], BLOCK_LEN as u64)
-            .expect("the file is ours");
+        damage_log(ensemble.member(damaged));
         ensemble.restart(damaged);
         ensemble.member(damaged).wait_for_log("healed: ");
     });

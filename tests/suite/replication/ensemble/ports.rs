@@ -12,8 +12,8 @@ use support::ensemble::{Ensemble, Settings};
 use crate::under_test;
 
 /// More connections than may be unidentified on one port.
-const CROWD: usize = 80;
-/// Longer than it takes to close all `CROWD` connections, and much shorter than the timeout for a silent one.
+const SILENT_CONNECTIONS: usize = 80;
+/// Longer than it takes to close all of these connections, and much shorter than the timeout for a silent one.
 const SHORT_WAIT: Duration = Duration::from_millis(500);
 
 /// Starts only the first of three members.
@@ -25,7 +25,7 @@ fn start_alone() -> Ensemble {
 }
 
 /// Opens a connection and sends `bytes` on it.
-fn unknown_peer(ensemble: &Ensemble, address: SocketAddr, bytes: &[u8]) -> Connection {
+fn connect_and_send(ensemble: &Ensemble, address: SocketAddr, bytes: &[u8]) -> Connection {
     let mut connection = ensemble.wait_for("open port", |_| Connection::try_open(address).ok());
     connection.send(bytes);
     connection
@@ -40,7 +40,7 @@ fn a_peer_that_does_not_identify_itself_is_disconnected() {
     let mut strangers = Vec::new();
     for port in [ensemble.election_address(0), ensemble.quorum_address(0)] {
         for bytes in beginnings {
-            strangers.push((port, bytes, unknown_peer(&ensemble, port, bytes)));
+            strangers.push((port, bytes, connect_and_send(&ensemble, port, bytes)));
         }
     }
 
@@ -57,13 +57,15 @@ fn a_peer_that_does_not_identify_itself_is_disconnected() {
 fn many_silent_connections_do_not_lock_members_out() {
     let ensemble = start_alone();
     for port in [ensemble.election_address(0), ensemble.quorum_address(0)] {
-        let mut crowd: Vec<Connection> = (0..CROWD).map(|_| unknown_peer(&ensemble, port, b"")).collect();
+        let mut connections: Vec<Connection> = (0..SILENT_CONNECTIONS)
+            .map(|_| connect_and_send(&ensemble, port, b""))
+            .collect();
         assert_eq!(
-            crowd[0].receive(),
+            connections[0].receive(),
             Received::Closed,
             "the oldest connection must be closed to make room"
         );
-        let last = crowd.last_mut().expect("there are connections");
+        let last = connections.last_mut().expect("there are connections");
         last.set_limit(SHORT_WAIT);
         assert_eq!(
             last.receive(),

@@ -26,7 +26,7 @@ fn with_two_addresses(line: &str) -> String {
 }
 
 /// Returns the file with the list that a member has saved, once that contains `text`.
-fn saved_list(ensemble: &Ensemble, index: usize, text: &str) -> PathBuf {
+fn wait_for_saved_list(ensemble: &Ensemble, index: usize, text: &str) -> PathBuf {
     ensemble.wait_for("the saved list", |ensemble| {
         let zoo_cfg = fs::read_to_string(ensemble.member(index).config_path()).ok()?;
         let list = zoo_cfg
@@ -76,26 +76,27 @@ fn the_leader_accepts_members_that_share_a_client_address() {
 fn a_member_restarts_after_its_client_port_has_left_the_list() {
     let mut ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
     let with_ports = [0, 1, 2].map(|index| ensemble.line(index));
-    let without = with_ports
-        .clone()
-        .map(|line| line.split(';').take(1).collect::<String>());
-    for (lines, saved) in [(with_ports, ";"), (without, "participant\n")] {
+    let without_ports = with_ports.each_ref().map(|line| {
+        let (peer_ports, _) = line.split_once(';').expect("the line has a client port");
+        peer_ports.to_owned()
+    });
+    for (lines, saved) in [(with_ports, ";"), (without_ports, "participant\n")] {
         ensemble
             .session(0)
             .call(opcode::RECONFIG, &replace_request(&lines.join(",")))
             .expect("it is valid");
-        saved_list(&ensemble, 0, saved);
+        wait_for_saved_list(&ensemble, 0, saved);
     }
 
     ensemble.kill(0);
     ensemble.restart(0);
 }
 
-/// An earlier release has saved the list.
+/// An earlier release could save such a line, so the test writes it into the file.
 #[test]
 fn a_saved_line_with_two_addresses_can_be_corrected_in_its_file() {
     let mut ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
-    let list = saved_list(&ensemble, 0, "server.3=");
+    let list = wait_for_saved_list(&ensemble, 0, "server.3=");
     ensemble.kill(0);
 
     let correct = fs::read_to_string(&list).expect("it is saved");
@@ -162,6 +163,7 @@ fn random_address(random: &mut Random, sid: u64) -> String {
         "a b",
         "",
     ];
+    // Most hosts are ordinary. Some are odd, and a few are as long as DNS allows, or longer.
     let host = match random.below(40) {
         0 => "h".repeat(random.pick(&[255, 256, 3000])),
         1..8 => random.pick(&ODD_HOSTS).to_owned(),
@@ -194,12 +196,12 @@ fn random_line(random: &mut Random, sid: u64) -> String {
 }
 
 /// Returns the lines for some servers, and in a whole list sometimes groups and weights.
-fn random_lines(random: &mut Random, is_whole: bool) -> String {
+fn random_lines(random: &mut Random, is_whole_list: bool) -> String {
     let mut lines = Vec::new();
     let mut groups = [Vec::new(), Vec::new()];
-    let has_groups = is_whole && random.chance(50);
+    let has_groups = is_whole_list && random.chance(50);
     for sid in 1..=SERVERS {
-        if random.chance(if is_whole { 80 } else { 25 }) {
+        if random.chance(if is_whole_list { 80 } else { 25 }) {
             lines.push(random_line(random, sid));
         }
         if has_groups && random.chance(90) {
@@ -256,13 +258,14 @@ fn every_accepted_change_loads_again() {
 
         let mut list = EnsembleConfig::parse("server.1=h1:1:2\nserver.2=h2:1:2").expect("it is valid");
         for version in 1..100 {
-            let is_whole = random.chance(50);
-            let lines = random_lines(&mut random, is_whole);
+            let is_whole_list = random.chance(50);
+            let lines = random_lines(&mut random, is_whole_list);
+            // More than half of these ids belong to no server.
             let leaving = random.below(9).to_string();
             let change = MembershipChange {
                 joining: Some(&lines),
                 leaving: Some(&leaving),
-                members: is_whole.then_some(&lines),
+                members: is_whole_list.then_some(&lines),
             };
             let Ok(next) = change.apply(&list, version, voters_min) else {
                 continue;

@@ -23,7 +23,7 @@ const EXIT_DATA_DIRECTORY: i32 = 3;
 
 /// Why a member's zoo.cfg stays the first one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stale {
+enum StaleConfig {
     /// It is generated at every start.
     Generated,
     /// It cannot be replaced.
@@ -34,7 +34,7 @@ fn storage_dir(ensemble: &Ensemble, index: usize) -> PathBuf {
     ensemble.member(index).data_dir().join("version-2/ringkeeper")
 }
 
-fn stored_list(ensemble: &Ensemble, index: usize) -> PathBuf {
+fn stored_list_path(ensemble: &Ensemble, index: usize) -> PathBuf {
     storage_dir(ensemble, index).join("committed-members")
 }
 
@@ -55,7 +55,7 @@ fn segment(ensemble: &Ensemble, index: usize) -> PathBuf {
 }
 
 /// Starts three members, and adds two more. Each of those lists the first three and itself.
-fn start_grown(stale: Stale) -> Ensemble {
+fn start_grown(stale: StaleConfig) -> Ensemble {
     let settings = reconfigurable()
         .property("jute.maxbuffer", 8192)
         .property("ringkeeper.log.segmentSizeKb", 1152);
@@ -64,7 +64,7 @@ fn start_grown(stale: Stale) -> Ensemble {
         for other in [3, 4].into_iter().filter(|other| *other != index) {
             ensemble.change_settings(index, |settings| settings.without(&format!("server.{}", other + 1)));
         }
-        if stale == Stale::ReadOnly {
+        if stale == StaleConfig::ReadOnly {
             // Unlike permissions, this also stops root.
             fs::create_dir(ensemble.member(index).config_path().with_extension("cfg.tmp")).expect("it is ours");
         }
@@ -106,19 +106,19 @@ fn kill_all(ensemble: &mut Ensemble) {
 }
 
 /// Starts members with their first zoo.cfg.
-fn spawn(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
+fn spawn(ensemble: &mut Ensemble, stale: StaleConfig, members: &[usize]) {
     for index in members {
         let file = ensemble.member(*index).config_path();
         match stale {
-            Stale::Generated => fs::remove_file(file).expect("the member has run"),
-            Stale::ReadOnly => assert_eq!(count_in(file, "dynamicConfigFile"), 0),
+            StaleConfig::Generated => fs::remove_file(file).expect("the member has run"),
+            StaleConfig::ReadOnly => assert_eq!(count_in(file, "dynamicConfigFile"), 0),
         }
         ensemble.spawn(*index);
     }
 }
 
 /// Starts members with their first zoo.cfg, and waits until they serve.
-fn restart(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
+fn restart(ensemble: &mut Ensemble, stale: StaleConfig, members: &[usize]) {
     spawn(ensemble, stale, members);
     for index in members {
         ensemble.wait_until_serving(*index);
@@ -137,17 +137,17 @@ fn log_a_removal_on_a_minority(ensemble: &mut Ensemble) -> ([usize; 2], [usize; 
     }
 
     session.send(opcode::RECONFIG, &remove_request("4,5"));
-    let end = format!("{}:participant\nversion=", ensemble.election_address(2).port());
+    let end_of_new_list = format!("{}:participant\nversion=", ensemble.election_address(2).port());
     for index in minority {
         ensemble.wait_for("the removal", |ensemble| {
-            (count_in(segment(ensemble, index), &end) > 0).then_some(())
+            (count_in(segment(ensemble, index), &end_of_new_list) > 0).then_some(())
         });
     }
     kill_all(ensemble);
     (minority, majority)
 }
 
-fn assert_no_leader(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
+fn assert_no_leader(ensemble: &mut Ensemble, stale: StaleConfig, members: &[usize]) {
     let elections =
         |ensemble: &Ensemble, index: usize| ensemble.member(index).log().matches("looking for a leader").count();
     for index in members {
@@ -168,7 +168,7 @@ fn assert_no_leader(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
 
 #[test]
 fn a_minority_with_read_only_files_elects_no_leader() {
-    let stale = Stale::ReadOnly;
+    let stale = StaleConfig::ReadOnly;
     let mut ensemble = start_grown(stale);
     let (minority, majority) = log_a_removal_on_a_minority(&mut ensemble);
     assert_no_leader(&mut ensemble, stale, &minority);
@@ -188,33 +188,37 @@ fn a_minority_with_read_only_files_elects_no_leader() {
     assert_eq!(served_list(&ensemble, minority[0]).len(), 5);
 }
 
+/// Returns the list that a stopped member stores when it starts without data. Its data is put back afterwards.
+fn initial_stored_list(ensemble: &mut Ensemble, index: usize) -> Vec<u8> {
+    let aside = ensemble.member(index).directory().join("aside");
+    fs::rename(storage_dir(ensemble, index), &aside).expect("it is ours");
+
+    spawn(ensemble, StaleConfig::Generated, &[index]);
+    let list = ensemble.wait_for("the first list", |ensemble| {
+        fs::read(stored_list_path(ensemble, index)).ok()
+    });
+    kill_all(ensemble);
+
+    fs::remove_dir_all(storage_dir(ensemble, index)).expect("it is ours");
+    fs::rename(aside, storage_dir(ensemble, index)).expect("it is ours");
+    list
+}
+
 /// An earlier release stores no list, and leaves an existing one as it is.
 #[test]
 fn the_log_supplies_the_list_if_the_stored_one_is_missing_or_stale() {
-    let mut ensemble = start_grown(Stale::Generated);
-    let lists = [0, 1, 2].map(|index| fs::read(stored_list(&ensemble, index)).expect("it is stored"));
+    let mut ensemble = start_grown(StaleConfig::Generated);
+    let lists = [0, 1, 2].map(|index| fs::read(stored_list_path(&ensemble, index)).expect("it is stored"));
     let ([with_stale_list, without_list], _) = log_a_removal_on_a_minority(&mut ensemble);
 
-    // An empty member stores the first list.
-    let first = {
-        let aside = ensemble.member(with_stale_list).directory().join("aside");
-        fs::rename(storage_dir(&ensemble, with_stale_list), &aside).expect("it is ours");
-        spawn(&mut ensemble, Stale::Generated, &[with_stale_list]);
-        let first = ensemble.wait_for("the first list", |ensemble| {
-            fs::read(stored_list(ensemble, with_stale_list)).ok()
-        });
-        kill_all(&mut ensemble);
-        fs::remove_dir_all(storage_dir(&ensemble, with_stale_list)).expect("it is ours");
-        fs::rename(aside, storage_dir(&ensemble, with_stale_list)).expect("it is ours");
-        first
-    };
+    let initial_list = initial_stored_list(&mut ensemble, with_stale_list);
 
-    fs::write(stored_list(&ensemble, with_stale_list), first).expect("it is ours");
-    fs::remove_file(stored_list(&ensemble, without_list)).expect("it is ours");
-    assert_no_leader(&mut ensemble, Stale::Generated, &[with_stale_list, without_list]);
+    fs::write(stored_list_path(&ensemble, with_stale_list), initial_list).expect("it is ours");
+    fs::remove_file(stored_list_path(&ensemble, without_list)).expect("it is ours");
+    assert_no_leader(&mut ensemble, StaleConfig::Generated, &[with_stale_list, without_list]);
     for index in [with_stale_list, without_list] {
         ensemble.wait_for("the list", |ensemble| {
-            fs::read(stored_list(ensemble, index))
+            fs::read(stored_list_path(ensemble, index))
                 .ok()
                 .filter(|list| *list == lists[index])
         });
@@ -223,18 +227,19 @@ fn the_log_supplies_the_list_if_the_stored_one_is_missing_or_stale() {
 
 #[test]
 fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
-    let mut ensemble = start_grown(Stale::Generated);
+    let mut ensemble = start_grown(StaleConfig::Generated);
     kill_all(&mut ensemble);
 
-    let intact = fs::read(stored_list(&ensemble, 2)).expect("it is stored");
+    let intact = fs::read(stored_list_path(&ensemble, 2)).expect("it is stored");
+    // The file holds two copies. Damage the first, the second, and both.
     let half = intact.len() / 2;
     for (index, damaged) in [(2, 0..half), (3, half..2 * half), (4, 0..2 * half)] {
         let mut bytes = intact.clone();
         bytes[damaged].fill(0);
-        fs::write(stored_list(&ensemble, index), bytes).expect("it is ours");
+        fs::write(stored_list_path(&ensemble, index), bytes).expect("it is ours");
     }
 
-    spawn(&mut ensemble, Stale::Generated, &[2, 3, 4]);
+    spawn(&mut ensemble, StaleConfig::Generated, &[2, 3, 4]);
     assert_eq!(ensemble.wait_for_exit(4), Some(EXIT_DATA_DIRECTORY));
     assert!(
         ensemble.member(4).log().contains("committed-members is damaged"),
@@ -243,21 +248,21 @@ fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
     );
     for index in [2, 3] {
         ensemble.wait_for("the repair", |ensemble| {
-            fs::read(stored_list(ensemble, index))
+            fs::read(stored_list_path(ensemble, index))
                 .ok()
                 .filter(|list| *list == intact)
         });
     }
 
     // The error gives this advice.
-    fs::copy(stored_list(&ensemble, 2), stored_list(&ensemble, 4)).expect("it is ours");
-    restart(&mut ensemble, Stale::Generated, &[4]);
+    fs::copy(stored_list_path(&ensemble, 2), stored_list_path(&ensemble, 4)).expect("it is ours");
+    restart(&mut ensemble, StaleConfig::Generated, &[4]);
 }
 
 /// Neither the file nor the last list in the log has the two new members.
 #[test]
 fn recover_uses_the_stored_list_and_an_edit_replaces_it() {
-    let mut ensemble = start_grown(Stale::ReadOnly);
+    let mut ensemble = start_grown(StaleConfig::ReadOnly);
     let ([survivor, _], _) = log_a_removal_on_a_minority(&mut ensemble);
     let file = ensemble.member(survivor).config_path();
     let recovered = ringkeeper(&["recover", "--yes"], Some(&file)).expect_success("recover");
@@ -268,31 +273,31 @@ fn recover_uses_the_stored_list_and_an_edit_replaces_it() {
     }
     ensemble.change_settings(survivor, |settings| settings.line("standaloneEnabled", false));
     for _ in 0..2 {
-        restart(&mut ensemble, Stale::ReadOnly, &[survivor]);
+        restart(&mut ensemble, StaleConfig::ReadOnly, &[survivor]);
         ensemble
             .session(survivor)
             .set("/grown", b"", ANY_VERSION)
             .expect("it serves");
         assert_eq!(served_list(&ensemble, survivor).len(), 1);
-        assert_eq!(count_in(stored_list(&ensemble, survivor), "server.5="), 0);
+        assert_eq!(count_in(stored_list_path(&ensemble, survivor), "server.5="), 0);
         ensemble.kill(survivor);
     }
 }
 
 #[test]
 fn detach_and_a_start_without_reconfiguration_remove_the_stored_list() {
-    let mut ensemble = start_grown(Stale::ReadOnly);
+    let mut ensemble = start_grown(StaleConfig::ReadOnly);
     kill_all(&mut ensemble);
 
-    assert!(stored_list(&ensemble, 0).exists());
-    assert!(stored_list(&ensemble, 1).exists());
+    assert!(stored_list_path(&ensemble, 0).exists());
+    assert!(stored_list_path(&ensemble, 1).exists());
 
     ringkeeper(&["detach"], Some(&ensemble.member(0).config_path())).expect_success("detach");
-    assert!(!stored_list(&ensemble, 0).exists());
+    assert!(!stored_list_path(&ensemble, 0).exists());
 
     ensemble.change_settings(1, |settings| settings.line("reconfigEnabled", false));
     ensemble.spawn(1);
     ensemble.wait_for("the removal", |ensemble| {
-        (!stored_list(ensemble, 1).exists()).then_some(())
+        (!stored_list_path(ensemble, 1).exists()).then_some(())
     });
 }

@@ -16,28 +16,30 @@ use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use support::wire::{ANY_VERSION, PASSWORD_LEN, code, opcode, record};
 use tempfile::TempDir;
 
-use super::{BINARY, recover, settings, spawn_until_looking, start, stop};
+use super::{BINARY, recover, settings, spawn_until_looking, start, stop_member};
 use crate::backups::backup::{Following, backup, cli_on_backup, restore_elsewhere};
 use crate::command_line::commands::{binary, ringkeeper};
 
 /// Two clients from before the loss, each with an ephemeral znode. Only the holder sees a write that is then lost.
-struct Pair {
+struct ClientPair {
     holder: Session,
     bystander: Session,
 }
 
-fn own_path(session: &Session) -> String {
+fn ephemeral_path(session: &Session) -> String {
     format!("/session-{:x}", session.id())
 }
 
 /// Returns pairs whose bystanders have seen the very last write.
-fn pairs<const COUNT: usize>(address: SocketAddr) -> [Pair; COUNT] {
+fn open_pairs<const COUNT: usize>(address: SocketAddr) -> [ClientPair; COUNT] {
     let open = || {
         let mut session = Session::open(address);
-        session.create(&own_path(&session), b"", EPHEMERAL).expect("it serves");
+        session
+            .create(&ephemeral_path(&session), b"", EPHEMERAL)
+            .expect("it serves");
         session
     };
-    let mut pairs = std::array::from_fn(|_| Pair {
+    let mut pairs = std::array::from_fn(|_| ClientPair {
         holder: open(),
         bystander: open(),
     });
@@ -47,13 +49,14 @@ fn pairs<const COUNT: usize>(address: SocketAddr) -> [Pair; COUNT] {
     pairs
 }
 
+/// Repeats a handshake until the server answers it. An expired session gets the id 0.
 fn resume(address: SocketAddr, handshake: &Handshake) -> Session {
     wait::value("the handshake is answered", || {
         Session::handshake(address, handshake).ok()
     })
 }
 
-impl Pair {
+impl ClientPair {
     /// Moves the holder to `address`, where it takes a lock.
     fn lock(&mut self, address: SocketAddr) {
         self.holder = resume(address, &self.holder.resume_handshake());
@@ -63,22 +66,22 @@ impl Pair {
     }
 
     fn assert_only_the_holder_expires(&self, address: SocketAddr) {
-        let lost = self.holder.resume_handshake();
-        let kept = self.bystander.resume_handshake();
+        let as_holder = self.holder.resume_handshake();
+        let as_bystander = self.bystander.resume_handshake();
         let wrong_password = Handshake {
-            last_zxid_seen: lost.last_zxid_seen,
+            last_zxid_seen: as_holder.last_zxid_seen,
             password: Some(vec![1; PASSWORD_LEN]),
-            ..kept.clone()
+            ..as_bystander.clone()
         };
 
         assert_eq!(resume(address, &wrong_password).id(), 0);
         assert_eq!(
-            resume(address, &lost).id(),
+            resume(address, &as_holder).id(),
             0,
             "a client that has seen a lost write has resumed its session"
         );
 
-        let mut bystander = resume(address, &kept);
+        let mut bystander = resume(address, &as_bystander);
         assert_eq!(
             bystander.id(),
             self.bystander.id(),
@@ -86,9 +89,9 @@ impl Pair {
         );
 
         until("the holder's session is closed", || {
-            bystander.exists(&own_path(&self.holder), false) == Err(code::NO_NODE)
+            bystander.exists(&ephemeral_path(&self.holder), false) == Err(code::NO_NODE)
         });
-        assert!(bystander.exists(&own_path(&self.bystander), false).is_ok());
+        assert!(bystander.exists(&ephemeral_path(&self.bystander), false).is_ok());
     }
 }
 
@@ -104,7 +107,7 @@ fn wait_for_snapshot(server: &Server) {
 }
 
 /// Lets the holders take their locks through `address`, and then wipes members 1 and 2.
-fn lose_majority(ensemble: &mut Ensemble, pairs: &mut [Pair], address: SocketAddr) {
+fn lose_majority(ensemble: &mut Ensemble, pairs: &mut [ClientPair], address: SocketAddr) {
     for pair in pairs {
         pair.lock(address);
     }
@@ -119,8 +122,9 @@ fn lose_majority(ensemble: &mut Ensemble, pairs: &mut [Pair], address: SocketAdd
 #[test]
 fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
     let mut ensemble = start(3, settings().line("snapCount", 20));
-    let mut pairs = pairs::<7>(ensemble.address(0));
-    stop(&mut ensemble, 0);
+    // A check uses up a pair: one for each member, one for the proxy, and one for each member after a restart.
+    let mut pairs = open_pairs::<7>(ensemble.address(0));
+    stop_member(&mut ensemble, 0);
     let address = ensemble.address(1);
     lose_majority(&mut ensemble, &mut pairs, address);
 
@@ -159,9 +163,9 @@ fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost
 #[test]
 fn after_initialize_the_proxy_does_not_move_a_session_that_has_seen_a_lost_write() {
     let mut ensemble = start(3, settings());
-    let mut pairs = pairs::<1>(ensemble.address(0));
+    let mut pairs = open_pairs::<1>(ensemble.address(0));
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
-    stop(&mut ensemble, 0);
+    stop_member(&mut ensemble, 0);
     lose_majority(&mut ensemble, &mut pairs, proxy.address());
 
     spawn_until_looking(&mut ensemble, 0);
@@ -191,7 +195,7 @@ fn restore_to(data_dir: &Path, config: &Path, backups: &Path) {
 fn a_restored_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
     let mut ensemble = start(3, settings().admin_port());
     let backups = TempDir::new().unwrap();
-    let mut pairs = pairs::<3>(ensemble.address(0));
+    let mut pairs = open_pairs::<3>(ensemble.address(0));
     backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
     for pair in &mut pairs {
         pair.lock(ensemble.address(0));
@@ -221,27 +225,34 @@ fn take_lock(address: SocketAddr, session: &Handshake) -> (Session, i64) {
     (holder, token)
 }
 
+/// Waits until the clock has caught up with `epoch`.
+///
+/// An epoch is the time in seconds, plus or minus whole days. Several elections in one second put it ahead of the
+/// clock, and a restore is only sure to choose a higher epoch once that lead is gone.
+fn wait_until_clock_reaches(epoch: i64) {
+    const DAY_S: i64 = 86_400;
+    const LEAD_MAX_S: i64 = 9;
+    until("the clock has caught up with the elections", || {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later");
+        let lead_s = (epoch - now.as_secs().cast_signed()).rem_euclid(DAY_S);
+        !(1..=LEAD_MAX_S).contains(&lead_s)
+    });
+}
+
 /// Checks that a lock which `roll_back` has lost gets a higher token, and that its old holder learns of the loss.
 fn assert_lock_passes_on(address: SocketAddr, session: &Handshake, roll_back: impl FnOnce()) {
     let (holder, token) = take_lock(address, session);
-    // The order holds for one election per second. An epoch is the time in seconds, plus or minus whole days.
-    const DAY_S: i64 = 86_400;
-    let epoch = token >> 32;
-    until("the clock has caught up with the elections", || {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later");
-        let ahead_s = (epoch - now.as_secs().cast_signed()).rem_euclid(DAY_S);
-        !(1..10).contains(&ahead_s)
-    });
+    wait_until_clock_reaches(token >> 32);
 
     roll_back();
-    let (mut next, next_token) = take_lock(address, &Handshake::default());
+    let (mut next_holder, next_token) = take_lock(address, &Handshake::default());
     assert!(next_token > token, "the token {next_token:#x} follows {token:#x}");
     assert_eq!(
         resume(address, &holder.resume_handshake()).id(),
         0,
         "the lock has two holders"
     );
-    next.delete("/lock", ANY_VERSION).expect("it holds the lock");
+    next_holder.delete("/lock", ANY_VERSION).expect("it holds the lock");
 }
 
 /// Kills all members, restores them in parallel, and waits until they agree on a leader.
@@ -342,8 +353,8 @@ fn a_restore_to_the_wrong_zxid_can_be_corrected() {
         session.create(path, b"", PERSISTENT).expect("it serves");
         format!("{:#x}", session.exists(path, false).expect("it exists").czxid)
     };
-    let wrong = create("/a");
-    let right = create("/b");
+    let wrong_zxid = create("/a");
+    let right_zxid = create("/b");
     backup(admin, backups).expect_success("backup");
 
     for index in 0..3 {
@@ -351,7 +362,7 @@ fn a_restore_to_the_wrong_zxid_can_be_corrected() {
     }
     for server in (0..3).map(|index| ensemble.member(index)) {
         fs::remove_dir_all(server.data_dir().join("version-2")).expect("the directory is ours");
-        let words = ["restore", "--at", &wrong, &backups.display().to_string()];
+        let words = ["restore", "--at", &wrong_zxid, &backups.display().to_string()];
         ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
     }
     for index in 0..3 {
@@ -369,9 +380,9 @@ fn a_restore_to_the_wrong_zxid_can_be_corrected() {
     until("it continues in the new epoch", || is_in_backup("/after"));
     drop(following);
 
-    let restored = restore_elsewhere(backups, &right, "").expect_success("restore");
+    let restored = restore_elsewhere(backups, &right_zxid, "").expect_success("restore");
     assert!(
-        restored.stdout.contains(&format!("zxid {right}")),
+        restored.stdout.contains(&format!("zxid {right_zxid}")),
         "{}",
         restored.stdout
     );
@@ -440,7 +451,7 @@ fn damage_and_repair(server: &Server) {
 #[test]
 fn a_repaired_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
     let mut ensemble = start(3, settings());
-    let mut pairs = pairs::<3>(ensemble.address(0));
+    let mut pairs = open_pairs::<3>(ensemble.address(0));
     for pair in &mut pairs {
         pair.lock(ensemble.address(0));
     }
@@ -461,19 +472,20 @@ fn a_repaired_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write(
     }
 }
 
-/// Checks a standalone server after `lose`, and after a restart from a snapshot. `lose` gets the server, its admin
-/// address, and a function that lets the holders take their locks.
-fn check_standalone(lose: impl FnOnce(&mut Server, SocketAddr, &mut dyn FnMut())) {
+/// Checks which sessions a standalone server expires after `lose_writes`, and again after a restart from a snapshot.
+///
+/// `lose_writes` gets the server, its admin address, and a function that lets the holders take their locks.
+fn check_standalone(lose_writes: impl FnOnce(&mut Server, SocketAddr, &mut dyn FnMut())) {
     let admin = free_address();
     let mut server = crate::start(server::Settings::new().admin_port(admin));
     let address = server.address();
-    let mut pairs = pairs::<2>(address);
+    let mut pairs = open_pairs::<2>(address);
     let mut take_locks = || {
         for pair in &mut pairs {
             pair.lock(address);
         }
     };
-    lose(&mut server, admin, &mut take_locks);
+    lose_writes(&mut server, admin, &mut take_locks);
     pairs[0].assert_only_the_holder_expires(address);
 
     server.kill();
@@ -487,10 +499,10 @@ fn check_standalone(lose: impl FnOnce(&mut Server, SocketAddr, &mut dyn FnMut())
 
 #[test]
 fn a_restored_server_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
-    check_standalone(|server, admin, lock| {
+    check_standalone(|server, admin, take_locks| {
         let backups = TempDir::new().unwrap();
         backup(admin, backups.path()).expect_success("backup");
-        lock();
+        take_locks();
         server.kill();
         restore(server, &backups);
         server.restart();
@@ -499,9 +511,9 @@ fn a_restored_server_expires_exactly_the_sessions_that_have_seen_a_lost_write() 
 
 #[test]
 fn a_restore_through_the_admin_port_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
-    check_standalone(|server, admin, lock| {
+    check_standalone(|server, admin, take_locks| {
         let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some("ip"));
-        lock();
+        take_locks();
         assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
         server.wait_until_serving().expect("it starts again");
     });
@@ -509,8 +521,8 @@ fn a_restore_through_the_admin_port_expires_exactly_the_sessions_that_have_seen_
 
 #[test]
 fn a_repaired_server_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
-    check_standalone(|server, _, lock| {
-        lock();
+    check_standalone(|server, _, take_locks| {
+        take_locks();
         server.terminate();
         damage_and_repair(server);
         server.restart();
@@ -521,7 +533,7 @@ fn a_repaired_server_expires_exactly_the_sessions_that_have_seen_a_lost_write() 
 fn zookeeper_loads_a_snapshot_that_records_lost_writes() {
     let (mut ours, our_admin) = crate::backups::backup::start(&crate::under_test());
     let (java, java_admin) = crate::backups::backup::start(&Kind::ZooKeeper395);
-    let [mut pair] = pairs(ours.address());
+    let [mut pair] = open_pairs(ours.address());
     pair.lock(ours.address());
     ours.terminate();
     damage_and_repair(&ours);
@@ -531,5 +543,5 @@ fn zookeeper_loads_a_snapshot_that_records_lost_writes() {
     assert!(snapshot.windows(8).any(|window| window == b"zxid-gap"));
     assert_eq!(post(java_admin, "/commands/restore", &snapshot).0, 200);
     let mut session = Session::open(java.address());
-    assert!(session.exists(&own_path(&pair.bystander), false).is_ok());
+    assert!(session.exists(&ephemeral_path(&pair.bystander), false).is_ok());
 }
