@@ -14,7 +14,7 @@ use crate::requests::layouts::on_each_layout;
 use crate::start;
 
 /// A value length close to the maximum that a request may carry.
-const LARGE: usize = 1_000_000;
+const LARGE_VALUE_LEN: usize = 1_000_000;
 
 /// The number of clients that write large values, and the outstanding requests of each.
 const WRITERS: usize = 20;
@@ -34,24 +34,31 @@ pub(crate) fn rss_mib(server: &Server) -> usize {
     kib / 1024
 }
 
+/// Receives the next reply, and checks that its request has succeeded.
+#[track_caller]
+fn expect_success(session: &mut Session) {
+    let reply = session.receive_reply().expect("the session is alive");
+    assert_eq!(reply.err, code::OK);
+}
+
 /// Keeps the log busy with large writes while `action` runs. `action` receives the count of answered writes.
 fn among_large_writers(server: &Server, action: impl FnOnce(&AtomicUsize)) {
     let answers = AtomicUsize::new(0);
     let is_over = AtomicBool::new(false);
-    let body = record::set_data("/large", &vec![7; LARGE], ANY_VERSION);
+    let body = record::set_data("/large", &vec![7; LARGE_VALUE_LEN], ANY_VERSION);
     let write = || {
         let mut session = Session::open(server.address());
         for _ in 0..OUTSTANDING {
             session.send(opcode::SET_DATA, &body);
         }
-        // Each round takes one reply. The first also keeps the other requests outstanding until the end.
-        for _ in 0..OUTSTANDING {
-            assert_eq!(session.receive_reply().expect("a writer is answered").err, code::OK);
-            while !is_over.load(Ordering::Relaxed) {
-                session.send(opcode::SET_DATA, &body);
-                assert_eq!(session.receive_reply().expect("a writer is answered").err, code::OK);
-                answers.fetch_add(1, Ordering::Relaxed);
-            }
+        expect_success(&mut session);
+        while !is_over.load(Ordering::Relaxed) {
+            session.send(opcode::SET_DATA, &body);
+            expect_success(&mut session);
+            answers.fetch_add(1, Ordering::Relaxed);
+        }
+        for _ in 1..OUTSTANDING {
+            expect_success(&mut session);
         }
     };
 
@@ -60,7 +67,7 @@ fn among_large_writers(server: &Server, action: impl FnOnce(&AtomicUsize)) {
             scope.spawn(write);
         }
         until("the writers are running", || answers.load(Ordering::Relaxed) > WRITERS);
-        let _over = OnDrop(|| is_over.store(true, Ordering::Relaxed));
+        let _stop_writers = OnDrop(|| is_over.store(true, Ordering::Relaxed));
         action(&answers);
     });
 }
@@ -78,16 +85,16 @@ impl<F: Fn()> Drop for OnDrop<F> {
 fn small_requests_do_not_wait_for_later_large_writes() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        let mut small = Session::open(server.address());
-        small.create("/small", b"", PERSISTENT).expect("a fresh server");
-        small.create("/large", b"", PERSISTENT).expect("a fresh server");
+        let mut small_client = Session::open(server.address());
+        small_client.create("/small", b"", PERSISTENT).expect("a fresh server");
+        small_client.create("/large", b"", PERSISTENT).expect("a fresh server");
         among_large_writers(&server, |answers| {
             for turn in 0..20 {
                 let before = answers.load(Ordering::Relaxed);
                 if turn % 2 == 0 {
-                    small.get("/small", false).expect(layout);
+                    small_client.get("/small", false).expect(layout);
                 } else {
-                    small.set("/small", &[turn], ANY_VERSION).expect(layout);
+                    small_client.set("/small", &[turn], ANY_VERSION).expect(layout);
                 }
                 let overtaken = answers.load(Ordering::Relaxed) - before;
                 // Only the writes that were already outstanding may be answered first.
@@ -100,9 +107,9 @@ fn small_requests_do_not_wait_for_later_large_writes() {
     });
 }
 
-/// Returns by how many MiB the server's RSS exceeds `before`.
-fn growth_mib(server: &Server, before: usize) -> usize {
-    rss_mib(server).saturating_sub(before)
+/// Returns by how many MiB the server's RSS exceeds `baseline_mib`.
+fn growth_mib(server: &Server, baseline_mib: usize) -> usize {
+    rss_mib(server).saturating_sub(baseline_mib)
 }
 
 /// The connection memory budget in these tests, and the additional memory allowed for pooled blocks and a debug build's
@@ -126,25 +133,28 @@ fn assert_served(session: &mut Session) {
 #[test]
 fn partial_frames_share_one_budget() {
     let server = start(with_small_budget());
-    let mut small = Session::open(server.address());
-    small.create("/small", b"", PERSISTENT).expect("a fresh server");
-    let before = rss_mib(&server);
+    let mut small_client = Session::open(server.address());
+    small_client.create("/small", b"", PERSISTENT).expect("a fresh server");
+    let baseline_mib = rss_mib(&server);
 
     let partial_frame = Writer::new().int(1_000_000).raw(&vec![0; 700_000]).done();
     let mut stalled: Vec<Session> = (0..150).map(|_| Session::open(server.address())).collect();
     for session in &mut stalled {
         session.connection().send(&partial_frame);
-        assert_served(&mut small);
+        assert_served(&mut small_client);
     }
-    let growth = growth_mib(&server, before);
+    let growth = growth_mib(&server, baseline_mib);
     assert!(growth < BUDGET_MIB + OVERHEAD_MIB, "{growth} MiB more");
 
     // Stalled connections are closed to make room for active ones.
     let large = vec![7; 900_000];
-    small
+    small_client
         .set("/small", &large, ANY_VERSION)
         .expect("a large write finds room");
-    assert_eq!(small.get("/small", false).expect("a large read, too").0, Some(large));
+    assert_eq!(
+        small_client.get("/small", false).expect("a large read, too").0,
+        Some(large)
+    );
 }
 
 #[test]
@@ -163,12 +173,12 @@ fn a_large_first_frame_closes_the_connection() {
 #[test]
 fn watchers_that_do_not_read_share_one_budget() {
     let server = start(with_small_budget());
-    let mut small = Session::open(server.address());
-    small.create("/small", b"", PERSISTENT).expect("a fresh server");
+    let mut small_client = Session::open(server.address());
+    small_client.create("/small", b"", PERSISTENT).expect("a fresh server");
     // A notification is as long as its path.
     let path = format!("/{}", "w".repeat(50_000));
-    small.create(&path, b"", PERSISTENT).expect("a fresh server");
-    let before = rss_mib(&server);
+    small_client.create(&path, b"", PERSISTENT).expect("a fresh server");
+    let baseline_mib = rss_mib(&server);
 
     let persistent_mode = 0;
     let persistent = Writer::new().string(&path).int(persistent_mode).done();
@@ -179,8 +189,8 @@ fn watchers_that_do_not_read_share_one_budget() {
 
     let mut peak_mib = 0;
     for _ in 0..300 {
-        small.set(&path, b"", ANY_VERSION).expect("a write is answered");
-        peak_mib = peak_mib.max(growth_mib(&server, before));
+        small_client.set(&path, b"", ANY_VERSION).expect("a write is answered");
+        peak_mib = peak_mib.max(growth_mib(&server, baseline_mib));
     }
 
     assert!(peak_mib < BUDGET_MIB + OVERHEAD_MIB, "{peak_mib} MiB more");
@@ -189,7 +199,7 @@ fn watchers_that_do_not_read_share_one_budget() {
         metric(server.address(), "zk_connection_memory_limit_bytes"),
         (BUDGET_MIB as i64) << 20
     );
-    assert_served(&mut small);
+    assert_served(&mut small_client);
 }
 
 fn multi_read(paths: &[&str]) -> Vec<u8> {
@@ -198,35 +208,46 @@ fn multi_read(paths: &[&str]) -> Vec<u8> {
 
 #[test]
 fn unread_replies_share_one_budget() {
-    const VALUE: usize = 8_000;
-    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 64));
-    let mut small = Session::open(server.address());
-    small.create("/small", b"", PERSISTENT).expect("a fresh server");
-    small.create("/value", &[5; VALUE], PERSISTENT).expect("a fresh server");
-    let before = rss_mib(&server);
+    const VALUE_LEN: usize = 8_000;
+    const READS: usize = 900;
+    const LARGER_BUDGET_MIB: usize = 64;
+
+    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", LARGER_BUDGET_MIB));
+    let mut small_client = Session::open(server.address());
+    small_client.create("/small", b"", PERSISTENT).expect("a fresh server");
+    small_client
+        .create("/value", &[5; VALUE_LEN], PERSISTENT)
+        .expect("a fresh server");
+    let baseline_mib = rss_mib(&server);
 
     // Each client's 27 kB request produces a 7 MB reply.
-    let body = multi_read(&["/value"; 900]);
+    let body = multi_read(&["/value"; READS]);
     let mut non_readers: Vec<Session> = (0..60).map(|_| Session::open(server.address())).collect();
     let mut peak_mib = 0;
     for session in &mut non_readers {
         session.send(opcode::MULTI_READ, &body);
         session.send(opcode::MULTI_READ, &body);
-        assert_served(&mut small);
-        peak_mib = peak_mib.max(growth_mib(&server, before));
+        assert_served(&mut small_client);
+        peak_mib = peak_mib.max(growth_mib(&server, baseline_mib));
     }
 
     until("a client that reads its reply gets all of it", || {
-        assert_served(&mut small);
-        peak_mib = peak_mib.max(growth_mib(&server, before));
+        assert_served(&mut small_client);
+        peak_mib = peak_mib.max(growth_mib(&server, baseline_mib));
         // On a busy machine this client may become the heaviest before it reads anything. It is then closed and
         // retries.
         let mut reader = Session::open(server.address());
         reader
             .try_call(opcode::MULTI_READ, &body)
-            .is_ok_and(|reply| reply.body.len() > 900 * VALUE)
+            .is_ok_and(|reply| reply.body.len() > READS * VALUE_LEN)
     });
-    assert!(peak_mib < 64 + OVERHEAD_MIB, "{peak_mib} MiB more");
+    assert!(peak_mib < LARGER_BUDGET_MIB + OVERHEAD_MIB, "{peak_mib} MiB more");
+}
+
+/// Encodes a multi that sets `/first` and `/last` to `value`.
+fn set_first_and_last(value: u32) -> Vec<u8> {
+    let set = |path| record::set_data(path, &value.to_be_bytes(), ANY_VERSION);
+    wire::multi([(opcode::SET_DATA, set("/first")), (opcode::SET_DATA, set("/last"))])
 }
 
 #[test]
@@ -242,17 +263,8 @@ fn a_long_multi_read_sees_one_consistent_state() {
     for path in ["/first", "/middle", "/last"] {
         writer.create(path, &[0; 4], PERSISTENT).expect("a fresh server");
     }
-    // Both znodes change in one transaction, and the multiRead does far more than one turn's work between them.
-    let set_both = |value: u32| {
-        let set = |path| {
-            (
-                opcode::SET_DATA,
-                record::set_data(path, &value.to_be_bytes(), ANY_VERSION),
-            )
-        };
-        wire::multi([set("/first"), set("/last")])
-    };
 
+    // The multiRead does far more than one turn's work between the two znodes that change.
     let paths: Vec<&str> = [&["/first"][..], &["/middle"; 5_000], &["/last"]].concat();
     let body = multi_read(&paths);
     let is_over = AtomicBool::new(false);
@@ -261,11 +273,11 @@ fn a_long_multi_read_sees_one_consistent_state() {
             let mut value = 0;
             while !is_over.load(Ordering::Relaxed) {
                 value += 1;
-                writer.call(opcode::MULTI, &set_both(value)).expect("a multi");
+                writer.call(opcode::MULTI, &set_first_and_last(value)).expect("a multi");
             }
         });
 
-        let _over = OnDrop(|| is_over.store(true, Ordering::Relaxed));
+        let _stop_writers = OnDrop(|| is_over.store(true, Ordering::Relaxed));
         let mut reader = Session::open(server.address());
         let mut previous = 0;
         for _ in 0..50 {
@@ -302,15 +314,15 @@ fn check_sessions_survive_a_stalled_disk(settings: Settings) {
     };
     let mut writer = open_with_timeout(60_000);
     writer.create("/large", b"", PERSISTENT).expect("a fresh server");
-    let mut held = open_with_timeout(4_000);
+    let mut blocked = open_with_timeout(4_000);
     let _silent = open_with_timeout(16_000);
-    let body = record::set_data("/large", &vec![7; LARGE], ANY_VERSION);
+    let body = record::set_data("/large", &vec![7; LARGE_VALUE_LEN], ANY_VERSION);
 
     // Freezing first flushes the file system, which can take longer than the session's timeout.
-    let disk = thread::scope(|scope| {
+    let stall = thread::scope(|scope| {
         let freezing = scope.spawn(|| server.disk().expect("the server has its own disk").stall());
         until("the disk is frozen", || {
-            held.call(opcode::PING, &[]).expect("the session is alive");
+            blocked.call(opcode::PING, &[]).expect("the session is alive");
             freezing.is_finished()
         });
         freezing.join().expect("the disk can be frozen")
@@ -321,23 +333,20 @@ fn check_sessions_survive_a_stalled_disk(settings: Settings) {
     until("the server stops reading the writer", || {
         metric(server.address(), "zk_connections_not_read") > 0
     });
-    held.send(opcode::SET_DATA, &body);
+    blocked.send(opcode::SET_DATA, &body);
 
     // This session's pings are queued after a request that the server does not read. Another session, with four times
     // its timeout, sends nothing.
     until("the silent session expires", || {
         let ping = wire::request(PING_XID, opcode::PING, &[]);
-        held.connection().send_frame(&ping);
+        blocked.connection().send_frame(&ping);
         metric(server.address(), "zk_stale_sessions_expired") > 0
     });
 
-    drop(disk);
-    assert_eq!(held.receive_reply().expect("the session is still alive").err, code::OK);
+    drop(stall);
+    expect_success(&mut blocked);
     for _ in xids {
-        assert_eq!(
-            writer.receive_reply().expect("the session is still alive").err,
-            code::OK
-        );
+        expect_success(&mut writer);
     }
 }
 
@@ -357,7 +366,7 @@ fn memory_is_released_after_large_replies() {
         session.call(opcode::MULTI, &wire::multi(creates)).expect("all are new");
     }
 
-    let before = rss_mib(&server);
+    let baseline_mib = rss_mib(&server);
     let list = record::read("/l", false);
     let mut readers: Vec<Session> = (0..60).map(|_| Session::open(server.address())).collect();
     for reader in &mut readers {
@@ -365,9 +374,9 @@ fn memory_is_released_after_large_replies() {
     }
 
     // If the clients read earlier, they could keep pace with a slow server, which would then have no memory to release.
-    until("the replies use memory", || growth_mib(&server, before) > 50);
+    until("the replies use memory", || growth_mib(&server, baseline_mib) > 50);
     for reader in &mut readers {
         reader.receive_reply().expect("a list");
     }
-    until("the memory is released", || growth_mib(&server, before) < 30);
+    until("the memory is released", || growth_mib(&server, baseline_mib) < 30);
 }

@@ -14,20 +14,20 @@ use crate::requests::budget::rss_mib;
 use crate::requests::layouts::on_each_layout;
 use crate::start;
 
-const KEY: &str = "ringkeeper.dataMemoryMb";
+const LIMIT_KEY: &str = "ringkeeper.dataMemoryMb";
 /// The value of `zk_writes_refused` at the data limit.
-const DATA_LIMIT: i64 = 5;
-const BATCH: usize = 128;
+const REFUSED_AT_DATA_LIMIT: i64 = 5;
+const BATCH_LEN: usize = 128;
 
 /// Creates a batch of sequential znodes, and returns whether all succeeded.
 fn create_batch(session: &mut Session, prefix: &str, len: usize) -> bool {
     let create = record::create(prefix, &vec![7; len], PERSISTENT_SEQUENTIAL);
-    for _ in 0..BATCH {
+    for _ in 0..BATCH_LEN {
         session.send(opcode::CREATE, &create);
     }
 
     let mut have_all_succeeded = true;
-    for _ in 0..BATCH {
+    for _ in 0..BATCH_LEN {
         let reply = session.receive_reply().expect("it stays connected");
         have_all_succeeded &= reply.err == code::OK;
     }
@@ -35,7 +35,7 @@ fn create_batch(session: &mut Session, prefix: &str, len: usize) -> bool {
 }
 
 /// Creates znodes with values of `len` bytes until one is rejected.
-fn fill(server: &Server, len: usize) -> Session {
+fn fill_to_limit(server: &Server, len: usize) -> Session {
     let mut session = Session::open(server.address());
     for _ in 0..2_000 {
         if !create_batch(&mut session, "/n", len) {
@@ -49,9 +49,13 @@ fn fill(server: &Server, len: usize) -> Session {
 fn the_estimate_covers_the_memory_of_a_full_tree() {
     const LIMIT_MIB: usize = 32;
     for len in [100, 5_000] {
-        let server = start(Settings::new().line(KEY, LIMIT_MIB).line("ringkeeper.layout", "single"));
+        let server = start(
+            Settings::new()
+                .line(LIMIT_KEY, LIMIT_MIB)
+                .line("ringkeeper.layout", "single"),
+        );
         let before = rss_mib(&server);
-        fill(&server, len);
+        fill_to_limit(&server, len);
         let grown = rss_mib(&server) - before;
         // `auto` gives the data 70% of the memory, so the estimate may be too low by that ratio.
         assert!(
@@ -64,8 +68,8 @@ fn the_estimate_covers_the_memory_of_a_full_tree() {
 #[test]
 fn the_limit_outlasts_a_restart_and_is_reloaded() {
     on_each_layout(|layout, settings| {
-        let mut server = start(settings.line(KEY, 1));
-        fill(&server, 10_000);
+        let mut server = start(settings.line(LIMIT_KEY, 1));
+        fill_to_limit(&server, 10_000);
         server.kill();
         server.restart();
         let mut session = Session::open(server.address());
@@ -76,7 +80,7 @@ fn the_limit_outlasts_a_restart_and_is_reloaded() {
         );
 
         let text = fs::read_to_string(server.config_path()).unwrap();
-        fs::write(server.config_path(), text.replace(&format!("{KEY}=1"), "")).unwrap();
+        fs::write(server.config_path(), text.replace(&format!("{LIMIT_KEY}=1"), "")).unwrap();
         server.send_signal("HUP");
         until("auto applies", || {
             metric(server.address(), "zk_data_memory_limit_bytes") > 1 << 20
@@ -90,10 +94,14 @@ fn long_child_lists_are_counted_and_logged_once() {
     let server = start(Settings::new().logged());
     let mut session = Session::open(server.address());
     // The first list is sent at once, and the second in slices.
-    for (parent, name_len, count) in [("/long", 5_000, BATCH), ("/many", 30, 16_384), ("/short", 1, BATCH)] {
+    for (parent, name_len, count) in [
+        ("/long", 5_000, BATCH_LEN),
+        ("/many", 30, 16_384),
+        ("/short", 1, BATCH_LEN),
+    ] {
         session.create(parent, b"", PERSISTENT).unwrap();
         let prefix = format!("{parent}/{}", "n".repeat(name_len));
-        for _ in 0..count / BATCH {
+        for _ in 0..count / BATCH_LEN {
             assert!(create_batch(&mut session, &prefix, 0));
         }
         for _ in 0..2 {
@@ -153,8 +161,8 @@ fn commands_handle_a_child_list_that_exceeds_the_memory_of_connections() {
 /// Regression: `status` showed nothing at the limit.
 #[test]
 fn status_names_the_limit_and_keeps_its_exit_code() {
-    let server = start(Settings::new().line(KEY, 1));
-    let mut session = fill(&server, 10_000);
+    let server = start(Settings::new().line(LIMIT_KEY, 1));
+    let mut session = fill_to_limit(&server, 10_000);
     let status =
         || ringkeeper(&["status", "--server", &server.connect_string(), "--json"], None).expect_success("status");
 
@@ -169,7 +177,7 @@ fn status_names_the_limit_and_keeps_its_exit_code() {
         refused.stdout.contains(r#""writes_refused":"the data has"#),
         "{refused:?}"
     );
-    assert_eq!(metric(server.address(), "zk_writes_refused"), DATA_LIMIT);
+    assert_eq!(metric(server.address(), "zk_writes_refused"), REFUSED_AT_DATA_LIMIT);
 
     for number in 0..10 {
         session.delete(&format!("/n{number:010}"), ANY_VERSION).unwrap();

@@ -145,6 +145,9 @@ fn defect_6_clients_cannot_send_create_session() {
 
 #[test]
 fn defect_7_an_undecodable_write_does_not_block_other_clients() {
+    /// No bytes, a truncated path, a path of the greatest length, and a truncated length.
+    const UNDECODABLE_BODIES: [&[u8]; 4] = [&[], &[0, 0, 0, 9, b'/'], &[0x7f, 0xff, 0xff, 0xff], &[0xff; 3]];
+
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
     let mut other = Session::open(server.address());
@@ -160,11 +163,11 @@ fn defect_7_an_undecodable_write_does_not_block_other_clients() {
         opcode::MULTI,
         opcode::RECONFIG,
     ] {
-        for body in [&[][..], &[0, 0, 0, 9, b'/'], &[0x7f, 0xff, 0xff, 0xff], &[0xff; 3]] {
+        for body in UNDECODABLE_BODIES {
             let answer = session.call(op, body);
-            let disabled = op == opcode::RECONFIG && answer == Err(code::RECONFIG_DISABLED);
+            let is_disabled = op == opcode::RECONFIG && answer == Err(code::RECONFIG_DISABLED);
             assert!(
-                answer == Err(code::MARSHALLING_ERROR) || disabled,
+                answer == Err(code::MARSHALLING_ERROR) || is_disabled,
                 "opcode {op}, {body:02x?}: {answer:?}"
             );
         }
@@ -264,13 +267,18 @@ fn hostile_bytes_do_not_stop_the_server() {
     assert!(session.create("/a", b"", PERSISTENT).is_ok());
 
     // Impossibly large or negative counts and lengths.
-    for claim in [i32::MAX, 0x1000_0000, -2, i32::MIN] {
-        let vector = Writer::new().string("/x").buffer(Some(b"")).int(claim).done();
+    for claimed_len in [i32::MAX, 0x1000_0000, -2, i32::MIN] {
+        let vector = Writer::new().string("/x").buffer(Some(b"")).int(claimed_len).done();
         assert_eq!(session.call(opcode::CREATE, &vector), Err(code::MARSHALLING_ERROR));
-        let lists = Writer::new().long(0).int(claim).done();
+        let lists = Writer::new().long(0).int(claimed_len).done();
         assert_eq!(session.call(opcode::SET_WATCHES, &lists), Err(code::MARSHALLING_ERROR));
         // The header of an operation, and then the length of its path.
-        let nested = Writer::new().int(opcode::DELETE).byte(0).int(-1).int(claim).done();
+        let nested = Writer::new()
+            .int(opcode::DELETE)
+            .byte(0)
+            .int(-1)
+            .int(claimed_len)
+            .done();
         assert_eq!(session.call(opcode::MULTI, &nested), Err(code::MARSHALLING_ERROR));
     }
 

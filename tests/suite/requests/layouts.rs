@@ -54,7 +54,7 @@ pub fn on_each_layout(test: impl Fn(&str, Settings)) {
     }
 }
 
-fn sessions(server: &Server) -> Vec<Session> {
+fn open_sessions(server: &Server) -> Vec<Session> {
     (0..SESSIONS).map(|_| Session::open(server.address())).collect()
 }
 
@@ -67,7 +67,7 @@ fn value_of(session: &mut Session, path: &str) -> Vec<u8> {
 fn a_write_is_visible_to_other_sessions_after_a_sync() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        let mut sessions = sessions(&server);
+        let mut sessions = open_sessions(&server);
         sessions[0].create("/counter", b"0", PERSISTENT).unwrap();
         for round in 0..ROUNDS {
             let writer = round % SESSIONS;
@@ -75,6 +75,7 @@ fn a_write_is_visible_to_other_sessions_after_a_sync() {
             sessions[writer]
                 .set("/counter", text.as_bytes(), i32::try_from(round).unwrap())
                 .expect(layout);
+            // With this stride, the reader is never the writer.
             let reader = &mut sessions[(round * 5 + 1) % SESSIONS];
             reader.sync();
             assert_eq!(value_of(reader, "/counter"), text.as_bytes(), "{layout}, round {round}");
@@ -86,7 +87,7 @@ fn a_write_is_visible_to_other_sessions_after_a_sync() {
 fn requests_of_one_connection_are_answered_in_their_order() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        let mut sessions = sessions(&server);
+        let mut sessions = open_sessions(&server);
         sessions[0].create("/node", b"", PERSISTENT).unwrap();
         for session in &mut sessions {
             session.sync();
@@ -98,6 +99,7 @@ fn requests_of_one_connection_are_answered_in_their_order() {
             for round in 0..ROUNDS {
                 send(opcode::SET_DATA, &set, code::OK);
                 send(opcode::GET_DATA, &get, code::OK);
+                // Mix in a malformed write and a sync now and then.
                 if round % 7 == 0 {
                     send(opcode::SET_DATA, &only_a_path, code::MARSHALLING_ERROR);
                     send(opcode::SYNC, &only_a_path, code::OK);
@@ -120,7 +122,7 @@ fn requests_of_one_connection_are_answered_in_their_order() {
 fn watchers_on_every_core_are_notified_before_they_can_see_the_change() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        let mut sessions = sessions(&server);
+        let mut sessions = open_sessions(&server);
         sessions[0].create("/watched", b"", PERSISTENT).unwrap();
         for round in 0..20 {
             for session in &mut sessions {
@@ -152,7 +154,7 @@ fn watchers_on_every_core_are_notified_before_they_can_see_the_change() {
 fn a_session_moves_between_cores_and_its_old_connection_ends() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        let _others = sessions(&server);
+        let _others = open_sessions(&server);
         let mut session = Session::open(server.address());
         session.create("/mine", b"", EPHEMERAL).unwrap();
         for round in 0..10 {
@@ -181,7 +183,7 @@ fn a_session_moves_between_cores_and_its_old_connection_ends() {
 fn a_silent_session_expires_for_every_core() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        let mut sessions = sessions(&server);
+        let mut sessions = open_sessions(&server);
         let mut owner = Session::open(server.address());
         owner.create("/ephemeral", b"", EPHEMERAL).unwrap();
         for session in &mut sessions {
@@ -190,11 +192,11 @@ fn a_silent_session_expires_for_every_core() {
         }
 
         // The timeout becomes short only after the watches are set, which may take any time.
-        let short = Handshake {
+        let short_timeout = Handshake {
             timeout_ms: 1000,
             ..owner.resume_handshake()
         };
-        let mut silent = Session::handshake(server.address(), &short).expect("the session lives");
+        let mut silent = Session::handshake(server.address(), &short_timeout).expect("the session lives");
         assert_eq!(
             silent.connection().receive(),
             Received::Closed,
@@ -217,12 +219,13 @@ fn a_silent_session_expires_for_every_core() {
 
 #[test]
 fn sequence_numbers_are_unique_across_cores() {
+    const CREATES_PER_SESSION: usize = 50;
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let create_sequentials = || {
             let mut session = Session::open(server.address());
             let mut names = Vec::new();
-            for _ in 0..50 {
+            for _ in 0..CREATES_PER_SESSION {
                 names.push(session.create("/s-", b"", PERSISTENT_SEQUENTIAL).unwrap());
             }
             names
@@ -236,8 +239,8 @@ fn sequence_numbers_are_unique_across_cores() {
             }
         });
 
-        assert_eq!(names.len(), SESSIONS * 50, "{layout}");
-        let last = format!("/s-{:010}", SESSIONS * 50 - 1);
+        assert_eq!(names.len(), SESSIONS * CREATES_PER_SESSION, "{layout}");
+        let last = format!("/s-{:010}", SESSIONS * CREATES_PER_SESSION - 1);
         assert_eq!(names.last(), Some(&last), "{layout}");
     });
 }
@@ -268,14 +271,14 @@ fn limits_count_the_connections_of_all_cores() {
 fn four_letter_reports_cover_all_cores() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        let mut sessions = sessions(&server);
+        let mut sessions = open_sessions(&server);
         sessions[0].create("/watched", b"", PERSISTENT).unwrap();
         for session in &mut sessions {
             session.sync();
             session.get("/watched", true).unwrap();
         }
 
-        let ask = |word: &str| ask(server.address(), word).unwrap();
+        let ask = |command: &str| ask(server.address(), command).unwrap();
         let connections_line = format!("zk_num_alive_connections\t{}\n", SESSIONS + 1);
         until("the connections of earlier commands are closed", || {
             ask("mntr").contains(&connections_line)
@@ -292,7 +295,8 @@ fn four_letter_reports_cover_all_cores() {
 
         let watches = format!("{SESSIONS} connections watching 1 paths\nTotal watches:{SESSIONS}\n");
         assert_eq!(ask("wchs"), watches, "{layout}");
-        let count = |word: &str, matches: fn(&str) -> bool| ask(word).lines().filter(|line| matches(line)).count();
+        let count =
+            |command: &str, matches: fn(&str) -> bool| ask(command).lines().filter(|line| matches(line)).count();
         assert_eq!(count("wchp", |line| line.starts_with("\t0x")), SESSIONS, "{layout}");
         assert_eq!(count("wchc", |line| line.starts_with("0x")), SESSIONS, "{layout}");
         assert_eq!(count("cons", |line| line.contains("sid=0x")), SESSIONS, "{layout}");
@@ -321,34 +325,36 @@ fn create_mixed(server: &Server, prefix: &str) -> Vec<String> {
     let mut paths = Vec::new();
     for number in 0..30 {
         let value: &[u8] = if number % 5 == 0 { &large } else { b"small" };
-        paths.push(
-            session
-                .create(&format!("{prefix}{number}"), value, PERSISTENT)
-                .expect("it serves"),
-        );
+        let path = session.create(&format!("{prefix}{number}"), value, PERSISTENT);
+        paths.push(path.expect("it serves"));
     }
     paths
+}
+
+/// Creates the znodes of one round from three sessions at once, and returns their paths.
+fn create_in_parallel(server: &Server, round: usize) -> Vec<String> {
+    thread::scope(|scope| {
+        let mut workers = Vec::new();
+        for worker in 0..3 {
+            let prefix = format!("/r{round}w{worker}n");
+            workers.push(scope.spawn(move || create_mixed(server, &prefix)));
+        }
+        workers
+            .into_iter()
+            .flat_map(|worker| worker.join().expect("every create succeeds"))
+            .collect()
+    })
 }
 
 #[test]
 fn what_was_acknowledged_survives_a_kill_and_a_stop() {
     on_each_layout(|layout, settings| {
         let mut server = start(settings);
-        let mut kept = Vec::new();
+        let mut acknowledged = Vec::new();
         let mut owner = Session::open(server.address());
         owner.create("/owned", b"", EPHEMERAL).unwrap();
         for round in 0..4 {
-            thread::scope(|scope| {
-                let server = &server;
-                let mut workers = Vec::new();
-                for worker in 0..3 {
-                    let prefix = format!("/r{round}w{worker}n");
-                    workers.push(scope.spawn(move || create_mixed(server, &prefix)));
-                }
-                for worker in workers {
-                    kept.extend(worker.join().unwrap());
-                }
-            });
+            acknowledged.extend(create_in_parallel(&server, round));
 
             if round % 2 == 0 {
                 server.kill();
@@ -364,7 +370,7 @@ fn what_was_acknowledged_survives_a_kill_and_a_stop() {
             owner = owner.reattach(server.address()).expect("sessions survive");
             assert!(owner.exists("/owned", false).is_ok(), "{layout}: with their ephemerals");
             let mut reader = Session::open(server.address());
-            for path in &kept {
+            for path in &acknowledged {
                 assert!(
                     reader.exists(path, false).is_ok(),
                     "{layout}: {path} was acknowledged and is gone"
@@ -400,6 +406,26 @@ fn a_second_server_on_the_same_port_does_not_start() {
     });
 }
 
+/// Opens a session that sets `/busy` in bursts of pipelined requests, all of which must succeed.
+fn write_in_bursts(server: &Server, layout: &str) {
+    const BURSTS: usize = 20;
+    const BURST_LEN: usize = 200;
+
+    let mut session = Session::open(server.address());
+    session.sync();
+    session.connection().set_limit(Duration::from_secs(60));
+
+    let body = record::set_data("/busy", &[1; 2000], ANY_VERSION);
+    for _ in 0..BURSTS {
+        for _ in 0..BURST_LEN {
+            session.send(opcode::SET_DATA, &body);
+        }
+        for _ in 0..BURST_LEN {
+            assert_eq!(session.receive_reply().expect(layout).err, code::OK);
+        }
+    }
+}
+
 #[test]
 fn many_small_requests_on_every_core_do_not_deadlock() {
     on_each_layout(|layout, settings| {
@@ -409,20 +435,7 @@ fn many_small_requests_on_every_core_do_not_deadlock() {
             .unwrap();
         thread::scope(|scope| {
             for _ in 0..SESSIONS {
-                scope.spawn(|| {
-                    let mut session = Session::open(server.address());
-                    session.sync();
-                    session.connection().set_limit(Duration::from_secs(60));
-                    let body = record::set_data("/busy", &[1; 2000], ANY_VERSION);
-                    for _ in 0..20 {
-                        for _ in 0..200 {
-                            session.send(opcode::SET_DATA, &body);
-                        }
-                        for _ in 0..200 {
-                            assert_eq!(session.receive_reply().expect(layout).err, code::OK);
-                        }
-                    }
-                });
+                scope.spawn(|| write_in_bursts(&server, layout));
             }
         });
     });

@@ -140,7 +140,7 @@ fn impossible_lengths_end_the_connection_and_not_the_session(driver: Driver) {
         session = session.reattach(server.address()).expect("the session lives on");
     }
 
-    // The same applies before the handshake.
+    // An impossible length also closes a connection that has no session yet.
     for length in [-1, i32::MAX] {
         let mut connection = Connection::open(server.address());
         connection.send(&length.to_be_bytes());
@@ -149,29 +149,34 @@ fn impossible_lengths_end_the_connection_and_not_the_session(driver: Driver) {
 }
 
 fn frames_may_come_byte_by_byte_and_many_at_once(driver: Driver) {
+    const XID: i32 = 77;
+    const REQUESTS: usize = 2000;
+    /// A prime, so that the chunks end at every position within a frame.
+    const CHUNK_LEN: usize = 997;
+
     let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
-    let request = frame(&wire::request(77, opcode::EXISTS, &record::read("/", false)));
+    let request = frame(&wire::request(XID, opcode::EXISTS, &record::read("/", false)));
     for byte in &request {
         session.connection().send(std::slice::from_ref(byte));
     }
-    assert_eq!(session.receive_reply().expect("a reply").xid, 77);
+    assert_eq!(session.receive_reply().expect("a reply").xid, XID);
 
-    let many = request.repeat(2000);
-    for part in many.chunks(997) {
+    let many = request.repeat(REQUESTS);
+    for part in many.chunks(CHUNK_LEN) {
         session.connection().send(part);
     }
-    for _ in 0..2000 {
+    for _ in 0..REQUESTS {
         assert_eq!(session.receive_reply().expect("a reply").err, code::OK);
     }
 }
 
 fn a_partial_frame_does_not_block_other_clients(driver: Driver) {
     let server = start(Settings::new().driver(driver));
-    let mut half = Session::open(server.address());
-    half.connection().send(&frame(&[0; 100])[..50]);
-    let mut handshake = Connection::open(server.address());
-    handshake.send(&[0, 0]);
+    let mut partial_request = Session::open(server.address());
+    partial_request.connection().send(&frame(&[0; 100])[..50]);
+    let mut partial_handshake = Connection::open(server.address());
+    partial_handshake.send(&[0, 0]);
     let mut other = Session::open(server.address());
     for turn in 0..100 {
         assert!(other.set("/", &[turn], ANY_VERSION).is_ok());
@@ -208,10 +213,11 @@ fn xids_are_echoed_whatever_they_are(driver: Driver) {
     assert_eq!(ping.err, code::OK);
     assert_eq!(ping.body.len(), 0);
 
-    let request = wire::request(45, opcode::AUTH, &auth_record("ip", Some(b"")));
+    let auth_xid = 45;
+    let request = wire::request(auth_xid, opcode::AUTH, &auth_record("ip", Some(b"")));
     session.connection().send_frame(&request);
     let auth = session.receive_reply().expect("a reply");
-    assert_eq!(auth.xid, 45);
+    assert_eq!(auth.xid, auth_xid);
     assert_eq!(auth.zxid, 0);
     assert_eq!(auth.err, code::OK);
 }
@@ -240,21 +246,21 @@ fn too_many_connections_are_closed_at_once(driver: Driver) {
     ] {
         let server = start(settings.driver(driver));
         // The readiness probes may still be closing, so retry until three connections are accepted.
-        let mut kept = Vec::new();
+        let mut accepted = Vec::new();
         until("three connections are accepted", || {
             if let Ok(session) = connect(&server, &Handshake::default()) {
-                kept.push(session);
+                accepted.push(session);
             }
-            kept.len() == 3
+            accepted.len() == 3
         });
         assert_eq!(
             connect(&server, &Handshake::default()).expect_err("no session"),
             Received::Closed
         );
-        for session in &mut kept {
+        for session in &mut accepted {
             assert!(session.exists("/", false).is_ok());
         }
-        kept.pop().expect("three were kept").close();
+        accepted.pop().expect("three were kept").close();
         until("a connection slot is free again", || {
             connect(&server, &Handshake::default()).is_ok()
         });
@@ -262,33 +268,40 @@ fn too_many_connections_are_closed_at_once(driver: Driver) {
 }
 
 fn more_outstanding_requests_than_allowed_only_wait(driver: Driver) {
+    const WRITES_PER_SESSION: i32 = 500;
     let server = start(Settings::new().line("globalOutstandingLimit", 10).driver(driver));
     let mut sessions: Vec<Session> = (0..3).map(|_| Session::open(server.address())).collect();
     sessions[0].create("/n", b"", PERSISTENT).expect("a fresh server");
     let set = record::set_data("/n", b"x", ANY_VERSION);
 
     for session in &mut sessions {
-        for _ in 0..500 {
+        for _ in 0..WRITES_PER_SESSION {
             session.send(opcode::SET_DATA, &set);
         }
     }
 
     for session in &mut sessions {
-        for _ in 0..500 {
+        for _ in 0..WRITES_PER_SESSION {
             assert_eq!(session.receive_reply().expect("a reply").err, code::OK);
         }
     }
-    assert_eq!(sessions[0].exists("/n", false).map(|stat| stat.version), Ok(1500));
+    assert_eq!(
+        sessions[0].exists("/n", false).map(|stat| stat.version),
+        Ok(3 * WRITES_PER_SESSION)
+    );
 }
 
 fn a_client_that_does_not_read_does_not_block_others(driver: Driver) {
+    const VALUE_LEN: usize = 900_000;
+    const REQUESTS: usize = 200;
+
     let server = start(Settings::new().driver(driver));
     let mut non_reader = Session::open(server.address());
     non_reader
-        .create("/big", &vec![1; 900_000], PERSISTENT)
+        .create("/big", &vec![1; VALUE_LEN], PERSISTENT)
         .expect("a fresh server");
     let read = record::read("/big", false);
-    for _ in 0..200 {
+    for _ in 0..REQUESTS {
         non_reader.send(opcode::GET_DATA, &read);
     }
 
@@ -300,9 +313,9 @@ fn a_client_that_does_not_read_does_not_block_others(driver: Driver) {
     // When the client finally reads, it gets every reply.
     let length_prefix_len = 4;
     let stat_len = 68;
-    for _ in 0..200 {
+    for _ in 0..REQUESTS {
         let reply = non_reader.receive_reply().expect("a reply");
-        assert_eq!(reply.body.len(), length_prefix_len + 900_000 + stat_len);
+        assert_eq!(reply.body.len(), length_prefix_len + VALUE_LEN + stat_len);
     }
 }
 
@@ -356,11 +369,12 @@ fn the_super_user_passes_every_acl(driver: Driver) {
 }
 
 fn termination_finishes_what_is_in_flight_and_loses_nothing(driver: Driver) {
+    const REQUESTS: i32 = 200;
     let mut server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     session.create("/n", b"", PERSISTENT).expect("a fresh server");
     let set = record::set_data("/n", b"x", ANY_VERSION);
-    for _ in 0..200 {
+    for _ in 0..REQUESTS {
         session.send(opcode::SET_DATA, &set);
     }
 
@@ -380,7 +394,7 @@ fn termination_finishes_what_is_in_flight_and_loses_nothing(driver: Driver) {
     let mut session = session.reattach(server.address()).expect("the session lives on");
     let version = session.exists("/n", false).expect("it was acknowledged").version;
     assert!(
-        (acknowledged..=200).contains(&version),
+        (acknowledged..=REQUESTS).contains(&version),
         "{acknowledged} writes were acknowledged, and {version} are stored"
     );
 }

@@ -30,19 +30,13 @@ fn is_gone(session: &mut Session, path: &str) -> bool {
     session.exists(path, false) == Err(code::NO_NODE)
 }
 
-#[test]
-fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
-    let settings = Settings::new()
-        .line("extendedTypesEnabled", true)
-        .property("znode.container.checkIntervalMs", 100);
-    let mut server = start(settings);
-    let mut session = Session::open(server.address());
-
+/// Creates containers and TTL znodes, with and without children. Only `/short` becomes due without another change.
+fn create_nodes(session: &mut Session) {
     for path in ["/used", "/never-used", "/full"] {
-        create_container(&mut session, path);
+        create_container(session, path);
     }
-    create_ttl(&mut session, "/short", 300);
-    create_ttl(&mut session, "/long", 1_000_000);
+    create_ttl(session, "/short", 300);
+    create_ttl(session, "/long", 1_000_000);
 
     // One transaction creates both, because the parent is due as long as it has no child.
     let both = wire::multi([
@@ -55,12 +49,23 @@ fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
     session
         .exists("/parent/child", false)
         .expect("TTL nodes may have children");
-    session
-        .create("/full/child", b"", PERSISTENT)
-        .expect("containers may have children");
-    session
-        .create("/used/child", b"", PERSISTENT)
-        .expect("containers may have children");
+
+    for path in ["/full/child", "/used/child"] {
+        session
+            .create(path, b"", PERSISTENT)
+            .expect("containers may have children");
+    }
+}
+
+#[test]
+fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
+    let settings = Settings::new()
+        .line("extendedTypesEnabled", true)
+        .property("znode.container.checkIntervalMs", 100);
+    let mut server = start(settings);
+    let mut session = Session::open(server.address());
+
+    create_nodes(&mut session);
 
     session.exists("/used", true).expect("it is there");
     session.delete("/used/child", ANY_VERSION).expect("it is there");

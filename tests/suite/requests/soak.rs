@@ -9,7 +9,7 @@
 //! sets the length.
 
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
@@ -29,9 +29,9 @@ use crate::number;
 
 const MEMORY_MIB: u64 = 256;
 const VOLUME_MIB: u64 = 512;
-const LARGE: usize = 1_000_000;
+const LARGE_VALUE_LEN: usize = 1_000_000;
 /// The value of `zk_writes_refused` at the data limit.
-const DATA_LIMIT: i64 = 5;
+const REFUSED_AT_DATA_LIMIT: i64 = 5;
 /// The interval at which the well-behaved client writes, and at which the memory is read.
 const INTERVAL: Duration = Duration::from_millis(20);
 
@@ -50,7 +50,7 @@ const MANY_SMALL: Leak = Leak {
 };
 const FEW_LARGE: Leak = Leak {
     name_len: 20,
-    value_len: LARGE,
+    value_len: LARGE_VALUE_LEN,
     batch: 1,
 };
 
@@ -61,22 +61,15 @@ fn leaks_cost_no_member_its_memory_and_no_other_client_its_lock() {
     let mut owner = ensemble.session(leader);
     owner.create("/counter", b"", PERSISTENT).expect("it is new");
 
-    let mut holder = Command::new(binary());
-    holder.args(["lock", "/lock", "--server", &ensemble.member(leader).connect_string()]);
-    holder
-        .args(["--", "sh", "-c", "echo held && exec cat >/dev/null"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped());
-    let mut holder = holder.spawn().expect("the binary exists");
-    assert_eq!(first_line(&mut holder), "held\n");
+    let mut holder = spawn_lock_holder(ensemble.member(leader));
     let first_zxid = owner.last_zxid;
 
     let rounds = number("RINGKEEPER_SOAK_ROUNDS", 1) as usize;
     let peaks_mib = thread::scope(|scope| {
-        let (running, ended) = channel();
+        let (stop_sender, stop_receiver) = channel();
         let ensemble = &ensemble;
         let owner = &mut owner;
-        let watching = scope.spawn(move || write_and_watch_memory(ensemble, owner, &ended));
+        let watching = scope.spawn(move || write_and_watch_memory(ensemble, owner, &stop_receiver));
         for round in 0..rounds {
             let member = ensemble.member((leader + round) % 3);
             leak_znodes(member, MANY_SMALL);
@@ -84,7 +77,7 @@ fn leaks_cost_no_member_its_memory_and_no_other_client_its_lock() {
             leak_sessions(member, 2000 * (round + 1));
             leak_znodes(member, FEW_LARGE);
         }
-        drop(running);
+        drop(stop_sender);
         watching.join().expect("the well-behaved client has not failed")
     });
 
@@ -116,10 +109,22 @@ fn start() -> Ensemble {
     ensemble
 }
 
-/// Writes until `ended` is disconnected. Returns the peak of each member's anonymous memory in MiB.
-fn write_and_watch_memory(ensemble: &Ensemble, session: &mut Session, ended: &Receiver<()>) -> [u64; 3] {
+/// Starts `ringkeeper lock`, and waits until it has the lock. It holds the lock until its standard input is closed.
+fn spawn_lock_holder(member: &Server) -> Child {
+    let mut command = Command::new(binary());
+    command.args(["lock", "/lock", "--server", &member.connect_string()]);
+    command.args(["--", "sh", "-c", "echo held && exec cat >/dev/null"]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+
+    let mut holder = command.spawn().expect("the binary exists");
+    assert_eq!(first_line(&mut holder), "held\n");
+    holder
+}
+
+/// Writes until `stop_receiver` is disconnected. Returns the peak of each member's anonymous memory in MiB.
+fn write_and_watch_memory(ensemble: &Ensemble, session: &mut Session, stop_receiver: &Receiver<()>) -> [u64; 3] {
     let mut peaks_mib = [0; 3];
-    while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+    while stop_receiver.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
         session
             .set("/counter", b"", ANY_VERSION)
             .expect("a write that adds no data is accepted");
@@ -154,7 +159,7 @@ fn leak_znodes(member: &Server, leak: Leak) {
     let mut session = Session::open(member.address());
     let value = vec![7; leak.value_len];
     session
-        .create("/leak", &vec![7; LARGE], PERSISTENT)
+        .create("/leak", &vec![7; LARGE_VALUE_LEN], PERSISTENT)
         .expect("the last leak is gone");
     let prefix = format!("/leak/{}", "n".repeat(leak.name_len - SEQUENCE_NUMBER_LEN));
     let mut count = 0;
@@ -166,7 +171,7 @@ fn leak_znodes(member: &Server, leak: Leak) {
     }
 
     until("the refusal is visible", || {
-        metric(member.address(), "zk_writes_refused") == DATA_LIMIT
+        metric(member.address(), "zk_writes_refused") == REFUSED_AT_DATA_LIMIT
     });
     let status = ringkeeper(member, &["status"]);
     assert!(
@@ -175,7 +180,7 @@ fn leak_znodes(member: &Server, leak: Leak) {
     );
     for _ in 0..VOLUME_MIB {
         session
-            .set("/leak", &vec![8; LARGE], ANY_VERSION)
+            .set("/leak", &vec![8; LARGE_VALUE_LEN], ANY_VERSION)
             .expect("the volume frees itself");
     }
     session.close();

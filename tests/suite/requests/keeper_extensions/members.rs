@@ -20,7 +20,7 @@ fn settings() -> ensemble::Settings {
 #[test]
 fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
     let settings = settings()
-        .property(SETTING, "all")
+        .property(EXTENSIONS_KEY, "all")
         .line("localSessionsEnabled", true)
         .line("localSessionsUpgradingEnabled", true);
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
@@ -28,7 +28,7 @@ fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
 
     let mut session = open(ensemble.address(1));
     check_multis(&mut session);
-    let through_java = batch([numbered(REMOVE_RECURSIVE, "/a", 1)]);
+    let through_java = multi([remove_recursive("/a", 1)]);
     assert_eq!(
         ensemble.session(JAVA).call(opcode::MULTI, &through_java),
         Err(code::MARSHALLING_ERROR)
@@ -48,7 +48,7 @@ fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
     let mut session = ensemble.wait_for("a session", |ensemble| {
         Session::handshake(ensemble.address(1), &Default::default()).ok()
     });
-    assert_eq!(data(&mut session, FLAGS), Ok(READS.into()));
+    assert_eq!(get_data(&mut session, FLAGS_PATH), Ok(READ_FLAGS.into()));
     assert_eq!(session.exists("/lost", false), Err(code::NO_NODE));
 }
 
@@ -56,7 +56,7 @@ fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
 fn the_proxy_moves_a_session_only_to_a_member_with_its_extensions() {
     let mut ensemble = Ensemble::prepare(&vec![under_test(); 3], settings());
     for (member, offered) in ["all", "all", "reads"].into_iter().enumerate() {
-        ensemble.change_settings(member, |settings| settings.line(SETTING, offered));
+        ensemble.change_settings(member, |settings| settings.line(EXTENSIONS_KEY, offered));
         ensemble.spawn(member);
     }
     ensemble.wait_until_all_serve();
@@ -66,7 +66,7 @@ fn the_proxy_moves_a_session_only_to_a_member_with_its_extensions() {
     });
 
     let mut sessions: Vec<Session> = (0..12).map(|_| Session::open(proxy.address())).collect();
-    sessions.retain_mut(|session| data(session, FLAGS) == Ok(ALL.into()));
+    sessions.retain_mut(|session| get_data(session, FLAGS_PATH) == Ok(ALL_FLAGS.into()));
     let id = format!("sid={:#x},", sessions[0].id());
     let on_second = four_letter::ask(ensemble.address(1), "cons").unwrap().contains(&id);
     let member = if on_second { 1 } else { 0 };

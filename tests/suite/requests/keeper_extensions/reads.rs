@@ -11,9 +11,12 @@ use super::*;
 use crate::command_line::commands::binary;
 
 const VALUE_LEN: usize = 1_000_000;
+const CONNECTION_MEMORY_MIB: usize = 32;
+/// A reply with this many values exceeds that memory, and the socket buffers.
+const STREAMED_READS: usize = 60;
 
 /// Decodes the reply to a filtered list. Returns the names, and the znode's number of children.
-fn names(record: &[u8]) -> (Vec<String>, i32) {
+fn decode_list(record: &[u8]) -> (Vec<String>, i32) {
     let mut reader = Reader::new(record);
     let names = reader.vector(Reader::string).flatten().expect("a list");
     let stat = Stat::read(&mut reader).expect("a stat");
@@ -24,17 +27,14 @@ fn names(record: &[u8]) -> (Vec<String>, i32) {
 fn create_values(session: &mut Session, count: usize) -> Vec<String> {
     let mut paths = Vec::new();
     for _ in 0..count {
-        paths.push(
-            session
-                .create("/v", &vec![7; VALUE_LEN], PERSISTENT_SEQUENTIAL)
-                .expect("it serves"),
-        );
+        let path = session.create("/v", &vec![7; VALUE_LEN], PERSISTENT_SEQUENTIAL);
+        paths.push(path.expect("it serves"));
     }
     paths
 }
 
-/// Returns the reply that a multiRead of `reads` must get now.
-fn one_by_one(session: &mut Session, reads: &[Op]) -> Vec<u8> {
+/// Sends `reads` one by one, and returns the reply that a multiRead of them must get now.
+fn expected_multi_reply(session: &mut Session, reads: &[Op]) -> Vec<u8> {
     let mut results = Vec::new();
     for (op, request) in reads {
         results.push(match session.call(*op, request) {
@@ -42,13 +42,13 @@ fn one_by_one(session: &mut Session, reads: &[Op]) -> Vec<u8> {
             Err(code) => ((*op, Vec::new()), code),
         });
     }
-    with_codes(results)
+    multi_with_codes(results)
 }
 
 /// Sends a multiRead whose reply exceeds the socket buffers, and reads its length. Returns a buffer for the rest.
 fn begin_streaming(session: &mut Session, reads: &[Op]) -> Vec<u8> {
     let mut len = [0; 4];
-    session.send(opcode::MULTI_READ, &batch(reads.to_vec()));
+    session.send(opcode::MULTI_READ, &multi(reads.to_vec()));
     session
         .connection()
         .stream()
@@ -63,13 +63,10 @@ fn a_list_is_filtered_by_the_owners_of_the_children() {
     let mut session = open(server.address());
     add_children(&mut session, "/p", 3000);
     session.create("/p/owned", b"", EPHEMERAL).unwrap();
-    call(
-        &mut session,
-        create(opcode::CREATE_CONTAINER, "/p/container", CONTAINER),
-    )
-    .unwrap();
+    let container = create(opcode::CREATE_CONTAINER, "/p/container", CONTAINER);
+    call(&mut session, container).unwrap();
 
-    let mut list = |filter| names(&call(&mut session, filtered("/p", filter)).unwrap());
+    let mut list = |filter| decode_list(&call(&mut session, filtered_list("/p", filter)).unwrap());
     let (all, _) = list(LIST_ALL);
     assert_eq!(all.len(), 3002);
     let (persistent, _) = list(LIST_PERSISTENT);
@@ -85,7 +82,7 @@ fn a_list_is_filtered_by_the_owners_of_the_children() {
     assert_eq!(session.events.pop_front().map(|event| event.path), Some("/p".into()));
 
     set_permissions(&mut session, "/p/1", NO_PERMISSIONS);
-    let mut error_of = |filter| call(&mut session, filtered("/p", filter)).err();
+    let mut error_of = |filter| call(&mut session, filtered_list("/p", filter)).err();
     let unknown_filter = 3;
     assert_eq!(error_of(LIST_ALL), None);
     assert_eq!(error_of(LIST_EPHEMERAL), Some(code::NO_AUTH));
@@ -108,10 +105,10 @@ fn each_result_of_a_multi_read_is_that_of_the_single_read() {
             opcode::GET_CHILDREN2,
         ];
         let plain_reads = ops.map(|op| read(op, path));
-        let lists = [LIST_ALL, LIST_PERSISTENT, LIST_EPHEMERAL].map(|filter| filtered(path, filter));
+        let lists = [LIST_ALL, LIST_PERSISTENT, LIST_EPHEMERAL].map(|filter| filtered_list(path, filter));
         for reads in [plain_reads.to_vec(), lists.to_vec()] {
-            let expected = one_by_one(&mut session, &reads);
-            assert_eq!(session.call(opcode::MULTI_READ, &batch(reads)), Ok(expected), "{path}");
+            let expected = expected_multi_reply(&mut session, &reads);
+            assert_eq!(session.call(opcode::MULTI_READ, &multi(reads)), Ok(expected), "{path}");
         }
     }
 }
@@ -122,9 +119,9 @@ fn only_a_multi_read_may_exceed_the_request_limit() {
     let proxy = Proxy::start(binary(), &[server.address()], &[]);
     for address in [server.address(), proxy.address()] {
         let reads = repeat_n(read(opcode::EXISTS, "/none"), 100_000);
-        let reply = open(address).call(opcode::MULTI_READ, &batch(reads));
+        let reply = open(address).call(opcode::MULTI_READ, &multi(reads));
         let no_node = ((opcode::EXISTS, Vec::new()), code::NO_NODE);
-        assert!(reply == Ok(with_codes(repeat_n(no_node, 100_000))));
+        assert!(reply == Ok(multi_with_codes(repeat_n(no_node, 100_000))));
 
         let too_long = [
             (open(address), 1 << 20, opcode::MULTI),
@@ -142,7 +139,7 @@ fn only_a_multi_read_may_exceed_the_request_limit() {
 
 #[test]
 fn a_reply_above_all_memory_limits_has_one_state_and_keeps_its_place() {
-    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32));
+    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", CONNECTION_MEMORY_MIB));
     let proxy = Proxy::start(binary(), &[server.address()], &["--max-buffer-bytes", "16MiB"]);
     for address in [server.address(), proxy.address()] {
         let mut session = open(address);
@@ -151,28 +148,33 @@ fn a_reply_above_all_memory_limits_has_one_state_and_keeps_its_place() {
 
         session.set("/p", &vec![7; VALUE_LEN], ANY_VERSION).unwrap();
         session.exists("/p", true).unwrap();
-        let mut reads = vec![read(opcode::GET_DATA, "/p"); 60];
-        reads.extend([filtered("/p", LIST_ALL), filtered("/p", LIST_PERSISTENT)]);
-        let expected = one_by_one(&mut session, &reads);
+        let mut reads = vec![read(opcode::GET_DATA, "/p"); STREAMED_READS];
+        reads.extend([filtered_list("/p", LIST_ALL), filtered_list("/p", LIST_PERSISTENT)]);
+        let expected = expected_multi_reply(&mut session, &reads);
 
-        let mut rest = begin_streaming(&mut session, &reads);
-        let later = session.send(opcode::AUTH, &digest_auth());
-        call(&mut writer, numbered(REMOVE_RECURSIVE, "/p", 2)).unwrap();
+        let mut reply = begin_streaming(&mut session, &reads);
+        let later_xid = session.send(opcode::AUTH, &digest_auth());
+        call(&mut writer, remove_recursive("/p", 2)).unwrap();
 
-        session.connection().stream().read_exact(&mut rest).unwrap();
-        assert!(Reply::decode(&rest).unwrap().body == expected);
-        assert_eq!(session.receive_reply().unwrap().xid, later);
+        session.connection().stream().read_exact(&mut reply).unwrap();
+        assert!(Reply::decode(&reply).unwrap().body == expected);
+        assert_eq!(session.receive_reply().unwrap().xid, later_xid);
         assert_eq!(session.events.len(), 1);
     }
 }
 
 #[test]
 fn a_client_that_stops_reading_cannot_keep_old_values_in_memory() {
-    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32).logged());
+    let server = start(
+        Settings::new()
+            .line("ringkeeper.connectionMemoryMb", CONNECTION_MEMORY_MIB)
+            .logged(),
+    );
     let mut session = open(server.address());
     let mut writer = open(server.address());
     let paths = create_values(&mut writer, 10);
-    let too_long = batch(repeat_n(read(opcode::GET_DATA, &paths[0]), 2200));
+    // The length of this reply would not fit in the 31 bits of a frame's prefix.
+    let too_long = multi(repeat_n(read(opcode::GET_DATA, &paths[0]), 2200));
     assert_eq!(
         session.call(opcode::MULTI_READ, &too_long),
         Err(code::MARSHALLING_ERROR)
@@ -181,30 +183,30 @@ fn a_client_that_stops_reading_cannot_keep_old_values_in_memory() {
     let reads: Vec<Op> = paths
         .iter()
         .cycle()
-        .take(60)
+        .take(STREAMED_READS)
         .map(|path| read(opcode::GET_DATA, path))
         .collect();
-    let mut rest = begin_streaming(&mut session, &reads);
+    let mut reply = begin_streaming(&mut session, &reads);
     for path in &paths {
         writer.delete(path, ANY_VERSION).unwrap();
     }
     server.wait_for_log("too much data has changed");
-    assert!(session.connection().stream().read_exact(&mut rest).is_err());
+    assert!(session.connection().stream().read_exact(&mut reply).is_err());
 }
 
 /// Regression: the old values of all znodes were kept, and their size closed the connection.
 #[test]
 fn writes_to_other_subtrees_do_not_end_a_streamed_reply() {
-    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32));
+    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", CONNECTION_MEMORY_MIB));
     let mut session = open(server.address());
     let mut writer = open(server.address());
     let paths = create_values(&mut writer, 11);
 
-    let mut rest = begin_streaming(&mut session, &vec![read(opcode::GET_DATA, &paths[0]); 60]);
+    let mut reply = begin_streaming(&mut session, &vec![read(opcode::GET_DATA, &paths[0]); STREAMED_READS]);
     for path in &paths {
         writer.delete(path, ANY_VERSION).unwrap();
     }
-    session.connection().stream().read_exact(&mut rest).unwrap();
+    session.connection().stream().read_exact(&mut reply).unwrap();
 }
 
 /// Regression: the proxy began to move the session, and had to close the connection.
@@ -214,13 +216,13 @@ fn the_proxy_finishes_a_streamed_reply_of_a_member_that_has_paused() {
     let proxy = Proxy::start(binary(), &[server.address()], &["--max-buffer-bytes", "16MiB"]);
     let mut session = open(proxy.address());
     session.create("/v", &vec![7; VALUE_LEN], PERSISTENT).unwrap();
-    let mut rest = begin_streaming(&mut session, &vec![read(opcode::GET_DATA, "/v"); 60]);
+    let mut reply = begin_streaming(&mut session, &vec![read(opcode::GET_DATA, "/v"); STREAMED_READS]);
 
     server.send_signal("STOP");
     proxy.wait_for("the member is silent", |proxy| {
         proxy.sum("member_status", "silent") == 1
     });
     server.send_signal("CONT");
-    session.connection().stream().read_exact(&mut rest).unwrap();
+    session.connection().stream().read_exact(&mut reply).unwrap();
     session.delete("/v", 0).unwrap();
 }

@@ -14,26 +14,27 @@ const ADMIN: i32 = 16;
 pub fn check_multis(session: &mut Session) {
     add_children(session, "/m", 3000);
     let failing = [
-        numbered(REMOVE_RECURSIVE, "/m", 3001),
-        numbered(CHECK_NOT_EXISTS, "/", ANY_VERSION),
-        numbered(opcode::CHECK, "/", ANY_VERSION),
+        remove_recursive("/m", 3001),
+        path_op(CHECK_NOT_EXISTS, "/", ANY_VERSION),
+        path_op(opcode::CHECK, "/", ANY_VERSION),
     ];
     assert_eq!(
-        session.call(opcode::MULTI, &batch(failing)),
-        Ok(errors(&[code::OK, code::NODE_EXISTS, code::RUNTIME_INCONSISTENCY]))
+        session.call(opcode::MULTI, &multi(failing)),
+        Ok(error_reply(&[code::OK, code::NODE_EXISTS, code::RUNTIME_INCONSISTENCY]))
     );
 
+    // Each operation is listed with its expected result.
     let ops = [
         (create(CREATE_IF_NOT_EXISTS, "/m", PERSISTENT), path("/m")),
         (create(CREATE_IF_NOT_EXISTS, "/m/0/new", EPHEMERAL), path("/m/0/new")),
-        (numbered(opcode::DELETE, "/m/1", ANY_VERSION), Vec::new()),
-        (numbered(REMOVE_RECURSIVE, "/m", 3001), Vec::new()),
-        (numbered(CHECK_NOT_EXISTS, "/m/0", ANY_VERSION), Vec::new()),
+        (path_op(opcode::DELETE, "/m/1", ANY_VERSION), Vec::new()),
+        (remove_recursive("/m", 3001), Vec::new()),
+        (path_op(CHECK_NOT_EXISTS, "/m/0", ANY_VERSION), Vec::new()),
         (create(opcode::CREATE, "/m", PERSISTENT), path("/m")),
-        (numbered(opcode::DELETE, "/m", 0), Vec::new()),
+        (path_op(opcode::DELETE, "/m", 0), Vec::new()),
     ];
-    let expected = batch(ops.clone().map(|((op, _), result)| (op, result)));
-    let request = batch(ops.map(|(request, _)| request));
+    let expected = multi(ops.clone().map(|((op, _), result)| (op, result)));
+    let request = multi(ops.map(|(request, _)| request));
     assert_eq!(session.call(opcode::MULTI, &request), Ok(expected));
 }
 
@@ -65,8 +66,8 @@ fn single_writes_have_keepers_results_and_are_audited() {
     let server = start(Settings::new().line("audit.enable", true).logged());
     let mut session = open(server.address());
     for (request, result) in [
-        (numbered(CHECK_NOT_EXISTS, "/a/b", 0), Ok(Vec::new())),
-        (numbered(REMOVE_RECURSIVE, "/a/b", 0), Ok(Vec::new())),
+        (path_op(CHECK_NOT_EXISTS, "/a/b", 0), Ok(Vec::new())),
+        (remove_recursive("/a/b", 0), Ok(Vec::new())),
         (create(CREATE_IF_NOT_EXISTS, "/a/b", PERSISTENT), Err(code::NO_NODE)),
         (
             create(CREATE_IF_NOT_EXISTS, "/a", PERSISTENT_SEQUENTIAL),
@@ -75,11 +76,11 @@ fn single_writes_have_keepers_results_and_are_audited() {
         (create(CREATE_IF_NOT_EXISTS, "/a", PERSISTENT), Ok(path("/a"))),
         (create(CREATE_IF_NOT_EXISTS, "/a", EPHEMERAL), Ok(path("/a"))),
         (create(CREATE_IF_NOT_EXISTS, "/a/b", PERSISTENT), Ok(path("/a/b"))),
-        (numbered(CHECK_NOT_EXISTS, "/a", 0), Err(code::NODE_EXISTS)),
-        (numbered(CHECK_NOT_EXISTS, "/a", 1), Ok(Vec::new())),
+        (path_op(CHECK_NOT_EXISTS, "/a", 0), Err(code::NODE_EXISTS)),
+        (path_op(CHECK_NOT_EXISTS, "/a", 1), Ok(Vec::new())),
         ((REMOVE_RECURSIVE, path("/a")), Err(code::MARSHALLING_ERROR)),
-        (numbered(REMOVE_RECURSIVE, "/a", 1), Err(code::NOT_EMPTY)),
-        (numbered(REMOVE_RECURSIVE, "/a", NO_LIMIT), Ok(Vec::new())),
+        (remove_recursive("/a", 1), Err(code::NOT_EMPTY)),
+        (remove_recursive("/a", NO_LIMIT), Ok(Vec::new())),
     ] {
         assert_eq!(call(&mut session, request.clone()), result, "{request:?}");
     }
@@ -110,14 +111,14 @@ fn an_existing_ancestor_in_a_multi_needs_no_permission() {
 
     let mut create_all = |paths: [&str; 3]| {
         let creates = paths.map(|path| create(CREATE_IF_NOT_EXISTS, path, PERSISTENT));
-        session.call(opcode::MULTI, &batch(creates))
+        session.call(opcode::MULTI, &multi(creates))
     };
     let allowed = ["/a", "/a/0", "/a/0/b"];
     let results = allowed.map(|created| (CREATE_IF_NOT_EXISTS, path(created)));
-    assert_eq!(create_all(allowed), Ok(batch(results)));
+    assert_eq!(create_all(allowed), Ok(multi(results)));
     assert_eq!(
         create_all(["/a", "/a/1", "/a/1/b"]),
-        Ok(errors(&[code::OK, code::NO_AUTH, code::RUNTIME_INCONSISTENCY]))
+        Ok(error_reply(&[code::OK, code::NO_AUTH, code::RUNTIME_INCONSISTENCY]))
     );
     assert_eq!(
         call(&mut session, create(CREATE_IF_NOT_EXISTS, "/a", PERSISTENT)),
@@ -132,39 +133,32 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
     let mut session = open(server.address());
     create_large_subtree(&mut session);
 
-    let drop_if = |path, version| {
-        batch([
-            numbered(opcode::CHECK, path, version),
-            numbered(REMOVE_RECURSIVE, "/q", NO_LIMIT),
-        ])
-    };
+    let remove_if_version =
+        |path, version| multi([path_op(opcode::CHECK, path, version), remove_recursive("/q", NO_LIMIT)]);
     for (request, code) in [
-        (drop_if("/q/19/0", 1), code::BAD_VERSION),
-        (drop_if("/none", 0), code::NO_NODE),
+        (remove_if_version("/q/19/0", 1), code::BAD_VERSION),
+        (remove_if_version("/none", 0), code::NO_NODE),
     ] {
         assert_eq!(
             session.call(opcode::MULTI, &request),
-            Ok(errors(&[code, code::RUNTIME_INCONSISTENCY]))
+            Ok(error_reply(&[code, code::RUNTIME_INCONSISTENCY]))
         );
     }
+    assert_eq!(call(&mut session, remove_recursive("/q", 10_000)), Err(code::NOT_EMPTY));
     assert_eq!(
-        call(&mut session, numbered(REMOVE_RECURSIVE, "/q", 10_000)),
-        Err(code::NOT_EMPTY)
-    );
-    assert_eq!(
-        call(&mut session, numbered(REMOVE_RECURSIVE, "/", NO_LIMIT)),
+        call(&mut session, remove_recursive("/", NO_LIMIT)),
         Err(code::BAD_ARGUMENTS)
     );
 
     // The first batch must wait for this write, which forbids it.
     server.send_signal("STOP");
-    session.send(opcode::SET_ACL, &permissions("/", ADMIN));
-    session.send(opcode::MULTI, &drop_if("/q", 0));
+    session.send(opcode::SET_ACL, &set_acl_request("/", ADMIN));
+    session.send(opcode::MULTI, &remove_if_version("/q", 0));
     server.send_signal("CONT");
     session.receive_reply().expect("setACL is answered");
     assert_eq!(
         session.receive_reply().unwrap().body,
-        errors(&[code::OK, code::NO_AUTH])
+        error_reply(&[code::OK, code::NO_AUTH])
     );
     set_permissions(&mut session, "/", ALL_PERMISSIONS);
     assert_eq!(
@@ -172,10 +166,10 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
         Ok(2020_i32.to_be_bytes().into())
     );
 
-    session.send(opcode::MULTI, &drop_if("/q/19/0", 0));
+    session.send(opcode::MULTI, &remove_if_version("/q/19/0", 0));
     session.send(opcode::CREATE, &record::create("/q", b"new", PERSISTENT));
-    let dropped = batch([(opcode::CHECK, Vec::new()), (REMOVE_RECURSIVE, Vec::new())]);
-    assert_eq!(session.receive_reply().unwrap().body, dropped);
+    let removed = multi([(opcode::CHECK, Vec::new()), (REMOVE_RECURSIVE, Vec::new())]);
+    assert_eq!(session.receive_reply().unwrap().body, removed);
     assert_eq!(session.receive_reply().unwrap().body, path("/q"));
 }
 
@@ -190,7 +184,7 @@ fn a_long_recursive_delete_keeps_its_place_fires_watches_and_survives_a_crash() 
     let requests = [
         (create(opcode::CREATE, "/t/0/before", PERSISTENT), code::OK),
         (read(opcode::EXISTS, "/t/1"), code::OK),
-        (numbered(REMOVE_RECURSIVE, "/t", 10_000), code::OK),
+        (remove_recursive("/t", 10_000), code::OK),
         (read(opcode::EXISTS, "/t/1"), code::NO_NODE),
         (create(opcode::CREATE, "/t", PERSISTENT), code::OK),
     ];
@@ -200,9 +194,10 @@ fn a_long_recursive_delete_keeps_its_place_fires_watches_and_survives_a_crash() 
         expected_replies.push((xid, err));
     }
 
-    for expected in expected_replies {
+    for (xid, err) in expected_replies {
         let reply = session.receive_reply().unwrap();
-        assert_eq!((reply.xid, reply.err), expected);
+        assert_eq!(reply.xid, xid);
+        assert_eq!(reply.err, err);
     }
     let notified: Vec<&str> = session.events.iter().map(|event| &*event.path).collect();
     assert_eq!(notified, ["/t/5", "/t"]);
@@ -220,7 +215,7 @@ fn pruning_ends_with_its_connection() {
     create_large_subtree(&mut session);
 
     server.send_signal("STOP");
-    let (op, request) = numbered(REMOVE_RECURSIVE, "/q", NO_LIMIT);
+    let (op, request) = remove_recursive("/q", NO_LIMIT);
     session.send(op, &request);
     drop(session);
     server.send_signal("CONT");

@@ -15,6 +15,8 @@ use crate::start;
 
 /// The type of the watch notification for changed children.
 const CHILDREN_CHANGED: i32 = 4;
+/// The timeout of sessions whose expiry a test waits for.
+const SHORT_TIMEOUT_MS: i32 = 4000;
 
 on_each_driver!(
     the_answer_to_a_handshake_depends_on_the_read_only_byte,
@@ -31,24 +33,36 @@ on_each_driver!(
 
 fn the_answer_to_a_handshake_depends_on_the_read_only_byte(driver: Driver) {
     let server = start(Settings::new().driver(driver));
-    let new = connect(&server, &Handshake::default()).expect("a session").granted;
-    assert_eq!(new.protocol_version, 0);
-    assert_eq!(new.timeout_ms, TIMEOUT_MS);
-    assert_eq!(new.read_only, Some(0));
+    let response = connect(&server, &Handshake::default()).expect("a session").granted;
+    assert_eq!(response.protocol_version, 0);
+    assert_eq!(response.timeout_ms, TIMEOUT_MS);
+    assert_eq!(response.read_only, Some(0));
 
-    let old = Handshake {
+    let without_read_only_byte = Handshake {
         read_only: None,
         protocol_version: 7,
         ..Handshake::default()
     };
-    assert_eq!(connect(&server, &old).expect("a session").granted.read_only, None);
+    assert_eq!(
+        connect(&server, &without_read_only_byte)
+            .expect("a session")
+            .granted
+            .read_only,
+        None
+    );
 
-    let null = Handshake {
+    let read_only_with_null_password = Handshake {
         password: None,
         read_only: Some(true),
         ..Handshake::default()
     };
-    assert_eq!(connect(&server, &null).expect("a session").granted.read_only, Some(0));
+    assert_eq!(
+        connect(&server, &read_only_with_null_password)
+            .expect("a session")
+            .granted
+            .read_only,
+        Some(0)
+    );
 }
 
 fn session_ids_count_up_and_their_passwords_follow_from_them(driver: Driver) {
@@ -69,6 +83,7 @@ fn timeouts_are_clamped_on_every_attach(driver: Driver) {
         .line("maxSessionTimeout", -1)
         .line("tickTime", 2000);
     let server = start(settings.driver(driver));
+    // The default bounds are 2 and 20 ticks.
     for (requested, granted) in [
         (0, 4000),
         (-9, 4000),
@@ -83,33 +98,39 @@ fn timeouts_are_clamped_on_every_attach(driver: Driver) {
         let session = connect(&server, &handshake).expect("a session");
         assert_eq!(session.granted.timeout_ms, granted, "asked for {requested}");
 
-        let again = Handshake {
+        let resume = Handshake {
             session_id: session.id(),
             password: Some(session.granted.password.clone()),
             timeout_ms: 7777,
             ..Handshake::default()
         };
-        let resumed = connect(&server, &again).expect("the same session");
+        let resumed = connect(&server, &resume).expect("the same session");
         assert_eq!(resumed.granted.timeout_ms, 7777);
     }
 }
 
 fn a_client_that_has_seen_a_later_zxid_is_refused(driver: Driver) {
     let server = start(Settings::new().driver(driver));
-    let future = Handshake {
+    let ahead_of_server = Handshake {
         last_zxid_seen: 0x1_0000,
         ..Handshake::default()
     };
-    assert_eq!(connect(&server, &future).expect_err("no session"), Received::Closed);
+    assert_eq!(
+        connect(&server, &ahead_of_server).expect_err("no session"),
+        Received::Closed
+    );
 
     let session = Session::open(server.address());
-    let future = Handshake {
+    let ahead_of_server = Handshake {
         session_id: session.id(),
         password: Some(session.granted.password.clone()),
         last_zxid_seen: i64::MAX,
         ..Handshake::default()
     };
-    assert_eq!(connect(&server, &future).expect_err("no answer"), Received::Closed);
+    assert_eq!(
+        connect(&server, &ahead_of_server).expect_err("no answer"),
+        Received::Closed
+    );
 
     let mut session = session.reattach(server.address()).expect("the session lives on");
     assert!(session.exists("/", false).is_ok());
@@ -120,12 +141,13 @@ fn unknown_sessions_and_wrong_passwords_are_refused(driver: Driver) {
     let session = Session::open(server.address());
     let id = session.id();
     let password = session.granted.password.clone();
-    let wrong: Vec<u8> = password.iter().map(|byte| byte ^ 0x80).collect();
-    let unknown = wire::session_password(id + 1_000_000).to_vec();
+    let wrong_password: Vec<u8> = password.iter().map(|byte| byte ^ 0x80).collect();
+    let unknown_id = id + 1_000_000;
+    let unknown_password = wire::session_password(unknown_id).to_vec();
 
     for (session_id, password) in [
-        (id + 1_000_000, unknown),
-        (id, wrong),
+        (unknown_id, unknown_password),
+        (id, wrong_password),
         (id, vec![0; PASSWORD_LEN]),
         (id, vec![]),
         (-1, password),
@@ -208,14 +230,14 @@ fn close_session_is_answered_before_the_connection_closes(driver: Driver) {
         [(NODE_DELETED, "/e1", reply.zxid), (CHILDREN_CHANGED, "/", reply.zxid)],
         "both events must come from one transaction, in any order"
     );
-    let gone = session.reattach(server.address()).expect("a refusal is an answer");
-    assert_eq!(gone.granted.timeout_ms, 0);
+    let refused = session.reattach(server.address()).expect("a refusal is an answer");
+    assert_eq!(refused.granted.timeout_ms, 0);
 }
 
 fn sessions_expire_after_silence_and_not_before(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let handshake = Handshake {
-        timeout_ms: 4000,
+        timeout_ms: SHORT_TIMEOUT_MS,
         ..Handshake::default()
     };
     let mut silent = connect(&server, &handshake).expect("a session");
@@ -230,7 +252,7 @@ fn sessions_expire_after_silence_and_not_before(driver: Driver) {
         watcher.exists("/silent", false) == Err(code::NO_NODE)
     });
     assert!(
-        touched.elapsed() >= Duration::from_millis(4000),
+        touched.elapsed() >= Duration::from_millis(SHORT_TIMEOUT_MS as u64),
         "it expired after {:?}",
         touched.elapsed()
     );
@@ -246,7 +268,7 @@ fn sessions_expire_after_silence_and_not_before(driver: Driver) {
 fn sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it(driver: Driver) {
     let mut server = start(Settings::new().driver(driver));
     let handshake = Handshake {
-        timeout_ms: 4000,
+        timeout_ms: SHORT_TIMEOUT_MS,
         ..Handshake::default()
     };
     let mut lost = connect(&server, &handshake).expect("a session");
@@ -257,7 +279,10 @@ fn sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it(driver: Dri
     server.kill();
     server.restart();
     let mut kept = kept.reattach(server.address()).expect("an answer");
-    assert_eq!(kept.granted.timeout_ms, 4000, "the session must survive the crash");
+    assert_eq!(
+        kept.granted.timeout_ms, SHORT_TIMEOUT_MS,
+        "the session must survive the crash"
+    );
 
     until("the abandoned session expires", || {
         kept.exists("/lost", false) == Err(code::NO_NODE)

@@ -26,11 +26,19 @@ fn create_private(server: &Server, paths: &[&str]) -> Session {
     owner
 }
 
-/// Restores data, exists and child watches, for a client that has seen no change.
-fn set_watches(session: &mut Session, lists: [&[&str]; 3]) {
+/// The paths in a setWatches request.
+#[derive(Clone, Copy, Default)]
+struct Watches<'a> {
+    data: &'a [&'a str],
+    exist: &'a [&'a str],
+    child: &'a [&'a str],
+}
+
+/// Restores the watches of a client that has seen no change.
+fn set_watches(session: &mut Session, watches: Watches<'_>) {
     let last_zxid = 0;
     let mut request = Writer::new().long(last_zxid);
-    for paths in lists {
+    for paths in [watches.data, watches.exist, watches.child] {
         request = request.int(length(paths.len()));
         for path in paths {
             request = request.string(path);
@@ -55,7 +63,12 @@ fn missed_events_wait_for_an_identity_that_may_read_the_znode() {
     owner.create("/open", b"", PERSISTENT).expect("it is new");
 
     let mut session = Session::open(server.address());
-    set_watches(&mut session, [&["/a", "/a", "/open", "/gone"], &["/b"], &["/c"]]);
+    let watches = Watches {
+        data: &["/a", "/a", "/open", "/gone"],
+        exist: &["/b"],
+        child: &["/c"],
+    };
+    set_watches(&mut session, watches);
     assert_events(&mut session, &[(DATA_CHANGED, "/open"), (DELETED, "/gone")]);
     log_in(&mut session, "stranger");
     assert_events(&mut session, &[]);
@@ -68,7 +81,11 @@ fn missed_events_wait_for_an_identity_that_may_read_the_znode() {
 
     log_in(&mut session, "another");
     assert_events(&mut session, &[]);
-    set_watches(&mut session, [&[], &["/b"], &[]]);
+    let watches = Watches {
+        exist: &["/b"],
+        ..Watches::default()
+    };
+    set_watches(&mut session, watches);
     assert_events(&mut session, &[(CREATED, "/b")]);
 }
 
@@ -77,7 +94,11 @@ fn a_znode_that_is_deleted_before_the_client_authenticates_is_reported_as_delete
     let server = start(Settings::new());
     let mut owner = create_private(&server, &["/a"]);
     let mut session = Session::open(server.address());
-    set_watches(&mut session, [&["/a"], &[], &[]]);
+    let watches = Watches {
+        data: &["/a"],
+        ..Watches::default()
+    };
+    set_watches(&mut session, watches);
     owner.delete("/a", ANY_VERSION).expect("it exists");
     assert_events(&mut session, &[]);
 
