@@ -66,9 +66,9 @@ const COMMANDS: [(Level, &str); 2] = [
 
 /// The hash of `super:secret`.
 pub const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
-const SUPER: &str = "digest super:secret";
+const SUPER_AUTH: &str = "digest super:secret";
 const LOGINS: &str = "Server { a.DigestLoginModule required user_bob=\"pw\"; };";
-const MADE_UP: &str = "digest mallory:anything";
+const UNKNOWN_USER_AUTH: &str = "digest mallory:anything";
 
 /// Returns the level of each route, which is a method and a path.
 fn routes() -> BTreeMap<String, Level> {
@@ -89,24 +89,28 @@ fn routes() -> BTreeMap<String, Level> {
 /// An HTTP client of the admin port.
 #[derive(Clone, Default)]
 struct Caller {
+    /// The value of the `Authorization` header.
     authorization: Option<String>,
+    /// The value of the `Host` header, if it is not the port's address.
     host: Option<&'static str>,
+    /// The settings for HTTPS. Without them, the caller uses plain HTTP.
     tls: Option<Arc<ClientConfig>>,
 }
 
 impl Caller {
-    fn with(authorization: &str) -> Caller {
+    fn with_auth(authorization: &str) -> Caller {
         Caller {
             authorization: Some(authorization.to_owned()),
             ..Caller::default()
         }
     }
 
-    fn browser(password: &str) -> Caller {
-        Caller::with(&format!("Basic {}", STANDARD.encode(password)))
+    /// Sends `user:password` with HTTP Basic authentication, as a browser does.
+    fn browser(credentials: &str) -> Caller {
+        Caller::with_auth(&format!("Basic {}", STANDARD.encode(credentials)))
     }
 
-    fn at(self, host: &'static str) -> Caller {
+    fn with_host(self, host: &'static str) -> Caller {
         Caller {
             host: Some(host),
             ..self
@@ -158,7 +162,7 @@ impl Caller {
 
     /// Checks that the caller is admitted to all routes up to `highest`, and to no others.
     #[track_caller]
-    fn reaches(&self, admin: SocketAddr, highest: Option<Level>) {
+    fn assert_reaches(&self, admin: SocketAddr, highest: Option<Level>) {
         let is_admitted = |route: &str| {
             // These bodies pass authorization and change nothing.
             let body = if route.starts_with("POST") { "{}" } else { "" };
@@ -168,16 +172,16 @@ impl Caller {
             !matches!(status, None | Some("401" | "403"))
         };
 
-        let mut wrong = Vec::new();
+        let mut mismatches = Vec::new();
         for (route, level) in routes() {
             let is_allowed = highest.is_some_and(|highest| level <= highest);
             if is_admitted(&route) != is_allowed {
-                wrong.push((route, level));
+                mismatches.push((route, level));
             }
         }
         assert!(
-            wrong.is_empty(),
-            "{:?} must reach exactly {highest:?}: {wrong:?}",
+            mismatches.is_empty(),
+            "{:?} must reach exactly {highest:?}: {mismatches:?}",
             self.authorization
         );
     }
@@ -221,20 +225,20 @@ fn every_route_of_the_server_has_a_level_here() {
 fn without_required_authentication_the_root_acl_decides() {
     let admin = free_address();
     let server = start(admin_settings(admin));
-    Caller::default().reaches(admin, Some(Data));
-    Caller::with("nonsense").reaches(admin, Some(Data));
-    Caller::with("ip").reaches(admin, Some(Root));
+    Caller::default().assert_reaches(admin, Some(Data));
+    Caller::with_auth("nonsense").assert_reaches(admin, Some(Data));
+    Caller::with_auth("ip").assert_reaches(admin, Some(Root));
 
     let acl = format!("world:anyone:r,digest:{}:cdrwa", digest("backup:pw"));
     cli(&server, &["setAcl", "/", &acl]);
-    Caller::with("ip").reaches(admin, Some(Data));
-    Caller::with(MADE_UP).reaches(admin, Some(Data));
-    Caller::with("digest backup:pw").reaches(admin, Some(Root));
-    Caller::with("digest backup:pw")
-        .at("alias.example")
-        .reaches(admin, Some(Root));
+    Caller::with_auth("ip").assert_reaches(admin, Some(Data));
+    Caller::with_auth(UNKNOWN_USER_AUTH).assert_reaches(admin, Some(Data));
+    Caller::with_auth("digest backup:pw").assert_reaches(admin, Some(Root));
+    Caller::with_auth("digest backup:pw")
+        .with_host("alias.example")
+        .assert_reaches(admin, Some(Root));
     // A browser adds this header to requests that other sites cause.
-    Caller::browser("backup:pw").reaches(admin, Some(Data));
+    Caller::browser("backup:pw").assert_reaches(admin, Some(Data));
 }
 
 /// A made-up digest header used to bypass the check, and `/commands` had none.
@@ -244,15 +248,19 @@ fn an_unknown_host_name_reaches_only_public_routes() {
     let _server = start(admin_settings(admin).line("ringkeeper.admin.hostNames", "*.zk.example"));
     for caller in [
         Caller::default(),
-        Caller::with("ip"),
-        Caller::with(MADE_UP),
+        Caller::with_auth("ip"),
+        Caller::with_auth(UNKNOWN_USER_AUTH),
         Caller::browser("a:b"),
     ] {
-        caller.at("rebound.example:8080").reaches(admin, Some(Public));
+        caller
+            .with_host("rebound.example:8080")
+            .assert_reaches(admin, Some(Public));
     }
-    Caller::with("ip").at("zookeeper:8080").reaches(admin, Some(Status));
+    Caller::with_auth("ip")
+        .with_host("zookeeper:8080")
+        .assert_reaches(admin, Some(Status));
 
-    let cross_site = Caller::with("ip\r\nSec-Fetch-Site: cross-site");
+    let cross_site = Caller::with_auth("ip\r\nSec-Fetch-Site: cross-site");
     for route in [
         "GET /commands/stmk?traceMask=5",
         "GET /commands/srst",
@@ -264,10 +272,12 @@ fn an_unknown_host_name_reaches_only_public_routes() {
         );
     }
 
-    Caller::with(SUPER)
-        .at("rebound.example:8080")
-        .reaches(admin, Some(Root));
-    Caller::with("ip").at("one.zk.example:8080").reaches(admin, Some(Root));
+    Caller::with_auth(SUPER_AUTH)
+        .with_host("rebound.example:8080")
+        .assert_reaches(admin, Some(Root));
+    Caller::with_auth("ip")
+        .with_host("one.zk.example:8080")
+        .assert_reaches(admin, Some(Root));
 }
 
 #[test]
@@ -281,14 +291,14 @@ fn required_sasl_applies_to_the_admin_port() {
         .line("sessionRequireClientSASLAuth", true);
     let server = start(settings);
 
-    for header in ["ip", MADE_UP, "sasl bob:wrong", "sasl eve:pw", "x509"] {
-        Caller::with(header).reaches(admin, Some(Status));
+    for header in ["ip", UNKNOWN_USER_AUTH, "sasl bob:wrong", "sasl eve:pw", "x509"] {
+        Caller::with_auth(header).assert_reaches(admin, Some(Status));
     }
-    Caller::default().reaches(admin, Some(Status));
-    Caller::browser("bob:wrong").reaches(admin, Some(Status));
-    Caller::browser("bob:pw").reaches(admin, Some(Data));
-    Caller::with("sasl bob:pw").reaches(admin, Some(Root));
-    Caller::with(SUPER).reaches(admin, Some(Root));
+    Caller::default().assert_reaches(admin, Some(Status));
+    Caller::browser("bob:wrong").assert_reaches(admin, Some(Status));
+    Caller::browser("bob:pw").assert_reaches(admin, Some(Data));
+    Caller::with_auth("sasl bob:pw").assert_reaches(admin, Some(Root));
+    Caller::with_auth(SUPER_AUTH).assert_reaches(admin, Some(Root));
     let challenge = Caller::default().send(admin, "GET /", "");
     assert!(challenge.contains("www-authenticate: Basic"), "{challenge}");
 
@@ -308,7 +318,7 @@ fn required_sasl_applies_to_the_admin_port() {
     let node = Caller::browser("bob:pw").send(admin, "POST /page/node", r#"{"path":"/bobs"}"#);
     assert!(node.contains(r#""text":"private""#), "{node}");
     cli(&server, &["--auth", "sasl:bob:pw", "setAcl", "/", "sasl:alice:cdrwa"]);
-    Caller::with("sasl bob:pw").reaches(admin, Some(Data));
+    Caller::with_auth("sasl bob:pw").assert_reaches(admin, Some(Data));
 }
 
 #[test]
@@ -318,9 +328,9 @@ fn an_enforced_digest_applies_to_the_admin_port() {
         .line("enforce.auth.enabled", true)
         .line("enforce.auth.schemes", "digest");
     let _server = start(settings);
-    Caller::default().reaches(admin, Some(Status));
-    Caller::with("ip").reaches(admin, Some(Status));
-    Caller::with(MADE_UP).reaches(admin, Some(Root));
+    Caller::default().assert_reaches(admin, Some(Status));
+    Caller::with_auth("ip").assert_reaches(admin, Some(Status));
+    Caller::with_auth(UNKNOWN_USER_AUTH).assert_reaches(admin, Some(Root));
 }
 
 #[test]
@@ -334,49 +344,49 @@ fn required_client_certificates_apply_to_the_admin_port() {
             .line("enforce.auth.schemes", "x509")
     };
 
-    let first = free_address();
-    let second = free_address();
-    let third = free_address();
+    let tls_only_admin = free_address();
+    let enforced_admin = free_address();
+    let loopback_admin = free_address();
     for (settings, admin) in [
-        (tls_only(first).without_plain_port(), first),
-        (enforced(second), second),
+        (tls_only(tls_only_admin).without_plain_port(), tls_only_admin),
+        (enforced(enforced_admin), enforced_admin),
     ] {
         let _server = start_by_admin_port(settings, admin);
         for caller in [
             Caller::default(),
-            Caller::with("ip"),
-            Caller::with(MADE_UP),
-            Caller::with("x509"),
+            Caller::with_auth("ip"),
+            Caller::with_auth(UNKNOWN_USER_AUTH),
+            Caller::with_auth("x509"),
         ] {
-            caller.reaches(admin, Some(Status));
+            caller.assert_reaches(admin, Some(Status));
         }
-        Caller::with(SUPER).reaches(admin, Some(Root));
+        Caller::with_auth(SUPER_AUTH).assert_reaches(admin, Some(Root));
     }
 
     // A plain port on the loopback address is open to this host only. A proxy's header makes the caller a remote one.
-    let _server = start(tls_only(third).line("IPAuthenticationProvider.usexforwardedfor", true));
-    Caller::with("ip").reaches(third, Some(Root));
-    Caller::with("ip\r\nX-Forwarded-For: 192.0.2.1").reaches(third, Some(Status));
+    let _server = start(tls_only(loopback_admin).line("IPAuthenticationProvider.usexforwardedfor", true));
+    Caller::with_auth("ip").assert_reaches(loopback_admin, Some(Root));
+    Caller::with_auth("ip\r\nX-Forwarded-For: 192.0.2.1").assert_reaches(loopback_admin, Some(Status));
 }
 
 /// Plain HTTP used to reach everything, without a warning.
 #[test]
 fn need_client_auth_protects_data_even_where_plain_http_is_accepted() {
     let authority = authority();
-    let alice = Caller::with("x509").over_tls(&authority, Some("alice"));
-    for switch in [None, Some("admin.portUnification"), Some("admin.forceHttps")] {
+    let alice = Caller::with_auth("x509").over_tls(&authority, Some("alice"));
+    for tls_key in [None, Some("admin.portUnification"), Some("admin.forceHttps")] {
         let admin = free_address();
         let mut settings =
             with_stores(admin_settings(admin), &authority, "ssl.quorum.").line("admin.needClientAuth", true);
-        if let Some(key) = switch {
+        if let Some(key) = tls_key {
             settings = settings.line(key, true);
         }
         let server = start(settings);
 
-        let is_forced = switch == Some("admin.forceHttps");
+        let is_forced = tls_key == Some("admin.forceHttps");
         let highest_without_tls = if is_forced { None } else { Some(Status) };
-        for caller in [Caller::with("ip"), Caller::with(SUPER)] {
-            caller.reaches(admin, highest_without_tls);
+        for caller in [Caller::with_auth("ip"), Caller::with_auth(SUPER_AUTH)] {
+            caller.assert_reaches(admin, highest_without_tls);
         }
         // The log is written in the background, and the warning precedes the driver's line.
         server.drivers();
@@ -386,9 +396,14 @@ fn need_client_auth_protects_data_even_where_plain_http_is_accepted() {
             "{}",
             server.log()
         );
-        if switch.is_some() {
-            alice.clone().at("alias.example").reaches(admin, Some(Root));
-            Caller::with("ip").over_tls(&authority, None).reaches(admin, None);
+        if tls_key.is_some() {
+            alice
+                .clone()
+                .with_host("alias.example")
+                .assert_reaches(admin, Some(Root));
+            Caller::with_auth("ip")
+                .over_tls(&authority, None)
+                .assert_reaches(admin, None);
         }
     }
 }
@@ -408,12 +423,12 @@ fn a_certificate_gives_an_identity_only_if_the_client_port_accepts_it() {
             .line("admin.portUnification", true)
             .line("admin.needClientAuth", true);
         let _server = start_by_admin_port(settings, admin);
-        Caller::with("x509")
+        Caller::with_auth("x509")
             .over_tls(&members, Some("alice"))
-            .reaches(admin, Some(highest));
-        Caller::with(SUPER)
+            .assert_reaches(admin, Some(highest));
+        Caller::with_auth(SUPER_AUTH)
             .over_tls(&members, Some("bob"))
-            .reaches(admin, Some(Root));
+            .assert_reaches(admin, Some(Root));
     }
 }
 
@@ -432,13 +447,13 @@ fn a_certificate_and_sasl_are_both_needed_where_clients_need_both() {
         .line("admin.portUnification", true)
         .line("admin.needClientAuth", true);
     let _server = start_by_admin_port(settings, admin);
-    Caller::with("sasl bob:pw").reaches(admin, Some(Status));
-    Caller::with("x509")
+    Caller::with_auth("sasl bob:pw").assert_reaches(admin, Some(Status));
+    Caller::with_auth("x509")
         .over_tls(&authority, Some("alice"))
-        .reaches(admin, Some(Status));
-    Caller::with("sasl bob:pw")
+        .assert_reaches(admin, Some(Status));
+    Caller::with_auth("sasl bob:pw")
         .over_tls(&authority, Some("alice"))
-        .reaches(admin, Some(Root));
+        .assert_reaches(admin, Some(Root));
 }
 
 #[test]
@@ -451,7 +466,7 @@ fn the_metrics_port_has_only_public_routes() {
         .line("metricsProvider.httpPort", metrics.port());
     let _server = start(settings);
     for (route, level) in routes() {
-        let response = Caller::with("ip").send(metrics, &route, "");
+        let response = Caller::with_auth("ip").send(metrics, &route, "");
         let is_absent = matches!(response.split(' ').nth(1), Some("404" | "405"));
         assert_eq!(is_absent, level != Public, "{route}: {response}");
     }
@@ -469,7 +484,7 @@ fn an_exposed_admin_port_logs_a_warning_while_the_root_acl_is_open() {
     server.restart();
     // The check runs on the admin thread, and reads the root's ACL before this request is handled.
     assert_eq!(get_as(admin, "/ready", None).0, 200);
-    assert_eq!(get_as(admin, "/commands/snapshot", Some(SUPER)).0, 200);
+    assert_eq!(get_as(admin, "/commands/snapshot", Some(SUPER_AUTH)).0, 200);
     until("the request is logged", || {
         server.log().contains("snapshot request succeeded")
     });
@@ -484,7 +499,7 @@ fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
         .line("ringkeeper.audit.file", "audit.log");
     let server = start(settings);
 
-    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some(SUPER));
+    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some(SUPER_AUTH));
     assert_eq!(get_as(admin, "/log?after=0x0", Some("digest backup:hunter2")).0, 200);
     assert_eq!(get_as(admin, "/log?after=0x0", None).0, 401);
     assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);

@@ -56,7 +56,8 @@ fn send_audited_requests(server: &Server) {
         .long(ttl_ms);
     assert!(session.call(opcode::CREATE_TTL, &ttl.done()).is_ok());
     assert!(session.set("/p", b"x", ANY_VERSION).is_ok());
-    assert!(session.set("/p", b"x", 77).is_err());
+    let wrong_version = 77;
+    assert!(session.set("/p", b"x", wrong_version).is_err());
 
     let acl_entries = 2;
     let acl = Writer::new().string("/c").int(acl_entries);
@@ -79,7 +80,7 @@ fn send_audited_requests(server: &Server) {
 }
 
 /// Returns the level and the fields of an audit line, without the session id.
-fn event(line: &str) -> String {
+fn parse_event(line: &str) -> String {
     let level = ["INFO", "ERROR"]
         .into_iter()
         .find(|level| line.contains(level))
@@ -98,9 +99,9 @@ fn event(line: &str) -> String {
 }
 
 /// Returns the audit events in a log, without the fields that differ between runs.
-fn events(text: &str) -> Vec<String> {
+fn parse_events(text: &str) -> Vec<String> {
     let audited = text.lines().filter(|line| line.contains("Slf4jAuditLogger"));
-    let mut events: Vec<String> = audited.map(event).collect();
+    let mut events: Vec<String> = audited.map(parse_event).collect();
 
     // A session's ephemeral znodes are deleted in no specified order.
     let is_of_session_close = |line: &String| line.contains("OnSessionClose");
@@ -121,7 +122,7 @@ fn audit_events_of(kind: &Kind) -> Vec<String> {
     });
     server.terminate();
 
-    let mut events = events(&server.log());
+    let mut events = parse_events(&server.log());
     for event in &mut events {
         // ZooKeeper lists users in arbitrary order.
         *event = event.replace("user=127.0.0.1,bob", "user=bob,127.0.0.1");
@@ -138,10 +139,13 @@ fn operations(events: &[String]) -> Vec<&str> {
 #[test]
 fn audit_lines_match_zookeeper() {
     let ours = audit_events_of(&under_test());
-    let theirs = audit_events_of(&Kind::ZooKeeper395);
+    let zookeeper = audit_events_of(&Kind::ZooKeeper395);
 
     // ZooKeeper does not escape a tab in a path.
-    let expected: Vec<String> = theirs.iter().map(|line| line.replace("/a\tb", "/a\\u0009b")).collect();
+    let expected: Vec<String> = zookeeper
+        .iter()
+        .map(|line| line.replace("/a\tb", "/a\\u0009b"))
+        .collect();
     assert!(expected.len() > 20, "{expected:#?}");
     assert_eq!(ours, expected);
 }
@@ -151,7 +155,7 @@ fn audit_lines_match_zookeeper() {
 fn a_file_can_be_rotated() {
     let directory = tempfile::TempDir::new().expect("a temporary directory can be made");
     let file = directory.path().join("audit.log");
-    let old = directory.path().join("audit.log.1");
+    let rotated = directory.path().join("audit.log.1");
     let settings = settings(&under_test()).line("ringkeeper.audit.file", file.display());
     let settings = settings.line("ringkeeper.audit.digestUsers", false);
     let mut server = Server::start(&under_test(), settings);
@@ -161,7 +165,7 @@ fn a_file_can_be_rotated() {
     // The line is written before the reply is sent.
     assert!(fs::read_to_string(&file).is_ok_and(|text| text.contains("znode=/before\t")));
 
-    fs::rename(&file, &old).expect("it is ours");
+    fs::rename(&file, &rotated).expect("it is ours");
     server.send_signal("HUP");
     // The new file exists a moment before the server switches to it.
     let descriptors = format!("/proc/{}/fd", server.process_id().expect("it runs"));
@@ -172,9 +176,9 @@ fn a_file_can_be_rotated() {
     assert!(session.create("/behind", b"", PERSISTENT).is_ok());
     server.terminate();
 
-    let first = events(&fs::read_to_string(&old).expect("it is a file"));
-    let second = events(&fs::read_to_string(&file).expect("it is a file"));
-    assert_eq!(operations(&first), ["serverStart", "create"]);
-    assert!(first[1].contains("user=127.0.0.1\t"), "{first:?}");
-    assert_eq!(operations(&second), ["create", "serverStop"]);
+    let before_rotation = parse_events(&fs::read_to_string(&rotated).expect("it is a file"));
+    let after_rotation = parse_events(&fs::read_to_string(&file).expect("it is a file"));
+    assert_eq!(operations(&before_rotation), ["serverStart", "create"]);
+    assert!(before_rotation[1].contains("user=127.0.0.1\t"), "{before_rotation:?}");
+    assert_eq!(operations(&after_rotation), ["create", "serverStop"]);
 }

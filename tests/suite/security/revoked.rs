@@ -2,8 +2,8 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
@@ -28,31 +28,36 @@ fn redirect_target(path: &str) -> Option<String> {
 
 /// Serves a file over HTTP until the tests end. `/hops/N` redirects N times first, and `/to/ADDRESS` redirects to that
 /// address.
-fn publish(file: PathBuf) -> SocketAddr {
+fn serve_over_http(file: PathBuf) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
     let address = listener.local_addr().expect("it is bound");
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let path = request
-                .first()
-                .and_then(|line| line.split(' ').nth(1))
-                .unwrap_or_default();
-
-            let (status, body) = match redirect_target(path) {
-                Some(location) => (format!("302 Found\r\nLocation: {location}"), Vec::new()),
-                None => ("200 OK".to_owned(), fs::read(&file).unwrap_or_default()),
-            };
-            let head = format!(
-                "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
-                body.len()
-            );
-            // The client may have disconnected.
-            let _ = (&stream).write_all(&[head.as_bytes(), &body].concat());
+            answer_request(&stream, &file);
         }
     });
     address
+}
+
+/// Reads one HTTP request, and responds with a redirect or with the contents of `file`.
+fn answer_request(mut stream: &TcpStream, file: &Path) {
+    let lines = BufReader::new(stream).lines().map_while(Result::ok);
+    let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    let path = request
+        .first()
+        .and_then(|line| line.split(' ').nth(1))
+        .unwrap_or_default();
+
+    let (status, body) = match redirect_target(path) {
+        Some(location) => (format!("302 Found\r\nLocation: {location}"), Vec::new()),
+        None => ("200 OK".to_owned(), fs::read(file).unwrap_or_default()),
+    };
+    let head = format!(
+        "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+        body.len()
+    );
+    // The client may have disconnected.
+    let _ = stream.write_all(&[head.as_bytes(), &body].concat());
 }
 
 /// Issues the certificate `name`, whose revocation list is at `address`.
@@ -86,9 +91,9 @@ impl Drop for Responder {
 #[test]
 fn revoked_certificates_are_refused_as_by_zookeeper() {
     let authority = authority();
-    let lists = publish(authority.path("ca.crl"));
+    let crl_server = serve_over_http(authority.path("ca.crl"));
     let responder = free_address();
-    let by_list = format!("crlDistributionPoints=URI:http://{lists}/ca.crl");
+    let by_list = format!("crlDistributionPoints=URI:http://{crl_server}/ca.crl");
     let by_responder = format!("authorityInfoAccess=OCSP;URI:http://{responder}/");
     for (name, extension) in [
         ("carol", &by_list),
@@ -103,11 +108,11 @@ fn revoked_certificates_are_refused_as_by_zookeeper() {
 
     for kind in [under_test(), Kind::ZooKeeper395] {
         for (key, accepted) in [("ssl.crl", &["carol"][..]), ("ssl.ocsp", &["carol", "erin"])] {
-            let (settings, secure) = settings(&authority);
+            let (settings, secure_address) = settings(&authority);
             let server = Server::start(&kind, settings.line(key, true));
             // The certificates of alice and of the server have no revocation information.
             for name in ["server", "alice", "carol", "dave", "erin", "frank"] {
-                let is_served = openssl_is_served(&authority, secure, Some(name), &[]);
+                let is_served = openssl_is_served(&authority, secure_address, Some(name), &[]);
                 assert_eq!(
                     is_served,
                     accepted.contains(&name),
@@ -126,10 +131,10 @@ fn crls_are_read_from_files_and_after_redirects() {
     let list = authority.path("ca.crl");
     let pipe = authority.path("pipe");
     command::run(Command::new("mkfifo").arg(&pipe), Duration::from_secs(60)).expect_success("mkfifo");
-    let http = publish(list.clone());
+    let http = serve_over_http(list.clone());
     let file = format!("file://{}", list.display());
     let pem_file = format!("file:{}", authority.path("list.pem").display());
-    let redirect = format!("http://{http}/to/http://{}/hops/3", publish(list));
+    let redirect = format!("http://{http}/to/http://{}/hops/3", serve_over_http(list));
 
     // Each case has the certificate's name, the address of its CRL, and whether it is accepted.
     let cases = [
@@ -149,15 +154,15 @@ fn crls_are_read_from_files_and_after_redirects() {
     authority.revoke(&["revoked-file", "revoked-redirect"], &[]);
 
     for kind in [under_test(), Kind::ZooKeeper395] {
-        let (settings, secure) = settings(&authority);
+        let (settings, secure_address) = settings(&authority);
         let server = Server::start(&kind, settings.line("ssl.crl", true));
         for (name, _, expected) in &cases {
-            let is_served = openssl_is_served(&authority, secure, Some(name), &[]);
+            let is_served = openssl_is_served(&authority, secure_address, Some(name), &[]);
             assert_eq!(is_served, *expected, "{name}, {kind}\n{}", server.log_tail(9));
         }
         // ZooKeeper would block until the pipe has a writer.
         if kind != Kind::ZooKeeper395 {
-            assert!(!openssl_is_served(&authority, secure, Some("pipe"), &[]));
+            assert!(!openssl_is_served(&authority, secure_address, Some("pipe"), &[]));
         }
     }
 }
@@ -167,15 +172,16 @@ fn crls_are_read_from_files_and_after_redirects() {
 #[test]
 fn revocation_is_checked_on_the_validated_path() {
     let root = authority();
-    let middle = Authority::new();
+    let intermediate = Authority::new();
     let list_of =
         |authority: &Authority| format!("crlDistributionPoints=URI:file:{}", authority.path("ca.crl").display());
-    let key = middle.path("ca.key");
+    let key = intermediate.path("ca.key");
     root.openssl(format!(
         "req -new -key {} -subj /CN=Middle -out middle.csr",
         key.display()
     ));
 
+    // The root issues several certificates for the intermediate's one key.
     for (name, days, usage) in [
         ("good", 30, ""),
         ("revoked", 30, ""),
@@ -191,14 +197,14 @@ fn revocation_is_checked_on_the_validated_path() {
     }
     root.revoke(&["revoked", "expired-revoked"], &[]);
 
-    fs::copy(root.path("good.crt"), middle.path("ca.pem")).expect("it was made");
-    middle.issue("carol", "/CN=carol", &list_of(&middle));
-    middle.revoke(&[], &[]);
+    fs::copy(root.path("good.crt"), intermediate.path("ca.pem")).expect("it was made");
+    intermediate.issue("carol", "/CN=carol", &list_of(&intermediate));
+    intermediate.revoke(&[], &[]);
     for file in ["carol.crt", "carol.key"] {
-        fs::copy(middle.path(file), root.path(file)).expect("it was made");
+        fs::copy(intermediate.path(file), root.path(file)).expect("it was made");
     }
 
-    let (settings, secure) = settings(&root);
+    let (settings, secure_address) = settings(&root);
     let server = Server::start(&under_test(), settings.line("ssl.crl", true));
     for (chain, expected) in [
         (["expired-revoked", "good"], true),
@@ -207,7 +213,7 @@ fn revocation_is_checked_on_the_validated_path() {
     ] {
         let text = chain.map(|name| fs::read_to_string(root.path(&format!("{name}.crt"))).expect("it was made"));
         fs::write(root.path("chain.pem"), text.concat()).expect("it is the test's directory");
-        let is_served = openssl_is_served(&root, secure, Some("carol"), &["-cert_chain", "chain.pem"]);
+        let is_served = openssl_is_served(&root, secure_address, Some("carol"), &["-cert_chain", "chain.pem"]);
         assert_eq!(is_served, expected, "{chain:?}\n{}", server.log_tail(3));
     }
 }
@@ -217,20 +223,23 @@ fn revocation_is_checked_on_the_validated_path() {
 fn an_unresponsive_crl_server_does_not_block_other_clients() {
     let authority = authority();
     let silent = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
-    let lists = publish(authority.path("ca.crl"));
-    for (name, address) in [("carol", lists), ("dave", silent.local_addr().expect("it is bound"))] {
+    let crl_server = serve_over_http(authority.path("ca.crl"));
+    for (name, address) in [
+        ("carol", crl_server),
+        ("dave", silent.local_addr().expect("it is bound")),
+    ] {
         issue_with_crl(&authority, name, &format!("http://{address}/"));
     }
     authority.revoke(&[], &["carol", "dave"]);
 
-    let (settings, secure) = settings(&authority);
+    let (settings, secure_address) = settings(&authority);
     let settings = settings.line("ssl.crl", true).line("nio.sessionlessCnxnTimeout", 8000);
     let server = Server::start(&under_test(), settings);
     thread::scope(|scope| {
-        let dave = scope.spawn(|| openssl_is_served(&authority, secure, Some("dave"), &[]));
+        let dave = scope.spawn(|| openssl_is_served(&authority, secure_address, Some("dave"), &[]));
         let _list_request = silent.accept().expect("the server asks for the list");
         assert!(
-            openssl_is_served(&authority, secure, Some("carol"), &[]),
+            openssl_is_served(&authority, secure_address, Some("carol"), &[]),
             "{}",
             server.log_tail(9)
         );
@@ -247,7 +256,7 @@ fn a_member_whose_certificate_was_revoked_cannot_join() {
     let authority = authority();
     let extensions = format!(
         "{LOOPBACK}\ncrlDistributionPoints=URI:http://{}/",
-        publish(authority.path("ca.crl"))
+        serve_over_http(authority.path("ca.crl"))
     );
     for name in ["server", "stolen"] {
         authority.issue(name, &format!("/CN={name}"), &extensions);

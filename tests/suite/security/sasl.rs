@@ -74,19 +74,19 @@ fn kazoo_output(server: &Server) -> String {
 #[test]
 fn users_log_in_as_with_zookeeper() {
     let (ours, our_dir) = start_with_users(&under_test(), Settings::new());
-    let (theirs, their_dir) = start_with_users(&Kind::ZooKeeper395, Settings::new());
+    let (zookeeper, zookeeper_dir) = start_with_users(&Kind::ZooKeeper395, Settings::new());
 
-    let expected = kazoo_output(&theirs);
+    let expected = kazoo_output(&zookeeper);
     let outcomes = "bob read\nnobody NoAuthError\nwrong AuthFailedError";
     assert!(expected.contains(outcomes), "{expected}");
     assert_eq!(kazoo_output(&ours), expected);
 
-    let expected = java_identities(&theirs, &their_dir, "bobsecret");
+    let expected = java_identities(&zookeeper, &zookeeper_dir, "bobsecret");
     assert!(expected.contains(&"sasl: bob".to_owned()), "{expected:?}");
     assert_eq!(java_identities(&ours, &our_dir, "bobsecret"), expected);
     assert_eq!(
         java_identities(&ours, &our_dir, "wrong"),
-        java_identities(&theirs, &their_dir, "wrong")
+        java_identities(&zookeeper, &zookeeper_dir, "wrong")
     );
 }
 
@@ -117,14 +117,14 @@ fn our_commands_log_in_too() {
             );
         }
 
-        for (wrong, reason) in [
+        for (auth, reason) in [
             ("sasl:bob:wrong", "authentication failed"),
             ("sasl:eve:bobsecret", "authentication failed"),
             ("digest:bob:bobsecret", "failed to authenticate"),
         ] {
-            let refused = who_am_i(wrong);
-            assert!(!refused.status.success(), "{kind:?}, {wrong}: {refused:?}");
-            assert!(refused.stderr.contains(reason), "{kind:?}, {wrong}: {refused:?}");
+            let refused = who_am_i(auth);
+            assert!(!refused.status.success(), "{kind:?}, {auth}: {refused:?}");
+            assert!(refused.stderr.contains(reason), "{kind:?}, {auth}: {refused:?}");
         }
     }
 }
@@ -237,11 +237,8 @@ fn identities(settings: Settings, options: &str, logins: &[&str]) -> Vec<String>
         let auth = format!("sasl:{login}");
         let words = ["cli", "--server", &server.connect_string(), "--auth", &auth, "whoami"];
         let output = ringkeeper(&words, None).expect_success(login).stdout;
-        output
-            .lines()
-            .find_map(|line| line.strip_prefix("sasl: "))
-            .unwrap_or_default()
-            .to_owned()
+        let name = output.lines().find_map(|line| line.strip_prefix("sasl: "));
+        name.unwrap_or_default().to_owned()
     };
     logins.iter().map(identity).collect()
 }
@@ -270,6 +267,11 @@ fn a_login_file_expands_system_properties() {
         ["a", "b", "c"]
     );
 
+    assert_unresolved_properties_are_refused();
+}
+
+/// Checks that `check-config` refuses a login file whose password is an empty or undefined property.
+fn assert_unresolved_properties_are_refused() {
     let dir = TempDir::new().expect("a temporary directory can be made");
     let zoo_cfg = dir.path().join("zoo.cfg");
     let text = format!(
@@ -316,7 +318,7 @@ fn sasl_lines(output: &str) -> impl Iterator<Item = String> {
 
 /// Starts a server in the realm. Returns the output of Java's client, of our client and of kazoo after they
 /// authenticate with Kerberos.
-fn in_realm(kind: &Kind, realm: &Realm) -> Vec<String> {
+fn kerberos_outputs(kind: &Kind, realm: &Realm) -> Vec<String> {
     let krb5 = realm.path("krb5.conf");
     let server_login = ticket_file("Server", realm, "zookeeper/localhost", "server.keytab");
     let settings = Settings::new()
@@ -365,9 +367,9 @@ fn kerberos_tickets_are_accepted_as_by_zookeeper() {
         realm.keytab(principal, keytab);
     }
 
-    let ours = in_realm(&under_test(), &realm);
+    let ours = kerberos_outputs(&under_test(), &realm);
     assert_eq!(ours, ["sasl: alice", "sasl: alice", "read\n", "NoAuthError\n"]);
-    assert_eq!(in_realm(&Kind::ZooKeeper395, &realm), ours);
+    assert_eq!(kerberos_outputs(&Kind::ZooKeeper395, &realm), ours);
 }
 
 /// Without a readable keytab, a ticket cannot be verified. ZooKeeper reports success in this case, and lets the client

@@ -77,9 +77,9 @@ pub fn member_settings(authority: &Authority) -> ensemble::Settings {
 /// Waits until `condition` is true. A failure shows the end of the server's log.
 #[track_caller]
 fn wait_until(server: &Server, what: &str, condition: impl Fn() -> bool) {
-    let begun = Instant::now();
+    let began = Instant::now();
     while !condition() {
-        assert!(begun.elapsed() < LIMIT, "{what}\n{}", server.log_tail(5));
+        assert!(began.elapsed() < LIMIT, "{what}\n{}", server.log_tail(5));
         thread::sleep(Duration::from_millis(50));
     }
 }
@@ -159,46 +159,50 @@ fn openssl_request(
 #[test]
 fn the_admin_port_supports_tls_like_zookeeper() {
     let authority = authority();
-    let ask = |address, name, path: &str| {
-        let head = format!("GET /commands/{path} HTTP/1.0\\r\\nAuthorization: x509\\r\\n\\r\\n");
-        openssl_request(&authority, address, name, &[], &head)
-    };
     for kind in [under_test(), Kind::ZooKeeper395] {
         for (switch, accepts_plain) in [("admin.portUnification", true), ("admin.forceHttps", false)] {
-            let address = free_address();
+            let admin = free_address();
             let provider = "org.apache.zookeeper.server.auth.X509AuthenticationProvider";
             let settings = with_stores(Settings::new(), &authority, "ssl.quorum.");
             let settings = with_stores(settings, &authority, "ssl.")
-                .admin_port(address)
+                .admin_port(admin)
                 .line(switch, true)
                 .line("admin.needClientAuth", true)
                 .line("authProvider.x509", provider);
             let server = Server::start(&kind, settings);
 
-            let answer = ask(address, Some("alice"), "ruok");
-            let is_strict = answer
-                .to_ascii_lowercase()
-                .contains("strict-transport-security: max-age=86400; includesubdomains");
-            assert!(answer.contains(" 200 OK"), "{kind}: {answer}");
-            assert!(is_strict, "{kind}: {answer}");
-
-            let answer = ask(address, Some("alice"), "snapshot");
-            assert!(answer.contains(" 200 OK"), "{kind}: {answer}\n{}", server.log_tail(9));
-            assert_eq!(ask(address, None, "ruok"), "", "{kind}");
-
-            let mut plain = TcpStream::connect(address).expect("it listens");
-            plain
-                .write_all(b"GET /commands/ruok HTTP/1.0\r\n\r\n")
-                .expect("the write succeeds");
-            let mut answer = Vec::new();
-            let _ = plain.read_to_end(&mut answer);
-            assert_eq!(
-                answer.windows(6).any(|word| word == b"200 OK"),
-                accepts_plain,
-                "{kind}, {switch}"
-            );
+            assert_https_needs_a_certificate(&server, admin, &authority);
+            assert_eq!(serves_plain_http(admin), accepts_plain, "{kind}, {switch}");
         }
     }
+}
+
+/// Checks that the admin port serves alice over HTTPS, and no caller without a certificate.
+fn assert_https_needs_a_certificate(server: &Server, admin: SocketAddr, authority: &Authority) {
+    const HSTS_HEADER: &str = "strict-transport-security: max-age=86400; includesubdomains";
+    let kind = server.kind();
+    let ask = |name, command: &str| {
+        let head = format!("GET /commands/{command} HTTP/1.0\\r\\nAuthorization: x509\\r\\n\\r\\n");
+        openssl_request(authority, admin, name, &[], &head)
+    };
+
+    let answer = ask(Some("alice"), "ruok");
+    assert!(answer.contains(" 200 OK"), "{kind}: {answer}");
+    assert!(answer.to_ascii_lowercase().contains(HSTS_HEADER), "{kind}: {answer}");
+
+    let answer = ask(Some("alice"), "snapshot");
+    assert!(answer.contains(" 200 OK"), "{kind}: {answer}\n{}", server.log_tail(9));
+    assert_eq!(ask(None, "ruok"), "", "{kind}");
+}
+
+fn serves_plain_http(admin: SocketAddr) -> bool {
+    let mut stream = TcpStream::connect(admin).expect("it listens");
+    stream
+        .write_all(b"GET /commands/ruok HTTP/1.0\r\n\r\n")
+        .expect("the write succeeds");
+    let mut answer = Vec::new();
+    let _ = stream.read_to_end(&mut answer);
+    String::from_utf8_lossy(&answer).contains("200 OK")
 }
 
 /// What each kind of client gets from a server.
@@ -230,7 +234,7 @@ fn clients_connect_over_tls_as_with_zookeeper() {
     };
 
     let ours = outcomes_of(&under_test());
-    let theirs = outcomes_of(&Kind::ZooKeeper395);
+    let zookeeper = outcomes_of(&Kind::ZooKeeper395);
 
     let expected = "alice 100000\nbob NoAuthError\nnobody KazooTimeoutError";
     assert!(ours.kazoo.contains(expected), "{}", ours.kazoo);
@@ -238,7 +242,7 @@ fn clients_connect_over_tls_as_with_zookeeper() {
     assert!(ours.serves_tls_1_2);
     assert!(ours.serves_tls_1_3);
     assert!(!ours.serves_without_certificate);
-    assert_eq!(ours, theirs);
+    assert_eq!(ours, zookeeper);
 }
 
 /// Creates a self-signed certificate with one line of extensions.
@@ -341,13 +345,14 @@ fn connections_without_a_tls_handshake_are_closed() {
         .map(|_| TcpStream::connect(secure).expect("it listens"))
         .collect();
     // A ClientHello that is never finished.
-    let mut half = Vec::new();
+    let mut unfinished = Vec::new();
     for _ in 0..10 {
         let mut stream = TcpStream::connect(secure).expect("it listens");
         stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0]).expect("the write succeeds");
-        half.push(stream);
+        unfinished.push(stream);
     }
 
+    // A command, a record with an invalid version, a record that is too long, and a plaintext handshake of zeros.
     for bytes in [&b"ruok"[..], &[0x16; 100], &[0x16, 3, 1, 0xff, 0xff, 0], &[0; 45]] {
         let mut stream = TcpStream::connect(secure).expect("it listens");
         stream.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
@@ -367,7 +372,7 @@ fn connections_without_a_tls_handshake_are_closed() {
         server.log_tail(9)
     );
 
-    for mut stream in silent.into_iter().chain(half) {
+    for mut stream in silent.into_iter().chain(unfinished) {
         stream.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
         assert!(
             !matches!(stream.read(&mut [0; 1]), Ok(1)),
@@ -386,13 +391,14 @@ fn new_certificates_need_no_restart() {
     let authority = authority();
     authority.issue("next", "/CN=next", LOOPBACK);
     let (settings, secure) = settings(&authority);
-    let folders = ["old", "new"].map(|name| authority.path(name));
-    for (folder, store) in folders.iter().zip(["server.p12", "next.p12"]) {
-        fs::create_dir(folder).expect("it is the test's directory");
-        fs::copy(authority.path(store), folder.join("store.p12")).expect("both are there");
+    let old_dir = authority.path("old");
+    let new_dir = authority.path("new");
+    for (dir, store) in [(&old_dir, "server.p12"), (&new_dir, "next.p12")] {
+        fs::create_dir(dir).expect("it is the test's directory");
+        fs::copy(authority.path(store), dir.join("store.p12")).expect("both are there");
     }
     let link = authority.path("current");
-    symlink(&folders[0], &link).expect("the name is free");
+    symlink(&old_dir, &link).expect("the name is free");
 
     let server = Server::start(
         &under_test(),
@@ -416,17 +422,17 @@ fn new_certificates_need_no_restart() {
             server.log().contains(log_line) && server_certificate().contains(subject)
         });
     };
-    let replace = |folder| {
+    let point_link_to = |folder| {
         let other = authority.path("other");
         symlink(folder, &other).expect("the name is free");
         fs::rename(&other, &link).expect("it is the test's directory");
     };
 
-    replace(&folders[1]);
+    point_link_to(&new_dir);
     wait_for("reloaded the TLS stores for clients: new", "CN = next");
 
-    fs::write(folders[0].join("store.p12"), "half a store").expect("it is the test's directory");
-    replace(&folders[0]);
+    fs::write(old_dir.join("store.p12"), "half a store").expect("it is the test's directory");
+    point_link_to(&old_dir);
     wait_for(
         "cannot reload the TLS stores for clients, keeping the previous ones",
         "CN = next",

@@ -22,8 +22,19 @@ use crate::under_test;
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// The name of a store, and its password.
-type Store<'c> = (&'c str, &'c str);
+/// A file that the script has created, with its password.
+#[derive(Clone, Copy, PartialEq)]
+struct Store<'c> {
+    name: &'c str,
+    password: &'c str,
+}
+
+/// The key store and the trust store of a server.
+#[derive(Clone, Copy, PartialEq)]
+struct Stores<'c> {
+    key: Store<'c>,
+    trust: Store<'c>,
+}
 
 /// The type of the stores that a server is configured with.
 #[derive(Clone, Copy)]
@@ -41,10 +52,14 @@ impl Format {
     }
 
     /// Returns a key store and a trust store that work everywhere.
-    fn default_stores(self) -> [Store<'static>; 2] {
-        match self {
-            Format::Pem => [("P-256.pem", ""), ("roots.pem", "")],
-            Format::Pkcs12 => [("default.p12", PASSWORD), ("trust.p12", PASSWORD)],
+    fn default_stores(self) -> Stores<'static> {
+        let (key, trust, password) = match self {
+            Format::Pem => ("P-256.pem", "roots.pem", ""),
+            Format::Pkcs12 => ("default.p12", "trust.p12", PASSWORD),
+        };
+        Stores {
+            key: Store { name: key, password },
+            trust: Store { name: trust, password },
         }
     }
 }
@@ -54,8 +69,7 @@ struct Case<'c> {
     line: &'c str,
     client: &'c str,
     format: Format,
-    /// The key store and the trust store.
-    stores: [Store<'c>; 2],
+    stores: Stores<'c>,
     /// The TLS versions with which each server must serve the client.
     zookeeper: &'c str,
     ringkeeper: &'c str,
@@ -77,8 +91,8 @@ impl<'c> Case<'c> {
         let mut stores = format.default_stores();
         match role {
             "client" => client = name,
-            "keyStore" => stores[0] = (name, password),
-            "trustStore" => stores[1] = (name, password),
+            "keyStore" => stores.key = Store { name, password },
+            "trustStore" => stores.trust = Store { name, password },
             _ => panic!("unknown role: {line}"),
         }
         Case {
@@ -94,14 +108,14 @@ impl<'c> Case<'c> {
 }
 
 /// A server whose stores are replaced for each case.
-struct Subject<'d> {
+struct TlsServer<'d> {
     files: &'d Path,
     server: Server,
     secure: SocketAddr,
     stores: TempDir,
 }
 
-impl<'d> Subject<'d> {
+impl<'d> TlsServer<'d> {
     fn start(kind: &Kind, files: &'d Path, format: Format) -> Self {
         let stores = TempDir::new().expect("a temporary directory can be made");
         let secure = free_address();
@@ -124,20 +138,20 @@ impl<'d> Subject<'d> {
                 .line(&format!("ssl.{store}.type"), format.name());
         }
 
-        let mut subject = Subject {
+        let mut tls_server = TlsServer {
             files,
             server: Server::prepare(kind, settings),
             secure,
             stores,
         };
-        subject.install(format.default_stores());
-        subject.server.restart();
-        subject
+        tls_server.install(format.default_stores());
+        tls_server.server.restart();
+        tls_server
     }
 
-    fn install(&self, stores: [Store<'_>; 2]) {
-        for (store, (name, password)) in ["keyStore", "trustStore"].into_iter().zip(stores) {
-            let path = self.stores.path().join(store);
+    fn install(&self, stores: Stores<'_>) {
+        for (role, Store { name, password }) in [("keyStore", stores.key), ("trustStore", stores.trust)] {
+            let path = self.stores.path().join(role);
             fs::copy(self.files.join(name), &path).expect("the script has created it");
             fs::write(path.with_extension("password"), password).expect("it is the test's directory");
         }
@@ -171,16 +185,16 @@ impl<'d> Subject<'d> {
 }
 
 fn mismatches_of_zookeeper(files: &Path, cases: &[Case<'_>]) -> Vec<String> {
-    let pem = Subject::start(&Kind::ZooKeeper395, files, Format::Pem);
-    let pkcs12 = Subject::start(&Kind::ZooKeeper395, files, Format::Pkcs12);
+    let pem = TlsServer::start(&Kind::ZooKeeper395, files, Format::Pem);
+    let pkcs12 = TlsServer::start(&Kind::ZooKeeper395, files, Format::Pkcs12);
     let mut mismatches = Vec::new();
     for case in cases {
-        let subject = match case.format {
+        let tls_server = match case.format {
             Format::Pem => &pem,
             Format::Pkcs12 => &pkcs12,
         };
-        subject.install(case.stores);
-        let found = subject.probe(case.client);
+        tls_server.install(case.stores);
+        let found = tls_server.probe(case.client);
         if found != case.zookeeper {
             mismatches.push(format!("{}: ZooKeeper: {found}", case.line));
         }
@@ -189,20 +203,24 @@ fn mismatches_of_zookeeper(files: &Path, cases: &[Case<'_>]) -> Vec<String> {
 }
 
 fn mismatches_of_ringkeeper(files: &Path, cases: &[Case<'_>]) -> Vec<String> {
-    let mut subject = Subject::start(&under_test(), files, Format::Pem);
+    let mut tls_server = TlsServer::start(&under_test(), files, Format::Pem);
     let mut installed = Format::Pem.default_stores();
     let mut is_running = true;
     let mut mismatches = Vec::new();
     for case in cases {
         if case.stores != installed {
-            subject.server.kill();
-            subject.install(case.stores);
+            tls_server.server.kill();
+            tls_server.install(case.stores);
             installed = case.stores;
-            is_running = subject.server.try_restart().is_ok();
+            is_running = tls_server.server.try_restart().is_ok();
         }
-        let found = if is_running { subject.probe(case.client) } else { "no" };
+        let found = if is_running {
+            tls_server.probe(case.client)
+        } else {
+            "no"
+        };
         if found != case.ringkeeper {
-            mismatches.push(format!("{}: {found}: {}", case.line, subject.server.log_tail(1)));
+            mismatches.push(format!("{}: {found}: {}", case.line, tls_server.server.log_tail(1)));
         }
     }
     mismatches

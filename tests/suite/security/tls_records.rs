@@ -10,7 +10,7 @@ use std::time::Duration;
 use ::tls::settings::{ClientAuth, StoreContents, TlsRules, client};
 use ::tls::store;
 use rustls::ContentType::{self, Alert, ApplicationData, Handshake};
-use rustls::crypto::cipher::{AeadKey, InboundOpaqueMessage, Iv, OutboundPlainMessage};
+use rustls::crypto::cipher::{AeadKey, InboundOpaqueMessage, Iv, MessageDecrypter, OutboundPlainMessage};
 use rustls::{ClientConfig, ClientConnection, ConnectionTrafficSecrets, ProtocolVersion};
 use support::server::Server;
 
@@ -24,6 +24,8 @@ type Record = (ContentType, &'static [u8]);
 
 /// The length of a record's header, which ends with the length of its body.
 const HEADER_LEN: usize = 5;
+/// The version in the header of every record, also in TLS 1.3.
+const RECORD_VERSION: ProtocolVersion = ProtocolVersion::TLSv1_2;
 
 const REQUEST: Record = (ApplicationData, b"ruok");
 const KEY_UPDATE_HEAD: Record = (Handshake, &[24, 0]);
@@ -62,16 +64,15 @@ fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) 
         .aead_alg;
     let secrets = session.dangerous_extract_secrets().expect("the settings allow it");
     let (first_sent, key, iv) = unpack(secrets.tx);
-    let (mut sequence, their_key, their_iv) = unpack(secrets.rx);
+    let (first_received, their_key, their_iv) = unpack(secrets.rx);
     let mut encrypter = cipher.encrypter(key, iv);
     let mut decrypter = cipher.decrypter(their_key, their_iv);
 
-    let version = ProtocolVersion::TLSv1_2;
     let mut sent = Vec::new();
     for (sequence, &(typ, payload)) in (first_sent..).zip(records) {
         let message = OutboundPlainMessage {
             typ,
-            version,
+            version: RECORD_VERSION,
             payload: payload.into(),
         };
         sent.extend(encrypter.encrypt(message, sequence).expect("it is short").encode());
@@ -81,13 +82,23 @@ fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) 
         let _ = socket.shutdown(Shutdown::Write);
     }
 
+    receive_application_data(&mut socket, &mut *decrypter, first_received)
+}
+
+/// Reads records until the connection ends, and returns their application data. The first has the number `sequence`.
+fn receive_application_data(
+    socket: &mut TcpStream,
+    decrypter: &mut dyn MessageDecrypter,
+    mut sequence: u64,
+) -> Vec<u8> {
     let mut header = [0; HEADER_LEN];
     let mut answer = Vec::new();
     while socket.read_exact(&mut header).is_ok() {
         let [.., len_high, len_low] = header;
         let mut body = vec![0; u16::from_be_bytes([len_high, len_low]).into()];
         socket.read_exact(&mut body).expect("a short record comes whole");
-        match decrypter.decrypt(InboundOpaqueMessage::new(ApplicationData, version, &mut body), sequence) {
+        let record = InboundOpaqueMessage::new(ApplicationData, RECORD_VERSION, &mut body);
+        match decrypter.decrypt(record, sequence) {
             Ok(message) if message.typ == ApplicationData => answer.extend_from_slice(message.payload),
             // Tickets, alerts, and what follows a change of keys.
             _ => {}

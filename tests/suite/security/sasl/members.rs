@@ -15,7 +15,7 @@ use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
 /// The property that names the login file.
-const LOGIN_FILE: &str = "java.security.auth.login.config";
+const LOGIN_FILE_KEY: &str = "java.security.auth.login.config";
 
 /// Writes a login file for members, in which this member uses `password`.
 fn members_file(dir: &TempDir, password: &str) -> PathBuf {
@@ -29,7 +29,7 @@ fn members_file(dir: &TempDir, password: &str) -> PathBuf {
 }
 
 /// The settings that enable SASL in a running ensemble. Each is applied to all members before the next.
-const STEPS: [&str; 3] = [
+const SASL_SWITCHES: [&str; 3] = [
     "quorum.auth.enableSasl",
     "quorum.auth.learnerRequireSasl",
     "quorum.auth.serverRequireSasl",
@@ -41,22 +41,22 @@ fn sasl_can_be_enabled_in_a_running_ensemble() {
     let dir = TempDir::new().expect("a temporary directory can be made");
     let file = members_file(&dir, "right");
     let settings = ensemble::Settings::new()
-        .property(LOGIN_FILE, file.display())
+        .property(LOGIN_FILE_KEY, file.display())
         .property("zookeeper.fips-mode", false);
     let mut ensemble = Ensemble::start(&[under_test(), Kind::ZooKeeper395, under_test()], settings);
     ensemble.wait_for_agreement();
     let mut session = ensemble.session(0);
     assert!(session.create("/mine", b"", EPHEMERAL).is_ok());
 
-    for step in STEPS {
+    for key in SASL_SWITCHES {
         for index in 0..ensemble.size() {
             ensemble.terminate(index);
-            ensemble.change_settings(index, |settings| settings.line(step, true));
+            ensemble.change_settings(index, |settings| settings.line(key, true));
             ensemble.restart(index);
             session = ensemble.moved(&session, (index + 1) % ensemble.size());
             assert!(
-                session.set("/mine", step.as_bytes(), ANY_VERSION).is_ok(),
-                "{step}, {index}"
+                session.set("/mine", key.as_bytes(), ANY_VERSION).is_ok(),
+                "{key}, {index}"
             );
         }
     }
@@ -67,7 +67,7 @@ fn sasl_can_be_enabled_in_a_running_ensemble() {
 }
 
 /// Kills and restarts the leader once per member, so that members both open and accept connections.
-fn each_leads_once(ensemble: &mut Ensemble) {
+fn replace_leader_repeatedly(ensemble: &mut Ensemble) {
     for round in 0..ensemble.size() {
         let leader = ensemble.wait_for_agreement();
         for index in 0..ensemble.size() {
@@ -91,9 +91,9 @@ fn with_tickets(settings: Settings, realm: &Realm, principal: &str, keytab: &str
     let mut settings = settings
         .property("java.security.krb5.conf", krb5.display())
         .environment("KRB5_CONFIG", krb5.display())
-        .property(LOGIN_FILE, file.display());
-    for step in STEPS {
-        settings = settings.line(step, true);
+        .property(LOGIN_FILE_KEY, file.display());
+    for key in SASL_SWITCHES {
+        settings = settings.line(key, true);
     }
     settings
 }
@@ -105,9 +105,9 @@ fn members_authenticate_with_kerberos() {
     let mut realm = Realm::start();
     let settings = ensemble::Settings::new()
         .property("zookeeper.kerberos.canonicalizeHostNames", true)
-        .each(|each| with_tickets(each, &realm, "zkquorum/localhost", "member.keytab"));
+        .each(|member| with_tickets(member, &realm, "zkquorum/localhost", "member.keytab"));
     let mut ensemble = Ensemble::start(&[under_test(), Kind::ZooKeeper395, under_test()], settings);
-    each_leads_once(&mut ensemble);
+    replace_leader_repeatedly(&mut ensemble);
     let leader = ensemble.wait_for_agreement();
     realm.stop();
     ensemble.kill(leader);
@@ -121,7 +121,7 @@ fn tickets_are_renewed_without_new_connections() {
     let realm = Realm::with_tickets_for("20s");
     let settings = ensemble::Settings::new()
         .line("quorum.auth.kerberos.servicePrincipal", "zk/_HOST")
-        .each(|each| with_tickets(each, &realm, "zk/127.0.0.1", "member.keytab"));
+        .each(|member| with_tickets(member, &realm, "zk/127.0.0.1", "member.keytab"));
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     ensemble.wait_for_agreement();
     let before = realm.logins();
@@ -139,7 +139,7 @@ fn a_new_members_ticket_is_accepted_immediately() {
         .line("reconfigEnabled", true)
         .line("quorum.auth.kerberos.servicePrincipal", "zk/_HOST")
         .property("zookeeper.skipACL", "yes")
-        .each(|each| with_tickets(each, &realm, "zk/127.0.0.1", "old.keytab"));
+        .each(|member| with_tickets(member, &realm, "zk/127.0.0.1", "old.keytab"));
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
 
     ensemble.kill(2);
@@ -147,9 +147,9 @@ fn a_new_members_ticket_is_accepted_immediately() {
         with_tickets(settings, &realm, "zk/127.0.0.3", "new.keytab")
     });
     ensemble.spawn(2);
-    let stranger = format!("principal zk/127.0.0.3@{REALM} names no host in the member list");
+    let refusal = format!("principal zk/127.0.0.3@{REALM} names no host in the member list");
     ensemble.wait_for("the member is refused", |ensemble| {
-        ensemble.member(0).log().contains(&stranger).then_some(())
+        ensemble.member(0).log().contains(&refusal).then_some(())
     });
     assert_eq!(ensemble.mode(2), None);
 
@@ -164,9 +164,10 @@ fn a_new_members_ticket_is_accepted_immediately() {
     let tickets = realm.tickets("zk/127.0.0.3", "new.keytab").display().to_string();
     let file = realm.path("new.keytab.conf");
     let text = fs::read_to_string(&file).expect("we have written it");
-    let (others, _) = text.split_once("QuorumLearner").expect("it has both sections");
-    let own = format!("QuorumLearner {{ a.Krb5LoginModule required useTicketCache=true ticketCache=\"{tickets}\"; }};");
-    fs::write(&file, others.to_owned() + &own).expect("a test's own directory is writable");
+    let (server_section, _) = text.split_once("QuorumLearner").expect("it has both sections");
+    let learner_section =
+        format!("QuorumLearner {{ a.Krb5LoginModule required useTicketCache=true ticketCache=\"{tickets}\"; }};");
+    fs::write(&file, server_section.to_owned() + &learner_section).expect("a test's own directory is writable");
     ensemble.restart(2);
     assert!(ensemble.session(2).exists("/in", false).is_ok());
 }
@@ -175,21 +176,21 @@ fn a_new_members_ticket_is_accepted_immediately() {
 #[test]
 fn members_authenticate_with_passwords() {
     let dir = TempDir::new().expect("a temporary directory can be made");
-    let right = members_file(&dir, "right");
-    let wrong = members_file(&dir, "wrong");
+    let right_login = members_file(&dir, "right");
+    let wrong_login = members_file(&dir, "wrong");
     let mut settings = ensemble::Settings::new()
-        .property(LOGIN_FILE, right.display())
+        .property(LOGIN_FILE_KEY, right_login.display())
         .property("zookeeper.fips-mode", false);
-    for step in STEPS {
-        settings = settings.line(step, true);
+    for key in SASL_SWITCHES {
+        settings = settings.line(key, true);
     }
     let mut ensemble = Ensemble::start(&[under_test(), Kind::ZooKeeper395, under_test()], settings);
-    each_leads_once(&mut ensemble);
+    replace_leader_repeatedly(&mut ensemble);
 
     // A member with the wrong password cannot join, and both sides log the reason.
     ensemble.wait_for_agreement();
     ensemble.kill(0);
-    ensemble.change_settings(0, |settings| settings.property(LOGIN_FILE, wrong.display()));
+    ensemble.change_settings(0, |settings| settings.property(LOGIN_FILE_KEY, wrong_login.display()));
     ensemble.spawn(0);
     ensemble.wait_for("the member is refused", |ensemble| {
         let has_logged = |index: usize, text: &str| ensemble.member(index).log().contains(text);
@@ -200,7 +201,7 @@ fn members_authenticate_with_passwords() {
     assert_eq!(ensemble.mode(0), None);
 
     ensemble.kill(0);
-    ensemble.change_settings(0, |settings| settings.property(LOGIN_FILE, right.display()));
+    ensemble.change_settings(0, |settings| settings.property(LOGIN_FILE_KEY, right_login.display()));
     ensemble.restart(0);
     assert!(ensemble.session(0).exists("/2-2", false).is_ok());
 }

@@ -65,7 +65,7 @@ fn tls_can_be_enabled_in_a_running_ensemble() {
     let mut session = ensemble.session(0);
     assert!(session.create("/mine", b"", EPHEMERAL).is_ok());
 
-    for (step, is_on) in [
+    for (switch, is_on) in [
         ("portUnification", true),
         ("sslQuorum", true),
         ("portUnification", false),
@@ -75,12 +75,12 @@ fn tls_can_be_enabled_in_a_running_ensemble() {
             for (key, value) in &lines {
                 ensemble.change_settings(index, |settings| settings.line(key, value));
             }
-            ensemble.change_settings(index, |settings| settings.line(step, is_on));
+            ensemble.change_settings(index, |settings| settings.line(switch, is_on));
             ensemble.restart(index);
             session = ensemble.moved(&session, (index + 1) % ensemble.size());
             assert!(
-                session.set("/mine", step.as_bytes(), ANY_VERSION).is_ok(),
-                "{step}, {index}"
+                session.set("/mine", switch.as_bytes(), ANY_VERSION).is_ok(),
+                "{switch}, {index}"
             );
         }
     }
@@ -151,7 +151,7 @@ fn members_verify_host_names_by_default() {
     let authority = authority();
     authority.issue("by-name", "/CN=by-name", "subjectAltName=DNS:localhost");
     let mut ensemble = members_with_tls(&authority, [under_test(), under_test(), under_test()]);
-    let present = |ensemble: &mut Ensemble, name: &str| {
+    let respawn_with_certificate = |ensemble: &mut Ensemble, name: &str| {
         ensemble.kill(2);
         let store = authority.path(&format!("{name}.p12"));
         ensemble.change_settings(2, |settings| {
@@ -171,7 +171,7 @@ fn members_verify_host_names_by_default() {
         ensemble.spawn(index);
     }
     ensemble.wait_for_leader();
-    present(&mut ensemble, "alice");
+    respawn_with_certificate(&mut ensemble, "alice");
     expect_refused(&ensemble, "CN=alice");
     let is_warned = |index| {
         let checked = ringkeeper(&["check-config"], Some(&ensemble.member(index).config_path()));
@@ -181,7 +181,7 @@ fn members_verify_host_names_by_default() {
     assert!(is_warned(2));
 
     // The members are listed by address, so only reverse DNS leads to this name.
-    present(&mut ensemble, "by-name");
+    respawn_with_certificate(&mut ensemble, "by-name");
     ensemble.wait_for_agreement();
 
     respawn_all_without(&mut ensemble, "ssl.quorum.allowReverseDnsLookup");

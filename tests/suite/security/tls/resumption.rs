@@ -28,11 +28,11 @@ use crate::{start, under_test};
 ///
 /// It starts an hour before the certificate `brief` expires. The step past that is too short to outdate a session
 /// ticket.
-struct Clock(PathBuf);
+struct FakeClock(PathBuf);
 
-impl Clock {
-    /// Also issues `brief`, which is valid for one day.
-    fn new(authority: &Authority) -> Clock {
+impl FakeClock {
+    /// Issues the certificate `brief`, which is valid for one day, and sets the clock to its last hour.
+    fn new(authority: &Authority) -> FakeClock {
         needs::installed(format!(
             "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
             std::env::consts::ARCH
@@ -41,7 +41,7 @@ impl Clock {
         authority
             .openssl("x509 -req -in brief.csr -CA ca.pem -CAkey ca.key -days 1 -extfile extensions -out brief.crt");
         authority.store("brief");
-        let clock = Clock(authority.path("clock"));
+        let clock = FakeClock(authority.path("clock"));
         clock.set("+23h");
         clock
     }
@@ -67,7 +67,7 @@ impl Clock {
         ]
     }
 
-    fn proxy(&self, authority: &Authority, arguments: &str) -> Proxy {
+    fn spawn_proxy(&self, authority: &Authority, arguments: &str) -> Proxy {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
         command.current_dir(authority.path("")).envs(self.environment());
         Proxy::spawn(command, &arguments.split(' ').collect::<Vec<_>>())
@@ -80,19 +80,19 @@ fn clients(authority: &Authority, key: &str) -> [Arc<ClientConfig>; 3] {
     const ONLY_TLS_1_3: [bool; 2] = [false, true];
     let contents = ::tls::files::read(Some(&authority.path("ca.pem")), Some(&authority.path(key)), None);
     let contents = contents.expect("the files were made");
-    let ways = [
+    let methods = [
         (ONLY_TLS_1_2, Tls12Resumption::SessionIdOnly),
         (ONLY_TLS_1_2, Tls12Resumption::SessionIdOrTickets),
         (ONLY_TLS_1_3, Tls12Resumption::Disabled),
     ];
-    ways.map(|(versions, way)| {
+    methods.map(|(versions, method)| {
         let rules = TlsRules {
             versions,
             ciphers: Vec::new(),
             client_auth: ClientAuth::None,
         };
         let mut config = settings::client(&contents, &rules, false).expect("the key is valid");
-        config.resumption = Resumption::default().tls12_resumption(way);
+        config.resumption = Resumption::default().tls12_resumption(method);
         Arc::new(config)
     })
 }
@@ -122,17 +122,17 @@ fn handshake(client: &Arc<ClientConfig>, port: SocketAddr) -> Result<HandshakeKi
 }
 
 /// Checks that each port resumes a session exactly while the client's certificate is valid.
-fn check_ports(authority: &Authority, clock: &Clock, ports: &[(&str, SocketAddr)]) {
+fn check_ports(authority: &Authority, clock: &FakeClock, ports: &[(&str, SocketAddr)]) {
     let expired = Error::AlertReceived(AlertDescription::CertificateExpired);
     let outcomes_after_expiry = [("alice.pem", Ok(HandshakeKind::Resumed)), ("brief.pem", Err(expired))];
     let mut cases = Vec::new();
     for (name, port) in ports {
-        for (key, later) in &outcomes_after_expiry {
-            for (way, client) in clients(authority, key).into_iter().enumerate() {
-                let case = format!("{name} port, {key}, way {way}");
+        for (key, after_expiry) in &outcomes_after_expiry {
+            for (method, client) in clients(authority, key).into_iter().enumerate() {
+                let case = format!("{name} port, {key}, method {method}");
                 assert_eq!(handshake(&client, *port), Ok(HandshakeKind::Full), "{case}");
                 assert_eq!(handshake(&client, *port), Ok(HandshakeKind::Resumed), "{case}");
-                cases.push((case, client, *port, later.clone()));
+                cases.push((case, client, *port, after_expiry.clone()));
             }
         }
     }
@@ -152,7 +152,7 @@ fn check_ports(authority: &Authority, clock: &Clock, ports: &[(&str, SocketAddr)
 fn no_port_of_a_member_resumes_with_an_expired_certificate() {
     let authority = authority();
     let secure = free_address();
-    let clock = Clock::new(&authority);
+    let clock = FakeClock::new(&authority);
     let settings = member_settings(&authority)
         .each(|member| with_stores(member, &authority, "ssl."))
         .line("sslQuorum", true)
@@ -186,23 +186,23 @@ fn no_port_of_a_member_resumes_with_an_expired_certificate() {
 #[test]
 fn the_proxy_does_not_resume_with_an_expired_client_certificate() {
     let authority = authority();
-    let front = free_address();
-    let clock = Clock::new(&authority);
+    let proxy_address = free_address();
+    let clock = FakeClock::new(&authority);
     let server = start(support::server::Settings::new());
-    let secure = format!("--secure-listen {front} --secure-key server.pem --secure-trust ca.pem");
-    let proxy = clock.proxy(&authority, &format!("--server {} {secure}", server.address()));
+    let secure = format!("--secure-listen {proxy_address} --secure-key server.pem --secure-trust ca.pem");
+    let proxy = clock.spawn_proxy(&authority, &format!("--server {} {secure}", server.address()));
     proxy.wait_until_ready();
-    check_ports(&authority, &clock, &[("proxy", front)]);
+    check_ports(&authority, &clock, &[("proxy", proxy_address)]);
 }
 
 /// Members, the proxy and the commands build the configuration of their outgoing connections with the same function.
 #[test]
 fn an_outgoing_connection_does_not_resume_with_an_expired_server() {
     let authority = authority();
-    let clock = Clock::new(&authority);
+    let clock = FakeClock::new(&authority);
     let (settings, secure) = super::settings(&authority);
     let _server = start(settings.line("ssl.keyStore.location", authority.path("brief.p12").display()));
-    let proxy = clock.proxy(&authority, &format!("--server {secure} --tls ca.pem --tls-key bob.pem"));
+    let proxy = clock.spawn_proxy(&authority, &format!("--server {secure} --tls ca.pem --tls-key bob.pem"));
     proxy.wait_until_ready();
     let gets_session = || {
         let mut client = TcpStream::connect(proxy.address()).expect("it listens");
