@@ -39,8 +39,8 @@ prefix `zk_`, as ZooKeeper does. Text values and histograms keep their `mntr` fo
 ";
 
 const CERTIFICATE_EXPIRY: &str = "ringkeeper_certificate_expiry_seconds";
-const SUMMARY: [&str; 5] = ["avg_", "min_", "max_", "cnt_", "sum_"];
-const PERCENTILES: [&str; 9] = ["avg_", "min_", "max_", "cnt_", "sum_", "p50_", "p95_", "p99_", "p999_"];
+const SUMMARY_PREFIXES: [&str; 5] = ["avg_", "min_", "max_", "cnt_", "sum_"];
+const PERCENTILE_PREFIXES: [&str; 9] = ["avg_", "min_", "max_", "cnt_", "sum_", "p50_", "p95_", "p99_", "p999_"];
 
 /// One row of the page.
 struct Metric {
@@ -55,10 +55,40 @@ struct Metric {
     prefixes: &'static [&'static str],
 }
 
+/// The metrics that any member of a running ensemble reports.
+#[derive(Default)]
+struct ReportedMetrics {
+    /// The names in `mntr`.
+    in_mntr: BTreeSet<String>,
+    /// The name and type of each metric in `/metrics`.
+    exported: BTreeSet<String>,
+}
+
+impl ReportedMetrics {
+    fn collect(ensemble: &Ensemble) -> Self {
+        let mut reported = Self::default();
+        for index in 0..ensemble.size() {
+            let mntr = ensemble.wait_for("mntr", |ensemble| {
+                let text = ask(ensemble.address(index), "mntr").ok()?;
+                text.starts_with("zk_").then_some(text)
+            });
+            for (name, _) in mntr.lines().filter_map(|line| line.split_once('\t')) {
+                reported.in_mntr.insert(name.to_owned());
+            }
+
+            let (_, scraped) = http::get(ensemble.admin_address(index), "/metrics");
+            for declaration in scraped.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
+                reported.exported.insert(declaration.to_owned());
+            }
+        }
+        reported
+    }
+}
+
 #[test]
 fn the_metrics_page_is_current() {
     let mut page = INTRODUCTION.to_owned();
-    for section in documented().chunk_by(|metric, next| metric.section == next.section) {
+    for section in documented_metrics().chunk_by(|metric, next| metric.section == next.section) {
         page += &format!("\n## {}\n", section[0].section);
         let rows = section.iter().map(Metric::row);
         page += &table(["Metric", "Type", "Labels", "Description"], rows);
@@ -86,25 +116,10 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
         )
         .expect("a fresh ensemble");
 
-    let mut in_mntr = BTreeSet::new();
-    let mut exported = BTreeSet::new();
-    for index in 0..ensemble.size() {
-        let mntr = ensemble.wait_for("mntr", |ensemble| {
-            ask(ensemble.address(index), "mntr")
-                .ok()
-                .filter(|text| text.starts_with("zk_"))
-        });
-        for (name, _) in mntr.lines().filter_map(|line| line.split_once('\t')) {
-            in_mntr.insert(name.to_owned());
-        }
-        let (_, scraped) = http::get(ensemble.admin_address(index), "/metrics");
-        for declaration in scraped.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
-            exported.insert(declaration.to_owned());
-        }
-    }
+    let ReportedMetrics { in_mntr, exported } = ReportedMetrics::collect(&ensemble);
     assert!(exported.contains("znode_count gauge"), "/metrics returned {exported:?}");
 
-    let all = documented();
+    let all = documented_metrics();
     let patterns: Vec<String> = all.iter().flat_map(Metric::patterns).collect();
     let known = Regex::new(&format!("^(?:{})$", patterns.join("|"))).expect("names are plain words");
     let unlisted: Vec<&String> = in_mntr
@@ -129,7 +144,7 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
 }
 
 /// Returns all metrics, in the order of the page.
-fn documented() -> Vec<Metric> {
+fn documented_metrics() -> Vec<Metric> {
     let gauges: [(&'static str, &[Gauge], &[&'static str]); 5] = [
         ("Gauges of every server", catalog::SERVER, &[]),
         ("Gauges of ensemble members", catalog::MEMBER, &[]),
@@ -142,16 +157,7 @@ fn documented() -> Vec<Metric> {
         all.extend(gauges.iter().map(|gauge| Metric::from_gauge(section, gauge, labels)));
     }
 
-    // A metric with a key exists only after a value has been recorded.
-    let mut metrics = Metrics::new();
-    metrics.record_learner_lag(Sid::new(2), 0, 0);
-    metrics.over_quota("/shop");
-    metrics.namespaces.read("/shop", 0);
-    let delete = tree::txn::TxnOp::Delete { path: "/shop".into() };
-    metrics.namespaces.written(&delete);
-    let mut recorded: Vec<Metric> = families(&metrics).iter().map(Metric::from_family).collect();
-    recorded.sort_by_key(|metric| metric.section);
-    all.extend(recorded);
+    all.extend(recorded_metrics());
 
     for (name, kind, _) in process() {
         all.push(Metric::exported_only(name, kind, &[]));
@@ -159,6 +165,21 @@ fn documented() -> Vec<Metric> {
     let certificate_labels = ["port", "store", "subject", "serial"];
     all.push(Metric::exported_only(CERTIFICATE_EXPIRY, "gauge", &certificate_labels));
     all
+}
+
+/// Returns the counters, summaries and histograms, sorted by section.
+fn recorded_metrics() -> Vec<Metric> {
+    // A metric with a key exists only after a value has been recorded. The values do not matter.
+    let mut metrics = Metrics::new();
+    metrics.record_learner_lag(Sid::new(2), 0, 0);
+    metrics.over_quota("/shop");
+    metrics.namespaces.read("/shop", 0);
+    let delete = tree::txn::TxnOp::Delete { path: "/shop".into() };
+    metrics.namespaces.written(&delete);
+
+    let mut recorded: Vec<Metric> = families(&metrics).iter().map(Metric::from_family).collect();
+    recorded.sort_by_key(|metric| metric.section);
+    recorded
 }
 
 fn description(name: &str) -> String {
@@ -179,11 +200,16 @@ impl Metric {
     }
 
     fn from_family(family: &Family<'_>) -> Metric {
-        let (section, kind, label, prefixes): (_, _, _, &'static [&'static str]) = match family.value {
-            Value::Count(_) => ("Counters", "counter", None, &[""]),
-            Value::Summary(_) => ("Summaries", "summary", Some("quantile"), &SUMMARY),
-            Value::Latency(_) => ("Latencies", "summary with percentiles", Some("quantile"), &PERCENTILES),
-            Value::Stage(..) => ("Request stages", "histogram", Some("le"), &PERCENTILES),
+        let (section, kind) = match family.value {
+            Value::Count(_) => ("Counters", "counter"),
+            Value::Summary(_) => ("Summaries", "summary"),
+            Value::Latency(_) => ("Latencies", "summary with percentiles"),
+            Value::Stage(..) => ("Request stages", "histogram"),
+        };
+        let prefixes: &'static [&'static str] = match family.value {
+            Value::Count(_) => &[""],
+            Value::Summary(_) => &SUMMARY_PREFIXES,
+            Value::Latency(_) | Value::Stage(..) => &PERCENTILE_PREFIXES,
         };
         let exported = match family.value {
             Value::Stage(..) => format!("ringkeeper_{}_seconds", family.name.trim_end_matches("_us")),
@@ -193,8 +219,10 @@ impl Metric {
         if family.key.is_some() {
             labels.push("key");
         }
-        if let Some(label) = label {
-            labels.push(label);
+        match family.value {
+            Value::Count(_) => {}
+            Value::Summary(_) | Value::Latency(_) => labels.push("quantile"),
+            Value::Stage(..) => labels.push("le"),
         }
 
         Metric {

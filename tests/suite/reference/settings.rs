@@ -26,8 +26,10 @@ and reloaded. `ringkeeper check-config` prints the values that a server would us
 fn the_settings_page_is_current() {
     let mut page = INTRODUCTION.to_owned();
     for topic in topics() {
-        let (effective, ignored): (Vec<_>, Vec<_>) =
-            topic.settings.iter().partition(|setting| reason(setting).is_none());
+        let (effective, ignored): (Vec<_>, Vec<_>) = topic
+            .settings
+            .iter()
+            .partition(|setting| no_effect_reason(setting).is_none());
         page += &format!("\n## {}\n", topic.title);
         let headings = ["Setting", "Description", "Set in", "Default", "Values", "Reload"];
         page += &table(headings, effective.into_iter().map(effective_row));
@@ -53,7 +55,7 @@ fn effective_row(setting: &KnownSetting) -> [String; 6] {
 }
 
 fn ignored_row(setting: &KnownSetting) -> [String; 6] {
-    row(setting, reason(setting).expect("the setting has no effect"))
+    row(setting, no_effect_reason(setting).expect("the setting has no effect"))
 }
 
 fn row(setting: &KnownSetting, last_column: String) -> [String; 6] {
@@ -66,14 +68,14 @@ fn row(setting: &KnownSetting, last_column: String) -> [String; 6] {
     [
         code(setting.name),
         description,
-        places(setting.scope).to_owned(),
+        where_to_set(setting.scope).to_owned(),
         default,
         setting.allowed.clone(),
         last_column,
     ]
 }
 
-fn places(scope: Scope) -> &'static str {
+fn where_to_set(scope: Scope) -> &'static str {
     match scope {
         Scope::File | Scope::Own => "zoo.cfg, `-D`",
         Scope::Property => "zoo.cfg, `-Dzookeeper.`",
@@ -92,7 +94,7 @@ fn condition(support: KeySupport) -> String {
 }
 
 /// Returns why a setting has no effect, or `None` if it has one.
-fn reason(setting: &KnownSetting) -> Option<String> {
+fn no_effect_reason(setting: &KnownSetting) -> Option<String> {
     match setting.support {
         KeySupport::NotYet(reason) => Some(format!("Not implemented: {reason}.")),
         KeySupport::Never(reason) => Some(format!("Not applicable: {reason}.")),
