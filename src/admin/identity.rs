@@ -7,10 +7,8 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::sync::LazyLock;
-use std::sync::atomic::Ordering;
 
 use config::Config;
-use process::shared::Shared;
 use serde::{Deserialize, Serialize};
 
 /// The four-letter command `srvr` with an argument. It is also the beginning of a valid HTTP request.
@@ -35,14 +33,13 @@ pub struct Identity {
 }
 
 /// Returns the response to `request`, if that is [`COMMAND`].
-pub fn respond(request: &[u8], config: &Config, shared: &Shared) -> Option<String> {
+pub fn respond(request: &[u8], config: &Config, ensemble_id: Option<u64>) -> Option<String> {
     if !request.starts_with(COMMAND.as_bytes()) {
         return None;
     }
-    let ensemble_id = shared.ensemble_id.load(Ordering::Relaxed);
     let identity = Identity {
         id: config.membership.as_ref().map(|membership| membership.my_id.to_u64()),
-        ensemble: (ensemble_id != 0).then_some(ensemble_id),
+        ensemble: ensemble_id,
         instance: INSTANCE.clone(),
         admin: config.local.operators.admin,
     };

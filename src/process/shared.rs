@@ -43,10 +43,6 @@ pub struct Shared {
     log_room: AtomicU8,
     /// A proxy has connected since startup.
     has_proxy: AtomicBool,
-    /// The ensemble id that proxies receive, or 0. It is set before the first handshake of a term completes.
-    pub ensemble_id: AtomicU64,
-    /// Whether the leader is unable to prepare ClickHouse Keeper's writes. It is set together with `ensemble_id`.
-    pub leader_lacks_extensions: AtomicBool,
     trace_mask: AtomicI64,
     /// The memory held by all connections, in bytes. Updated in coarse steps, so that ordinary requests do not touch
     /// it.
@@ -62,17 +58,10 @@ pub struct Shared {
     plain: [AtomicU64; 2],
     /// The values of [`ADMIN_COUNTERS`].
     admin_counters: [AtomicU64; ADMIN_COUNTERS.len()],
-    /// The newest version of the member list in the data that an edited configuration file has replaced, or 0. It is
-    /// set before the replica starts.
-    pub superseded_config: AtomicU64,
     /// Whether this member waits to replace its damaged state. Recovery sets it before the replica starts.
     is_damaged: AtomicBool,
-    /// The sum of the differences between each frontend's digest and the leader's, modulo 2^64.
-    pub digest_difference: AtomicU64,
     /// How often a member's replica has run its timers. The frontends see from it that the replica is stalled.
     pub replica_ticks: AtomicU64,
-    /// The current value of `ringkeeper.leaderPriority`.
-    pub leader_priority: AtomicU8,
     /// The state of draining and rebalancing.
     pub shedding: Shedding,
     /// The limit on the size of the tree.
@@ -134,8 +123,6 @@ impl Shared {
             log_is_behind: AtomicBool::new(false),
             log_room: AtomicU8::new(LogRoom::Free as u8),
             has_proxy: AtomicBool::new(false),
-            ensemble_id: AtomicU64::new(0),
-            leader_lacks_extensions: AtomicBool::new(false),
             trace_mask: AtomicI64::new(trace_mask),
             held_bytes: AtomicUsize::new(0),
             counts: Mutex::new(ConnectionCounts {
@@ -148,11 +135,8 @@ impl Shared {
             failed_auths: AtomicU64::new(0),
             plain: Default::default(),
             admin_counters: Default::default(),
-            superseded_config: AtomicU64::new(0),
             is_damaged: AtomicBool::new(false),
-            digest_difference: AtomicU64::new(0),
             replica_ticks: AtomicU64::new(0),
-            leader_priority: AtomicU8::new(1),
             shedding: Shedding::new(frontend_count),
             data_limit: DataLimit::default(),
             client_limits: ClientLimits::default(),

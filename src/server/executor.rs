@@ -24,7 +24,6 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use config::auto_limits::Copies;
@@ -66,7 +65,7 @@ use crate::mailbox::{Inlet, Outlet};
 use crate::monitor;
 pub(crate) use limits::publish_first as publish_first_limits;
 use turn::Roles;
-use wiring::{LogEnds, RecoveredData, Wired, Wiring};
+use wiring::{LogEnds, RecoveredData, RecoveredMember, Wired, Wiring};
 
 /// The configuration and shared handles that every executor receives.
 #[derive(Clone)]
@@ -110,8 +109,7 @@ impl ExecutorContext {
     /// The certificates for the other members cannot be read.
     pub fn new(config: Config, added: AddedSettings, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
         let frontend_count = plan.holders(Role::Serve).count();
-        let mut shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
-        shared.leader_priority = added.leader_priority.into();
+        let shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
         let link = match &config.membership {
             Some(membership) => Some(server_link_settings(membership, added.observer_master_port)?),
             None => None,
@@ -222,9 +220,10 @@ impl<H: Host> ExecutorState<H> {
             store.remove_members().await?;
         }
 
-        let shared = &self.context.shared;
-        if store.is_damaged() {
-            shared.set_damaged(true);
+        let is_damaged = store.is_damaged();
+        let mut superseded_config = 0;
+        if is_damaged {
+            self.context.shared.set_damaged(true);
             // An edit is recorded at a later start, when it is known which lists the data has.
             committed = member_list::unless_replaced(&disk, config, committed);
         } else {
@@ -235,19 +234,23 @@ impl<H: Host> ExecutorState<H> {
                 took = ?cost.took,
                 "data loaded"
             );
-            let superseded = member_list::apply_edits(&disk, config, &self.paths, &mut tree, &mut committed).await?;
-            shared.superseded_config.store(superseded, Ordering::Relaxed);
+            superseded_config = member_list::apply_edits(&disk, config, &self.paths, &mut tree, &mut committed).await?;
         }
-        monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, store.paths().generation, store.is_damaged()));
+        monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, store.paths().generation, is_damaged));
 
+        let member = RecoveredMember {
+            epochs,
+            committed,
+            superseded_config,
+            is_damaged,
+        };
         let record_len_max = store.log().log().options().record_len_max;
         let tree = Arc::new(tree);
         let snapshot_dir = store.paths().snapshots();
         for delivery in ends.deliveries {
             let data = RecoveredData {
                 tree: Arc::clone(&tree),
-                epochs,
-                committed_members: committed.clone(),
+                member: member.clone(),
                 snapshot_dir: snapshot_dir.clone(),
                 record_len_max,
                 cost,

@@ -196,7 +196,7 @@ impl Replica {
         self.tree().borrow().prefetch(paths);
     }
 
-    /// Handles a message from a frontend. Heartbeats, status queries and control requests need no ordering, so they
+    /// Handles a message from a frontend. Heartbeats, reports and control requests need no ordering, so they
     /// still work while writes wait.
     pub fn handle(&mut self, message: ToReplica, now: Now) {
         monitor::notify(|monitor| monitor.on_request(&message));
@@ -208,6 +208,11 @@ impl Replica {
             ToReplica::Control(call) => self.with_requests(now, |requests, controls| controls.start(requests, call)),
             ToReplica::Described(reply) => {
                 self.with_requests(now, |requests, controls| controls.route(requests, *reply));
+            }
+            ToReplica::DigestDifference(report) => {
+                if let Some(ensemble) = &mut self.ensemble {
+                    ensemble.zab.on_digest_difference(report);
+                }
             }
             message => self.with_requests(now, |requests, _| requests.handle(message)),
         }
@@ -240,6 +245,13 @@ impl Replica {
         match &mut self.ensemble {
             Some(ensemble) => ensemble.member.time_to_next_tick(now),
             None => Duration::MAX,
+        }
+    }
+
+    /// Applies a reloaded `ringkeeper.leaderPriority`, on which a member acts at its next tick.
+    pub(crate) fn set_leader_priority(&mut self, priority: u8) {
+        if let Some(ensemble) = &mut self.ensemble {
+            ensemble.member.set_priority(priority);
         }
     }
 

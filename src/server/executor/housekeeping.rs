@@ -8,7 +8,6 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use config::{Config, Purge};
@@ -245,9 +244,7 @@ impl<H: Host> Housekeeping<H> {
         let mut seen = 0;
         loop {
             let added = reloads.next_added(&mut seen).await;
-            self.shared
-                .leader_priority
-                .store(added.leader_priority, Ordering::Relaxed);
+            self.roles.replica().set_leader_priority(added.leader_priority);
         }
     }
 

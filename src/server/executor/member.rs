@@ -12,9 +12,9 @@ use process::signals::Stop;
 use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
 use zab::origin::EnsembleId;
-use zab::outbox::Epochs;
 use zab::settings::ZabLimits;
 
+use super::wiring::RecoveredMember;
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use crate::replica::member::MemberParts;
@@ -23,13 +23,13 @@ use crate::replica::member::MemberParts;
 /// longer.
 const READ_ONLY_AFTER_MIN_MS: i64 = 2000;
 
-/// Builds the [`MemberParts`] from the configuration.
+/// Builds the [`MemberParts`] from the configuration and the recovered state.
 pub fn parts<H: Host>(
     config: &Config,
     membership: &Membership,
     paths: &DataPaths,
-    epochs: Epochs,
-    committed: Option<Arc<EnsembleConfig>>,
+    recovered: RecoveredMember,
+    leader_priority: u8,
     link: Outlet<ToLink>,
     stop: Stop,
 ) -> MemberParts {
@@ -43,17 +43,20 @@ pub fn parts<H: Host>(
         resend_max_ms: i64::from(membership.election.notification_max_ms),
         settle_ms: H::limits().election_settle_ms,
     };
-    let restored_epoch_min = epoch_clock::restored_epoch_min(&H::disk(), paths, epochs);
+    let restored_epoch_min = epoch_clock::restored_epoch_min(&H::disk(), paths, recovered.epochs);
 
     MemberParts {
         me: membership.my_id,
         config: Arc::new(members),
-        committed,
+        committed: recovered.committed,
+        superseded_config: recovered.superseded_config,
+        is_damaged: recovered.is_damaged,
+        leader_priority,
         is_dynamic,
         voters_min: member_list::voters_min(membership),
         election,
         limits: zab_limits::<H>(membership, restored_epoch_min),
-        epochs,
+        epochs: recovered.epochs,
         packet_limits: proto::quorum::Limits {
             data_len_max: membership.packet_data_max_bytes,
         },

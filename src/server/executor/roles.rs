@@ -19,14 +19,12 @@ use runtime::clock::Now;
 use runtime::notify::Notify;
 use runtime::sleep;
 use tree::tree::Tree;
-use zab::config::EnsembleConfig;
-use zab::outbox::Epochs;
 
 use super::connections::{Connections, listen};
 use super::housekeeping::Housekeeping;
 use super::shutdown::DRAIN_PAUSE;
 use super::turn::Roles;
-use super::wiring::{FrontendEnds, RecoveredData, ReplicaEnds, ReplicaInlets};
+use super::wiring::{FrontendEnds, RecoveredData, RecoveredMember, ReplicaEnds, ReplicaInlets};
 use super::{ExecutorState, barrier, frontend_tasks, member, saturation};
 use crate::frontend::Frontend;
 use crate::frontend::connection::incoming::IncomingConnection;
@@ -59,8 +57,7 @@ struct ReplicaData {
     tree: Rc<RefCell<Tree>>,
     /// Whether a frontend on this executor uses `tree` too.
     is_tree_shared: bool,
-    epochs: Epochs,
-    committed_members: Option<Arc<EnsembleConfig>>,
+    member: RecoveredMember,
     snapshot_dir: PathBuf,
     record_len_max: usize,
 }
@@ -82,8 +79,7 @@ impl<H: Host> ExecutorState<H> {
         let data = ReplicaData {
             tree: Rc::clone(&tree),
             is_tree_shared: frontend.is_some(),
-            epochs: loaded.epochs,
-            committed_members: loaded.committed_members,
+            member: loaded.member,
             snapshot_dir: loaded.snapshot_dir,
             record_len_max: loaded.record_len_max,
         };
@@ -143,9 +139,7 @@ impl<H: Host> ExecutorState<H> {
             _ => None,
         };
         let log = LogPort::new(ends.to_log, direct_log, Arc::clone(shared), prep.txn_len_max);
-        let member = ends
-            .to_link
-            .and_then(|link| self.member(data.epochs, data.committed_members, link));
+        let member = ends.to_link.and_then(|link| self.member(data.member, link));
 
         let parts = ReplicaParts {
             tree: data.tree,
@@ -193,16 +187,12 @@ impl<H: Host> ExecutorState<H> {
         }
     }
 
-    fn member(
-        &self,
-        epochs: Epochs,
-        committed: Option<Arc<EnsembleConfig>>,
-        link: Outlet<ToLink>,
-    ) -> Option<MemberParts> {
+    fn member(&self, recovered: RecoveredMember, link: Outlet<ToLink>) -> Option<MemberParts> {
         let config = &self.context.config;
         let membership = config.membership.as_ref()?;
         let stop = self.context.stop.clone();
-        let parts = member::parts::<H>(config, membership, &self.paths, epochs, committed, link, stop);
+        let priority = self.context.added.leader_priority;
+        let parts = member::parts::<H>(config, membership, &self.paths, recovered, priority, link, stop);
         Some(parts)
     }
 

@@ -48,16 +48,27 @@ pub struct Wiring {
 pub struct RecoveredData {
     /// The recovered tree. The replica takes it, and the other executors clone it.
     pub tree: Arc<Tree>,
-    /// The epochs recovered from disk.
-    pub epochs: Epochs,
-    /// The newest member list that the data shows to be committed, unless an edit has replaced it.
-    pub committed_members: Option<Arc<EnsembleConfig>>,
+    /// What the replica needs if the server is a member of an ensemble.
+    pub member: RecoveredMember,
     /// The snapshot directory.
     pub snapshot_dir: PathBuf,
     /// The maximum length of a log entry in bytes.
     pub record_len_max: usize,
     /// The duration and size of the recovery.
     pub cost: RecoveryStats,
+}
+
+/// The recovered state with which a member joins its ensemble.
+#[derive(Clone)]
+pub struct RecoveredMember {
+    /// The epochs recovered from disk.
+    pub epochs: Epochs,
+    /// The newest member list that the data shows to be committed, unless an edit has replaced it.
+    pub committed: Option<Arc<EnsembleConfig>>,
+    /// The newest version of the member list in the data that an edit has replaced, or 0.
+    pub superseded_config: u64,
+    /// Whether the data is damaged. The recovered tree is then empty.
+    pub is_damaged: bool,
 }
 
 /// The connected mailboxes of one executor, by role. `None` for roles on other executors.

@@ -9,6 +9,7 @@ use process::shared::Shared;
 use runtime::notify::Notify;
 use status::roles::Mode;
 use tree::tree::Tree;
+use zab::origin::EnsembleId;
 
 use super::pipeline::Backlog;
 use super::settings::FrontendSettings;
@@ -30,6 +31,10 @@ pub struct Context {
     pub mode_since: Millis,
     /// The member has no leader, and its clients wait for the next one.
     pub is_suspended: bool,
+    /// The ensemble id at the time when this member last began to serve.
+    pub ensemble_id: Option<EnsembleId>,
+    /// Whether the leader at that time was unable to prepare ClickHouse Keeper's writes.
+    pub leader_lacks_extensions: bool,
     /// For how long the replica has been stalled, if that is long. See `replica_stall.rs`.
     pub replica_stalled_ms: Option<u64>,
     /// Totals over the pipelines of all connections.
@@ -78,6 +83,8 @@ impl Context {
             mode,
             mode_since,
             is_suspended: false,
+            ensemble_id: None,
+            leader_lacks_extensions: false,
             replica_stalled_ms: None,
             backlog: Rc::default(),
             requests: Rc::default(),

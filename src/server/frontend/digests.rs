@@ -1,7 +1,6 @@
 //! The digests of a frontend's tree: the recent ones for the `hash` command, and its difference from the leader's.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 
 use ids::Zxid;
 use metrics::{Counter, Metrics};
@@ -9,6 +8,7 @@ use status::roles::Mode;
 use tree::effects::Effects;
 
 use super::context::Context;
+use crate::mailbox::messages::{DigestDifference, ToReplica};
 
 /// The zxid interval between stored digests, and how many are stored, as in ZooKeeper.
 const DIGEST_EVERY: u64 = 128;
@@ -18,8 +18,10 @@ const DIGESTS_MAX: usize = 1024;
 #[derive(Default)]
 pub struct Digests {
     recent: VecDeque<(Zxid, u64)>,
-    /// This frontend's part of `Shared::digest_difference`.
+    /// The difference that was last reported to the replica for the current tree, or 0.
     difference: u64,
+    /// Identifies the current tree in those reports.
+    tree_replacements: u64,
 }
 
 impl Digests {
@@ -58,22 +60,32 @@ impl Digests {
     /// Forgets the digests of the old tree, and publishes the difference of the new one.
     pub fn on_tree_replaced(&mut self, context: &Context) {
         self.recent.clear();
+        self.tree_replacements += 1;
+        // The replica has forgotten the old tree's difference.
+        self.difference = 0;
         self.publish(context);
     }
 
-    /// Lets the replica know by how much this frontend's digest differs from the leader's.
+    /// Reports to the replica by how much this frontend's digest differs from the leader's, if that has changed.
     ///
-    /// A member that has closed its client connections reports no difference. It may be replacing its trees, and could
-    /// serve again before this frontend has the new one.
+    /// A member that has closed its client connections reports no difference, because it may be catching up.
     pub fn publish(&mut self, context: &Context) {
         let difference = if has_clients(context) {
             context.tree.borrow().digest_check().difference
         } else {
             0
         };
-        let change = difference.wrapping_sub(self.difference);
+        if difference == self.difference {
+            return;
+        }
+
         self.difference = difference;
-        context.shared.digest_difference.fetch_add(change, Ordering::Relaxed);
+        let report = DigestDifference {
+            frontend: context.index,
+            tree_replacements: self.tree_replacements,
+            difference,
+        };
+        context.to_replica.post(ToReplica::DigestDifference(report));
     }
 }
 

@@ -3,8 +3,6 @@
 //! Invariant: once decided, they stay the same, because a client reads the flags only once. A connection that has the
 //! writes is closed under a leader that lacks them.
 
-use std::sync::atomic::Ordering;
-
 use output::log_throttle::LogThrottle;
 use proto::keeper::{Extensions, FirstRequest};
 
@@ -17,7 +15,7 @@ use super::responder::Responder;
 /// Returns the extensions that a new connection can have.
 pub fn offered(context: &Context) -> Extensions {
     let configured = context.settings.extensions();
-    if context.shared.leader_lacks_extensions.load(Ordering::Relaxed) {
+    if context.leader_lacks_extensions {
         configured.min(Extensions::Reads)
     } else {
         configured

@@ -24,6 +24,7 @@ use status::status_report::StatusReport;
 use status::text::{INCOMPLETE, NOT_SERVING, TextOptions};
 use tree::acl::AclList;
 use tree::tree::CONFIG;
+use zab::origin::EnsembleId;
 
 use super::ReaderAction;
 use super::context::Context;
@@ -68,7 +69,8 @@ pub(super) fn run(
     } else {
         None
     };
-    let identity = admin::identity::respond(received, &context.settings.config, &context.shared);
+    let ensemble_id = context.ensemble_id.map(EnsembleId::to_u64);
+    let identity = admin::identity::respond(received, &context.settings.config, ensemble_id);
     inbox.skip(received.len());
     client.metrics.packets_received += 1;
     client.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);

@@ -24,7 +24,7 @@ use super::inspect::status_query::Requester;
 use super::pipeline::{Answer, Backlog};
 use super::watching::Notifier;
 use super::{Frontend, control, extensions, handshake, replay};
-use crate::mailbox::messages::{Committed, ConnId, ControlCall, ReplyTo, ToFrontend};
+use crate::mailbox::messages::{Committed, ConnId, ControlCall, EnsembleView, ReplyTo, ToFrontend};
 use crate::monitor;
 
 impl Frontend {
@@ -207,9 +207,9 @@ impl Frontend {
             }
             // `end_turn` resumes the paused connections.
             ToFrontend::LogCaughtUp => {}
-            ToFrontend::SetMode { mode, config } => {
-                if let Some((version, text, time)) = &config {
-                    self.tree().borrow_mut().set_config(text, *version, *time);
+            ToFrontend::SetMode { mode, ensemble } => {
+                if let Some(ensemble) = &ensemble {
+                    self.set_ensemble(ensemble);
                 }
                 self.set_mode(mode, now);
             }
@@ -302,6 +302,14 @@ impl Frontend {
         self.context.mode = Mode::Idle;
         self.context.is_suspended = true;
         self.context.mode_since = now.monotonic;
+    }
+
+    /// Stores what the replica reports about the ensemble when it begins to serve.
+    fn set_ensemble(&mut self, ensemble: &EnsembleView) {
+        self.context.ensemble_id = ensemble.id;
+        self.context.leader_lacks_extensions = ensemble.leader_lacks_extensions;
+        let mut tree = self.context.tree.borrow_mut();
+        tree.set_config(&ensemble.config_text, ensemble.config_version, ensemble.config_time_ms);
     }
 
     /// Sets the server's mode. If it does not serve clients, closes their connections so that they try another member.

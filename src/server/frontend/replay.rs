@@ -12,7 +12,6 @@ pub mod progress;
 pub mod ring;
 
 use std::net::IpAddr;
-use std::sync::atomic::Ordering;
 
 use ids::Zxid;
 use metrics::Counter;
@@ -23,6 +22,7 @@ use runtime::work::{self, Slice};
 use status::roles::Mode;
 use tree::code::Code;
 use tree::effects::NodeChange;
+use zab::origin::EnsembleId;
 
 use super::connection::PendingRewatch;
 use super::context::Context;
@@ -64,7 +64,7 @@ pub(super) fn welcome(
     let ensemble = if context.mode == Mode::Standalone {
         ProxyEnsemble::STANDALONE
     } else {
-        let id = context.shared.ensemble_id.load(Ordering::Relaxed).cast_signed();
+        let id = context.ensemble_id.map_or(0, EnsembleId::to_u64).cast_signed();
         ProxyEnsemble { id }
     };
     let limit = ProxyLimit {

@@ -31,6 +31,7 @@ use tree::tree::Tree;
 use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
 use zab::config::EnsembleConfig;
 use zab::message::LinkId;
+use zab::origin::EnsembleId;
 use zab::outbox::Epochs;
 use zab::sync::LogLookup;
 
@@ -243,6 +244,34 @@ pub enum ToReplica {
     Control(Box<ControlCall>),
     /// The reply to `Describe`.
     Described(Box<ControlEnvelope>),
+    /// The difference between a frontend's digest and the leader's has changed.
+    DigestDifference(DigestDifference),
+}
+
+/// By how much the digest of a frontend's tree differs from the leader's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DigestDifference {
+    /// The index of the frontend.
+    pub frontend: u16,
+    /// Identifies the tree: the number of `Discard`, `Replace` and `Replaced` messages that the frontend has handled.
+    pub tree_replacements: u64,
+    /// The difference modulo 2^64, or 0 if there is none.
+    pub difference: u64,
+}
+
+/// What a frontend needs to know about the ensemble while its member serves.
+#[derive(Debug)]
+pub struct EnsembleView {
+    /// The ensemble id that proxies receive, if the members agree on one.
+    pub id: Option<EnsembleId>,
+    /// Whether the leader is unable to prepare ClickHouse Keeper's writes.
+    pub leader_lacks_extensions: bool,
+    /// The contents of `/zookeeper/config`.
+    pub config_text: Arc<str>,
+    /// The version of that member list.
+    pub config_version: Zxid,
+    /// The modification time of `/zookeeper/config`, in ms since 1970.
+    pub config_time_ms: i64,
 }
 
 /// Asks the owner of a table for one page of it.
@@ -286,8 +315,8 @@ pub enum ToFrontend {
     SetMode {
         /// The new mode.
         mode: Mode,
-        /// The contents of `/zookeeper/config`: version, text, and time in ms since 1970.
-        config: Option<(Zxid, Arc<str>, i64)>,
+        /// Set when a member begins to serve. Otherwise the frontend keeps what it has.
+        ensemble: Option<Arc<EnsembleView>>,
     },
     /// The member has lost its leader. Keep the connections, but read no requests until the next `SetMode`.
     Suspend,

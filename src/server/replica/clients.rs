@@ -58,7 +58,7 @@ impl Clients {
         self.sessions.release_all();
         self.frontends.post_to_all(|| ToFrontend::SetMode {
             mode: Mode::Idle,
-            config: None,
+            ensemble: None,
         });
     }
 }

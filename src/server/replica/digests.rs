@@ -11,11 +11,9 @@
 //! finds it, before another member or the disk gets a copy.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use codec::quorum::PeerPacket;
 use ids::{Millis, Sid};
-use process::shared::Shared;
 use proto::quorum::payload::Capabilities;
 use tree::digest::DigestCheck;
 use tree::tree::Tree;
@@ -23,6 +21,7 @@ use zab::message::LinkId;
 use zab::quorum::QuorumVerifier;
 
 use super::member::Member;
+use crate::mailbox::messages::DigestDifference;
 
 /// How long a poll collects reports, and the interval at which a learner repeats its report.
 const POLL_MS: i64 = 1000;
@@ -139,14 +138,40 @@ pub fn send(member: &mut Member, link: LinkId, packet: &PeerPacket) {
     }
 }
 
-/// Returns how this member's trees compare. A frontend on another executor has its own tree, which can be the only
-/// wrong one.
-pub fn own_check(tree: &Tree, shared: &Shared) -> DigestCheck {
-    let check = tree.digest_check();
-    let difference = shared.digest_difference.load(Ordering::Relaxed);
-    if check.difference == 0 {
-        DigestCheck { difference, ..check }
-    } else {
+/// The differences that the frontends have reported. A frontend on another executor has its own tree, which can be the
+/// only wrong one.
+///
+/// Invariant: they describe the current trees. A report that was under way when the trees were replaced is ignored, so
+/// a member never gives up a new tree for the fault of an old one.
+#[derive(Debug, Default)]
+pub struct FrontendDigests {
+    /// The last difference of each frontend that has reported one, by its index.
+    differences: BTreeMap<u16, u64>,
+    /// How often the frontends have been told to discard or replace their trees.
+    tree_replacements: u64,
+}
+
+impl FrontendDigests {
+    /// Stores a frontend's report, unless it describes an earlier tree.
+    pub fn on_report(&mut self, report: DigestDifference) {
+        if report.tree_replacements == self.tree_replacements {
+            self.differences.insert(report.frontend, report.difference);
+        }
+    }
+
+    /// Forgets all reports. Call it once for each message that makes the frontends discard or replace their trees.
+    pub fn on_trees_replaced(&mut self) {
+        self.differences.clear();
+        self.tree_replacements += 1;
+    }
+
+    /// Returns how this member's trees compare with the leader's: the replica's `tree` if it differs, and otherwise
+    /// those of the frontends.
+    pub fn own_check(&self, tree: &Tree) -> DigestCheck {
+        let mut check = tree.digest_check();
+        if check.difference == 0 {
+            check.difference = self.differences.values().copied().fold(0, u64::wrapping_add);
+        }
         check
     }
 }
@@ -169,8 +194,57 @@ fn outliers(reports: &BTreeMap<Sid, DigestCheck>, quorum: &QuorumVerifier) -> Op
 #[cfg(test)]
 mod tests {
     use ids::Zxid;
+    use tree::tree::TreeOptions;
 
     use super::*;
+
+    const DIFFERENCE: u64 = 7;
+    const FIRST_REPORT: DigestDifference = DigestDifference {
+        frontend: 1,
+        tree_replacements: 0,
+        difference: DIFFERENCE,
+    };
+
+    /// Returns the difference of a member whose replica has a correct tree.
+    fn own_difference(digests: &FrontendDigests) -> u64 {
+        let seed = 1;
+        digests.own_check(&Tree::new(seed, TreeOptions::default())).difference
+    }
+
+    #[test]
+    fn a_frontends_difference_applies_until_it_reports_another() {
+        let mut digests = FrontendDigests::default();
+        digests.on_report(FIRST_REPORT);
+        assert_eq!(own_difference(&digests), DIFFERENCE);
+
+        digests.on_report(DigestDifference {
+            difference: 0,
+            ..FIRST_REPORT
+        });
+        assert_eq!(own_difference(&digests), 0);
+    }
+
+    #[test]
+    fn the_difference_of_a_replaced_tree_is_ignored() {
+        let mut digests = FrontendDigests::default();
+        digests.on_report(FIRST_REPORT);
+
+        digests.on_trees_replaced();
+        assert_eq!(own_difference(&digests), 0, "the report arrived before the replacement");
+
+        digests.on_report(FIRST_REPORT);
+        assert_eq!(own_difference(&digests), 0, "the report arrived after the replacement");
+
+        digests.on_report(DigestDifference {
+            tree_replacements: 1,
+            ..FIRST_REPORT
+        });
+        assert_eq!(
+            own_difference(&digests),
+            DIFFERENCE,
+            "the report describes the new tree"
+        );
+    }
 
     /// Decides for three voters. A report is the server id, the last zxid, and the difference, which began at zxid 5.
     fn decide(reports: &[(u64, u64, u64)]) -> Option<Vec<u64>> {

@@ -11,7 +11,6 @@ mod reconfig;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use codec::members::read_config;
@@ -55,6 +54,12 @@ pub struct MemberParts {
     pub config: Arc<EnsembleConfig>,
     /// The newest list that the data shows to be committed. It applies if it is newer than `config`.
     pub committed: Option<Arc<EnsembleConfig>>,
+    /// The newest version of the member list in the data that an edited configuration file has replaced, or 0.
+    pub superseded_config: u64,
+    /// Whether recovery found the data damaged, so that the member must fetch the state from a leader.
+    pub is_damaged: bool,
+    /// The initial value of `ringkeeper.leaderPriority`.
+    pub leader_priority: u8,
     /// Whether dynamic reconfiguration is enabled.
     pub is_dynamic: bool,
     /// The minimum number of voters after a reconfiguration.
@@ -104,6 +109,8 @@ pub struct Member {
     /// This member's entry in the last configuration that had one. It listens on these addresses.
     own: MemberSpec,
     voters_min: usize,
+    /// The current value of `ringkeeper.leaderPriority`.
+    leader_priority: u8,
     shared: Arc<Shared>,
     pub(super) connections: QuorumConnections,
     /// Whether the last leader that greeted this member runs Ringkeeper.
@@ -137,7 +144,7 @@ impl Member {
             new_id: parts.new_id,
             may_begin: parts.may_begin,
         });
-        if shared.is_damaged() {
+        if parts.is_damaged {
             peer.start_damaged();
         }
 
@@ -160,6 +167,7 @@ impl Member {
             own: own.clone(),
             config: parts.config,
             voters_min: parts.voters_min,
+            leader_priority: parts.leader_priority,
             shared: Arc::clone(shared),
             connections: QuorumConnections::new(parts.packet_limits, parts.link, parts.dial_timeout_ms),
             is_leader_ringkeeper: false,
@@ -188,7 +196,12 @@ impl Member {
 
     /// Returns the configured leader priority.
     pub(super) fn priority(&self) -> Priority {
-        Priority::new(self.shared.leader_priority.load(Ordering::Relaxed).into())
+        Priority::new(self.leader_priority.into())
+    }
+
+    /// Changes the configured leader priority.
+    pub(super) fn set_priority(&mut self, priority: u8) {
+        self.leader_priority = priority;
     }
 
     /// Returns the priority that this member has as a successor.

@@ -42,7 +42,7 @@ use zab::peer::Peer;
 use super::clients::Clients;
 use super::control::Controls;
 use super::database::Database;
-use super::digests::{self, DigestPoll, Diverged};
+use super::digests::{DigestPoll, Diverged};
 use super::looking::Waiting;
 use super::member::{Member, SaveUrgency};
 use super::requests::Requests;
@@ -360,7 +360,7 @@ impl ZabHandler<'_> {
         &mut self,
         step: impl FnOnce(&mut DigestPoll, &mut Member, DigestCheck) -> Result<(), Diverged>,
     ) {
-        let own = digests::own_check(&self.db.tree().borrow(), &self.zab.shared);
+        let own = self.zab.frontend_digests.own_check(&self.db.tree().borrow());
         let Some(term) = self.state.term() else { return };
         if let Err(Diverged) = step(&mut term.digests, self.member, own) {
             self.replace_diverged_tree();
@@ -439,7 +439,7 @@ impl ZabHandler<'_> {
     }
 
     fn on_reloaded(&mut self, tree: Tree) {
-        let superseded = self.zab.shared.superseded_config.load(Ordering::Relaxed);
+        let superseded = self.zab.superseded_config;
         let last = tree.last_zxid();
         let seen = config_in_tree(&tree).filter(|seen| seen.version() > superseded);
         tracing::info!(zxid = %last, "reloaded the state from disk");
@@ -460,6 +460,7 @@ impl ZabHandler<'_> {
         );
         self.zab.sending.cancel_snapshot(self.db);
         self.clients.frontends.post_to_all(|| ToFrontend::Discard);
+        self.zab.frontend_digests.on_trees_replaced();
         self.db.discard_tree();
     }
 
@@ -471,6 +472,7 @@ impl ZabHandler<'_> {
         );
         self.zab.sending.cancel_snapshot(self.db);
         let tree = self.clients.frontends.distribute(tree);
+        self.zab.frontend_digests.on_trees_replaced();
         self.db.replace_tree(tree);
     }
 }

@@ -40,7 +40,7 @@ impl Harness {
     }
 
     fn set_mode(&mut self, mode: Mode) {
-        self.deliver(ToFrontend::SetMode { mode, config: None });
+        self.deliver(ToFrontend::SetMode { mode, ensemble: None });
     }
 
     /// Starts to resume a recursive watch on the root.

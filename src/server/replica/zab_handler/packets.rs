@@ -372,7 +372,7 @@ impl ZabHandler<'_> {
                 }
             }
             PeerPacket::DigestQuery => {
-                let own = digests::own_check(&self.db.tree().borrow(), &self.zab.shared);
+                let own = self.zab.frontend_digests.own_check(&self.db.tree().borrow());
                 digests::send(self.member, link, &PeerPacket::DigestReport(own));
             }
             PeerPacket::DigestReport(check) => {

@@ -16,6 +16,8 @@ use super::redial::Redial;
 use super::sending::LearnerTransfers;
 use super::stats::MemberStats;
 use crate::link::messages::SocketId;
+use crate::mailbox::messages::DigestDifference;
+use crate::replica::digests::FrontendDigests;
 use crate::replica::member::MemberParts;
 
 /// The data that no handler of requests needs. The fields that come from [`MemberParts`] are described there.
@@ -28,6 +30,7 @@ pub struct ZabState {
     pub(super) sending: LearnerTransfers,
     pub(super) receiving: Option<IncomingSnapshot>,
     pub(super) stats: MemberStats,
+    pub(super) frontend_digests: FrontendDigests,
     /// Connections whose next packet cannot be handled yet.
     pub(super) blocked: Vec<SocketId>,
     /// The transaction decoded from the packet being handled, for the `Append` action that may follow.
@@ -39,6 +42,7 @@ pub struct ZabState {
     /// Whether it has left the ensemble for shutdown. It then handles no more packets and begins no term, because its
     /// log is about to end.
     pub(super) has_resigned: bool,
+    pub(super) superseded_config: u64,
     pub(super) first_counter: u32,
     pub(super) tick_ms: i64,
     pub(super) read_only_after_ms: Option<i64>,
@@ -58,11 +62,13 @@ impl ZabState {
             sending: LearnerTransfers::default(),
             receiving: None,
             stats: MemberStats::default(),
+            frontend_digests: FrontendDigests::default(),
             blocked: Vec::new(),
             staged: None,
             has_started: false,
             is_stopping: false,
             has_resigned: false,
+            superseded_config: parts.superseded_config,
             first_counter: parts.first_counter,
             tick_ms: parts.limits.tick_ms,
             read_only_after_ms: parts.read_only_after_ms,
@@ -74,5 +80,10 @@ impl ZabState {
     /// Whether the member is giving up leadership or leaving the ensemble, because the server stops.
     pub fn is_stopping(&self) -> bool {
         self.is_stopping
+    }
+
+    /// Stores a frontend's difference from the leader's digest, for the next comparison with the other members.
+    pub fn on_digest_difference(&mut self, report: DigestDifference) {
+        self.frontend_digests.on_report(report);
     }
 }

@@ -8,7 +8,6 @@
 //! moves. The next leader can therefore trust each member's claim to its sessions.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use codec::quorum::PeerPacket;
 use ids::Zxid;
@@ -19,7 +18,7 @@ use zab::origin::EnsembleId;
 use zab::outbox::ServingState;
 
 use super::{ZabHandler, priority};
-use crate::mailbox::messages::{ToFrontend, ToReplica};
+use crate::mailbox::messages::{EnsembleView, ToFrontend, ToReplica};
 use crate::replica::clients::Clients;
 use crate::replica::clients::forwarded::ForwardedOp;
 use crate::replica::digests::DigestPoll;
@@ -239,20 +238,19 @@ impl ZabHandler<'_> {
     fn serve_as(&self, mode: Mode) {
         self.db.snapshots().space.incoming_bytes.set(0);
         let member = &self.member;
-        let shared = &self.zab.shared;
-        let ensemble_id = self.ensemble_id().map_or(0, EnsembleId::to_u64);
-        shared.ensemble_id.store(ensemble_id, Ordering::Relaxed);
-        shared
-            .leader_lacks_extensions
-            .store(member.leader_lacks_extensions(), Ordering::Relaxed);
+        let view = Arc::new(EnsembleView {
+            id: self.ensemble_id(),
+            leader_lacks_extensions: member.leader_lacks_extensions(),
+            config_text: Arc::clone(member.config_text()),
+            config_version: Zxid::from_u64(member.config().version()),
+            config_time_ms: member.clock_read_at().wall.to_i64(),
+        });
 
-        let version = Zxid::from_u64(member.config().version());
-        let text = member.config_text();
-        let time_ms = member.clock_read_at().wall.to_i64();
-        self.db.set_config(version, text, time_ms);
+        self.db
+            .set_config(view.config_version, &view.config_text, view.config_time_ms);
         self.clients.frontends.post_to_all(|| ToFrontend::SetMode {
             mode,
-            config: Some((version, Arc::clone(text), time_ms)),
+            ensemble: Some(Arc::clone(&view)),
         });
     }
 

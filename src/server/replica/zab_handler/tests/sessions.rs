@@ -67,7 +67,7 @@ fn without_a_leader_the_last_state_is_served_read_only() {
             &sent[..],
             [ToFrontend::SetMode {
                 mode: Mode::ReadOnly,
-                config: Some(_)
+                ensemble: Some(_)
             }]
         ),
         "{sent:?}"
