@@ -200,7 +200,7 @@ async fn ready(admin: &AdminState) -> AdminResponse {
     if admin.shared.shedding.is_draining() {
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this server is draining");
     }
-    if admin.shared.is_damaged() {
+    if admin.shared.observations.is_damaged() {
         let reason = "this member's data is damaged, and it waits for a leader's state";
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason);
     }

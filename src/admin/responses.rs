@@ -300,7 +300,7 @@ pub(super) fn server_stats(admin: &AdminState, report: &StatusReport) -> Fields 
         proposals,
     } = &report.summary;
     let paths = DataPaths::new(&admin.config);
-    let [plain_local, plain_remote] = admin.shared.plain_connections();
+    let plain = admin.shared.counters.plain_connections();
 
     let mut fields = json!({
         "version": VERSION_TEXT,
@@ -321,9 +321,9 @@ pub(super) fn server_stats(admin: &AdminState, report: &StatusReport) -> Fields 
             "min_latency": latency.min_ms,
             "num_alive_client_connections": connections,
             "uptime": report.uptime_ms,
-            "auth_failed_count": admin.shared.failed_auths(),
-            "non_mtlsremote_conn_count": plain_remote,
-            "non_mtlslocal_conn_count": plain_local,
+            "auth_failed_count": admin.shared.counters.failed_auths(),
+            "non_mtlsremote_conn_count": plain.remote,
+            "non_mtlslocal_conn_count": plain.local,
         },
         "client_response": buffers(report.metrics.responses),
         "node_count": node_count,

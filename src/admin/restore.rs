@@ -115,7 +115,7 @@ pub(super) async fn answer(
                 _ => (StatusCode::INTERNAL_SERVER_ERROR, Some(Counter::RestoreErrors)),
             };
             if let Some(counter) = counter {
-                admin.shared.count_admin(counter);
+                admin.shared.counters.count_admin(counter);
             }
             entry.failed(&error.to_string());
             commands::failure(COMMAND, status, &error.to_string())

@@ -45,7 +45,7 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
         return commands::failure(COMMAND, StatusCode::SERVICE_UNAVAILABLE, reason);
     }
     if !try_admit(admin) {
-        admin.shared.count_admin(Counter::SnapshotsLimited);
+        admin.shared.counters.count_admin(Counter::SnapshotsLimited);
         let reason = "another snapshot was just taken: try again, or lower admin.rateLimiterIntervalInMS";
         return commands::failure(COMMAND, StatusCode::TOO_MANY_REQUESTS, reason);
     }
@@ -53,7 +53,7 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
     let download = match take_snapshot(admin).await {
         Ok(download) => download,
         Err(error) => {
-            admin.shared.count_admin(Counter::SnapshotErrors);
+            admin.shared.counters.count_admin(Counter::SnapshotErrors);
             tracing::warn!("admin port: {error}");
             return commands::failure(COMMAND, StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
         }

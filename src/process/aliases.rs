@@ -8,7 +8,7 @@ use crate::shared::Shared;
 #[doc(hidden)]
 impl Shared {
     pub fn count_copy(&self, counter: Counter) {
-        self.count_admin(counter);
+        self.counters.count_admin(counter);
     }
 
     pub fn copies(&self) -> Metrics {

@@ -223,7 +223,7 @@ impl<H: Host> ExecutorState<H> {
         let is_damaged = store.is_damaged();
         let mut superseded_config = 0;
         if is_damaged {
-            self.context.shared.set_damaged(true);
+            self.context.shared.observations.set_damaged(true);
             // An edit is recorded at a later start, when it is known which lists the data has.
             committed = member_list::unless_replaced(&disk, config, committed);
         } else {

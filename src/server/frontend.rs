@@ -180,7 +180,7 @@ impl Frontend {
             per_address: local.max_client_cnxns,
             total: local.max_cnxns as usize,
         };
-        if let Err(reached) = self.context.shared.enter(address, limits) {
+        if let Err(reached) = self.context.shared.connections.enter(address, limits) {
             Probe::ConnectionLimitRejectsClient.reach();
             self.metrics.count(Counter::ConnectionRejected, 1);
             self.intake.refusals.on_connection_limit(address, reached);
@@ -385,8 +385,8 @@ impl Frontend {
         }
 
         let context = &self.context;
-        context.shared.leave(conn.peer().ip());
-        context.shared.unassign(context.index);
+        context.shared.connections.leave(conn.peer().ip());
+        context.shared.connections.unassign(context.index);
         if conn.session() != SessionId::NONE {
             context.to_replica.post(ToReplica::Release {
                 origin: context.origin(conn.id()),

@@ -194,7 +194,7 @@ where
     /// asks the log directly.
     fn publish_room(&self) {
         self.log.append_queued();
-        if self.shared.set_log_room(self.log.room()) {
+        if self.shared.log_pressure.set_room(self.log.room()) {
             self.report(FromLog::Room);
         }
     }
@@ -236,7 +236,7 @@ where
                 LogRoom::Out => LogRoom::Out,
                 _ => LogRoom::Soon,
             };
-            self.shared.set_log_room(room);
+            self.shared.log_pressure.set_room(room);
             runtime::sleep(NO_ROOM_PAUSE).await;
         }
     }

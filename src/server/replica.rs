@@ -464,8 +464,8 @@ impl Replica {
     /// Publishes whether the log is behind, and notifies the frontends when it has caught up.
     fn update_backpressure(&self) {
         let is_behind = self.is_behind();
-        if self.shared.log_is_behind() != is_behind {
-            self.shared.set_log_is_behind(is_behind);
+        if self.shared.log_pressure.is_behind() != is_behind {
+            self.shared.log_pressure.set_behind(is_behind);
             if !is_behind {
                 self.clients.frontends.post_to_all(|| ToFrontend::LogCaughtUp);
             }

@@ -4,7 +4,6 @@
 //! the latest result with its time.
 
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use config::Config;
@@ -64,7 +63,7 @@ pub(super) fn scrubber(admin: &AdminState) -> &'static str {
     let settings = admin.config.local.storage.scrub;
     if settings.rate_kib_per_s == 0 || settings.pause_ms == 0 {
         "disabled"
-    } else if admin.shared.scrubbing.is_running.load(Ordering::Relaxed) {
+    } else if admin.shared.scrubbing.is_running() {
         "running"
     } else {
         "waiting"

@@ -16,15 +16,15 @@ use storage::disk::{Disk, Metadata};
 #[derive(Debug, Default)]
 pub struct Scrubbing {
     /// The bytes read since startup.
-    pub bytes: AtomicU64,
+    bytes: AtomicU64,
     /// The passes completed since startup.
-    pub passes: AtomicU64,
+    passes: AtomicU64,
     /// The damaged files found since startup.
-    pub damaged_files: AtomicU64,
+    damaged_files: AtomicU64,
     /// When the last pass ended, in seconds since 1970, or 0.
-    pub last_pass_s: AtomicI64,
+    last_pass_s: AtomicI64,
     /// Whether a pass is in progress.
-    pub is_running: AtomicBool,
+    is_running: AtomicBool,
     /// Requests a new snapshot at this zxid or later, and returns its path. There is no reply if the tree has not
     /// reached the zxid, or the snapshot was not written.
     pub snapshots: RequestChannel<Zxid, Option<PathBuf>>,
@@ -32,6 +32,32 @@ pub struct Scrubbing {
 }
 
 impl Scrubbing {
+    /// Returns whether a pass is in progress.
+    pub fn is_running(&self) -> bool {
+        self.is_running.load(Ordering::Relaxed)
+    }
+
+    /// Publishes that a pass has begun or ended.
+    pub fn set_running(&self, is_running: bool) {
+        self.is_running.store(is_running, Ordering::Relaxed);
+    }
+
+    /// Counts a pass that has verified every file, and ended at `now_s` seconds since 1970.
+    pub fn count_pass(&self, now_s: i64) {
+        self.last_pass_s.store(now_s, Ordering::Relaxed);
+        self.passes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts the bytes of one read.
+    pub fn count_bytes(&self, len: u64) {
+        self.bytes.fetch_add(len, Ordering::Relaxed);
+    }
+
+    /// Counts a file that was found damaged.
+    pub fn count_damaged_file(&self) {
+        self.damaged_files.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Adds the scrubber's counters to `metrics`.
     pub fn count_into(&self, metrics: &mut Metrics) {
         metrics.count(Counter::ScrubBytes, self.bytes.load(Ordering::Relaxed));

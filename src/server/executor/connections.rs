@@ -130,7 +130,7 @@ impl Connections {
                 accepted: listener.accept_any().await?,
                 tls_mode: *tls_mode,
             };
-            let frontend = self.shared.assign();
+            let frontend = self.shared.connections.assign();
             if frontend == self.number {
                 self.start_serving(accepted);
                 continue;
@@ -157,7 +157,7 @@ impl Connections {
     fn start_serving(self: &Rc<Self>, incoming: IncomingConnection) {
         let IncomingConnection { accepted, tls_mode } = incoming;
         let Ok(link) = accepted.bind(&self.pool) else {
-            return self.shared.unassign(self.number);
+            return self.shared.connections.unassign(self.number);
         };
         if proxy_port::expects_header(&link, &self.roles.frontend().context().settings.config.local) {
             runtime::spawn(Rc::clone(self).read_header(link, tls_mode)).detach();
@@ -186,7 +186,7 @@ impl Connections {
                         .authenticator()
                         .log_failure(sender, action, &rejection.to_string());
                 }
-                self.shared.unassign(self.number);
+                self.shared.connections.unassign(self.number);
             }
         }
     }
@@ -204,7 +204,7 @@ impl Connections {
         let now = Now::read();
         let Some((id, resume)) = self.roles.serve(now, |frontend| frontend.connect(link.clone(), now)) else {
             link.close();
-            return self.shared.unassign(self.number);
+            return self.shared.connections.unassign(self.number);
         };
 
         if let Some((sender, header)) = forwarded {
@@ -215,7 +215,7 @@ impl Connections {
 
         self.handshaking.borrow_mut().push_back((now.monotonic, id));
         if tls_mode != Some(PortTlsMode::Required) {
-            self.shared.count_plain(link.peer_addr().ip());
+            self.shared.counters.count_plain(link.peer_addr().ip());
         }
 
         let this = Rc::clone(self);

@@ -179,7 +179,7 @@ impl Authenticator {
         };
         client.metrics.count(counter, 1);
         if let TlsRejection::Reported(reason) = rejection {
-            client.context.shared.count_failed_auth();
+            client.context.shared.counters.count_failed_auth();
             self.log_failure(client.conn.peer(), "client rejected on a TLS port", reason);
         }
     }

@@ -140,7 +140,7 @@ impl<'a> Reporter<'a> {
         let shared = &self.context.shared;
         let mut text = NOT_SERVING.to_owned();
         if let Some(obstacle) = shared.disk_space.obstacle()
-            && shared.log_room() == LogRoom::Out
+            && shared.log_pressure.room() == LogRoom::Out
         {
             text.push_str(&status::text::refusal_line(obstacle));
         }
@@ -312,16 +312,16 @@ impl<'a> Reporter<'a> {
     fn client_gauges(&self, out: &mut String, query: &StatusQuery) {
         let shared = &self.context.shared;
         let responses = query.metrics.responses;
-        let [plain_local, plain_remote] = shared.plain_connections();
+        let plain = shared.counters.plain_connections();
 
         gauge(out, "max_file_descriptor_count", host::descriptors_max());
         gauge(out, "last_client_response_size", responses.last);
         gauge(out, "max_client_response_size", responses.max);
         gauge(out, "min_client_response_size", responses.min);
-        gauge(out, "auth_failed_count", shared.failed_auths());
-        gauge(out, "non_mtls_remote_conn_count", plain_remote);
-        gauge(out, "non_mtls_local_conn_count", plain_local);
-        gauge(out, "outstanding_tls_handshake", shared.handshakes());
+        gauge(out, "auth_failed_count", shared.counters.failed_auths());
+        gauge(out, "non_mtls_remote_conn_count", plain.remote);
+        gauge(out, "non_mtls_local_conn_count", plain.local);
+        gauge(out, "outstanding_tls_handshake", shared.connections.handshakes());
     }
 
     /// Writes the gauges that show whether the server is overloaded or impaired.
@@ -343,7 +343,7 @@ impl<'a> Reporter<'a> {
         gauge(out, "result_buffer_bytes", sum(query, |part| part.result_bytes));
         gauge(out, "connections_not_read", sum(query, |part| part.not_read));
         gauge(out, "draining", i64::from(shared.shedding.is_draining()));
-        gauge(out, "self_heal_waiting", i64::from(shared.is_damaged()));
+        gauge(out, "self_heal_waiting", i64::from(shared.observations.is_damaged()));
         gauge(out, "longest_turn_ms", query.metrics.longest_turn_ms() as i64);
         gauge(out, "log_messages_dropped", logging::dropped());
         gauge(out, "connection_drop_probability", decimal_text(drop_probability));

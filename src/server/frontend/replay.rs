@@ -37,7 +37,7 @@ const SCANNED_PER_UNIT: u64 = 8;
 /// Returns whether the ring records the next transaction. It starts once any frontend has served a proxy.
 #[inline]
 pub(super) fn keeps_results(context: &Context, results: &mut ResultRing) -> bool {
-    context.shared.has_proxy() && results.start(context.tree.borrow().last_zxid())
+    context.shared.observations.has_proxy() && results.start(context.tree.borrow().last_zxid())
 }
 
 /// Encodes `response` with the records that follow it for a proxy that connects from `sender`.
@@ -47,7 +47,7 @@ pub(super) fn welcome(
     sender: IpAddr,
     response: ConnectResponse<'_>,
 ) -> Vec<u8> {
-    context.shared.set_has_proxy();
+    context.shared.observations.set_has_proxy();
     // The floor below is known only once the ring has started.
     keeps_results(context, results);
 

@@ -7,8 +7,6 @@
 //! The frontend counts its own checks instead of reading a clock, so a pause of the whole process is no stall. Long
 //! stalls in close succession add up, as they do for the heartbeats in `link/stalls.rs`.
 
-use std::sync::atomic::Ordering;
-
 use status::roles::Mode;
 
 use super::connection::Phase;
@@ -53,7 +51,7 @@ impl ReplicaStall {
         let Some(membership) = &context.settings.config.membership else {
             return;
         };
-        let ticks = context.shared.replica_ticks.load(Ordering::Relaxed);
+        let ticks = context.shared.observations.replica_ticks();
         context.replica_stalled_ms = self.measure(ticks, u64::from(membership.suspect_after_ms));
         let Some(stalled_ms) = context.replica_stalled_ms else {
             return;

@@ -185,7 +185,7 @@ impl Harness {
             received: RefCell::default(),
             is_closed: Cell::new(false),
         });
-        self.frontend.context.shared.assign();
+        self.frontend.context.shared.connections.assign();
         let (id, _) = self.frontend.connect(link.clone(), Now::read()).expect("there is room");
         let mut client = Client {
             id,

@@ -18,7 +18,6 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use config::Scrub;
@@ -79,14 +78,13 @@ impl<D: Disk> Scrubber<D> {
             let was_open = self.segments().pop().map(|segment| segment.id);
             sleep(Duration::from_millis(self.settings.pause_ms.into())).await;
             let scrubbing = &self.shared.scrubbing;
-            scrubbing.is_running.store(true, Ordering::Relaxed);
+            scrubbing.set_running(true);
             let result = self.pass(was_open).await;
-            scrubbing.is_running.store(false, Ordering::Relaxed);
+            scrubbing.set_running(false);
             match result {
                 Ok(()) => {
                     let now_s = Now::read().wall.to_i64() / 1000;
-                    scrubbing.last_pass_s.store(now_s, Ordering::Relaxed);
-                    scrubbing.passes.fetch_add(1, Ordering::Relaxed);
+                    scrubbing.count_pass(now_s);
                 }
                 Err(error) => tracing::warn!("the scrubber's pass is incomplete: {error}; the next pass tries again"),
             }
@@ -184,7 +182,7 @@ impl<D: Disk> Scrubber<D> {
         let shared = Arc::clone(&self.shared);
         let bytes_per_s = u64::from(self.settings.rate_kib_per_s) * 1024;
         let mut on_read = move |len: u64| {
-            shared.scrubbing.bytes.fetch_add(len, Ordering::Relaxed);
+            shared.scrubbing.count_bytes(len);
             blocking::pause(Duration::from_nanos(len * 1_000_000_000 / bytes_per_s));
         };
         self.pool
@@ -199,7 +197,7 @@ impl<D: Disk> Scrubber<D> {
             return Err(io::Error::other(error));
         }
         tracing::error!("the scrubber found that {error}; writing a new snapshot from memory. Check the disk");
-        self.shared.scrubbing.damaged_files.fetch_add(1, Ordering::Relaxed);
+        self.shared.scrubbing.count_damaged_file();
         self.is_healing.set(true);
         self.healing_wanted.notify();
         Ok(())

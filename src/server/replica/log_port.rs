@@ -135,7 +135,7 @@ impl LogPort {
     pub fn room(&self) -> LogRoom {
         match &self.log {
             Some(log) => log.room(),
-            None => self.shared.log_room(),
+            None => self.shared.log_pressure.room(),
         }
     }
 

@@ -20,7 +20,6 @@ mod stats;
 mod terms;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use codec::members::read_config;
@@ -83,7 +82,7 @@ impl ZabHandler<'_> {
     /// Runs the member's timers.
     pub fn on_tick(&mut self) {
         let now = self.now.monotonic;
-        self.zab.shared.replica_ticks.fetch_add(1, Ordering::Relaxed);
+        self.zab.shared.observations.count_replica_tick();
         self.advance_clock();
 
         // The connections come first, because a heartbeat can keep the peer from suspecting a member.
@@ -177,7 +176,7 @@ impl ZabHandler<'_> {
         tracing::error!(
             "this member's tree differs from a quorum's: it stops serving, and fetches the state from a leader"
         );
-        self.zab.shared.set_damaged(true);
+        self.zab.shared.observations.set_damaged(true);
         self.db.log().post(ToLog::Damaged);
         self.drive(|peer, clock, out| peer.on_damage(clock, out));
     }
@@ -322,7 +321,7 @@ impl ZabHandler<'_> {
     fn on_event(&mut self, event: &ZabEvent) {
         self.zab.stats.on_event(event, self.member, self.metrics);
         if let ZabEvent::Healed = event {
-            self.zab.shared.set_damaged(false);
+            self.zab.shared.observations.set_damaged(false);
         }
         event_log::log_event(event);
         if let ZabEvent::Elected { .. } = event {

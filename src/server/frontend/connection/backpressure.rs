@@ -456,7 +456,7 @@ impl Backpressure {
 /// yet.
 #[inline]
 fn are_writes_paused(context: &Context) -> bool {
-    context.shared.log_is_behind()
+    context.shared.log_pressure.is_behind()
         || context.to_replica.is_full()
         || context.backlog.get().held_bytes > context.settings.log_behind_bytes
 }

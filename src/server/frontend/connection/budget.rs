@@ -294,14 +294,16 @@ impl MemoryBudget {
         conn.memory.weight = weight;
         self.peak_bytes = self.peak_bytes.max(self.held_bytes);
         if self.held_bytes.abs_diff(self.published_bytes) >= self.share_bytes / PUBLISH_STEPS {
-            self.shared.change_held(self.published_bytes, self.held_bytes);
+            self.shared
+                .connections
+                .change_held(self.published_bytes, self.held_bytes);
             self.published_bytes = self.held_bytes;
         }
     }
 
     /// Returns the memory used by all of the server's connections, as far as this frontend knows.
     fn held_by_all(&self) -> usize {
-        (self.shared.held_bytes() + self.held_bytes).saturating_sub(self.published_bytes)
+        (self.shared.connections.held_bytes() + self.held_bytes).saturating_sub(self.published_bytes)
     }
 
     /// Closes a connection and discards its unsent bytes. `reason` completes the sentence of the warning.

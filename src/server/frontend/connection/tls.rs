@@ -67,7 +67,7 @@ impl ClientTlsAcceptor {
             };
         }
 
-        let Some(_underway) = shared.begin_handshake(self.tls.handshakes_max) else {
+        let Some(_underway) = shared.connections.begin_handshake(self.tls.handshakes_max) else {
             return Err(TlsRejection::TooManyHandshakes);
         };
         let config = self.certificates.server(inbox.bytes());

@@ -44,7 +44,7 @@ fn a_read_after_a_write_waits_for_it_and_sees_it() {
 fn a_session_is_kept_alive_while_its_connection_is_paused() {
     let mut harness = Harness::new();
     let mut client = harness.connect();
-    harness.frontend.context.shared.set_log_is_behind(true);
+    harness.frontend.context.shared.log_pressure.set_behind(true);
     harness.send(&mut client, 1, &create("/a"));
     assert!(harness.to_replica.pop().is_none(), "the write is not read");
 

@@ -78,7 +78,7 @@ fn a_move_does_not_overtake_the_writes_that_a_zookeeper_leader_has_queued() {
 fn a_leader_with_a_full_disk_fences_a_session_that_leaves_another_member() {
     let mut harness = leader(LocalSessions::Never);
     harness.request(LinkId(7), OpCode::CreateSession);
-    harness.replica.shared.set_log_room(LogRoom::Out);
+    harness.replica.shared.log_pressure.set_room(LogRoom::Out);
     let before = harness.replica.db.prepared();
     for slot in [1, 2] {
         harness.attach(slot);

@@ -1,0 +1,63 @@
+//! Whether the log keeps up with the writes, and has room for more.
+//!
+//! A reader may see a slightly stale value. It is only used to hold back or reject requests that are not yet ordered.
+
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+
+/// Whether the log can take the next write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum LogRoom {
+    /// The log has room.
+    Free,
+    /// The log will have room after a sync, or once a new segment is ready. Writes wait.
+    Soon,
+    /// The disk has no space for another segment. Writes are rejected.
+    Out,
+}
+
+/// The backpressure from the log. At first, the log has room and is not behind.
+#[derive(Debug)]
+pub struct LogPressure {
+    is_behind: AtomicBool,
+    room: AtomicU8,
+}
+
+impl Default for LogPressure {
+    fn default() -> LogPressure {
+        LogPressure {
+            is_behind: AtomicBool::new(false),
+            room: AtomicU8::new(LogRoom::Free as u8),
+        }
+    }
+}
+
+impl LogPressure {
+    /// Whether so much is waiting for the disk that clients must not be read for now.
+    pub fn is_behind(&self) -> bool {
+        self.is_behind.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`is_behind`](LogPressure::is_behind). Called by the replica.
+    pub fn set_behind(&self, is_behind: bool) {
+        self.is_behind.store(is_behind, Ordering::Relaxed);
+    }
+
+    /// Returns whether the log could take writes when it last checked.
+    pub fn room(&self) -> LogRoom {
+        match self.room.load(Ordering::Relaxed) {
+            room if room == LogRoom::Free as u8 => LogRoom::Free,
+            room if room == LogRoom::Soon as u8 => LogRoom::Soon,
+            _ => LogRoom::Out,
+        }
+    }
+
+    /// Publishes whether the log can take writes, and returns whether that has changed. Called by the log.
+    pub fn set_room(&self, room: LogRoom) -> bool {
+        let is_new = self.room() != room;
+        if is_new {
+            self.room.store(room as u8, Ordering::Relaxed);
+        }
+        is_new
+    }
+}

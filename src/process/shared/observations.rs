@@ -1,0 +1,47 @@
+//! What one role observes, and other threads may learn late.
+//!
+//! Invariant: no decision about a member's data or its ensemble depends on these values.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// Observations and hints that are not ordered with the messages between roles.
+#[derive(Debug, Default)]
+pub struct Observations {
+    is_damaged: AtomicBool,
+    replica_ticks: AtomicU64,
+    has_proxy: AtomicBool,
+}
+
+impl Observations {
+    /// Returns whether this member waits to replace its damaged state. This copy of Zab's state is only for reports.
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
+    }
+
+    /// Publishes that this member has been found damaged, or has healed.
+    pub fn set_damaged(&self, is_damaged: bool) {
+        self.is_damaged.store(is_damaged, Ordering::Relaxed);
+    }
+
+    /// Returns how often a member's replica has run its timers. The frontends see from it that the replica is stalled,
+    /// which a stalled replica could not report in a message.
+    pub fn replica_ticks(&self) -> u64 {
+        self.replica_ticks.load(Ordering::Relaxed)
+    }
+
+    /// Records that the replica runs its timers.
+    pub fn count_replica_tick(&self) {
+        self.replica_ticks.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns whether a proxy has connected since startup. The frontends keep recent results from then on. One that
+    /// starts late only has fewer to replay.
+    pub fn has_proxy(&self) -> bool {
+        self.has_proxy.load(Ordering::Relaxed)
+    }
+
+    /// Records that a proxy has connected.
+    pub fn set_has_proxy(&self) {
+        self.has_proxy.store(true, Ordering::Relaxed);
+    }
+}
