@@ -30,9 +30,9 @@ use tokio_rustls::TlsConnector;
 
 pub use ::client::balance;
 pub use ::output::cause;
-pub use ::output::dates;
 pub use ::random;
 pub use ::runtime;
+pub use ::time_format::dates;
 
 /// Enables TLS for this process's client connections. `settings` is called for each connection.
 pub fn speak(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static) {

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use config::Config;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
-use output::prometheus;
+use metrics::prometheus;
 use status::command::FourLetterCommand;
 use status::roles::Mode;
 use status::samples;

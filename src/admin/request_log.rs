@@ -4,7 +4,7 @@
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use config::{Audit, Config};
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use runtime::clock::Now;
 use security::audit::{AuditBatch, AuditEvent, AuditOutcome};
 use status::report::java_address;

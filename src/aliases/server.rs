@@ -6,6 +6,10 @@ pub use ::security::{certificates, revocations};
 pub use ::server::executor::turn;
 pub use ::server::*;
 pub use {::admin, ::recover, ::security};
+pub mod process {
+    pub use ::process::*;
+    pub use ::shared::{self, channels};
+}
 pub mod start {
     pub use ::process::{dump, port};
     pub use ::server::start::*;
@@ -31,20 +35,20 @@ pub mod codec {
     }
 }
 pub mod copies {
-    pub use ::process::channels::{BackupChannels as Copies, BackupChannels, LogRange as Part, LogRange};
     pub use ::server::executor::barrier;
     pub use ::server::log::backup_source::{serve_log_ranges as lend_log, *};
+    pub use ::shared::channels::{BackupChannels as Copies, BackupChannels, LogRange as Part, LogRange};
     pub mod retention {
-        pub use ::process::channels::{BackupPosition as Position, BackupPosition};
         pub use ::server::log::backup_retention::*;
+        pub use ::shared::channels::{BackupPosition as Position, BackupPosition};
     }
 }
 pub mod desk {
     pub use ::runtime::request_channel::{QueuedRequest as Question, RequestChannel as Desk, *};
 }
 pub mod executor {
-    pub use ::process::shared;
     pub use ::server::executor::{ExecutorContext as Common, run_executor as live, *};
+    pub use ::shared;
 }
 pub mod http {
     pub use ::admin::{AdminState as Office, PageHistory as Record, *};
@@ -136,9 +140,9 @@ pub mod serve {
         pub use ::status::report::java_address;
     }
     pub mod browse {
-        pub use ::process::channels::{NodeQuery as Wish, NodeQuery, NodeView as Shown, NodeView};
         pub use ::server::executor::frontend_tasks::browse;
         pub use ::server::frontend::inspect::browse::*;
+        pub use ::shared::channels::{NodeQuery as Wish, NodeQuery, NodeView as Shown, NodeView};
     }
     pub mod budget {
         pub use ::server::frontend::connection::budget::{CHECK_INTERVAL as LOOK_PAUSE, MemoryBudget as Budget, *};
@@ -224,7 +228,7 @@ pub mod serve {
     }
 }
 pub mod shared {
-    pub use ::process::shared::{HandshakeGuard as Underway, LimitReached as Crowded, LogRoom as Room, *};
+    pub use ::shared::{HandshakeGuard as Underway, LimitReached as Crowded, LogRoom as Room, *};
 }
 pub mod signals {
     pub use ::process::signals::{StopReason as Reason, *};
@@ -233,7 +237,7 @@ pub mod supervisor {
     pub use ::process::systemd::{notify_when_ready as tell_when_ready, *};
 }
 pub mod troubles {
-    pub use ::output::log_throttle::{LogThrottle as Troubles, *};
+    pub use ::output::logging::log_throttle::{LogThrottle as Troubles, *};
 }
 pub mod wiring {
     pub use ::server::executor::wiring::{FrontendEnds as ServeEnds, RecoveredData as Loaded, *};

@@ -11,6 +11,7 @@
 //! families   all metrics by name, for the exporters
 //! catalog    descriptions of all metrics, for the reference
 //! interval   differences between two readings
+//! prometheus Prometheus's text format, which the proxy uses too
 //! window     percentiles of the last minutes
 //! ```
 //!
@@ -23,6 +24,7 @@ pub mod families;
 pub mod interval;
 mod names;
 pub mod namespaces;
+pub mod prometheus;
 mod stats;
 pub mod window;
 

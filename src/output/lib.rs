@@ -4,11 +4,7 @@
 //! Clippy rejects the standard macros outside of tests.
 
 pub mod cause;
-pub mod dates;
-pub mod duration;
-pub mod log_throttle;
 pub mod logging;
-pub mod prometheus;
 pub mod stdout;
 pub mod terminal;
 

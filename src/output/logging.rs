@@ -15,6 +15,7 @@
 
 mod journal;
 mod lines;
+pub mod log_throttle;
 pub mod recent;
 mod targets;
 mod throttle;

@@ -1,14 +1,11 @@
-//! What all threads of a server process share: its signals, reloads, limits and counters, and the reason why it stops.
-//!
-//! The admin thread reaches the executors only through [`channels`] and [`shared`].
+//! A server as a process of the operating system: it handles signals, reports to the service manager, returns memory,
+//! and ends with an [`error`] that explains why it could not run.
 
 mod aliases;
-pub mod channels;
 pub mod dump;
 pub mod error;
 pub mod memory;
 pub mod port;
 pub mod reload;
-pub mod shared;
 pub mod signals;
 pub mod systemd;

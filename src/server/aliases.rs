@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use net::buffer::{ReceiveBuffer, ReplyFrame};
 use net::conn::Connection;
-use process::shared::Shared;
 use runtime::clock::Now;
 use rustls::pki_types::CertificateDer;
+use shared::Shared;
 use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
 

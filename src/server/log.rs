@@ -29,9 +29,9 @@ use data_dir::member_store::MemberStore;
 use data_dir::server_log::{AppendTotals, ServerLog, Synced};
 use ids::Zxid;
 use output::cause::with_cause;
-use process::shared::{LogRoom, Shared};
 use process::signals::Stop;
 use runtime::notify::Notify;
+use shared::{LogRoom, Shared};
 use storage::{AppendError, Disk, OsDisk, Wait};
 
 use crate::mailbox::messages::{FromLog, ToLog};

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use process::shared::shedding::{Group, ShedOrder, ShedOutcome, Shedding};
+use shared::shedding::{Group, ShedOrder, ShedOutcome, Shedding};
 use tokio::time::{sleep, timeout};
 
 use super::Failure;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future::{or, zip};
 use hyper::StatusCode;
 use ids::Sid;
-use process::shared::shedding::Group;
+use shared::shedding::Group;
 use status::roles::Mode;
 use tokio::time::sleep;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ids::Sid;
-use process::shared::shedding::Group;
 use runtime::clock;
+use shared::shedding::Group;
 use tokio::time::sleep;
 
 use super::closing::{Closer, STEPS_PER_SECOND};

@@ -6,10 +6,10 @@
 //! Invariant: ACLs are checked against the caller's identities and the user entered in the form, but never against an
 //! IP address.
 
-use process::channels::{ChildPreview, NodeQuery, NodeView};
 use security::auth::{AuthOutcome, authenticate};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use shared::channels::{ChildPreview, NodeQuery, NodeView};
 use tokio::time::timeout;
 use tree::acl::{Acl, letters};
 use tree::code::Code;

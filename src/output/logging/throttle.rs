@@ -7,7 +7,7 @@
 //! Invariant: the state has one entry per log statement, so no input can make it grow.
 //!
 //! The audit log and the record of administrative changes are exempt, because they must be complete. To also keep one
-//! address from using up a statement's burst, use [`LogThrottle`](crate::log_throttle::LogThrottle).
+//! address from using up a statement's burst, use [`LogThrottle`](super::log_throttle::LogThrottle).
 
 use std::collections::HashMap;
 use std::mem;

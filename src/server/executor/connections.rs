@@ -23,11 +23,11 @@ use net::buffer::{Pool, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions};
 use net::listener::{ListenAddress, ListenOptions, Listener};
 use process::error::RunError;
-use process::shared::Shared;
 use proto::proxy_protocol::Header;
 use runtime::clock::Now;
 use runtime::notify::Notify;
 use runtime::sleep;
+use shared::Shared;
 
 use super::turn::Roles;
 use crate::frontend::ReaderAction;

@@ -8,7 +8,7 @@ pub mod kerberos;
 use std::net::SocketAddr;
 
 use metrics::Counter;
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use proto::jute::decode;
 use proto::proxy_protocol::Header;
 use proto::record::{AuthPacket, SaslRequest};

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ids::Millis;
-use process::shared::Shared;
 use runtime::notify::Notify;
+use shared::Shared;
 use status::roles::Mode;
 use tree::tree::Tree;
 use zab::origin::EnsembleId;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use ids::{SessionId, Xid};
 use metrics::{Counter, Latency};
 use net::buffer::{Frame, ReceiveBuffer, RequestCopier};
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use proto::jute::decode;
 
 use proto::opcode::OpCode;

@@ -3,7 +3,7 @@
 //! Invariant: once decided, they stay the same, because a client reads the flags only once. A connection that has the
 //! writes is closed under a leader that lacks them.
 
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use proto::keeper::{Extensions, FirstRequest};
 
 use super::connection::Conn;

@@ -8,9 +8,9 @@
 
 use ids::{SessionId, Zxid};
 use metrics::Counter;
-use process::shared::shedding::Admission;
 use proto::keeper::ProxyExtensions;
 use proto::record::{ConnectRequest, ConnectResponse, ProxyHello, ProxyMove};
+use shared::shedding::Admission;
 use status::roles::Mode;
 use tree::session::{is_password, password};
 

@@ -5,10 +5,10 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ids::Zxid;
-use output::log_throttle::LogThrottle;
-use process::shared::LimitReached;
+use output::logging::log_throttle::LogThrottle;
 use proto::frame::FrameError;
 use runtime::clock;
+use shared::LimitReached;
 
 /// Logs each cause once per address, and again after a growing interval.
 pub struct RefusalLog {

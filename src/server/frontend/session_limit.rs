@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use ids::Millis;
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 
 use super::context::Context;
 

@@ -3,7 +3,7 @@
 
 use ids::{Millis, SessionId};
 use metrics::{Counter, Metrics};
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use status::roles::Mode;
 use tree::code::Code;
 use tree::effects::Effects;

@@ -19,11 +19,11 @@ use config::Define;
 use ids::{Millis, Xid, Zxid};
 use net::buffer::{Pool, ReplyBuffer};
 use net::conn::Flushed;
-use process::shared::Shared;
 use proto::jute::{Reader, Record, Writer};
 use proto::record::{
     Acl, ConnectRequest, CreateRequest, ExistsRequest, GetDataRequest, ReplyHeader, Request, RequestHeader, xid,
 };
+use shared::Shared;
 use tree::acl::AclList;
 use tree::code::Code;
 use tree::request::CreateKind;

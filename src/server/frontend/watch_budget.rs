@@ -8,7 +8,7 @@
 
 use config::auto_limits::WatchLimit;
 use metrics::{Counter, Metrics};
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use runtime::clock;
 use tree::watch::{WatcherId, Watches};
 

@@ -11,7 +11,7 @@ use futures_lite::future;
 use net::buffer::Pool;
 use net::conn::{Connection, ConnectionOptions, Handshakes};
 use net::dns::Resolver;
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use runtime::blocking::ThreadPool;
 use runtime::notify::Notify;
 use runtime::{clock, sleep};

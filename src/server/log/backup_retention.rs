@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use data_dir::server_log::{BackupHolds, ServerLog};
 use futures_lite::future;
-use process::channels::BackupPosition;
 use runtime::clock::Now;
 use runtime::request_channel::RequestChannel;
 use runtime::sleep;
+use shared::channels::BackupPosition;
 use storage::Disk;
 
 /// Backups that are tracked. The one with the oldest request is dropped first.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use data_dir::member_store::{BACKUP_LINK, MemberStore};
 use ids::Zxid;
-use process::channels::LogRange;
 use runtime::request_channel::RequestChannel;
 use runtime::sleep;
+use shared::channels::LogRange;
 use storage::Disk;
 
 /// Pause between two checks of a condition that a backup request waits for.

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use ids::Zxid;
 use process::memory;
-use process::shared::{LogRoom, Shared};
 use runtime::notify::Notify;
 use runtime::work;
+use shared::{LogRoom, Shared};
 use tree::effects::Effects;
 use tree::prep::PrepSettings;
 use tree::tree::Tree;

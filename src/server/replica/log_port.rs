@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use data_dir::server_log::ServerLog;
 use ids::Zxid;
-use process::shared::{LogRoom, Shared};
+use shared::{LogRoom, Shared};
 use storage::Disk;
 use tree::txn::{Txn, TxnOp};
 

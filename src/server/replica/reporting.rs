@@ -1,7 +1,7 @@
 //! Reports the replica's status to operators, through status queries and the thread dump.
 
-use process::shared::LogRoom;
 use runtime::clock::Now;
+use shared::LogRoom;
 use status::command::FourLetterCommand;
 use status::roles::{ReplicaStatus, RoleStatus, StatusQueryId};
 use status::scan::{Page, Scan, SessionScope};

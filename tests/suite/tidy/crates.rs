@@ -13,7 +13,7 @@ pub(super) const PURE: [&str; 4] = ["src/ids", "src/probe", "src/tree", "src/zab
 const PURE_LIBRARIES: [&str; 4] = ["bytes", "hashbrown", "crc32fast", "thiserror"];
 /// Each crate of the product: its name, its folder, and the crates that it may depend on directly. It may also use `ids`,
 /// `probe`, `random`, and whatever its dependencies use.
-const PRODUCT: [(&str, &str, &[&str]); 33] = [
+const PRODUCT: [(&str, &str, &[&str]); 35] = [
     ("ids", "src/ids", &[]),
     ("probe", "src/probe", &[]),
     ("random", "src/random", &[]),
@@ -23,6 +23,7 @@ const PRODUCT: [(&str, &str, &[&str]); 33] = [
     ("storage", "storage", &["runtime"]),
     ("tuning", "tuning", &[]),
     ("output", "src/output", &[]),
+    ("time_format", "src/time_format", &[]),
     ("user_file", "src/user_file", &[]),
     ("tls", "src/tls", &["user_file"]),
     ("sasl", "src/sasl", &[]),
@@ -33,8 +34,8 @@ const PRODUCT: [(&str, &str, &[&str]); 33] = [
     ("config", "src/config", &["proto", "tls", "sasl", "tuning"]),
     ("client", "src/client", &["proto", "sasl", "tree", "zab"]),
     ("recipe", "src/recipe", &["client"]),
-    ("cli", "src/cli", &["recipe", "output", "user_file"]),
-    ("load", "src/load", &["client", "net", "output"]),
+    ("cli", "src/cli", &["recipe", "output", "time_format", "user_file"]),
+    ("load", "src/load", &["client", "net", "time_format"]),
     (
         "backup",
         "src/backup",
@@ -42,14 +43,27 @@ const PRODUCT: [(&str, &str, &[&str]); 33] = [
     ),
     ("http_server", "src/http_server", &["proto"]),
     ("metrics", "src/metrics", &["tree"]),
-    ("status", "src/status", &["config", "metrics", "output", "runtime"]),
+    ("status", "src/status", &["config", "metrics", "runtime", "time_format"]),
     ("security", "src/security", &["http_client", "status"]),
-    ("process", "src/process", &["security", "storage"]),
-    ("data_dir", "src/data_dir", &["codec", "process"]),
+    ("shared", "src/shared", &["status", "storage"]),
+    ("process", "src/process", &["security"]),
+    ("data_dir", "src/data_dir", &["codec", "process", "shared"]),
     ("admin", "src/admin", &["client", "data_dir", "http_server", "net"]),
     ("server", "src/server", &["admin"]),
     ("recover", "src/recover", &["server"]),
-    ("proxy", "src/proxy", &["client", "http_server", "net", "output", "tls"]),
+    (
+        "proxy",
+        "src/proxy",
+        &[
+            "client",
+            "http_server",
+            "metrics",
+            "net",
+            "output",
+            "time_format",
+            "tls",
+        ],
+    ),
     ("ringkeeper", "src", &["recover", "proxy", "cli", "load", "backup"]),
 ];
 /// The test support library uses no product code, so that it cannot share a bug with it.

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use metrics::{Counter, Metrics};
 use net::buffer::{BLOCK_BYTES, ReceiveBuffer};
-use output::log_throttle::LogThrottle;
-use process::shared::Shared;
+use output::logging::log_throttle::LogThrottle;
 use runtime::clock::Now;
+use shared::Shared;
 
 use super::Conn;
 use super::table::ConnTable;

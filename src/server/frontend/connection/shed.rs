@@ -4,9 +4,9 @@
 //! disconnect its client.
 
 use ids::SessionId;
-use process::shared::shedding::{Group, ShedOrder, ShedOutcome};
 use runtime::clock::Now;
 use runtime::work;
+use shared::shedding::{Group, ShedOrder, ShedOutcome};
 use tree::tree::Tree;
 
 use super::{Conn, Phase};

@@ -9,8 +9,8 @@ use config::ClientTls;
 use net::buffer::ReceiveBuffer;
 use net::conn::{Connection, Handshakes};
 use net::tls::{FIRST_BYTE, Session};
-use process::shared::Shared;
 use security::certificates::Certificates;
+use shared::Shared;
 use tls::verify;
 
 use super::incoming::PortTlsMode;

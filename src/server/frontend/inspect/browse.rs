@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use process::channels::{ChildPreview, NodeQuery, NodeView};
+use shared::channels::{ChildPreview, NodeQuery, NodeView};
 use tree::Data;
 use tree::code::Code;
 use tree::listing::ListingId;

@@ -6,8 +6,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use process::shared::scrubbing::{Scrubbing, SnapshotFile};
 use runtime::blocking::ThreadPool;
+use shared::scrubbing::{Scrubbing, SnapshotFile};
 use storage::Disk;
 use storage::scrub::verify_snapshot;
 

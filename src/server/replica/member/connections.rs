@@ -15,7 +15,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use codec::quorum::{self, Direction, PacketError, PeerPacket};
 use ids::{Millis, Sid};
 use output::cause::with_cause;
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use proto::quorum::payload::Capabilities;
 use proto::quorum::{Decoder, FramingError, Limits};
 use runtime::work::{self, Slice};

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 
 use codec::quorum::{Direction, PeerPacket};
 use ids::Sid;
-use process::shared::LogRoom;
+use shared::LogRoom;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ids::Millis;
-use process::shared::Shared;
 use process::signals::Stop;
+use shared::Shared;
 use tree::txn::Txn;
 
 use super::election_port::ElectionPort;

@@ -1,11 +1,13 @@
 //! The limits, counters and observations that the executors and the admin thread share. Each part of [`Shared`] has its
-//! own module, which states how current its values are.
+//! own module, which states how current its values are. The admin thread sends its requests through [`channels`].
 //!
 //! Invariant: protocol state is not kept here. Whatever decides about a member's data, its member list or what it
 //! announces to clients travels in messages, in order with the transactions.
 //!
 //! An ordinary request costs only relaxed loads here.
 
+mod aliases;
+pub mod channels;
 pub mod client_limits;
 mod connection_counts;
 mod counters;
