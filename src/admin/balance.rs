@@ -21,12 +21,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use shared::shedding::Group;
 use status::command::FourLetterCommand;
+use status::identity::Identity;
 use status::roles::Mode;
 use status::status_report::StatusReport;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
-use crate::identity::Identity;
 use crate::responses::CommandError;
 use crate::{AdminState, QUERY_TIMEOUT, query_status};
 use closing::Closer;

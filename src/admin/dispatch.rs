@@ -7,13 +7,13 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use metrics::prometheus;
 use status::command::FourLetterCommand;
+use status::identity::{INSTANCE, INSTANCE_HEADER};
 use status::roles::Mode;
 use status::samples;
 
 use crate::access::{Access, AccessRequest, Denied, authorize};
 use crate::balance::{self, BalanceRoute};
 use crate::caller::{Caller, Header};
-use crate::identity::{INSTANCE, INSTANCE_HEADER};
 use crate::request_log::{self, Entry};
 use crate::restore::{self, PendingReply};
 use crate::route::{self, Route};

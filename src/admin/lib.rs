@@ -12,7 +12,6 @@ mod caller;
 mod commands;
 mod dispatch;
 mod host_name;
-pub mod identity;
 mod log;
 mod page;
 mod peers;
@@ -43,6 +42,9 @@ use runtime::request_channel::RequestChannel;
 use shared::Shared;
 use shared::channels::{BackupChannels, NodeQuery, NodeView};
 use status::command::FourLetterCommand;
+// An earlier path of the module, which must keep compiling.
+#[doc(hidden)]
+pub use status::identity;
 use status::status_report::StatusReport;
 use tokio::time::timeout;
 use tree::code::Code;

@@ -4,6 +4,7 @@ mod aliases;
 pub mod collector;
 pub mod command;
 pub mod host;
+pub mod identity;
 pub mod mntr;
 pub mod refusal;
 pub mod report;

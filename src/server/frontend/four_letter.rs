@@ -16,6 +16,7 @@ use runtime::clock::Now;
 use shared::LogRoom;
 use status::command::FourLetterCommand;
 use status::host::{self, environment};
+use status::identity;
 use status::mntr;
 use status::refusal::WriteRefusal;
 use status::report::ServerSummary;
@@ -70,7 +71,7 @@ pub(super) fn run(
         None
     };
     let ensemble_id = context.ensemble_id.map(EnsembleId::to_u64);
-    let identity = admin::identity::respond(received, &context.settings.config, ensemble_id);
+    let identity = identity::respond(received, &context.settings.config, ensemble_id);
     inbox.skip(received.len());
     client.metrics.packets_received += 1;
     client.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);

@@ -17,7 +17,7 @@ pub const COMMAND: &str = "srvr /admin";
 pub const INSTANCE_HEADER: &str = "ringkeeper-instance";
 
 /// Distinguishes this process from all others. It is not secret.
-pub(crate) static INSTANCE: LazyLock<String> = LazyLock::new(|| format!("{:016x}", RandomState::new().hash_one(0)));
+pub static INSTANCE: LazyLock<String> = LazyLock::new(|| format!("{:016x}", RandomState::new().hash_one(0)));
 
 /// The response to [`COMMAND`], which is sent as JSON.
 #[derive(Debug, Serialize, Deserialize)]
