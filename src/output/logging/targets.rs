@@ -6,6 +6,8 @@
 
 const PUBLIC_PREFIX: &str = "ringkeeper::";
 const CRATE_PREFIX: &str = "ringkeeper_";
+/// The target of the subcommand that runs a server.
+const SERVER_COMMAND: &str = "command::server";
 
 /// Modules that log and have moved: the earlier path and the next one, both below `ringkeeper::`.
 /// A later entry may move a module again.
@@ -75,8 +77,18 @@ const MOVED: &[(&str, &str)] = &[
     ("server::serve::write", "server::serve::digests"),
 ];
 
-/// Parts of the server whose target differs from their module path: the target and the path. The first match applies.
+/// Modules whose target differs from their path: the target and the path. The first match applies.
 const TARGETS: &[(&str, &str)] = &[
+    ("cli::command::health", "command::znodes::discover::health"),
+    ("cli::command::discover", "command::znodes::discover"),
+    ("cli::command::group", "command::znodes::group"),
+    ("command::backup", "command::data::backup"),
+    ("command::import", "command::data::import"),
+    ("command::offline", "command::data::offline"),
+    ("command::repair", "command::data::repair"),
+    ("command::restore", "command::data::restore"),
+    (SERVER_COMMAND, "command::servers::server"),
+    ("command::proxy", "command::servers::proxy"),
     ("server::admin", "admin"),
     ("server::member_list", "data_dir::member_list"),
     ("server::process::owner", "data_dir::offline::owner"),
@@ -84,13 +96,18 @@ const TARGETS: &[(&str, &str)] = &[
     ("server::log", "data_dir"),
     ("server::process", "process"),
     ("server::recover", "recover"),
+    ("server::replica::driver", "server::replica::zab_handler"),
     ("server::security", "security"),
+    ("server::serve::resume", "server::frontend::replay"),
     ("server::serve", "server::frontend"),
 ];
 
-/// Returns the target to print for a module path, if the two differ.
+/// Returns the target to print for a module path, or `None` if the path is printed as it is.
 pub(super) fn public_name(module: &str) -> Option<String> {
-    let module = module.strip_prefix(CRATE_PREFIX)?;
+    // The subcommands are in the root crate, whose module paths already start with the public prefix.
+    let is_subcommand = module.starts_with("ringkeeper::command::");
+    let prefix = if is_subcommand { PUBLIC_PREFIX } else { CRATE_PREFIX };
+    let module = module.strip_prefix(prefix)?;
     for (target, path) in TARGETS {
         if let Some(below) = module.strip_prefix(path) {
             return Some(format!("{PUBLIC_PREFIX}{target}{below}"));
@@ -115,6 +132,8 @@ pub(super) fn expand(directive: &str) -> Vec<String> {
             .collect();
         paths.extend(moved);
     }
+    // A filter selects every path that starts with its text, so this one would select all of `command::servers`.
+    paths.retain(|path| path != SERVER_COMMAND);
 
     let mut directives = Vec::new();
     for path in paths {
@@ -140,6 +159,68 @@ fn follow_move(path: &str, earlier: &str, current: &str) -> Option<String> {
 mod tests {
     use super::*;
 
+    /// Targets that users rely on, each with the path of the module that logs under it.
+    const KEPT_TARGETS: &[(&str, &str)] = &[
+        (
+            "ringkeeper::cli::command::discover::register",
+            "ringkeeper::command::znodes::discover::register",
+        ),
+        ("ringkeeper::cli::command::group", "ringkeeper::command::znodes::group"),
+        (
+            "ringkeeper::cli::command::health",
+            "ringkeeper::command::znodes::discover::health",
+        ),
+        ("ringkeeper::command::backup", "ringkeeper::command::data::backup"),
+        ("ringkeeper::command::import", "ringkeeper::command::data::import"),
+        ("ringkeeper::command::offline", "ringkeeper::command::data::offline"),
+        ("ringkeeper::command::repair", "ringkeeper::command::data::repair"),
+        ("ringkeeper::command::restore", "ringkeeper::command::data::restore"),
+        ("ringkeeper::command::proxy", "ringkeeper::command::servers::proxy"),
+        ("ringkeeper::command::server", "ringkeeper::command::servers::server"),
+        ("ringkeeper::command::job", "ringkeeper::command::job"),
+        (
+            "ringkeeper::server::replica::driver",
+            "ringkeeper_server::replica::zab_handler",
+        ),
+        (
+            "ringkeeper::server::replica::driver::terms",
+            "ringkeeper_server::replica::zab_handler::terms",
+        ),
+        (
+            "ringkeeper::server::serve::resume",
+            "ringkeeper_server::frontend::replay",
+        ),
+    ];
+
+    /// Returns whether a filter for `target` selects `module`. Like `tracing`, it compares prefixes of the text.
+    fn selects(target: &str, module: &str) -> bool {
+        expand(target).iter().any(|path| module.starts_with(path))
+    }
+
+    #[test]
+    fn a_moved_module_keeps_its_printed_target() {
+        for (target, module) in KEPT_TARGETS {
+            assert_eq!(public_name(module).as_deref(), Some(*target));
+        }
+    }
+
+    #[test]
+    fn a_moved_module_is_selected_by_its_target_and_by_the_parent_of_that() {
+        for (target, module) in KEPT_TARGETS {
+            let (parent, _) = target.rsplit_once("::").unwrap();
+            assert!(selects(target, module), "{target}");
+            assert!(selects(parent, module), "{parent} does not select {module}");
+        }
+    }
+
+    #[test]
+    fn a_filter_for_the_server_command_does_not_select_the_proxy() {
+        assert!(!selects(
+            "ringkeeper::command::server",
+            "ringkeeper::command::servers::proxy"
+        ));
+    }
+
     #[test]
     fn a_directive_selects_the_modules_that_its_path_named_in_any_release() {
         for (directive, expected) in [
@@ -154,10 +235,13 @@ mod tests {
             ),
             (
                 "ringkeeper::server::replica::member::leading=off",
-                "ringkeeper_server::replica::driver::terms=off",
+                "ringkeeper_server::replica::zab_handler::terms=off",
             ),
             ("ringkeeper::command=warn", "ringkeeper::command=warn"),
-            ("ringkeeper::command=warn", "ringkeeper_cli::command::group=warn"),
+            (
+                "ringkeeper::command::group=warn",
+                "ringkeeper::command::znodes::group=warn",
+            ),
         ] {
             let directives = expand(directive);
             assert!(directives.iter().any(|found| found == expected), "{directives:?}");
