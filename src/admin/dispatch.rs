@@ -5,15 +5,15 @@ use std::sync::{Mutex, PoisonError};
 use config::Config;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
-use output::prometheus;
+use metrics::prometheus;
 use status::command::FourLetterCommand;
+use status::identity::{INSTANCE, INSTANCE_HEADER};
 use status::roles::Mode;
 use status::samples;
 
 use crate::access::{Access, AccessRequest, Denied, authorize};
 use crate::balance::{self, BalanceRoute};
 use crate::caller::{Caller, Header};
-use crate::identity::{INSTANCE, INSTANCE_HEADER};
 use crate::request_log::{self, Entry};
 use crate::restore::{self, PendingReply};
 use crate::route::{self, Route};
@@ -200,7 +200,7 @@ async fn ready(admin: &AdminState) -> AdminResponse {
     if admin.shared.shedding.is_draining() {
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this server is draining");
     }
-    if admin.shared.is_damaged() {
+    if admin.shared.observations.is_damaged() {
         let reason = "this member's data is damaged, and it waits for a leader's state";
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason);
     }

@@ -12,7 +12,6 @@ mod caller;
 mod commands;
 mod dispatch;
 mod host_name;
-pub mod identity;
 mod log;
 mod page;
 mod peers;
@@ -37,12 +36,15 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue, STRICT_TRANSPORT_SECURITY};
 use hyper::{Response, StatusCode};
-use process::channels::{BackupChannels, NodeQuery, NodeView};
 use process::reload::Reloads;
-use process::shared::Shared;
 use process::signals::Stop;
 use runtime::request_channel::RequestChannel;
+use shared::Shared;
+use shared::channels::{BackupChannels, NodeQuery, NodeView};
 use status::command::FourLetterCommand;
+// An earlier path of the module, which must keep compiling.
+#[doc(hidden)]
+pub use status::identity;
 use status::status_report::StatusReport;
 use tokio::time::timeout;
 use tree::code::Code;

@@ -29,9 +29,9 @@ use data_dir::member_store::MemberStore;
 use data_dir::server_log::{AppendTotals, ServerLog, Synced};
 use ids::Zxid;
 use output::cause::with_cause;
-use process::shared::{LogRoom, Shared};
 use process::signals::Stop;
 use runtime::notify::Notify;
+use shared::{LogRoom, Shared};
 use storage::{AppendError, Disk, OsDisk, Wait};
 
 use crate::mailbox::messages::{FromLog, ToLog};
@@ -194,7 +194,7 @@ where
     /// asks the log directly.
     fn publish_room(&self) {
         self.log.append_queued();
-        if self.shared.set_log_room(self.log.room()) {
+        if self.shared.log_pressure.set_room(self.log.room()) {
             self.report(FromLog::Room);
         }
     }
@@ -236,7 +236,7 @@ where
                 LogRoom::Out => LogRoom::Out,
                 _ => LogRoom::Soon,
             };
-            self.shared.set_log_room(room);
+            self.shared.log_pressure.set_room(room);
             runtime::sleep(NO_ROOM_PAUSE).await;
         }
     }

@@ -8,7 +8,6 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use config::{Config, Purge};
@@ -19,11 +18,11 @@ use futures_channel::oneshot;
 use metrics::Summary;
 use output::cause::with_cause;
 use process::reload::Reloads;
-use process::shared::Shared;
 use process::signals::{Stop, StopReason};
 use runtime::clock::{self, Now};
 use runtime::request_channel::RequestChannel;
 use runtime::sleep;
+use shared::Shared;
 use storage::Disk as _;
 use tree::reaper::ReaperSweep;
 use tree::tree::Tree;
@@ -245,9 +244,7 @@ impl<H: Host> Housekeeping<H> {
         let mut seen = 0;
         loop {
             let added = reloads.next_added(&mut seen).await;
-            self.shared
-                .leader_priority
-                .store(added.leader_priority, Ordering::Relaxed);
+            self.roles.replica().set_leader_priority(added.leader_priority);
         }
     }
 

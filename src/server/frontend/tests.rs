@@ -19,11 +19,11 @@ use config::Define;
 use ids::{Millis, Xid, Zxid};
 use net::buffer::{Pool, ReplyBuffer};
 use net::conn::Flushed;
-use process::shared::Shared;
 use proto::jute::{Reader, Record, Writer};
 use proto::record::{
     Acl, ConnectRequest, CreateRequest, ExistsRequest, GetDataRequest, ReplyHeader, Request, RequestHeader, xid,
 };
+use shared::Shared;
 use tree::acl::AclList;
 use tree::code::Code;
 use tree::request::CreateKind;
@@ -185,7 +185,7 @@ impl Harness {
             received: RefCell::default(),
             is_closed: Cell::new(false),
         });
-        self.frontend.context.shared.assign();
+        self.frontend.context.shared.connections.assign();
         let (id, _) = self.frontend.connect(link.clone(), Now::read()).expect("there is room");
         let mut client = Client {
             id,

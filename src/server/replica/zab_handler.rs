@@ -20,7 +20,6 @@ mod stats;
 mod terms;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use codec::members::read_config;
@@ -42,7 +41,7 @@ use zab::peer::Peer;
 use super::clients::Clients;
 use super::control::Controls;
 use super::database::Database;
-use super::digests::{self, DigestPoll, Diverged};
+use super::digests::{DigestPoll, Diverged};
 use super::looking::Waiting;
 use super::member::{Member, SaveUrgency};
 use super::requests::Requests;
@@ -83,7 +82,7 @@ impl ZabHandler<'_> {
     /// Runs the member's timers.
     pub fn on_tick(&mut self) {
         let now = self.now.monotonic;
-        self.zab.shared.replica_ticks.fetch_add(1, Ordering::Relaxed);
+        self.zab.shared.observations.count_replica_tick();
         self.advance_clock();
 
         // The connections come first, because a heartbeat can keep the peer from suspecting a member.
@@ -177,7 +176,7 @@ impl ZabHandler<'_> {
         tracing::error!(
             "this member's tree differs from a quorum's: it stops serving, and fetches the state from a leader"
         );
-        self.zab.shared.set_damaged(true);
+        self.zab.shared.observations.set_damaged(true);
         self.db.log().post(ToLog::Damaged);
         self.drive(|peer, clock, out| peer.on_damage(clock, out));
     }
@@ -324,7 +323,7 @@ impl ZabHandler<'_> {
     fn on_event(&mut self, event: &ZabEvent) {
         self.zab.stats.on_event(event, self.member, self.metrics);
         if let ZabEvent::Healed = event {
-            self.zab.shared.set_damaged(false);
+            self.zab.shared.observations.set_damaged(false);
         }
         event_log::log_event(event);
         if let ZabEvent::Elected { .. } = event {
@@ -362,7 +361,7 @@ impl ZabHandler<'_> {
         &mut self,
         step: impl FnOnce(&mut DigestPoll, &mut Member, DigestCheck) -> Result<(), Diverged>,
     ) {
-        let own = digests::own_check(&self.db.tree().borrow(), &self.zab.shared);
+        let own = self.zab.frontend_digests.own_check(&self.db.tree().borrow());
         let Some(term) = self.state.term() else { return };
         if let Err(Diverged) = step(&mut term.digests, self.member, own) {
             self.replace_diverged_tree();
@@ -441,7 +440,7 @@ impl ZabHandler<'_> {
     }
 
     fn on_reloaded(&mut self, tree: Tree) {
-        let superseded = self.zab.shared.superseded_config.load(Ordering::Relaxed);
+        let superseded = self.zab.superseded_config;
         let last = tree.last_zxid();
         let seen = config_in_tree(&tree).filter(|seen| seen.version() > superseded);
         tracing::info!(zxid = %last, "reloaded the state from disk");
@@ -462,6 +461,7 @@ impl ZabHandler<'_> {
         );
         self.zab.sending.cancel_snapshot(self.db);
         self.clients.frontends.post_to_all(|| ToFrontend::Discard);
+        self.zab.frontend_digests.on_trees_replaced();
         self.db.discard_tree();
     }
 
@@ -473,6 +473,7 @@ impl ZabHandler<'_> {
         );
         self.zab.sending.cancel_snapshot(self.db);
         let tree = self.clients.frontends.distribute(tree);
+        self.zab.frontend_digests.on_trees_replaced();
         self.db.replace_tree(tree);
     }
 }

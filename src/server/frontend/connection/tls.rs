@@ -9,8 +9,8 @@ use config::ClientTls;
 use net::buffer::ReceiveBuffer;
 use net::conn::{Connection, Handshakes};
 use net::tls::{FIRST_BYTE, Session};
-use process::shared::Shared;
 use security::certificates::Certificates;
+use shared::Shared;
 use tls::verify;
 
 use super::incoming::PortTlsMode;
@@ -67,7 +67,7 @@ impl ClientTlsAcceptor {
             };
         }
 
-        let Some(_underway) = shared.begin_handshake(self.tls.handshakes_max) else {
+        let Some(_underway) = shared.connections.begin_handshake(self.tls.handshakes_max) else {
             return Err(TlsRejection::TooManyHandshakes);
         };
         let config = self.certificates.server(inbox.bytes());

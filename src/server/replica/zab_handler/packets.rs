@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 
 use codec::quorum::{Direction, PeerPacket};
 use ids::Sid;
-use process::shared::LogRoom;
+use shared::LogRoom;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
 
@@ -372,7 +372,7 @@ impl ZabHandler<'_> {
                 }
             }
             PeerPacket::DigestQuery => {
-                let own = digests::own_check(&self.db.tree().borrow(), &self.zab.shared);
+                let own = self.zab.frontend_digests.own_check(&self.db.tree().borrow());
                 digests::send(self.member, link, &PeerPacket::DigestReport(own));
             }
             PeerPacket::DigestReport(check) => {

@@ -15,9 +15,9 @@ use codec::quorum::{Direction, ForwardedRequest, PeerPacket};
 use config::LocalSessions;
 use ids::{Epoch, SessionId, Sid, Xid};
 use metrics::{Metrics, families};
-use process::shared::{LogRoom, Shared};
 use process::signals::Stop;
 use proto::opcode::OpCode;
+use shared::{LogRoom, Shared};
 use status::roles::Mode;
 use storage::Wait;
 use tree::code::Code;
@@ -96,6 +96,9 @@ impl Harness {
             me: Sid::new(1),
             is_dynamic: false,
             committed: None,
+            superseded_config: 0,
+            is_damaged: false,
+            leader_priority: 1,
             voters_min: 2,
             config: Arc::new(EnsembleConfig::parse(config).expect("a list")),
             election: ElectionSettings::default(),

@@ -1,0 +1,93 @@
+//! The limits, counters and observations that the executors and the admin thread share. Each part of [`Shared`] has its
+//! own module, which states how current its values are. The admin thread sends its requests through [`channels`].
+//!
+//! Invariant: protocol state is not kept here. Whatever decides about a member's data, its member list or what it
+//! announces to clients travels in messages, in order with the transactions.
+//!
+//! An ordinary request costs only relaxed loads here.
+
+mod aliases;
+pub mod channels;
+pub mod client_limits;
+mod connection_counts;
+mod counters;
+pub mod data_limit;
+pub mod disk_space;
+mod log_pressure;
+mod observations;
+pub mod scrubbing;
+pub mod shedding;
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use metrics::Metrics;
+
+use client_limits::ClientLimits;
+pub use connection_counts::{ConnectionCounts, ConnectionLimits, HandshakeGuard, LimitReached};
+pub use counters::{Counters, PlainConnections};
+use data_limit::DataLimit;
+use disk_space::DiskSpace;
+pub use log_pressure::{LogPressure, LogRoom};
+pub use observations::Observations;
+use scrubbing::Scrubbing;
+use shedding::Shedding;
+
+/// The state that all threads of a server share, by subject.
+#[derive(Debug)]
+pub struct Shared {
+    /// Whether the log keeps up, and has room.
+    pub log_pressure: LogPressure,
+    /// The totals over all client connections.
+    pub connections: ConnectionCounts,
+    /// Counters that belong to no single role.
+    pub counters: Counters,
+    /// What other threads may learn late.
+    pub observations: Observations,
+    /// The scrubber's metrics, requests and findings.
+    pub scrubbing: Scrubbing,
+    /// The state of draining and rebalancing.
+    pub shedding: Shedding,
+    /// The limit on the size of the tree.
+    pub data_limit: DataLimit,
+    /// The limits on what clients keep in memory.
+    pub client_limits: ClientLimits,
+    /// What the log and the snapshots know about each other's need for space.
+    pub disk_space: DiskSpace,
+    trace_mask: AtomicI64,
+}
+
+impl Shared {
+    /// Creates the state for a server with `frontend_count` frontends.
+    pub fn new(frontend_count: usize, trace_mask: i64) -> Shared {
+        Shared {
+            log_pressure: LogPressure::default(),
+            connections: ConnectionCounts::new(frontend_count),
+            counters: Counters::default(),
+            observations: Observations::default(),
+            scrubbing: Scrubbing::default(),
+            shedding: Shedding::new(frontend_count),
+            data_limit: DataLimit::default(),
+            client_limits: ClientLimits::default(),
+            disk_space: DiskSpace::default(),
+            trace_mask: AtomicI64::new(trace_mask),
+        }
+    }
+
+    /// Returns metrics that contain only the counters of the admin thread and the scrubber.
+    pub fn admin_metrics(&self) -> Metrics {
+        let mut metrics = Metrics::new();
+        self.counters.count_into(&mut metrics);
+        self.scrubbing.count_into(&mut metrics);
+        metrics
+    }
+
+    /// Returns ZooKeeper's trace mask. It can be set and read, but has no effect.
+    pub fn trace_mask(&self) -> i64 {
+        self.trace_mask.load(Ordering::Relaxed)
+    }
+
+    /// Sets the trace mask.
+    pub fn set_trace_mask(&self, mask: i64) {
+        self.trace_mask.store(mask, Ordering::Relaxed);
+    }
+}
