@@ -65,7 +65,7 @@ pub enum Flushed {
     /// Bytes are left and no task is flushing. The caller must start a task that awaits `flush`.
     Remainder,
     /// A `flush` is already running and will also send the new bytes.
-    Underway,
+    InProgress,
 }
 
 /// A TCP connection.
@@ -305,12 +305,12 @@ impl Connection {
     /// If the connection is broken. The reader task will also notice that.
     pub fn try_flush(&self) -> io::Result<Flushed> {
         if self.is_flushing.get() {
-            return Ok(Flushed::Underway);
+            return Ok(Flushed::InProgress);
         }
         if self.pending_bytes() == 0 {
             return Ok(Flushed::All);
         }
-        match self.send()? {
+        match self.try_send()? {
             Some(_) if self.pending_bytes() == 0 => Ok(Flushed::All),
             _ => Ok(Flushed::Remainder),
         }
@@ -330,7 +330,7 @@ impl Connection {
         let _reset = ResetOnDrop(&self.is_flushing);
 
         while self.pending_bytes() > 0 {
-            match self.send()? {
+            match self.try_send()? {
                 Some(_) if self.pending_bytes() == 0 => break,
                 Some(_) => yield_now().await,
                 None => poll_fn(|cx| self.poll_until_writable(cx)).await?,
@@ -361,7 +361,7 @@ impl Connection {
 
     /// Makes one non-blocking attempt to send the front of the outgoing buffer. Returns `None` if the socket has no
     /// room.
-    fn send(&self) -> io::Result<Option<usize>> {
+    fn try_send(&self) -> io::Result<Option<usize>> {
         let mut outbox = self.outgoing()?;
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let used = outbox.slices(&mut slices, SEND_BYTES_MAX);
@@ -408,7 +408,7 @@ impl Connection {
             }
 
             if let Some(tls) = self.tls.get() {
-                tls.end();
+                tls.queue_close_notify();
                 self.flush().await?;
             }
             self.stream.shutdown(Shutdown::Write)?;

@@ -1,7 +1,7 @@
 //! Resolves host names with the system's blocking resolver, on separate threads, and remembers the last answers.
 //!
 //! Every connection between members looks its host up again, because the addresses of members can change. If the lookup
-//! fails or takes longer than [`PATIENCE`], the last known answer is used, so an election does not depend on DNS. The
+//! fails or takes longer than [`LOOKUP_TIMEOUT`], the last known answer is used, so an election does not depend on DNS. The
 //! members' hosts are also looked up in the background, because a member may never have dialled its next leader.
 //!
 //! The proxy opens many connections, so it uses [`Resolver::cached`], where only the first use of a name waits for DNS.
@@ -24,12 +24,12 @@ const REFRESH_AFTER: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long to wait for the resolver if an earlier answer is known. A working resolver needs a few milliseconds.
-const PATIENCE: Duration = Duration::from_millis(200);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// A host check waits for up to [`CHECK_PATIENCE`] instead, unless the resolver was asked for that name this recently.
+/// A host check waits for up to [`CHECK_TIMEOUT`] instead, unless the resolver was asked for that name this recently.
 const CHECK_AGE_MAX: Duration = Duration::from_secs(600);
 /// Less than the timeout of the handshake that the check is part of.
-const CHECK_PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of remembered lookups of each kind. Unknown peers can name hosts too. At the limit, all but the
 /// members' hosts are forgotten.
@@ -231,17 +231,17 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         let known = self.remembered(name);
         let waited = known.running_since.map_or(Duration::ZERO, runtime::since);
         let is_old = known.requested_at.is_none_or(|at| runtime::since(at) > CHECK_AGE_MAX);
-        let patience = if purpose == Purpose::Check && is_old {
-            CHECK_PATIENCE
+        let time_limit = if purpose == Purpose::Check && is_old {
+            CHECK_TIMEOUT
         } else {
-            PATIENCE
+            LOOKUP_TIMEOUT
         };
         if known.into_usable(purpose).is_none() {
             return self.start(pool, name).await;
         }
-        if let Some(patience) = patience.checked_sub(waited) {
+        if let Some(time_limit) = time_limit.checked_sub(waited) {
             // The lookup stores its result before it completes.
-            timeout(patience, self.start(pool, name)).await;
+            timeout(time_limit, self.start(pool, name)).await;
         }
         let answer = self.remembered(name).into_usable(purpose);
         answer.ok_or_else(|| LookupError::NoSuchHost("it was withdrawn".into()))
@@ -250,7 +250,7 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
     /// Starts a lookup. It runs even if the returned future is dropped.
     fn start(self: &Arc<Self>, pool: &ThreadPool, name: &str) -> impl Future<Output = Answer<T>> + use<T> {
         let (sender, answer) = oneshot::channel();
-        let owned = name.to_owned();
+        let owned_name = name.to_owned();
         let now = runtime::now();
         self.update(name, |known| {
             known.running_since.get_or_insert(now);
@@ -259,8 +259,8 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
 
         let lookups = Arc::clone(self);
         let started = pool.spawn(move || {
-            let answer = (lookups.look_up)(&owned);
-            lookups.update(&owned, |known| known.record(&answer));
+            let answer = (lookups.look_up)(&owned_name);
+            lookups.update(&owned_name, |known| known.record(&answer));
             drop(sender.send(answer));
         });
         let started = started.map_err(|error| LookupError::Unavailable(error.to_string()));

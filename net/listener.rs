@@ -90,7 +90,7 @@ impl Listener {
         let inner = match address {
             ListenAddress::At(address) => listen(address)?,
             ListenAddress::Any { port } => match listen((Ipv6Addr::UNSPECIFIED, port).into()) {
-                Err(error) if is_missing(&error) => listen((Ipv4Addr::UNSPECIFIED, port).into())?,
+                Err(error) if is_address_unavailable(&error) => listen((Ipv4Addr::UNSPECIFIED, port).into())?,
                 listening => listening?,
             },
         };
@@ -107,21 +107,21 @@ impl Listener {
     ///
     /// # Errors
     /// As for [`bind`](Listener::bind), if an address is in use or none is local.
-    pub fn bind_each(at: &[SocketAddr], options: &ListenOptions, pool: &Rc<Pool>) -> io::Result<Vec<Listener>> {
+    pub fn bind_each(addresses: &[SocketAddr], options: &ListenOptions, pool: &Rc<Pool>) -> io::Result<Vec<Listener>> {
         let mut listeners = Vec::new();
-        let mut missing = None;
-        for address in at {
-            let scoped = scope::complete(*address)?;
+        let mut last_unavailable = None;
+        for address in addresses {
+            let scoped = scope::with_interface(*address)?;
             match Listener::bind(ListenAddress::At(scoped), options, pool) {
                 Ok(listener) => listeners.push(listener),
-                Err(error) if is_missing(&error) => {
+                Err(error) if is_address_unavailable(&error) => {
                     tracing::info!(%address, %error, "skipping a listen address that this host does not have");
-                    missing = Some(error);
+                    last_unavailable = Some(error);
                 }
                 Err(error) => return Err(error),
             }
         }
-        match missing {
+        match last_unavailable {
             Some(error) if listeners.is_empty() => Err(error),
             _ => Ok(listeners),
         }
@@ -235,7 +235,7 @@ pub fn bind_std(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Returns whether a bind has failed because this host lacks the address or its family.
-fn is_missing(error: &io::Error) -> bool {
+fn is_address_unavailable(error: &io::Error) -> bool {
     Errno::from_io_error(error).is_some_and(|errno| ADDRESS_UNAVAILABLE.contains(&errno))
 }
 

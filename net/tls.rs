@@ -110,7 +110,7 @@ impl Session {
         self.state().peer_certificates()
     }
 
-    /// Consumes records from the front of `received` until one yields plaintext, which is passed to `take`. Returns the
+    /// Consumes records from the front of `received` until one yields plaintext, which is passed to `on_plaintext`. Returns the
     /// number of bytes consumed and the outcome. TLS messages for the peer are appended to `outgoing`, even on error.
     ///
     /// # Panics
@@ -119,7 +119,7 @@ impl Session {
         &mut self,
         received: &mut [u8],
         outgoing: &mut Vec<u8>,
-        take: &mut dyn FnMut(&[u8]),
+        on_plaintext: &mut dyn FnMut(&[u8]),
     ) -> (usize, Result<Decrypted, Error>) {
         let mut used = 0;
         loop {
@@ -139,14 +139,14 @@ impl Session {
             } else {
                 received.len()
             };
-            let (count, decrypted) = self.process(&mut received[used..end], outgoing, take);
+            let (count, decrypted) = self.process(&mut received[used..end], outgoing, on_plaintext);
             used += count;
             self.held_bytes -= count;
 
             match decrypted {
-                Err(error) => self.fail(error, outgoing),
+                Err(error) => self.set_failed(error, outgoing),
                 Ok(_) if self.held_bytes > HELD_MAX_BYTES => {
-                    self.fail(InvalidMessage::HandshakePayloadTooLarge.into(), outgoing);
+                    self.set_failed(InvalidMessage::HandshakePayloadTooLarge.into(), outgoing);
                 }
                 Ok(Decrypted::End) => self.is_ended = true,
                 Ok(Decrypted::Nothing) if record.is_some() => {}
@@ -160,11 +160,11 @@ impl Session {
         &mut self,
         received: &mut [u8],
         outgoing: &mut Vec<u8>,
-        take: &mut dyn FnMut(&[u8]),
+        on_plaintext: &mut dyn FnMut(&[u8]),
     ) -> (usize, Result<Decrypted, Error>) {
         let mut used = 0;
         loop {
-            let (count, step) = self.step(&mut received[used..], outgoing, take);
+            let (count, step) = self.step(&mut received[used..], outgoing, on_plaintext);
             used += count;
             match step {
                 Ok(Step::Again) => {}
@@ -175,7 +175,7 @@ impl Session {
     }
 
     /// Ends the session, and adds the alert for the peer to `outgoing`.
-    fn fail(&mut self, error: Error, outgoing: &mut Vec<u8>) {
+    fn set_failed(&mut self, error: Error, outgoing: &mut Vec<u8>) {
         // rustls ignores its input while it has data to send, so an empty slice is safe.
         while self.state().wants_write() {
             let (_, step) = self.step(&mut [], outgoing, &mut |_| {});
@@ -191,11 +191,11 @@ impl Session {
         &mut self,
         received: &mut [u8],
         outgoing: &mut Vec<u8>,
-        take: &mut dyn FnMut(&[u8]),
+        on_plaintext: &mut dyn FnMut(&[u8]),
     ) -> (usize, Result<Step, Error>) {
         match &mut self.side {
-            Side::Server(connection) => handle(connection.process_tls_records(received), outgoing, take),
-            Side::Client(connection) => handle(connection.process_tls_records(received), outgoing, take),
+            Side::Server(connection) => handle_state(connection.process_tls_records(received), outgoing, on_plaintext),
+            Side::Client(connection) => handle_state(connection.process_tls_records(received), outgoing, on_plaintext),
         }
     }
 
@@ -216,7 +216,7 @@ impl Session {
     /// Same as [`encrypt`](Session::encrypt).
     pub fn send_close_notify(&mut self, received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
         self.is_ended = true;
-        self.write(received, outgoing, OVERHEAD_MAX, Write::End)
+        self.write(received, outgoing, OVERHEAD_MAX, Write::CloseNotify)
     }
 
     /// Appends the records for `write` to `outgoing`. `room` is their estimated length.
@@ -233,8 +233,8 @@ impl Session {
         let held = &mut received[..self.held_bytes];
         loop {
             let written = match &mut self.side {
-                Side::Server(connection) => write_to(connection.process_tls_records(held), outgoing, room, write),
-                Side::Client(connection) => write_to(connection.process_tls_records(held), outgoing, room, write),
+                Side::Server(connection) => try_write(connection.process_tls_records(held), outgoing, room, write),
+                Side::Client(connection) => try_write(connection.process_tls_records(held), outgoing, room, write),
             };
             if written? {
                 return Ok(());
@@ -255,11 +255,11 @@ impl fmt::Debug for Session {
 #[derive(Clone, Copy)]
 enum Write<'p> {
     Bytes(&'p [u8]),
-    End,
+    CloseNotify,
 }
 
 /// Tries to write. Returns false if rustls had to emit something else first.
-fn write_to<Data>(
+fn try_write<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
     outgoing: &mut Vec<u8>,
     room: usize,
@@ -270,10 +270,10 @@ fn write_to<Data>(
         ..
     } = status
     else {
-        let (_, step) = handle(status, outgoing, &mut |_| {});
+        let (_, step) = handle_state(status, outgoing, &mut |_| {});
         return match step? {
             Step::Again => Ok(false),
-            Step::Done(Decrypted::End) if matches!(write, Write::End) => Ok(true),
+            Step::Done(Decrypted::End) if matches!(write, Write::CloseNotify) => Ok(true),
             Step::Done(Decrypted::End) => Err(Error::General("the TLS connection is closed".into())),
             Step::Done(_) => Err(Error::HandshakeNotComplete),
         };
@@ -281,17 +281,17 @@ fn write_to<Data>(
 
     let appended = append(outgoing, room, |room| match write {
         Write::Bytes(plain) => traffic.encrypt(plain, room),
-        Write::End => traffic.queue_close_notify(room),
+        Write::CloseNotify => traffic.queue_close_notify(room),
     });
     appended.map_err(|error| Error::General(error.to_string()))?;
     Ok(true)
 }
 
 /// Does what rustls's state asks for. Returns the number of bytes consumed, and the outcome.
-fn handle<Data>(
+fn handle_state<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
     outgoing: &mut Vec<u8>,
-    take: &mut dyn FnMut(&[u8]),
+    on_plaintext: &mut dyn FnMut(&[u8]),
 ) -> (usize, Result<Step, Error>) {
     let mut used = status.discard;
     let step = status.state.and_then(|state| match state {
@@ -299,7 +299,7 @@ fn handle<Data>(
             while let Some(record) = traffic.next_record() {
                 let record = record?;
                 used += record.discard;
-                take(record.payload);
+                on_plaintext(record.payload);
             }
             Ok(Step::Done(Decrypted::Bytes))
         }

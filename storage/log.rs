@@ -90,23 +90,23 @@ impl LogOptions {
 
     /// Checks that the lengths are within their limits, and fit each other.
     pub(crate) fn check(&self) -> Result<(), OpenError> {
-        let wrong = |reason| Err(OpenError::Options { reason });
+        let invalid = |reason| Err(OpenError::Options { reason });
         let is_in_range = (SEGMENT_LEN_MIN..=SEGMENT_LEN_MAX).contains(&self.segment_len);
         if !is_in_range || !self.segment_len.is_multiple_of(BLOCK as u64) {
-            return wrong("a log segment must be 64 KiB to 1 GiB long and a multiple of 4 KiB");
+            return invalid("a log segment must be 64 KiB to 1 GiB long and a multiple of 4 KiB");
         }
         if self.record_len_max > RECORD_LEN_MAX {
-            return wrong("the maximum record length must not exceed a quarter of the maximum segment length");
+            return invalid("the maximum record length must not exceed a quarter of the maximum segment length");
         }
         if self.pending_len_max as u64 > self.segment_len / 2 {
-            return wrong("the limit on pending log data must not exceed half a segment");
+            return invalid("the limit on pending log data must not exceed half a segment");
         }
         Ok(())
     }
 
     /// Returns the longest payload for which space is reserved in advance, in bytes. Longer ones have to wait for
     /// space.
-    fn usual_len_max(&self) -> usize {
+    fn preallocated_record_len_max(&self) -> usize {
         self.record_len_max.min((self.segment_len / 4) as usize)
     }
 }
@@ -138,10 +138,10 @@ pub struct Log<D: Disk> {
     /// Length of the next segment, if there is one.
     pub(crate) next_len: Cell<u64>,
     /// The segment length needed by a record that was rejected because the next segment is too short, or 0.
-    pub(crate) wanted_len: Cell<u64>,
+    pub(crate) requested_segment_len: Cell<u64>,
     /// The free bytes needed in addition to the allocated ones, as of the last check.
-    free_wanted: Cell<u64>,
-    /// Whether the disk had less than `free_wanted` at that check.
+    free_bytes_wanted: Cell<u64>,
+    /// Whether the disk had less than `free_bytes_wanted` at that check.
     is_low_on_space: Cell<bool>,
 }
 
@@ -151,8 +151,8 @@ impl<D: Disk> Log<D> {
         Log {
             disk,
             next_len: Cell::new(options.segment_len),
-            wanted_len: Cell::new(0),
-            free_wanted: Cell::new(0),
+            requested_segment_len: Cell::new(0),
+            free_bytes_wanted: Cell::new(0),
             is_low_on_space: Cell::new(false),
             options,
             state: Rc::new(RefCell::new(state)),
@@ -223,13 +223,13 @@ impl<D: Disk> Log<D> {
     fn try_roll(&self, state: &mut State<D::File>, len: usize) -> bool {
         let needed = segment_len_for(len);
         if state.next.is_some() && needed <= self.next_len.get() {
-            self.wanted_len.set(0);
+            self.requested_segment_len.set(0);
             return state.roll(self.next_len.get());
         }
 
         self.hurry();
-        if needed > self.options.segment_len.max(self.wanted_len.get()) {
-            self.wanted_len.set(needed);
+        if needed > self.options.segment_len.max(self.requested_segment_len.get()) {
+            self.requested_segment_len.set(needed);
             if let Some(waiter) = state.next_waiter.take() {
                 waiter.wake();
             }
@@ -339,7 +339,7 @@ impl<D: Disk> Log<D> {
     ///
     /// A record longer than a quarter of a segment may still have to wait, because its space is allocated on demand.
     pub fn has_room(&self) -> bool {
-        !self.is_low_on_space.get() && self.has_room_for(self.options.usual_len_max())
+        !self.is_low_on_space.get() && self.has_room_for(self.options.preallocated_record_len_max())
     }
 
     /// Returns whether [`append`](Log::append) would accept a payload of this length now.
@@ -360,7 +360,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the free bytes below which the disk [is low on space](Log::is_low_on_space).
     pub fn free_bytes_wanted(&self) -> u64 {
-        self.free_wanted.get()
+        self.free_bytes_wanted.get()
     }
 
     /// Checks whether the disk has the space that cannot be allocated in advance: a dedicated segment for the longest
@@ -394,8 +394,8 @@ impl<D: Disk> Log<D> {
             0
         };
 
-        self.free_wanted.set(for_longest + for_copies);
-        self.is_low_on_space.set(free.bytes < self.free_wanted.get());
+        self.free_bytes_wanted.set(for_longest + for_copies);
+        self.is_low_on_space.set(free.bytes < self.free_bytes_wanted.get());
         true
     }
 
@@ -425,7 +425,7 @@ impl<D: Disk> Log<D> {
         };
         let Some((chunk, len)) = taken else { return Ok(()) };
 
-        let done = Position {
+        let end = Position {
             index: chunk.segment_id.index,
             offset: chunk.end(),
         };
@@ -437,11 +437,11 @@ impl<D: Disk> Log<D> {
             .write_durable(chunk.buffer, len, chunk.file_offset, wait)
             .await;
         match written {
-            Ok(()) => self.state.borrow_mut().on_durable(done, last_seq, count > 0),
-            Err(source) => return Err(self.fail("write and sync", done.index, source)),
+            Ok(()) => self.state.borrow_mut().on_durable(end, last_seq, count > 0),
+            Err(source) => return Err(self.fail("write and sync", end.index, source)),
         }
 
-        if self.free_wanted.get() > 0 {
+        if self.free_bytes_wanted.get() > 0 {
             self.check_free_space();
         }
         Ok(())

@@ -11,7 +11,9 @@ use runtime::Executor;
 use crate::disk::{BLOCK, Disk, Strategy, UNREADABLE};
 use crate::error::{OpenError, ReadError, RegisterError, RepairError, SnapshotError, TruncateError};
 use crate::inspect::{LogPresence, inspect};
-use crate::log::tests::{SEGMENT_LEN, expected, open, open_from, open_unread, options, path, replayed_from, write};
+use crate::log::tests::{
+    SEGMENT_LEN, expected, open, open_from, open_without_replay, options, path, replayed_from, write,
+};
 use crate::log::{Log, LogOptions};
 use crate::mem::{Call, MemDisk};
 use crate::os::OsDisk;
@@ -20,15 +22,15 @@ use crate::repair::repair;
 use crate::segment::{self, HeaderStatus};
 use crate::snapshot::{SnapshotWriter, Snapshots};
 
-/// The last seq of the log that [`written`] returns.
-const LAST: u64 = 400;
+/// The last seq of the log that [`written_log`] returns.
+const LAST_SEQ: u64 = 400;
 const PAGE: u64 = BLOCK as u64;
 
 /// Writes a log of several segments, with one more prepared.
-fn written() -> MemDisk {
+fn written_log() -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    write(&log, 1..=LAST);
+    write(&log, 1..=LAST_SEQ);
     block_on(log.prepare_next()).unwrap();
     disk.copy()
 }
@@ -41,23 +43,23 @@ fn files(disk: &MemDisk) -> Vec<Option<Vec<u8>>> {
 fn prev_seq(disk: &MemDisk, index: u64) -> u64 {
     match segment::header(&disk.bytes(&path(index)).unwrap()) {
         HeaderStatus::Header(header) => header.prev_seq,
-        _ => LAST,
+        _ => LAST_SEQ,
     }
 }
 
 #[test]
 fn lost_page_is_never_mistaken_for_the_end_of_the_log_and_is_repairable() {
-    let whole = written();
-    for index in 1..=whole.paths().len() as u64 {
+    let intact = written_log();
+    for index in 1..=intact.paths().len() as u64 {
         for page in 0..SEGMENT_LEN / PAGE {
-            check_lost_page(&whole, index, page);
+            check_lost_page(&intact, index, page);
         }
     }
 }
 
-/// Loses one page on a copy of `whole`. Checks that opening the log reports that page, and that a repair succeeds.
-fn check_lost_page(whole: &MemDisk, index: u64, page: u64) {
-    let disk = whole.copy();
+/// Loses one page on a copy of `intact`. Checks that opening the log reports that page, and that a repair succeeds.
+fn check_lost_page(intact: &MemDisk, index: u64, page: u64) {
+    let disk = intact.copy();
     let case = format!("page {page} of segment {index}");
     disk.lose_page(&path(index), page * PAGE);
     let before = files(&disk);
@@ -75,47 +77,50 @@ fn check_lost_page(whole: &MemDisk, index: u64, page: u64) {
 
     let repaired = block_on(repair(&disk, &options(), 0)).unwrap_or_else(|error| panic!("{case}: {error}"));
     assert!(
-        repaired.last_seq >= prev_seq(whole, index),
+        repaired.last_seq >= prev_seq(intact, index),
         "{case}: only later records are removed"
     );
 
-    let (log, _, seen) = open(&disk.crash());
-    assert_eq!(seen, expected(1..=repaired.last_seq), "{case}");
+    let (log, _, records) = open(&disk.crash());
+    assert_eq!(records, expected(1..=repaired.last_seq), "{case}");
     write(&log, repaired.last_seq + 1..=repaired.last_seq + 100);
 }
 
 #[test]
 fn repair_saves_the_readable_data_after_a_lost_page() {
-    let disk = written();
-    let whole = disk.bytes(&path(2)).unwrap();
+    let disk = written_log();
+    let intact = disk.bytes(&path(2)).unwrap();
     disk.lose_page(&path(2), 5 * PAGE);
 
     let repaired = block_on(repair(&disk, &options(), 0)).unwrap();
 
     let saved = disk.bytes(repaired.saved.last().unwrap()).unwrap();
     let is_saved = |bytes: &[u8]| saved.windows(bytes.len()).any(|part| part == bytes);
-    assert!(is_saved(&whole[6 * BLOCK..7 * BLOCK]), "the following page is saved");
-    assert!(!is_saved(&whole[5 * BLOCK..][..64]), "the lost page is not");
+    assert!(is_saved(&intact[6 * BLOCK..7 * BLOCK]), "the following page is saved");
+    assert!(!is_saved(&intact[5 * BLOCK..][..64]), "the lost page is not");
 }
 
 #[test]
 fn pages_below_the_snapshot_do_not_matter() {
-    let disk = written();
+    let disk = written_log();
     let from = prev_seq(&disk, 3);
     for page in 0..SEGMENT_LEN / PAGE {
         disk.lose_page(&path(1), page * PAGE);
     }
-    let (log, _, seen) = open_from(&disk, from + 1).unwrap();
-    assert_eq!(seen, expected(from + 2..=LAST));
+    let (log, _, records) = open_from(&disk, from + 1).unwrap();
+    assert_eq!(records, expected(from + 2..=LAST_SEQ));
     assert_eq!(block_on(log.purge_before(from + 1)).unwrap(), 2);
 
-    write(&log, LAST + 1..=LAST + 300);
-    assert_eq!(replayed_from(&disk.crash(), from + 1), expected(from + 2..=LAST + 300));
+    write(&log, LAST_SEQ + 1..=LAST_SEQ + 300);
+    assert_eq!(
+        replayed_from(&disk.crash(), from + 1),
+        expected(from + 2..=LAST_SEQ + 300)
+    );
 }
 
 #[test]
 fn an_open_log_stays_writable_and_readable_around_a_lost_page() {
-    let disk = written();
+    let disk = written_log();
     let (log, ..) = open(&disk);
     let second = prev_seq(&disk, 2);
     let third = prev_seq(&disk, 3);
@@ -141,13 +146,13 @@ fn an_open_log_stays_writable_and_readable_around_a_lost_page() {
     assert!(cursor.confirm().is_err(), "a failed cursor keeps failing");
     assert!(matches!(log.locate(third - 1), Err(ReadError::Damaged { .. })));
 
-    let cut = block_on(log.truncate_after(third - 1)).unwrap_err();
+    let error = block_on(log.truncate_after(third - 1)).unwrap_err();
     assert!(
-        matches!(cut, TruncateError::Unreachable(ReadError::Damaged { .. })),
-        "{cut}"
+        matches!(error, TruncateError::Unreachable(ReadError::Damaged { .. })),
+        "{error}"
     );
 
-    write(&log, LAST + 1..=LAST + 50);
+    write(&log, LAST_SEQ + 1..=LAST_SEQ + 50);
     assert_eq!(log.locate(third + 1).unwrap().at_or_below, third + 1);
     disk.lose_page(&path(3), 0);
     let error = log.read_after(third + 1).err().unwrap();
@@ -166,7 +171,7 @@ fn an_open_log_stays_writable_and_readable_around_a_lost_page() {
 
 #[test]
 fn a_log_is_identified_by_its_newest_readable_header() {
-    let disk = written();
+    let disk = written_log();
     let newest = disk.paths().len() as u64 - 1;
     disk.lose_page(&path(newest), 0);
     let LogPresence::Log(Some(summary)) = block_on(inspect(&disk, Path::new("/log"))).unwrap() else {
@@ -249,7 +254,7 @@ fn a_register_opens_unless_both_slots_are_lost() {
 }
 
 /// Truncates a real segment file, as another process might.
-fn cut(dir: &Path, index: u64, len: u64) {
+fn truncate_segment(dir: &Path, index: u64, len: u64) {
     let file = OpenOptions::new()
         .write(true)
         .open(dir.join(segment::name(index)))
@@ -270,7 +275,7 @@ fn a_file_truncated_during_a_read_is_reported_as_damaged() {
     let dir = tempfile::tempdir().unwrap();
     Executor::new(None).unwrap().run(async {
         let options = on_disk(dir.path(), Strategy::Buffered);
-        let (log, _) = open_unread(OsDisk::new(), options.clone(), 0).await.unwrap();
+        let (log, _) = open_without_replay(OsDisk::new(), options.clone(), 0).await.unwrap();
         for seq in 1..=20 {
             log.append(seq, &[seq as u8; 1000]).unwrap();
             log.sync().await.unwrap();
@@ -285,7 +290,7 @@ fn a_file_truncated_during_a_read_is_reported_as_damaged() {
         let visit = |seq, payload: &[u8]| {
             last_visited = seq;
             if seq == 3 {
-                cut(dir.path(), 1, PAGE);
+                truncate_segment(dir.path(), 1, PAGE);
                 byte_after_loss = payload[0];
             }
             Ok(())
@@ -322,11 +327,11 @@ fn a_record_stored_into_a_lost_page_is_not_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     Executor::new(None).unwrap().run(async {
         let options = on_disk(dir.path(), Strategy::Mapped);
-        let (log, _) = open_unread(OsDisk::new(), options, 0).await.unwrap();
+        let (log, _) = open_without_replay(OsDisk::new(), options, 0).await.unwrap();
         log.append(1, b"one").unwrap();
         assert_eq!(log.sync().await.unwrap(), 1);
 
-        cut(dir.path(), 1, PAGE);
+        truncate_segment(dir.path(), 1, PAGE);
         log.append(2, b"two").unwrap();
         let error = log.sync().await.unwrap_err().to_string();
         assert!(error.contains(UNREADABLE), "{error}");
@@ -339,7 +344,7 @@ fn a_record_stored_into_a_lost_page_is_not_acknowledged() {
 
 #[test]
 fn a_repair_that_cannot_write_fails_and_can_be_retried() {
-    let disk = written();
+    let disk = written_log();
     disk.lose_page(&path(1), 2 * PAGE);
     disk.fail(Call::Write, 1, 1, std::io::ErrorKind::Other);
     let error = block_on(repair(&disk, &options(), 0)).unwrap_err();

@@ -65,7 +65,7 @@ impl OsDisk {
         OsDisk::default()
     }
 
-    fn warn_indirect(&self, path: &Path) {
+    fn warn_no_direct_io(&self, path: &Path) {
         if !self.warned.replace(true) {
             tracing::warn!(
                 path = %path.display(),
@@ -101,7 +101,7 @@ impl Disk for OsDisk {
 
         let ((file, lock), strategy) = match open_file(path, open, strategy).await {
             Err(error) if is_direct(strategy) && error.kind() == io::ErrorKind::InvalidInput => {
-                self.warn_indirect(path);
+                self.warn_no_direct_io(path);
                 let opened = open_file(path, open, Strategy::Buffered).await?;
                 (opened, Strategy::Buffered)
             }
@@ -330,13 +330,13 @@ fn sync_parent(dir: &Path) -> io::Result<()> {
 /// Opens a file for writing, and locks it if it is a segment.
 async fn open_file(path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<(fs::File, Option<SegmentLock>)> {
     let path = path.to_owned();
-    let is_fresh = open == OpenMode::Fresh;
+    let is_created = open == OpenMode::Fresh;
     let mut options = fs::OpenOptions::new();
     options
         .read(true)
         .write(true)
-        .create(is_fresh)
-        .truncate(is_fresh)
+        .create(is_created)
+        .truncate(is_created)
         .mode(FILE_MODE);
     options.custom_flags(flags(strategy).bits().cast_signed());
 

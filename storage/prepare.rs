@@ -76,7 +76,7 @@ impl<D: Disk> Log<D> {
     pub async fn prepare_next(&self) -> Result<(), PrepareError> {
         let _in_progress = InProgress::begin(&self.preparing, "one segment is made at a time");
         let options = LogOptions {
-            segment_len: self.next_len_wanted(),
+            segment_len: self.next_len_required(),
             ..self.options.clone()
         };
 
@@ -97,15 +97,15 @@ impl<D: Disk> Log<D> {
             (state.active.segment_id.index + 1, spare)
         };
 
-        let made = match spare {
-            Some(number) => reuse(&self.disk, &options, number, index).await,
+        let prepared = match spare {
+            Some(number) => reuse_spare(&self.disk, &options, number, index).await,
             None => {
                 let pace = async |filled| self.pace_filling(filled).await;
-                make(&self.disk, &options, index, &[], pace).await
+                create_segment(&self.disk, &options, index, &[], pace).await
             }
         };
         self.check_free_space_async().await;
-        let file = made.map_err(|step| self.prepare_error(index, options.segment_len, step))?;
+        let file = prepared.map_err(|step| self.prepare_error(index, options.segment_len, step))?;
 
         let state = &mut *self.state.borrow_mut();
         assert_eq!(
@@ -132,18 +132,18 @@ impl<D: Disk> Log<D> {
     /// spare.
     pub fn next_allocation_bytes(&self) -> u64 {
         let state = self.state.borrow();
-        let len = self.next_len_wanted();
+        let len = self.next_len_required();
         let has_spare = len == self.options.segment_len && !state.spares.is_empty();
         if has_spare || self.has_next(&state) { 0 } else { len }
     }
 
     /// Returns the length that the next segment must have.
-    fn next_len_wanted(&self) -> u64 {
-        self.options.segment_len.max(self.wanted_len.get())
+    fn next_len_required(&self) -> u64 {
+        self.options.segment_len.max(self.requested_segment_len.get())
     }
 
     fn has_next(&self, state: &State<D::File>) -> bool {
-        state.next.is_some() && self.next_len.get() >= self.next_len_wanted()
+        state.next.is_some() && self.next_len.get() >= self.next_len_required()
     }
 
     /// Waits until a segment must be prepared. Returns immediately if none is prepared. Otherwise waits until the log
@@ -177,11 +177,11 @@ impl<D: Disk> Log<D> {
     pub async fn purge_before(&self, seq: u64) -> Result<usize, PurgeError> {
         assert!(!self.truncating.get(), "nothing is purged while the log is truncated");
         let _in_progress = InProgress::begin(&self.purging, "one purge at a time");
-        self.remove_dead().await?;
+        self.remove_dropped_segments().await?;
 
         let spares_max = self.spares_max().await;
         let mut purged = 0;
-        while let Some(index) = self.purgeable(seq) {
+        while let Some(index) = self.oldest_purgeable(seq) {
             self.purge_oldest(index, spares_max.min(purged + 1)).await?;
             purged += 1;
         }
@@ -209,7 +209,7 @@ impl<D: Disk> Log<D> {
         // A cursor can keep reading a mapped file after it is unlinked, but not after it is shrunk or overwritten.
         let is_pinned = self.state.borrow().is_pinned(index);
         let needs_spare = self.state.borrow().spares.len() < spares_max;
-        let becomes_spare = !is_pinned && needs_spare && self.reusable(&path).await;
+        let becomes_spare = !is_pinned && needs_spare && self.is_reusable(&path).await;
         if becomes_spare {
             let spare = self.dir().join(segment::spare_name(index));
             self.disk
@@ -244,7 +244,7 @@ impl<D: Disk> Log<D> {
             (active.cursor.offset, active.segment_len)
         };
         let is_half_full = used > segment_len / 2;
-        let needs_longer_segment = self.wanted_len.get() > self.options.segment_len;
+        let needs_longer_segment = self.requested_segment_len.get() > self.options.segment_len;
         if is_half_full || self.is_urgent.get() || needs_longer_segment {
             return false;
         }
@@ -268,7 +268,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the oldest segment if all its records are below `seq`.
-    fn purgeable(&self, seq: u64) -> Option<u64> {
+    fn oldest_purgeable(&self, seq: u64) -> Option<u64> {
         let state = self.state.borrow();
         let second = state.segments.get(1)?;
         // The second segment may exist only in memory. Until it is durable, the first one is the end of the log.
@@ -277,7 +277,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns whether a purged segment has the configured length.
-    async fn reusable(&self, path: &Path) -> bool {
+    async fn is_reusable(&self, path: &Path) -> bool {
         self.disk
             .map_async(path)
             .await
@@ -326,7 +326,7 @@ impl<D: Disk> Drop for PurgeGuard<'_, D> {
 ///
 /// It allocates the space first, so that a full disk is detected early. It then writes `head` (whole blocks) at the
 /// start, fills the rest with zeros, and gives the file its final name.
-pub(crate) async fn make<D: Disk>(
+pub(crate) async fn create_segment<D: Disk>(
     disk: &D,
     options: &LogOptions,
     index: u64,
@@ -368,7 +368,7 @@ async fn fill<F: DiskFile>(
 }
 
 /// Turns a spare into segment `index`. Once its header is wiped, nothing in it can be mistaken for log data.
-async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, FailedStep> {
+async fn reuse_spare<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, FailedStep> {
     Probe::SpareSegmentReused.reach();
     let path = options.dir.join(segment::spare_name(number));
     // A crash must not bring back the file's old name next to its new one. Purging the old name would then recycle a

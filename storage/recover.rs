@@ -61,7 +61,7 @@ use crate::log::{Log, LogOptions, SegmentInfo, State};
 use crate::segment::{self, Cursor, Header, HeaderStatus};
 use finish::make_writable;
 pub(crate) use finish::{create, wipe};
-use select::{SegmentGroups, group_segments, known_segments, list_segments};
+use select::{SegmentGroups, group_segments, list_segments, segment_table};
 use walk::Walk;
 
 const ENDS_BEFORE_SNAPSHOT: &str = "it ends before the newest snapshot, so its last records are lost";
@@ -138,7 +138,7 @@ pub(crate) struct End {
     /// Whether the last batch closes the segment.
     pub closed: bool,
     /// Whether the last batch holds records.
-    pub unproven: bool,
+    pub needs_proof: bool,
     /// The end offset of the torn batch, if the log ends with one.
     pub torn_end: Option<u64>,
 }
@@ -384,7 +384,7 @@ impl<M: DiskMap> LogReader<M> {
             });
         }
 
-        let segments = known_segments(&lower, &used);
+        let segments = segment_table(&lower, &used);
         let bytes = used.iter().map(|used| used.file.len).sum();
         let mut walk = Walk::new(from_seq, bytes, visit, progress);
         let end = walk.segments(used)?;

@@ -69,7 +69,7 @@ impl<D: Disk> Register<D> {
     pub async fn open(disk: &D, path: &Path) -> Result<(Register<D>, Option<Vec<u8>>), RegisterError> {
         let found = match disk.map(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                make(disk, path).await?;
+                create_empty(disk, path).await?;
                 disk.map(path)
             }
             found => found,
@@ -222,7 +222,7 @@ fn offset_of(number: u64) -> u64 {
 }
 
 /// Creates an empty register. A crash leaves either the complete file or none. The caller syncs the directory.
-async fn make<D: Disk>(disk: &D, path: &Path) -> Result<(), RegisterError> {
+async fn create_empty<D: Disk>(disk: &D, path: &Path) -> Result<(), RegisterError> {
     let dir = dir_of(path);
     let name = path.file_name().expect("a register has a name").to_string_lossy();
     let tmp = dir.join(format!("{name}{TMP_SUFFIX}"));
@@ -298,10 +298,16 @@ fn decode(bytes: &[u8], slot_index: usize) -> SlotStatus {
 
 /// Returns the valid slot with the highest number. An unreadable slot reads as zeros, which are invalid.
 fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
-    let mut best: Option<Slot> = None;
+    let mut newest_so_far: Option<Slot> = None;
     for slot_index in 0..2 {
         match decode(bytes, slot_index) {
-            SlotStatus::Slot(slot) if best.as_ref().is_none_or(|best| slot.number > best.number) => best = Some(slot),
+            SlotStatus::Slot(slot)
+                if newest_so_far
+                    .as_ref()
+                    .is_none_or(|newest_so_far| slot.number > newest_so_far.number) =>
+            {
+                newest_so_far = Some(slot)
+            }
             SlotStatus::Slot(_) | SlotStatus::Nothing => {}
             SlotStatus::Version(version) => {
                 return Err(RegisterError::Version {
@@ -311,7 +317,7 @@ fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
             }
         }
     }
-    best.ok_or_else(|| RegisterError::Damaged {
+    newest_so_far.ok_or_else(|| RegisterError::Damaged {
         path: path.to_owned(),
         unreadable: bytes.lost(),
     })
@@ -333,11 +339,11 @@ pub fn fuzz_register(bytes: &[u8]) {
     let Ok(slot) = newest(&image.as_slice(), path) else {
         return;
     };
-    let mut again = vec![0; 2 * BLOCK];
+    let mut encoded = vec![0; 2 * BLOCK];
     let at = offset_of(slot.number) as usize;
-    encode(slot.number, slot.value.as_deref(), &mut again[at..at + BLOCK]);
-    let same = newest(&again.as_slice(), path).expect("an encoded slot is valid");
-    assert_eq!(same, slot, "a slot survives a round trip");
+    encode(slot.number, slot.value.as_deref(), &mut encoded[at..at + BLOCK]);
+    let decoded = newest(&encoded.as_slice(), path).expect("an encoded slot is valid");
+    assert_eq!(decoded, slot, "a slot survives a round trip");
 }
 
 #[cfg(test)]

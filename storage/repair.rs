@@ -50,7 +50,7 @@ pub async fn repair<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> R
     };
 
     let repairer = Repairer { disk, options };
-    let saved = repairer.cut(&damage).await?;
+    let saved = repairer.truncate_log(&damage).await?;
     let last_seq = repairer.finish(from_seq).await?;
     Ok(Repaired {
         damage: damage.error,
@@ -66,7 +66,7 @@ struct Repairer<'a, D: Disk> {
 
 impl<D: Disk> Repairer<'_, D> {
     /// Removes everything after the damage from the log, newest first. Returns the files in which it was saved.
-    async fn cut(&self, damage: &Damage) -> Result<Vec<PathBuf>, RepairError> {
+    async fn truncate_log(&self, damage: &Damage) -> Result<Vec<PathBuf>, RepairError> {
         let mut saved = Vec::new();
         for index in self.indices().await?.into_iter().rev() {
             let keeps_nothing = index > damage.index || (index == damage.index && damage.keep == 0);
@@ -75,7 +75,7 @@ impl<D: Disk> Repairer<'_, D> {
             }
         }
         if damage.keep > 0 {
-            saved.push(self.cut_within(damage.index, damage.keep).await?);
+            saved.push(self.truncate_segment(damage.index, damage.keep).await?);
         }
         Ok(saved)
     }
@@ -111,32 +111,35 @@ impl<D: Disk> Repairer<'_, D> {
     async fn set_aside(&self, index: u64) -> Result<PathBuf, RepairError> {
         let path = self.path(index);
         let saved = self.saved_path(index, 0).await?;
-        self.disk.rename(&path, &saved).await.map_err(io("rename", &path))?;
+        self.disk
+            .rename(&path, &saved)
+            .await
+            .map_err(io_error("rename", &path))?;
         self.sync_dir().await?;
         Ok(saved)
     }
 
     /// Saves the bytes of a segment after `keep`, then wipes them.
-    async fn cut_within(&self, index: u64, keep: u64) -> Result<PathBuf, RepairError> {
+    async fn truncate_segment(&self, index: u64, keep: u64) -> Result<PathBuf, RepairError> {
         let path = self.path(index);
         let saved = self.saved_path(index, keep).await?;
-        let map = self.disk.map(&path).map_err(io("map", &path))?;
+        let map = self.disk.map(&path).map_err(io_error("map", &path))?;
         let tail = map[block_down(keep) as usize..keep as usize].to_vec();
         let len = map.len() as u64;
         if map.lost().is_some() {
             // This page was readable a moment ago. The next repair finds the new damage and truncates before it.
-            return Err(io("read", &path)(std::io::Error::other(UNREADABLE)));
+            return Err(io_error("read", &path)(std::io::Error::other(UNREADABLE)));
         }
 
         let copy = self
             .disk
             .open(&saved, OpenMode::Fresh, Strategy::Buffered)
             .await
-            .map_err(io("create", &saved))?;
+            .map_err(io_error("create", &saved))?;
         for (number, piece) in map[keep as usize..].chunks(COPY_LEN).enumerate() {
             write_padded(&copy, piece, (number * COPY_LEN) as u64)
                 .await
-                .map_err(io("write", &saved))?;
+                .map_err(io_error("write", &saved))?;
         }
         if let Some(offset) = map.lost() {
             tracing::warn!(
@@ -146,7 +149,7 @@ impl<D: Disk> Repairer<'_, D> {
                 saved.display()
             );
         }
-        copy.sync().await.map_err(io("sync", &saved))?;
+        copy.sync().await.map_err(io_error("sync", &saved))?;
         self.sync_dir().await?;
         drop(map);
 
@@ -154,11 +157,11 @@ impl<D: Disk> Repairer<'_, D> {
             .disk
             .open(&path, OpenMode::Existing, self.options.strategy)
             .await
-            .map_err(io("open", &path))?;
+            .map_err(io_error("open", &path))?;
         wipe(&file, &tail, keep, block_down(len))
             .await
-            .map_err(io("wipe", &path))?;
-        file.sync().await.map_err(io("sync", &path))?;
+            .map_err(io_error("wipe", &path))?;
+        file.sync().await.map_err(io_error("sync", &path))?;
         Ok(saved)
     }
 
@@ -178,14 +181,14 @@ impl<D: Disk> Repairer<'_, D> {
 
     /// Creates the empty segment that must follow a closed one.
     async fn add_successor(&self, index: u64) -> Result<(), RepairError> {
-        let made = prepare::make(self.disk, self.options, index, &[], async |_| true).await;
-        made.map_err(|step| io(step.action, &self.path(index))(step.source))?;
+        let created = prepare::create_segment(self.disk, self.options, index, &[], async |_| true).await;
+        created.map_err(|step| io_error(step.action, &self.path(index))(step.source))?;
         Ok(())
     }
 
     async fn list(&self) -> Result<Vec<Entry>, RepairError> {
         let dir = &self.options.dir;
-        self.disk.list(dir).await.map_err(io("list", dir))
+        self.disk.list(dir).await.map_err(io_error("list", dir))
     }
 
     /// Returns the indices of the segments, oldest first.
@@ -203,7 +206,7 @@ impl<D: Disk> Repairer<'_, D> {
         self.disk
             .sync_dir(&self.options.dir)
             .await
-            .map_err(io("sync the directory", &self.options.dir))
+            .map_err(io_error("sync the directory", &self.options.dir))
     }
 
     fn path(&self, index: u64) -> PathBuf {
@@ -231,7 +234,7 @@ fn saved_index(name: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
-fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> RepairError {
+fn io_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> RepairError {
     move |source| RepairError::Io {
         action,
         path: path.to_owned(),

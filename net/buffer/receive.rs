@@ -105,11 +105,11 @@ impl ReceiveBuffer {
 
     /// Returns the size of the buffered data. An incomplete first frame counts with its full declared length.
     pub fn claimed_bytes(&self) -> usize {
-        let waiting = self.bytes();
-        match frame::split(waiting, usize::MAX) {
-            _ if waiting.is_empty() => 0,
+        let unhandled = self.bytes();
+        match frame::split(unhandled, usize::MAX) {
+            _ if unhandled.is_empty() => 0,
             Ok(Split::Partial { total_len }) => total_len,
-            Ok(Split::Frame { .. }) | Err(_) => waiting.len(),
+            Ok(Split::Frame { .. }) | Err(_) => unhandled.len(),
         }
     }
 
@@ -163,11 +163,11 @@ impl ReceiveBuffer {
     pub fn space(&mut self) -> &mut [u8] {
         if self.block.len() < self.pool.receive_len_bytes() {
             let mut block = self.pool.take_receive();
-            let waiting = self.tail - self.head;
-            block[..waiting].copy_from_slice(&self.block[self.head..self.tail]);
+            let unhandled_len = self.tail - self.head;
+            block[..unhandled_len].copy_from_slice(&self.block[self.head..self.tail]);
             self.block = block;
             self.head = 0;
-            self.tail = waiting;
+            self.tail = unhandled_len;
         }
         if self.head == self.tail {
             self.head = 0;
@@ -214,9 +214,9 @@ impl ReceiveBuffer {
 
     /// Releases all memory except for the bytes of an incomplete frame. Called before the connection waits.
     pub fn release_idle_memory(&mut self) {
-        let waiting = self.tail - self.head;
-        let usual = self.pool.receive_len_bytes();
-        if self.block.len() < usual || waiting > usual / COPY_OUT_DIVISOR {
+        let unhandled_len = self.tail - self.head;
+        let block_len = self.pool.receive_len_bytes();
+        if self.block.len() < block_len || unhandled_len > block_len / COPY_OUT_DIVISOR {
             return;
         }
 
@@ -224,7 +224,7 @@ impl ReceiveBuffer {
         let block = std::mem::replace(&mut self.block, leftover);
         self.pool.give_receive(block);
         self.head = 0;
-        self.tail = waiting;
+        self.tail = unhandled_len;
     }
 }
 

@@ -42,7 +42,7 @@ struct HandshakeOutput {
 
 impl Handshakes {
     /// Performs the handshake, after which `connection` uses TLS. No other task may use the connection meanwhile.
-    /// `first` holds the bytes received so far.
+    /// `inbox` holds the bytes received so far.
     ///
     /// # Errors
     /// If the peer does not use TLS, or if either side rejects the other. The peer is sent an alert, and the caller
@@ -54,12 +54,12 @@ impl Handshakes {
         &self,
         connection: &Connection,
         mut session: Session,
-        mut first: ReceiveBuffer,
+        mut inbox: ReceiveBuffer,
     ) -> io::Result<()> {
         let mut received = Vec::new();
         let plain = loop {
-            received.extend_from_slice(first.bytes());
-            first.skip(first.bytes().len());
+            received.extend_from_slice(inbox.bytes());
+            inbox.skip(inbox.bytes().len());
             let step = self.0.run(move || advance(session, received));
             let output = step.await.map_err(io::Error::other)?;
             session = output.session;
@@ -75,11 +75,11 @@ impl Handshakes {
             if !session.is_handshaking() {
                 break output.plain;
             }
-            receive_more(connection, &mut first, received.len()).await?;
+            receive_more(connection, &mut inbox, received.len()).await?;
         };
 
-        first.append(&received);
-        let stream = Box::new(TlsStream::new(session, first, &plain));
+        inbox.append(&received);
+        let stream = Box::new(TlsStream::new(session, inbox, &plain));
         let was_unset = connection.tls.set(stream).is_ok();
         assert!(was_unset, "a connection has one handshake");
         Ok(())
@@ -106,8 +106,8 @@ async fn receive_more(connection: &Connection, inbox: &mut ReceiveBuffer, held_l
 fn advance(mut session: Session, mut received: Vec<u8>) -> HandshakeOutput {
     let mut outgoing = Vec::new();
     let mut plain = Vec::new();
-    let mut take = |bytes: &[u8]| plain.extend_from_slice(bytes);
-    let (used, result) = session.decrypt(&mut received, &mut outgoing, &mut take);
+    let mut on_plaintext = |bytes: &[u8]| plain.extend_from_slice(bytes);
+    let (used, result) = session.decrypt(&mut received, &mut outgoing, &mut on_plaintext);
     received.drain(..used);
     HandshakeOutput {
         session,

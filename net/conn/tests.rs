@@ -63,7 +63,7 @@ async fn next_frame(connection: &Connection, inbox: &mut ReceiveBuffer) -> Optio
     }
 }
 
-fn answer(connection: &Connection, value: &Bytes) {
+fn queue_reply(connection: &Connection, value: &Bytes) {
     let mut outbox = connection.outbox();
     let mut frame = outbox.frame();
     frame.shared_buffer(value);
@@ -80,18 +80,18 @@ fn frames_are_answered_and_the_end_is_seen() {
             peer.write_all(&frame[2..]).unwrap();
         }
         peer.shutdown(std::net::Shutdown::Write).unwrap();
-        let mut answers = Vec::new();
-        peer.read_to_end(&mut answers).unwrap();
-        answers
+        let mut replies = Vec::new();
+        peer.read_to_end(&mut replies).unwrap();
+        replies
     };
 
-    let answers = with_peer(client, |connection, mut inbox| async move {
+    let replies = with_peer(client, |connection, mut inbox| async move {
         while let Some(frame) = next_frame(&connection, &mut inbox).await {
             connection.outbox().raw(&frame);
             assert_eq!(connection.try_flush().unwrap(), Flushed::All);
         }
     });
-    assert_eq!(answers, b"firstthird");
+    assert_eq!(replies, b"firstthird");
 }
 
 #[test]
@@ -100,15 +100,15 @@ fn a_slow_reader_gets_everything_in_order() {
     static MAY_READ: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
         MAY_READ.wait();
-        let mut answers = Vec::new();
-        peer.read_to_end(&mut answers).unwrap();
-        answers
+        let mut replies = Vec::new();
+        peer.read_to_end(&mut replies).unwrap();
+        replies
     };
     let value = |number: usize| Bytes::from(vec![u8::try_from(number).unwrap(); 100_000 * (number % 3) + 10]);
 
-    let answers = with_peer(client, |connection, _| async move {
+    let replies = with_peer(client, |connection, _| async move {
         for number in 0..VALUES / 2 {
-            answer(&connection, &value(number));
+            queue_reply(&connection, &value(number));
         }
         let mut flushed = Flushed::All;
         for _ in 0..1000 {
@@ -123,9 +123,9 @@ fn a_slow_reader_gets_everything_in_order() {
         yield_now().await;
 
         for number in VALUES / 2..VALUES {
-            answer(&connection, &value(number));
+            queue_reply(&connection, &value(number));
         }
-        assert_eq!(connection.try_flush().unwrap(), Flushed::Underway);
+        assert_eq!(connection.try_flush().unwrap(), Flushed::InProgress);
 
         MAY_READ.wait();
         flushing.await;
@@ -133,7 +133,7 @@ fn a_slow_reader_gets_everything_in_order() {
         assert_eq!(connection.try_flush().unwrap(), Flushed::All);
     });
 
-    let mut inbox = proto::jute::Reader::new(&answers);
+    let mut inbox = proto::jute::Reader::new(&replies);
     for number in 0..VALUES {
         let mut frame = proto::jute::Reader::new(inbox.buffer().unwrap().unwrap());
         assert!(frame.buffer().unwrap().unwrap() == value(number), "value {number}");
@@ -152,7 +152,7 @@ fn close_wakes_the_reader_and_the_writer() {
 
     with_peer(client, |connection, mut inbox| async move {
         for _ in 0..100 {
-            answer(&connection, &Bytes::from(vec![0; 100_000]));
+            queue_reply(&connection, &Bytes::from(vec![0; 100_000]));
         }
         let writer = {
             let connection = Rc::clone(&connection);
@@ -224,14 +224,14 @@ fn a_cancelled_flush_leaves_the_rest_to_the_next_one() {
     static MAY_READ: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
         MAY_READ.wait();
-        let mut answers = Vec::new();
-        peer.read_to_end(&mut answers).unwrap();
-        answers.len()
+        let mut replies = Vec::new();
+        peer.read_to_end(&mut replies).unwrap();
+        replies.len()
     };
 
     let received = with_peer(client, |connection, _| async move {
         for _ in 0..100 {
-            answer(&connection, &Bytes::from(vec![0; 100_000]));
+            queue_reply(&connection, &Bytes::from(vec![0; 100_000]));
         }
         let cancelled = runtime::timeout(Duration::from_millis(5), connection.flush());
         assert!(cancelled.await.is_none());
@@ -247,25 +247,25 @@ fn the_last_reply_arrives_despite_unread_input() {
         // Send more than one receive reads, so that a plain close would reset the connection.
         peer.write_all(&vec![0; 200_000]).unwrap();
         thread::sleep(Duration::from_millis(50));
-        let mut answer = Vec::new();
-        peer.read_to_end(&mut answer).unwrap();
-        answer
+        let mut reply = Vec::new();
+        peer.read_to_end(&mut reply).unwrap();
+        reply
     };
 
-    let answer = with_peer(client, |connection, mut inbox| async move {
+    let reply = with_peer(client, |connection, mut inbox| async move {
         connection.receive(&mut inbox).await.unwrap();
         connection.outbox().reply_header(HEADER);
         connection.finish(&mut inbox, Duration::from_secs(5)).await;
     });
-    assert_eq!(answer.len(), HEADER_FRAME_LEN);
+    assert_eq!(reply.len(), HEADER_FRAME_LEN);
 }
 
 #[test]
 fn finish_times_out_if_the_peer_does_not_close() {
     static MAY_CLOSE: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
-        let mut answer = [0; HEADER_FRAME_LEN];
-        let read = peer.read_exact(&mut answer);
+        let mut reply = [0; HEADER_FRAME_LEN];
+        let read = peer.read_exact(&mut reply);
         MAY_CLOSE.wait();
         read.unwrap();
     };

@@ -68,11 +68,12 @@ impl TlsStream {
 
         let mut count = 0;
         while count < DECRYPT_MAX_BYTES {
-            let mut take = |bytes: &[u8]| {
+            let mut on_plaintext = |bytes: &[u8]| {
                 count += bytes.len();
                 plain.append(bytes);
             };
-            let (used, decrypted) = outbox.append(|outgoing| session.decrypt(inbox.bytes_mut(), outgoing, &mut take));
+            let (used, decrypted) =
+                outbox.append(|outgoing| session.decrypt(inbox.bytes_mut(), outgoing, &mut on_plaintext));
             inbox.skip(used);
             match decrypted.map_err(io::Error::other)? {
                 Decrypted::Bytes => {}
@@ -105,7 +106,7 @@ impl TlsStream {
     }
 
     /// Queues a `close_notify` alert for the peer.
-    pub(super) fn end(&self) {
+    pub(super) fn queue_close_notify(&self) {
         let mut session = self.session.borrow_mut();
         let mut inbox = self.inbox.borrow_mut();
         let mut outbox = self.outbox.borrow_mut();

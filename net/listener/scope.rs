@@ -8,7 +8,7 @@ use std::{fs, io};
 const ADDRESSES_PATH: &str = "/proc/net/if_inet6";
 
 /// Adds the interface to a link-local address that has none. Other addresses are returned unchanged.
-pub(super) fn complete(mut address: SocketAddr) -> io::Result<SocketAddr> {
+pub(super) fn with_interface(mut address: SocketAddr) -> io::Result<SocketAddr> {
     if let SocketAddr::V6(address) = &mut address
         && address.ip().is_unicast_link_local()
         && address.scope_id() == 0

@@ -42,7 +42,7 @@ struct Shared {
     name: &'static str,
     threads_max: usize,
     calls_max: usize,
-    idle: Idle,
+    idle_policy: IdlePolicy,
     state: Mutex<State>,
     /// Signalled when a call is added to the queue.
     queued: Condvar,
@@ -50,7 +50,7 @@ struct Shared {
 
 /// What becomes of a pool's threads after [`IDLE_TIMEOUT`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Idle {
+enum IdlePolicy {
     AllExit,
     /// The last thread stays for as long as the pool exists.
     OneStays,
@@ -67,32 +67,32 @@ struct State {
 impl ThreadPool {
     /// Creates a pool that runs up to `calls_max` calls at once, and rejects further ones. `name` is the threads' name.
     pub fn parallel(name: &'static str, calls_max: usize) -> ThreadPool {
-        ThreadPool::new(name, calls_max, calls_max, Idle::AllExit)
+        ThreadPool::new(name, calls_max, calls_max, IdlePolicy::AllExit)
     }
 
     /// Creates a pool that runs one call at a time, and queues the others. The caller must bound their number, for
     /// example by submitting at most one for each connection.
     pub fn serial(name: &'static str) -> ThreadPool {
-        ThreadPool::new(name, 1, usize::MAX, Idle::AllExit)
+        ThreadPool::new(name, 1, usize::MAX, IdlePolicy::AllExit)
     }
 
     /// Creates a pool that runs one call at a time, and rejects further ones while `calls_max` have not finished.
     pub fn serial_bounded(name: &'static str, calls_max: usize) -> ThreadPool {
-        ThreadPool::new(name, 1, calls_max, Idle::AllExit)
+        ThreadPool::new(name, 1, calls_max, IdlePolicy::AllExit)
     }
 
     /// Creates a pool that runs up to `threads_max` calls at once, and queues the others. After its first call it never
     /// rejects one, even if the process cannot start any more threads.
     pub(crate) fn persistent(name: &'static str, threads_max: usize) -> ThreadPool {
-        ThreadPool::new(name, threads_max, usize::MAX, Idle::OneStays)
+        ThreadPool::new(name, threads_max, usize::MAX, IdlePolicy::OneStays)
     }
 
-    fn new(name: &'static str, threads_max: usize, calls_max: usize, idle: Idle) -> ThreadPool {
+    fn new(name: &'static str, threads_max: usize, calls_max: usize, idle_policy: IdlePolicy) -> ThreadPool {
         ThreadPool(Arc::new(Shared {
             name,
             threads_max,
             calls_max,
-            idle,
+            idle_policy,
             state: Mutex::default(),
             queued: Condvar::new(),
         }))
@@ -134,7 +134,7 @@ impl ThreadPool {
         if let Some(environment) = environment::current() {
             state.calls += 1;
             let shared = Arc::clone(&self.0);
-            environment.run_blocking(self.0.name, Box::new(move || shared.finish(call)));
+            environment.run_blocking(self.0.name, Box::new(move || shared.run_counted(call)));
             return Ok(());
         }
 
@@ -142,7 +142,7 @@ impl ThreadPool {
         if are_all_busy && state.threads < self.0.threads_max {
             let shared = Arc::clone(&self.0);
             let builder = thread::Builder::new().name(self.0.name.into());
-            match builder.spawn(move || shared.work()) {
+            match builder.spawn(move || shared.run_worker()) {
                 Ok(_) => state.threads += 1,
                 Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(error)),
                 // The call waits for one of the existing threads.
@@ -180,7 +180,7 @@ pub fn resolve(host: &str) -> io::Result<Vec<SocketAddr>> {
 
 impl fmt::Debug for ThreadPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ThreadPool").field(&self.0.name).finish()
+        f.debug_tuple("ThreadPool").field(&self.0.name).run_counted()
     }
 }
 
@@ -190,7 +190,7 @@ impl Shared {
     }
 
     /// Runs queued calls on this thread, until it has been idle for too long.
-    fn work(self: Arc<Self>) {
+    fn run_worker(self: Arc<Self>) {
         // A new thread inherits the CPU of a pinned executor. Leave that CPU to the executor, if we are allowed to.
         if let Ok(cpus) = sched_getaffinity(Some(getpid())) {
             let _ = sched_setaffinity(None, &cpus);
@@ -203,7 +203,7 @@ impl Shared {
             let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
             let Some(call) = state.queue.pop_front() else {
                 let has_pool = Arc::strong_count(&self) > 1;
-                if self.idle == Idle::OneStays && has_pool && state.threads == 1 {
+                if self.idle_policy == IdlePolicy::OneStays && has_pool && state.threads == 1 {
                     continue;
                 }
                 state.threads -= 1;
@@ -212,12 +212,12 @@ impl Shared {
 
             drop(state);
             // The panic hook has logged the panic, and the caller sees its channel close.
-            self.finish(|| drop(catch_unwind(AssertUnwindSafe(call))));
+            self.run_counted(|| drop(catch_unwind(AssertUnwindSafe(call))));
         }
     }
 
     /// Runs a call that has been counted.
-    fn finish(&self, call: impl FnOnce()) {
+    fn run_counted(&self, call: impl FnOnce()) {
         call();
         self.state().calls -= 1;
     }

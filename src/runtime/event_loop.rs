@@ -130,7 +130,7 @@ impl EventLoop {
 
     /// Runs `main` and all tasks until `main` completes, and then drops the remaining tasks.
     pub fn run<T>(self: Rc<Self>, main: impl Future<Output = T>) -> T {
-        let _current = Current::enter(&self);
+        let _current = CurrentGuard::enter(&self);
         let output = self.run_until(main);
         self.scheduler.drop_tasks();
         output
@@ -203,20 +203,20 @@ impl Drop for Registration {
 }
 
 /// Makes an event loop the current one until this is dropped.
-struct Current;
+struct CurrentGuard;
 
-impl Current {
-    fn enter(event_loop: &Rc<EventLoop>) -> Current {
+impl CurrentGuard {
+    fn enter(event_loop: &Rc<EventLoop>) -> CurrentGuard {
         assert!(
             EventLoop::current().is_none(),
             "this thread is already running an executor"
         );
         CURRENT.set(Some(Rc::clone(event_loop)));
-        Current
+        CurrentGuard
     }
 }
 
-impl Drop for Current {
+impl Drop for CurrentGuard {
     fn drop(&mut self) {
         drop(CURRENT.take());
     }

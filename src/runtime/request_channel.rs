@@ -60,7 +60,7 @@ impl<Q, A> RequestChannel<Q, A> {
 
     /// Sends a request and waits for the reply. Returns `None` if the server is stopping or the queue is full.
     pub async fn request(&self, body: Q) -> Option<A> {
-        let (reply, answered) = oneshot::channel();
+        let (reply, reply_receiver) = oneshot::channel();
         {
             let mut state = self.state();
             // Drop requests whose callers have stopped waiting.
@@ -73,7 +73,7 @@ impl<Q, A> RequestChannel<Q, A> {
                 waker.wake();
             }
         }
-        answered.await.ok()
+        reply_receiver.await.ok()
     }
 
     /// Waits for the next request. Only one task may call this.

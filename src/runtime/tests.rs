@@ -21,7 +21,7 @@ use crate::{Driver, Executor};
 const HANG: Duration = Duration::from_secs(120);
 
 /// Runs `test` on a new thread, and fails if it hangs.
-pub(crate) fn watched(test: impl FnOnce() + Send + 'static) {
+pub(crate) fn fail_on_hang(test: impl FnOnce() + Send + 'static) {
     let (done, is_done) = mpsc::channel::<()>();
     let thread = thread::spawn(move || {
         let _done = done;
@@ -52,7 +52,7 @@ fn executor(driver: Driver, spin_us: u32) -> Executor {
 }
 
 fn run_on(driver: Driver, test: impl AsyncFnOnce() + Send + 'static) {
-    watched(move || executor(driver, 0).run(test()));
+    fail_on_hang(move || executor(driver, 0).run(test()));
 }
 
 fn on_each_driver(test: impl AsyncFnOnce() + Clone + Send + 'static) {
@@ -101,7 +101,7 @@ fn auto_uses_glommio_only_for_an_executor_that_polls() {
 #[test]
 fn every_driver_pins_its_thread() {
     for driver in Driver::ALL {
-        watched(move || {
+        fail_on_hang(move || {
             let allowed = || rustix::thread::sched_getaffinity(None).unwrap();
             let cpu = (0..).find(|&cpu| allowed().is_set(cpu)).unwrap();
             let planned = plan(Pin::To(cpu), 0);

@@ -33,7 +33,7 @@ pub const MEMBERS: Service = Service {
 };
 
 /// The nonce count. Every nonce is used once.
-const COUNT: &str = "00000001";
+const NONCE_COUNT: &str = "00000001";
 /// The quality of protection: authentication only.
 const QOP: &str = "auth";
 
@@ -98,7 +98,7 @@ impl Exchange {
     fn is_answered_by(&self, response: &DigestResponse) -> bool {
         let is_for_service =
             response.realm == self.service.realm && response.uri.eq_ignore_ascii_case(self.service.uri);
-        let count = response.count.as_deref().unwrap_or(COUNT);
+        let count = response.count.as_deref().unwrap_or(NONCE_COUNT);
         let is_first_use = u32::from_str_radix(count, 16) == Ok(1);
         let qop = response.qop.as_deref().unwrap_or(QOP);
         is_for_service && response.nonce == self.nonce && is_first_use && qop == QOP
@@ -115,7 +115,7 @@ pub fn answer(
     cnonce: &str,
 ) -> Option<(String, String)> {
     let Service { realm, uri } = service;
-    let mut challenge = directives(std::str::from_utf8(challenge).ok()?)?;
+    let mut challenge = parse_directives(std::str::from_utf8(challenge).ok()?)?;
     let mut take = |name: &str| challenge.remove(name);
     let nonce = take("nonce")?;
     if take("realm")? != realm || take("algorithm")? != "md5-sess" || !nonce.bytes().all(is_plain) {
@@ -134,7 +134,7 @@ pub fn answer(
     let proofs = inputs.proofs();
     let name = user.replace('\\', r"\\").replace('"', "\\\"");
     let text = format!(
-        "charset=utf-8,username=\"{name}\",realm=\"{realm}\",nonce=\"{nonce}\",nc={COUNT},cnonce=\"{cnonce}\",\
+        "charset=utf-8,username=\"{name}\",realm=\"{realm}\",nonce=\"{nonce}\",nc={NONCE_COUNT},cnonce=\"{cnonce}\",\
          digest-uri=\"{uri}\",maxbuf=65536,response={},qop={QOP}",
         proofs.client
     );
@@ -180,7 +180,9 @@ impl ProofInputs<'_> {
 
         let proof = |a2: String| {
             let a2 = hex(&hash(a2.as_bytes()));
-            hex(&hash(format!("{a1}:{nonce}:{COUNT}:{cnonce}:{QOP}:{a2}").as_bytes()))
+            hex(&hash(
+                format!("{a1}:{nonce}:{NONCE_COUNT}:{cnonce}:{QOP}:{a2}").as_bytes(),
+            ))
         };
         Proofs {
             client: proof(format!("AUTHENTICATE:{uri}")),
@@ -232,7 +234,7 @@ struct DigestResponse {
 
 impl DigestResponse {
     fn read(text: &str) -> Option<DigestResponse> {
-        let mut directives = directives(text)?;
+        let mut directives = parse_directives(text)?;
         let mut take = |name: &str| directives.remove(name);
         Some(DigestResponse {
             user: take("username")?,
@@ -249,12 +251,12 @@ impl DigestResponse {
 }
 
 /// Parses `name=value,name="value"`. A duplicate name is an error.
-fn directives(text: &str) -> Option<BTreeMap<String, String>> {
+fn parse_directives(text: &str) -> Option<BTreeMap<String, String>> {
     let mut directives = BTreeMap::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let (name, after_name) = rest.split_once('=')?;
-        let (value, after_value) = value(after_name)?;
+        let (value, after_value) = parse_value(after_name)?;
         let earlier = directives.insert(name.trim().to_ascii_lowercase(), value);
         if earlier.is_some() {
             return None;
@@ -271,18 +273,18 @@ fn directives(text: &str) -> Option<BTreeMap<String, String>> {
 }
 
 /// Parses a quoted or unquoted value, and returns it with the remaining text.
-fn value(text: &str) -> Option<(String, &str)> {
+fn parse_value(text: &str) -> Option<(String, &str)> {
     let Some(quoted) = text.strip_prefix('"') else {
         let end = text.find(',').unwrap_or(text.len());
         return Some((text[..end].trim_end().to_owned(), &text[end..]));
     };
     let mut value = String::new();
-    let mut letters = quoted.char_indices();
+    let mut characters = quoted.char_indices();
     loop {
-        match letters.next()? {
+        match characters.next()? {
             (at, '"') => return Some((value, &quoted[at + 1..])),
-            (_, '\\') => value.push(letters.next()?.1),
-            (_, letter) => value.push(letter),
+            (_, '\\') => value.push(characters.next()?.1),
+            (_, character) => value.push(character),
         }
     }
 }
@@ -301,7 +303,7 @@ mod tests {
 
     /// Captured from an exchange between a Java 3.9.5 client and a Java server.
     const NONCE: &str = "42q+4JpVc4d9NIN9UtQZUR4OJxSSjNo7tJW5HihU";
-    const ANSWER: &str = "charset=utf-8,username=\"bob\",realm=\"zk-sasl-md5\",nonce=\"NONCE\",nc=00000001,\
+    const CAPTURED_RESPONSE: &str = "charset=utf-8,username=\"bob\",realm=\"zk-sasl-md5\",nonce=\"NONCE\",nc=00000001,\
         cnonce=\"dFBwk3SUWWxPvqx8IfYnnNLTs5dlJqyvHzIRt/uo\",digest-uri=\"zookeeper/zk-sasl-md5\",maxbuf=65536,\
         response=31fd65eb25d1810b528fcf4540d0dac7,qop=auth,authzid=\"bob\"";
 
@@ -327,7 +329,7 @@ mod tests {
     #[test]
     fn a_captured_exchange_ends_as_it_did() {
         let exchange = Exchange::new(CLIENTS, NONCE.to_owned());
-        let answer = ANSWER.replace("NONCE", NONCE);
+        let answer = CAPTURED_RESPONSE.replace("NONCE", NONCE);
 
         let authenticated = exchange
             .verify(answer.as_bytes(), password_of)

@@ -21,9 +21,9 @@ use crate::sys::{Context, Credentials, GssError};
 /// The server's offer: no security layer, and the maximum message length that ZooKeeper announces.
 const OFFER: [u8; 4] = [1, 1, 0, 0];
 /// The placeholder for a host name in a principal.
-const HOST: &str = "_HOST";
+const HOST_PLACEHOLDER: &str = "_HOST";
 /// No security layer.
-const CHOICE: u8 = 1;
+const NO_SECURITY_LAYER: u8 = 1;
 
 /// The Kerberos service principal of the servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,13 +36,13 @@ pub struct Service {
 
 impl Service {
     /// Returns the principal for `host`. This may block on DNS.
-    fn at(&self, host: &str) -> String {
+    fn principal_at(&self, host: &str) -> String {
         let host = if self.is_canonical {
             canonical(host)
         } else {
             host.to_owned()
         };
-        self.principal.replace(HOST, &host.to_lowercase())
+        self.principal.replace(HOST_PLACEHOLDER, &host.to_lowercase())
     }
 }
 
@@ -91,7 +91,7 @@ impl GssContext {
     /// # Errors
     /// If no ticket can be obtained.
     pub fn begin(client: &KerberosIdentity, service: &Service, host: &str) -> Result<GssContext, GssError> {
-        let server = service.at(host);
+        let server = service.principal_at(host);
         let begun = GssContext::for_server(client, &server);
         begun.map_err(|error| GssError(format!("cannot obtain a Kerberos ticket for {server}: {error}")))
     }
@@ -118,7 +118,7 @@ impl GssContext {
     /// If the offer's signature is invalid, or the offer requires a security layer.
     pub fn accept_offer(&self, offer: &[u8]) -> Result<Vec<u8>, GssError> {
         match self.context.unwrap(offer)?.first() {
-            Some(offered) if offered & CHOICE != 0 => self.context.wrap(&[CHOICE, 0, 0, 0]),
+            Some(offered) if offered & NO_SECURITY_LAYER != 0 => self.context.wrap(&[NO_SECURITY_LAYER, 0, 0, 0]),
             _ => Err(GssError(
                 "the server requires signed or encrypted messages, which ZooKeeper's protocol does not support"
                     .to_owned(),
@@ -138,20 +138,20 @@ pub struct Exchange {
 enum Stage {
     /// The client's ticket is expected.
     #[default]
-    Ticket,
+    AwaitingTicket,
     /// The server's proof has been sent.
-    Proven,
+    ProofSent,
     /// The offer has been sent.
-    Offered,
+    OfferSent,
 }
 
 /// The result of one step of the exchange.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum GssStep {
     /// Send this token to the client and continue.
-    Said(Vec<u8>),
+    Challenge(Vec<u8>),
     /// The client is authenticated as this principal.
-    Known(String),
+    Authenticated(String),
 }
 
 /// Checks that a keytab can be used to verify tickets.
@@ -169,7 +169,7 @@ impl Exchange {
     /// If authentication fails.
     pub fn step(&mut self, keytab: &Path, token: &[u8]) -> Result<GssStep, GssError> {
         match self.stage {
-            Stage::Ticket => {
+            Stage::AwaitingTicket => {
                 // Read the keytab each time, because it may have been replaced.
                 let credentials = Credentials::of_keytab(keytab)?;
                 let (proof, is_complete) = self.context.accept(&credentials, token)?;
@@ -179,15 +179,15 @@ impl Exchange {
                     return self.offer();
                 }
                 if is_complete {
-                    self.stage = Stage::Proven;
+                    self.stage = Stage::ProofSent;
                 }
-                Ok(GssStep::Said(proof))
+                Ok(GssStep::Challenge(proof))
             }
-            Stage::Proven => self.offer(),
-            Stage::Offered => {
+            Stage::ProofSent => self.offer(),
+            Stage::OfferSent => {
                 let choice = self.context.unwrap(token)?;
                 match (choice.first(), self.context.peer()) {
-                    (Some(&CHOICE), Some(peer)) => Ok(GssStep::Known(peer.to_owned())),
+                    (Some(&NO_SECURITY_LAYER), Some(peer)) => Ok(GssStep::Authenticated(peer.to_owned())),
                     _ => Err(GssError(
                         "the client requires signed or encrypted messages, which ZooKeeper's protocol does not \
                              support"
@@ -199,8 +199,8 @@ impl Exchange {
     }
 
     fn offer(&mut self) -> Result<GssStep, GssError> {
-        self.stage = Stage::Offered;
-        self.context.wrap(&OFFER).map(GssStep::Said)
+        self.stage = Stage::OfferSent;
+        self.context.wrap(&OFFER).map(GssStep::Challenge)
     }
 }
 
@@ -219,12 +219,15 @@ mod tests {
             ..configured(principal)
         };
 
-        assert_eq!(configured("zk/_HOST@REALM").at("One.Example"), "zk/one.example@REALM");
-        assert_eq!(canonical("zk/_HOST").at("127.0.0.1"), "zk/localhost");
         assert_eq!(
-            canonical("zk/_HOST").at("no.such.host.invalid"),
+            configured("zk/_HOST@REALM").principal_at("One.Example"),
+            "zk/one.example@REALM"
+        );
+        assert_eq!(canonical("zk/_HOST").principal_at("127.0.0.1"), "zk/localhost");
+        assert_eq!(
+            canonical("zk/_HOST").principal_at("no.such.host.invalid"),
             "zk/no.such.host.invalid"
         );
-        assert_eq!(canonical("zk/fixed").at("127.0.0.1"), "zk/fixed");
+        assert_eq!(canonical("zk/fixed").principal_at("127.0.0.1"), "zk/fixed");
     }
 }

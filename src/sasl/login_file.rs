@@ -51,7 +51,7 @@ enum Token {
     /// A word or a quoted string.
     Text(String),
     /// One of `{ } ; =`.
-    Sign(char),
+    Punctuation(char),
 }
 
 /// Parses a login file. `property` looks up a system property.
@@ -71,7 +71,7 @@ pub fn parse(text: &str, property: impl Fn(&str) -> Option<String>) -> Result<Se
         };
         tokens.expect('{')?;
         let mut entries = Vec::new();
-        while let Some(class) = tokens.text_or('}')? {
+        while let Some(class) = tokens.text_unless('}')? {
             entries.push(tokens.entry(class)?);
         }
         tokens.expect(';')?;
@@ -102,7 +102,7 @@ impl Tokens<'_> {
             _ => return Err(self.error("expected required, requisite, sufficient or optional after the class name")),
         }
         let mut options = BTreeMap::new();
-        while let Some(key) = self.text_or(';')? {
+        while let Some(key) = self.text_unless(';')? {
             self.expect('=')?;
             let Some(Token::Text(value)) = self.next()? else {
                 return Err(self.error(&format!("expected a value for {key}; numbers and paths need quotes")));
@@ -122,19 +122,19 @@ impl Tokens<'_> {
         Ok(text)
     }
 
-    fn expect(&mut self, sign: char) -> Result<(), LoginFileError> {
+    fn expect(&mut self, punctuation: char) -> Result<(), LoginFileError> {
         match self.next()? {
-            Some(Token::Sign(found)) if found == sign => Ok(()),
-            _ => Err(self.error(&format!("expected {sign:?}"))),
+            Some(Token::Punctuation(found)) if found == punctuation => Ok(()),
+            _ => Err(self.error(&format!("expected {punctuation:?}"))),
         }
     }
 
-    /// Returns the next word or string, or `None` if the next token is `sign`.
-    fn text_or(&mut self, sign: char) -> Result<Option<String>, LoginFileError> {
+    /// Returns the next word or string, or `None` if the next token is `punctuation`.
+    fn text_unless(&mut self, punctuation: char) -> Result<Option<String>, LoginFileError> {
         match self.next()? {
             Some(Token::Text(text)) => Ok(Some(text)),
-            Some(Token::Sign(found)) if found == sign => Ok(None),
-            _ => Err(self.error(&format!("expected a name or {sign:?}"))),
+            Some(Token::Punctuation(found)) if found == punctuation => Ok(None),
+            _ => Err(self.error(&format!("expected a name or {punctuation:?}"))),
         }
     }
 
@@ -149,7 +149,7 @@ impl Tokens<'_> {
         loop {
             let trimmed = self
                 .rest
-                .trim_start_matches(|letter: char| letter <= ' ' || letter.is_whitespace());
+                .trim_start_matches(|character: char| character <= ' ' || character.is_whitespace());
             self.skip(self.rest.len() - trimmed.len());
 
             let len = match self.rest.strip_prefix("/*") {
@@ -168,7 +168,7 @@ impl Tokens<'_> {
         };
         if "{};=".contains(first) {
             self.skip(1);
-            return Ok(Some(Token::Sign(first)));
+            return Ok(Some(Token::Punctuation(first)));
         }
         if first == '"' {
             return self.quoted().map(|text| Some(Token::Text(text)));
@@ -178,7 +178,7 @@ impl Tokens<'_> {
             return Err(self.error(&problem));
         }
 
-        let end = self.rest.find(|letter| !continues_word(letter));
+        let end = self.rest.find(|character| !continues_word(character));
         let len = end.unwrap_or(self.rest.len());
         let word = self.rest[..len].to_owned();
         self.skip(len);
@@ -187,17 +187,19 @@ impl Tokens<'_> {
 
     fn quoted(&mut self) -> Result<String, LoginFileError> {
         let mut text = String::new();
-        let mut letters = self.rest.char_indices().skip(1).peekable();
+        let mut characters = self.rest.char_indices().skip(1).peekable();
         let end = loop {
-            match letters.next() {
+            match characters.next() {
                 None => return Err(self.error("unterminated quoted string")),
                 Some((at, '\n' | '\r')) => break at,
                 Some((at, '"')) => break at + 1,
                 Some((_, '\\')) => {
-                    let Some((_, escaped)) = letters.next() else { continue };
-                    text.push(unescape(escaped, &mut letters));
+                    let Some((_, escaped)) = characters.next() else {
+                        continue;
+                    };
+                    text.push(unescape(escaped, &mut characters));
                 }
-                Some((_, letter)) => text.push(letter),
+                Some((_, character)) => text.push(character),
             }
         };
         self.skip(end);
@@ -205,8 +207,8 @@ impl Tokens<'_> {
     }
 }
 
-/// Returns the character for an escape that starts with `first`. An octal escape takes up to two more `letters`.
-fn unescape(first: char, letters: &mut Peekable<impl Iterator<Item = (usize, char)>>) -> char {
+/// Returns the character for an escape that starts with `first`. An octal escape takes up to two more `characters`.
+fn unescape(first: char, characters: &mut Peekable<impl Iterator<Item = (usize, char)>>) -> char {
     let Some(mut code) = first.to_digit(8) else {
         return match first {
             'n' => '\n',
@@ -220,7 +222,7 @@ fn unescape(first: char, letters: &mut Peekable<impl Iterator<Item = (usize, cha
         };
     };
     for _ in 0..2 {
-        let Some(digit) = letters.peek().and_then(|(_, next)| next.to_digit(8)) else {
+        let Some(digit) = characters.peek().and_then(|(_, next)| next.to_digit(8)) else {
             break;
         };
         let longer = code * 8 + digit;
@@ -228,18 +230,18 @@ fn unescape(first: char, letters: &mut Peekable<impl Iterator<Item = (usize, cha
             break;
         }
         code = longer;
-        letters.next();
+        characters.next();
     }
     char::from(code as u8)
 }
 
-fn starts_word(letter: char) -> bool {
-    let is_beyond_ascii = letter > '\u{a0}' && !letter.is_whitespace();
-    letter.is_ascii_alphabetic() || "_$*".contains(letter) || is_beyond_ascii
+fn starts_word(character: char) -> bool {
+    let is_beyond_ascii = character > '\u{a0}' && !character.is_whitespace();
+    character.is_ascii_alphabetic() || "_$*".contains(character) || is_beyond_ascii
 }
 
-fn continues_word(letter: char) -> bool {
-    starts_word(letter) || matches!(letter, '0'..='9' | '-' | '.')
+fn continues_word(character: char) -> bool {
+    starts_word(character) || matches!(character, '0'..='9' | '-' | '.')
 }
 
 /// Replaces each `${name}` by the system property of that name, and `${/}` by the file separator.

@@ -36,14 +36,14 @@ pub enum Split<'r> {
     /// An incomplete packet.
     Partial,
     /// Not a valid SASL packet.
-    Foreign,
+    Invalid,
 }
 
 /// Parses a packet at the start of `received`.
 pub fn split(received: &[u8]) -> Split<'_> {
     let magic_len = received.len().min(MAGIC.len());
     if received[..magic_len] != MAGIC[..magic_len] {
-        return Split::Foreign;
+        return Split::Invalid;
     }
 
     let int_at = |offset: usize| {
@@ -60,7 +60,7 @@ pub fn split(received: &[u8]) -> Split<'_> {
     };
     let token_len = usize::try_from(token_len).unwrap_or(0);
     if token_len > TOKEN_LEN_MAX {
-        return Split::Foreign;
+        return Split::Invalid;
     }
 
     let len = HEADER_LEN + token_len;
@@ -116,6 +116,6 @@ mod tests {
         assert_eq!(split(&with_null_token), expected);
 
         let election_notification = [0, 0, 0, 72];
-        assert_eq!(split(&election_notification), Split::Foreign);
+        assert_eq!(split(&election_notification), Split::Invalid);
     }
 }

@@ -141,13 +141,13 @@ impl AuditEvent<'_> {
 
 /// Appends `value`, with escapes for all characters that could end a field or a line.
 fn push_escaped(text: &mut String, value: &str) {
-    for letter in value.chars() {
+    for character in value.chars() {
         // Some programs treat the Unicode separators as line breaks too.
-        if letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}') {
+        if character.is_control() || matches!(character, '\u{2028}' | '\u{2029}') {
             // Writing into a String cannot fail.
-            let _ = write!(text, "\\u{:04x}", u32::from(letter));
+            let _ = write!(text, "\\u{:04x}", u32::from(character));
         } else {
-            text.push(letter);
+            text.push(character);
         }
     }
 }

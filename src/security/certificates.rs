@@ -149,9 +149,9 @@ impl Certificates {
     /// # Errors
     /// Why the chain is refused.
     pub async fn verify_client(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), ClientChainError> {
-        let (own, intermediates) = chain.split_first().ok_or(ClientChainError::Missing)?;
+        let (end_entity, intermediates) = chain.split_first().ok_or(ClientChainError::Missing)?;
         let verifier = Arc::clone(&self.current().verifier);
-        let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
+        let verified = verifier.verify_client_cert(end_entity, intermediates, UnixTime::now());
         verified.map_err(ClientChainError::Invalid)?;
         self.check(Some(chain)).await?;
         Ok(())
@@ -159,14 +159,14 @@ impl Certificates {
 
     /// Reloads the stores whenever their files change. Never returns.
     fn watch(&self, stores: &TlsStores, port: &'static str) {
-        let mut known = stores.files();
+        let mut last_seen = stores.files();
         loop {
             thread::sleep(POLL_INTERVAL);
             let files = stores.files();
-            if files == known {
+            if files == last_seen {
                 continue;
             }
-            known = files;
+            last_seen = files;
             match self.reload(stores, port) {
                 Ok(()) => tracing::info!("reloaded the TLS stores for {port}: new connections use them"),
                 Err(error) => {

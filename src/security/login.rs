@@ -1,8 +1,9 @@
 //! The SASL exchange of a connection: the client proves that it knows a user's password, or presents a Kerberos ticket.
 //!
 //! ```text
-//! DIGEST-MD5   Fresh --any token--> Challenged --response--> Finished (authenticated or failed)
-//! Kerberos     Fresh or Ticket --token--> Verifying --result--> Ticket (more steps) or Finished
+//! DIGEST-MD5   NotStarted --any token--> Challenged --response--> Finished (authenticated or failed)
+//! Kerberos     NotStarted or AwaitingKerberosToken --token--> Verifying
+//!              Verifying --result--> AwaitingKerberosToken (more steps) or Finished
 //! ```
 //!
 //! Any packet after `Finished` fails.
@@ -23,11 +24,11 @@ const WRONG_CREDENTIALS: &str = "unknown user, wrong password, or a mechanism ot
 pub enum SaslState {
     /// No exchange has started.
     #[default]
-    Fresh,
+    NotStarted,
     /// The challenge has been sent to the client.
     Challenged(Exchange),
     /// A Kerberos exchange is in progress.
-    Ticket(gssapi::Exchange),
+    AwaitingKerberosToken(gssapi::Exchange),
     /// The client's token is being verified on the Kerberos thread.
     Verifying,
     /// The exchange has ended. Another one requires a new connection, as in ZooKeeper.
@@ -38,9 +39,9 @@ pub enum SaslState {
 #[derive(Debug)]
 pub enum SaslStep {
     /// Continue by sending this token.
-    Said(Option<Vec<u8>>),
+    Challenge(Option<Vec<u8>>),
     /// The client is authenticated.
-    Known {
+    Authenticated {
         /// The user name.
         user: String,
         /// The final token for the client, which proves that the server knows the password too.
@@ -63,8 +64,8 @@ impl SaslState {
 
     fn kerberos_step(&mut self, keytab: &Path) -> SaslStep {
         match mem::replace(self, SaslState::Verifying) {
-            SaslState::Fresh => SaslStep::Verify(gssapi::Exchange::default(), keytab.to_owned()),
-            SaslState::Ticket(exchange) => SaslStep::Verify(exchange, keytab.to_owned()),
+            SaslState::NotStarted => SaslStep::Verify(gssapi::Exchange::default(), keytab.to_owned()),
+            SaslState::AwaitingKerberosToken(exchange) => SaslStep::Verify(exchange, keytab.to_owned()),
             SaslState::Challenged(_) | SaslState::Verifying | SaslState::Finished => {
                 *self = SaslState::Finished;
                 SaslStep::Failed(ALREADY_ATTEMPTED.to_owned())
@@ -75,17 +76,17 @@ impl SaslState {
     fn digest_step(&mut self, settings: &Sasl, token: &[u8]) -> SaslStep {
         // If no users are configured, ZooKeeper answers every packet with success and no token.
         let Some(users) = &settings.users else {
-            return SaslStep::Said(None);
+            return SaslStep::Challenge(None);
         };
         match mem::replace(self, SaslState::Finished) {
-            SaslState::Fresh => {
+            SaslState::NotStarted => {
                 let exchange = match random::nonce() {
                     Ok(nonce) => Exchange::new(CLIENTS, nonce),
                     Err(error) => return SaslStep::Failed(error.to_string()),
                 };
                 let challenge = exchange.challenge();
                 *self = SaslState::Challenged(exchange);
-                SaslStep::Said(Some(challenge.into_bytes()))
+                SaslStep::Challenge(Some(challenge.into_bytes()))
             }
             SaslState::Challenged(exchange) => {
                 let password_of = |user: &str| users.get(user).map(|password| password.reveal());
@@ -93,11 +94,11 @@ impl SaslState {
                     && let Some(user) = settings.names.identity(&authenticated.user)
                 {
                     let token = Some(authenticated.token.into_bytes());
-                    return SaslStep::Known { user, token };
+                    return SaslStep::Authenticated { user, token };
                 }
                 SaslStep::Failed(WRONG_CREDENTIALS.to_owned())
             }
-            SaslState::Ticket(_) | SaslState::Verifying | SaslState::Finished => {
+            SaslState::AwaitingKerberosToken(_) | SaslState::Verifying | SaslState::Finished => {
                 SaslStep::Failed(ALREADY_ATTEMPTED.to_owned())
             }
         }
@@ -125,12 +126,12 @@ mod tests {
             ..Sasl::default()
         };
         let mut login = SaslState::default();
-        let SaslStep::Said(Some(challenge)) = login.step(&settings, b"whatever") else {
+        let SaslStep::Challenge(Some(challenge)) = login.step(&settings, b"whatever") else {
             panic!("no challenge")
         };
 
         let other_challenge = SaslState::default().step(&settings, b"");
-        let is_repeated = matches!(other_challenge, SaslStep::Said(Some(other)) if other == challenge);
+        let is_repeated = matches!(other_challenge, SaslStep::Challenge(Some(other)) if other == challenge);
         assert!(!is_repeated, "each challenge is different");
 
         let second = login.step(&settings, b"username=\"bob\"");
@@ -139,7 +140,7 @@ mod tests {
         assert!(matches!(third, SaslStep::Failed(_)));
 
         let without_users = SaslState::default().step(&Sasl::default(), b"");
-        assert!(matches!(without_users, SaslStep::Said(None)));
+        assert!(matches!(without_users, SaslStep::Challenge(None)));
     }
 
     #[test]

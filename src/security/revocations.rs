@@ -21,9 +21,9 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use tls::chain::{ChainError, Purpose};
 use tls::revocation::{RevocationList, RevocationQuery, is_revoked, queries_for, request};
 use tls::settings::StoreContents;
+use tokio::request::JoinError;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::task::JoinError;
 use tokio::time::timeout;
 
 use fetch::FetchError;
@@ -76,7 +76,7 @@ enum SourceError {
     #[error("the list does not cover this certificate")]
     NotCovered,
     #[error("{0}")]
-    Task(Arc<JoinError>),
+    Join(Arc<JoinError>),
 }
 
 impl From<FetchError> for SourceError {
@@ -86,7 +86,7 @@ impl From<FetchError> for SourceError {
 }
 
 impl SourceError {
-    fn at(self, address: &str) -> RevocationError {
+    fn with_address(self, address: &str) -> RevocationError {
         RevocationError::Unavailable {
             address: address.into(),
             reason: Box::new(self),
@@ -95,7 +95,7 @@ impl SourceError {
 }
 
 /// A request to the thread to check one chain.
-struct Task {
+struct CheckRequest {
     chain: Vec<CertificateDer<'static>>,
     purpose: Purpose,
     contents: Arc<StoreContents>,
@@ -104,7 +104,7 @@ struct Task {
 
 /// A handle to the thread that checks revocations.
 #[derive(Clone, Debug)]
-pub struct Revocations(UnboundedSender<Task>);
+pub struct Revocations(UnboundedSender<CheckRequest>);
 
 impl Revocations {
     /// Starts the thread. Returns `None` if revocation checks are disabled.
@@ -112,11 +112,11 @@ impl Revocations {
         if policy == Revocation::Ignored {
             return None;
         }
-        let (tasks, waiting) = unbounded_channel();
+        let (sender, requests) = unbounded_channel();
         let work = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             match runtime {
-                Ok(runtime) => runtime.block_on(serve(waiting, policy)),
+                Ok(runtime) => runtime.block_on(serve(requests, policy)),
                 Err(error) => tracing::error!("cannot start the revocation checker: {error}"),
             }
         };
@@ -124,7 +124,7 @@ impl Revocations {
         if let Err(error) = thread::Builder::new().name("revocations".into()).spawn(work) {
             tracing::error!("cannot start the revocation checker: {error}");
         }
-        Some(Revocations(tasks))
+        Some(Revocations(sender))
     }
 
     /// Checks that no certificate of a client's chain is revoked.
@@ -150,30 +150,30 @@ impl Revocations {
         contents: Arc<StoreContents>,
     ) -> Result<(), RevocationError> {
         let (reply_to, reply) = oneshot::channel();
-        let task = Task {
+        let request = CheckRequest {
             chain,
             purpose,
             contents,
             reply_to,
         };
-        self.0.send(task).map_err(|_| RevocationError::NotRunning)?;
+        self.0.send(request).map_err(|_| RevocationError::NotRunning)?;
         reply.await.unwrap_or(Err(RevocationError::NotRunning))
     }
 }
 
-/// Runs all tasks concurrently, until the last handle is dropped.
-async fn serve(mut waiting: UnboundedReceiver<Task>, policy: Revocation) {
+/// Serves all requests concurrently, until the last handle is dropped.
+async fn serve(mut requests: UnboundedReceiver<CheckRequest>, policy: Revocation) {
     let uses_ocsp = policy == Revocation::Responders;
     let checker = Arc::new(RevocationChecker {
         responders: uses_ocsp.then(|| Semaphore::new(OCSP_REQUESTS_MAX)),
         lists: Mutex::default(),
     });
-    while let Some(task) = waiting.recv().await {
-        tokio::spawn(task.run(Arc::clone(&checker)));
+    while let Some(request) = requests.recv().await {
+        tokio::spawn(request.run(Arc::clone(&checker)));
     }
 }
 
-impl Task {
+impl CheckRequest {
     /// Checks the chain and replies, unless the caller stops waiting first.
     async fn run(mut self, checker: Arc<RevocationChecker>) {
         let checked = async {
@@ -202,7 +202,7 @@ struct CachedList {
 
 impl CachedList {
     /// Returns the cached list if it is still valid and younger than `age`.
-    fn within(&self, age: Duration) -> Option<Arc<RevocationList>> {
+    fn get_if_newer_than(&self, age: Duration) -> Option<Arc<RevocationList>> {
         let (fetched_at, list) = self.list.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let is_usable = fetched_at.elapsed() < age && list.is_valid(now_seconds());
         is_usable.then_some(list)
@@ -211,7 +211,7 @@ impl CachedList {
     /// Fetches the list, unless another task has just fetched it or has just failed to.
     async fn fetch(&self, address: &str, issuer: &CertificateDer<'_>) -> Result<Arc<RevocationList>, SourceError> {
         let mut failure = self.failure.lock().await;
-        if let Some(list) = self.within(REFRESH_INTERVAL) {
+        if let Some(list) = self.get_if_newer_than(REFRESH_INTERVAL) {
             return Ok(list);
         }
         if let Some((failed_at, error)) = &*failure
@@ -239,7 +239,7 @@ async fn fetch_list(address: &str, issuer: &CertificateDer<'_>) -> Result<Arc<Re
 }
 
 /// Returns whether the OCSP responder at `address` reports the certificate as revoked.
-async fn ask_responder(address: &str, query: &RevocationQuery) -> Result<bool, SourceError> {
+async fn query_responder(address: &str, query: &RevocationQuery) -> Result<bool, SourceError> {
     let response = fetch::ocsp_response(address, request(query)).await?;
     is_revoked(&response, query, now_seconds()).map_err(SourceError::Invalid)
 }
@@ -274,9 +274,9 @@ impl RevocationChecker {
         if let Some(permits) = &self.responders {
             for address in &query.responders {
                 let _permit = permits.acquire().await;
-                match ask_responder(address, query).await {
+                match query_responder(address, query).await {
                     Ok(is_revoked) => return Ok(is_revoked),
-                    Err(error) => last_error = error.at(address),
+                    Err(error) => last_error = error.with_address(address),
                 }
             }
         }
@@ -284,7 +284,7 @@ impl RevocationChecker {
             let list = self.list(address, &query.issuer).await;
             match list.and_then(|list| list.has(query).ok_or(SourceError::NotCovered)) {
                 Ok(is_revoked) => return Ok(is_revoked),
-                Err(error) => last_error = error.at(address),
+                Err(error) => last_error = error.with_address(address),
             }
         }
         Err(last_error)
@@ -293,10 +293,10 @@ impl RevocationChecker {
     /// Returns the list at `address`. A stale but valid list is used if a newer one does not arrive in time.
     async fn list(&self, address: &str, issuer: &CertificateDer<'static>) -> Result<Arc<RevocationList>, SourceError> {
         let cached = self.cache_entry(address, issuer);
-        if let Some(list) = cached.within(REFRESH_INTERVAL) {
+        if let Some(list) = cached.get_if_newer_than(REFRESH_INTERVAL) {
             return Ok(list);
         }
-        let stale = cached.within(Duration::MAX);
+        let stale = cached.get_if_newer_than(Duration::MAX);
 
         // Spawned, so that the fetch continues after the caller stops waiting.
         let address = address.to_owned();
@@ -304,7 +304,7 @@ impl RevocationChecker {
         let fetch = tokio::spawn(async move { cached.fetch(&address, &issuer).await });
 
         let Some(stale) = stale else {
-            return fetch.await.map_err(|error| SourceError::Task(Arc::new(error)))?;
+            return fetch.await.map_err(|error| SourceError::Join(Arc::new(error)))?;
         };
         match timeout(REFRESH_WAIT, fetch).await {
             Ok(Ok(Ok(fresh))) => Ok(fresh),

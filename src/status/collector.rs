@@ -41,10 +41,10 @@ impl Collector {
         }
     }
 
-    /// Returns the scans that the command needs, each with its frontend. Those of the tree and the replica have `own`.
-    pub fn scans(&self, own: u16) -> Vec<(u16, Scan)> {
+    /// Returns the scans that the command needs, each with its frontend. Those of the tree and the replica have `own_frontend`.
+    pub fn scans(&self, own_frontend: u16) -> Vec<(u16, Scan)> {
         match self.command {
-            FourLetterCommand::Mntr => vec![(own, Scan::Quotas(String::new()))],
+            FourLetterCommand::Mntr => vec![(own_frontend, Scan::Quotas(String::new()))],
             FourLetterCommand::Cons | FourLetterCommand::Stat => self.on_each_frontend(Scan::Connections(0)),
             FourLetterCommand::Crst => self.on_each_frontend(Scan::ResetStats(0)),
             FourLetterCommand::Wchc => {
@@ -55,7 +55,7 @@ impl Collector {
             FourLetterCommand::Wchp => self.on_each_frontend(Scan::Watches(0)),
             // The totals of several frontends cannot simply be added, because they may watch the same paths.
             FourLetterCommand::Wchs if self.report.frontends.len() > 1 => self.on_each_frontend(Scan::Watches(0)),
-            FourLetterCommand::Dump => self.dump_scans(own),
+            FourLetterCommand::Dump => self.dump_scans(own_frontend),
             _ => Vec::new(),
         }
     }
@@ -65,18 +65,18 @@ impl Collector {
         frontends.map(|frontend| (frontend.index, scan.clone())).collect()
     }
 
-    fn dump_scans(&self, own: u16) -> Vec<(u16, Scan)> {
+    fn dump_scans(&self, own_frontend: u16) -> Vec<(u16, Scan)> {
         let replica = &self.report.replica;
         let mut scans = Vec::new();
         if replica.local_expiries.is_some() {
-            scans.push((own, Scan::Expiries(SessionScope::Local, 0)));
+            scans.push((own_frontend, Scan::Expiries(SessionScope::Local, 0)));
         }
         if replica.expiries.is_some() {
-            scans.push((own, Scan::Expiries(SessionScope::Global, 0)));
+            scans.push((own_frontend, Scan::Expiries(SessionScope::Global, 0)));
         } else {
-            scans.push((own, Scan::Sessions(SessionId::new(i64::MIN))));
+            scans.push((own_frontend, Scan::Sessions(SessionId::new(i64::MIN))));
         }
-        scans.push((own, Scan::Ephemerals(0)));
+        scans.push((own_frontend, Scan::Ephemerals(0)));
         scans.extend(self.on_each_frontend(Scan::Timeouts(0)));
         scans
     }
@@ -85,7 +85,9 @@ impl Collector {
     pub fn add(&mut self, index: u16, row: Row) {
         match row {
             Row::Connection(conn) => frontend(&mut self.report, index).conns.push(conn),
-            Row::Timeout(peer, session, ms) => frontend(&mut self.report, index).timeouts.push((peer, session, ms)),
+            Row::Timeout(peer, session, timeout_ms) => frontend(&mut self.report, index)
+                .timeouts
+                .push((peer, session, timeout_ms)),
             Row::Watch(watcher, session, path) if self.command == FourLetterCommand::Wchc => {
                 self.by_session.entry((index, watcher, session)).or_default().push(path);
             }

@@ -101,10 +101,10 @@ pub fn java_socket(peer: SocketAddr) -> String {
 
 /// Formats the output of `srvr`.
 pub fn srvr(summary: &ServerSummary) -> String {
-    format!("{}{}", head(summary), statistics(summary))
+    format!("{}{}", version_header(summary), statistics(summary))
 }
 
-fn head(summary: &ServerSummary) -> String {
+fn version_header(summary: &ServerSummary) -> String {
     let note = if summary.is_read_only {
         "READ-ONLY mode; serving only read-only clients\n"
     } else {
@@ -115,9 +115,9 @@ fn head(summary: &ServerSummary) -> String {
 
 /// Formats the output of `stat`.
 pub fn stat(summary: &ServerSummary, connections: &[ConnStatus]) -> String {
-    let mut out = format!("{}Clients:\n", head(summary));
+    let mut out = format!("{}Clients:\n", version_header(summary));
     for connection in connections {
-        out.push_str(&brief(connection));
+        out.push_str(&connection_summary(connection));
         out.push_str(")\n");
     }
     out.push('\n');
@@ -155,7 +155,7 @@ fn statistics(summary: &ServerSummary) -> String {
 }
 
 /// Formats ` /ip:port[ops](queued=n,recved=n,sent=n`, without the closing bracket.
-fn brief(connection: &ConnStatus) -> String {
+fn connection_summary(connection: &ConnStatus) -> String {
     let interest = connection.interest_ops();
     format!(
         " {}[{interest:x}](queued={},recved={},sent={}",
@@ -170,9 +170,9 @@ fn brief(connection: &ConnStatus) -> String {
 pub fn cons(connections: &[ConnStatus]) -> String {
     let mut out = String::new();
     for connection in connections {
-        out.push_str(&brief(connection));
+        out.push_str(&connection_summary(connection));
         if let Some(session) = &connection.session {
-            full(&mut out, session);
+            write_session_fields(&mut out, session);
         }
         out.push_str(")\n");
     }
@@ -181,7 +181,7 @@ pub fn cons(connections: &[ConnStatus]) -> String {
 }
 
 /// Writes the fields that `cons` adds for a connection with a session.
-fn full(out: &mut String, session: &ConnSessionStatus) {
+fn write_session_fields(out: &mut String, session: &ConnSessionStatus) {
     // Writing into a String cannot fail.
     let _ = write!(
         out,
@@ -237,7 +237,7 @@ pub fn dump(sessions: Sessions, ephemerals: &[(SessionId, Vec<String>)], connect
     let has_local = sessions.local.is_some();
     if let Some(local) = sessions.local {
         out.push_str("Local Session Sets ");
-        buckets(&mut out, &local);
+        write_buckets(&mut out, &local);
     }
     match sessions.global {
         GlobalSessions::Tracked(global) => {
@@ -246,7 +246,7 @@ pub fn dump(sessions: Sessions, ephemerals: &[(SessionId, Vec<String>)], connect
             } else {
                 "Session Sets "
             });
-            buckets(&mut out, &global);
+            write_buckets(&mut out, &global);
         }
         GlobalSessions::Known(mut global) => {
             global.sort_unstable_by_key(|(session, _)| session.to_i64());
@@ -270,11 +270,11 @@ pub fn dump(sessions: Sessions, ephemerals: &[(SessionId, Vec<String>)], connect
     }
 
     out.push_str("Connections dump:\nConnections Sets ");
-    buckets(&mut out, connections);
+    write_buckets(&mut out, connections);
     out
 }
 
-fn buckets(out: &mut String, buckets: &[Bucket]) {
+fn write_buckets(out: &mut String, buckets: &[Bucket]) {
     let elements: usize = buckets.iter().map(|bucket| bucket.lines.len()).sum();
     let _ = writeln!(out, "({})/({elements}):", buckets.len());
     for bucket in buckets {
@@ -351,7 +351,7 @@ mod tests {
 
     #[test]
     fn cons_shows_sessions_in_full_and_others_in_brief() {
-        let bare = ConnStatus {
+        let without_session = ConnStatus {
             is_secure: false,
             peer: "127.0.0.1:50328".parse().unwrap(),
             reading: true,
@@ -377,9 +377,9 @@ mod tests {
                 count: 3,
             },
         };
-        let full = ConnStatus {
+        let with_session = ConnStatus {
             session: Some(session),
-            ..bare.clone()
+            ..without_session.clone()
         };
 
         let expected = concat!(
@@ -388,7 +388,7 @@ mod tests {
             "lzxid=0xffffffffffffffff,lresp=7,llat=0,minlat=0,avglat=1,maxlat=3)\n",
             "\n",
         );
-        assert_eq!(cons(&[bare, full]), expected);
+        assert_eq!(cons(&[without_session, with_session]), expected);
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub(crate) const QUOTA_METRICS: [&str; 4] = [
 ];
 
 /// Quota metrics have a namespace, which is a name prefix in `mntr` and a label here.
-const BY_KEY: &str = "_per_namespace";
+const NAMESPACE_SUFFIX: &str = "_per_namespace";
 const US_PER_SECOND: f64 = 1e6;
 
 /// Has one sample for each certificate. `mntr` leaves it out, because agents cannot parse a subject in a name.
@@ -90,7 +90,7 @@ pub fn groups(gauges: &str, metrics: &Metrics) -> Vec<Group> {
     for (name, value) in gauges.lines().filter_map(parse_line) {
         // Skip text values.
         let Ok(value) = value.parse() else { continue };
-        let (name, key) = split(name);
+        let (name, key) = split_namespace(name);
         groups.add(&name, "gauge", [Sample::keyed(key, value)]);
     }
     for (name, kind, value) in process() {
@@ -221,13 +221,13 @@ fn histogram(stats: &SummaryStats, times: &LatencyHistogram) -> Vec<Sample> {
 }
 
 /// Splits a gauge's name into the metric name and its namespace, if it has one.
-fn split(name: &str) -> (String, Option<String>) {
+fn split_namespace(name: &str) -> (String, Option<String>) {
     for quota in QUOTA_METRICS {
-        if let Some(rest) = name.strip_suffix(BY_KEY)
+        if let Some(rest) = name.strip_suffix(NAMESPACE_SUFFIX)
             && let Some(prefix) = rest.strip_suffix(quota)
             && let Some(key) = prefix.strip_suffix('_')
         {
-            return (format!("{quota}{BY_KEY}"), Some(key.to_owned()));
+            return (format!("{quota}{NAMESPACE_SUFFIX}"), Some(key.to_owned()));
         }
     }
     (name.to_owned(), None)
@@ -266,12 +266,12 @@ mod tests {
 
     #[test]
     fn a_namespace_is_a_label() {
-        let (name, key) = split("a\"_b_quota_bytes_usage_per_namespace");
+        let (name, key) = split_namespace("a\"_b_quota_bytes_usage_per_namespace");
         assert_eq!(name, "quota_bytes_usage_per_namespace");
         assert_eq!(key.as_deref(), Some("a\"_b"));
         assert_eq!(labels(&Sample::keyed(key, 1.0).labels, ","), "{key=\"a\\\"_b\",}");
 
-        assert_eq!(split("znode_count"), ("znode_count".to_owned(), None));
+        assert_eq!(split_namespace("znode_count"), ("znode_count".to_owned(), None));
     }
 
     /// The expected output is that of ZooKeeper with the Prometheus provider.

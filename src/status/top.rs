@@ -105,16 +105,16 @@ impl<K> TopSketch<K> {
 impl<K: PartialEq> TopSketch<K> {
     /// Merges another frontend's sketch, keeping the busiest entries.
     fn merge(&mut self, other: TopSketch<K>) {
-        for load in other.0 {
-            match self.0.iter_mut().find(|mine| mine.key == load.key) {
-                Some(mine) => {
-                    mine.requests += load.requests;
-                    mine.bytes += load.bytes;
+        for theirs in other.0 {
+            match self.0.iter_mut().find(|ours| ours.key == theirs.key) {
+                Some(ours) => {
+                    ours.requests += theirs.requests;
+                    ours.bytes += theirs.bytes;
                 }
-                None => self.0.push(load),
+                None => self.0.push(theirs),
             }
         }
-        self.0.sort_unstable_by_key(|load| Reverse(load.weight()));
+        self.0.sort_unstable_by_key(|entry| Reverse(entry.weight()));
         self.0.truncate(ENTRIES_MAX);
     }
 }
@@ -161,7 +161,7 @@ struct EntryIndexes {
 pub struct RequestSampler {
     samples: TopSamples,
     /// Requests remaining until the next sample.
-    left: u32,
+    until_next_sample: u32,
     random: u32,
     /// The entries of the sampled request that is currently being answered.
     answering: Option<EntryIndexes>,
@@ -171,7 +171,7 @@ impl Default for RequestSampler {
     fn default() -> RequestSampler {
         RequestSampler {
             samples: TopSamples::default(),
-            left: SAMPLE_INTERVAL,
+            until_next_sample: SAMPLE_INTERVAL,
             // The state of xorshift must not be 0.
             random: random::bits() as u32 | 1,
             answering: None,
@@ -182,8 +182,8 @@ impl Default for RequestSampler {
 impl RequestSampler {
     /// Returns whether the current request should be sampled.
     pub fn is_due(&mut self) -> bool {
-        self.left -= 1;
-        if self.left > 0 {
+        self.until_next_sample -= 1;
+        if self.until_next_sample > 0 {
             return false;
         }
         // Randomise with xorshift. A fixed interval would always hit the same request of a client with a repeating
@@ -191,7 +191,7 @@ impl RequestSampler {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 17;
         self.random ^= self.random << 5;
-        self.left = 1 + self.random % (2 * SAMPLE_INTERVAL - 1);
+        self.until_next_sample = 1 + self.random % (2 * SAMPLE_INTERVAL - 1);
         true
     }
 

@@ -139,15 +139,15 @@ impl Roots {
         Roots(roots)
     }
 
-    /// Returns the first valid path: `own`, some of `intermediates`, and a root.
+    /// Returns the first valid path: `end_entity`, some of `intermediates`, and a root.
     pub fn path<'c>(
         &'c self,
-        own: &'c [u8],
+        end_entity: &'c [u8],
         intermediates: &'c [CertificateDer<'_>],
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<Vec<Link<'c>>, ChainError> {
-        let own = Link::new(own).ok_or(ChainError::Malformed)?;
+        let end_entity = Link::new(end_entity).ok_or(ChainError::Malformed)?;
         let intermediates = intermediates.iter().filter_map(|der| Link::new(der));
         let intermediates = intermediates
             .map(|link| (name::comparable(link.parsed.subject()), link))
@@ -162,8 +162,8 @@ impl Roots {
             path: Vec::new(),
         };
 
-        search.check(&own.parsed)?;
-        search.extend(own)?;
+        search.check(&end_entity.parsed)?;
+        search.extend(end_entity)?;
         search.check_authority_key_id()?;
         Ok(search.path)
     }
@@ -210,7 +210,7 @@ impl<'c> Search<'c> {
         self.path.push(link);
 
         // The first error that is more specific than this one is reported.
-        let mut refusal = ChainError::UnknownIssuer;
+        let mut best_error = ChainError::UnknownIssuer;
         for candidate in self.candidates(&issuer) {
             let result = match candidate {
                 Issuer::Root(root) => self.end_at(root),
@@ -218,12 +218,12 @@ impl<'c> Search<'c> {
             };
             match result {
                 Ok(()) => return Ok(()),
-                Err(error) if refusal == ChainError::UnknownIssuer => refusal = error,
+                Err(error) if best_error == ChainError::UnknownIssuer => best_error = error,
                 Err(_) => {}
             }
         }
         self.path.pop();
-        Err(refusal)
+        Err(best_error)
     }
 
     /// Returns the certificates with the subject `issuer` that may extend the path, roots first.

@@ -20,7 +20,7 @@ use crate::der;
 const HIGH_TAG_NUMBER: u8 = 0x1f;
 
 /// The attribute types that have a name. Other types are written as an OID, with the value in hexadecimal.
-const TYPES: [(&str, &str); 9] = [
+const ATTRIBUTE_NAMES: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
     ("2.5.4.7", "L"),
@@ -33,7 +33,7 @@ const TYPES: [(&str, &str); 9] = [
 ];
 
 /// The tags of the string types: UTF-8, printable, T.61, IA5, general, universal and BMP.
-const STRINGS: [u32; 7] = [12, 19, 20, 22, 27, 28, 30];
+const STRING_TAGS: [u32; 7] = [12, 19, 20, 22, 27, 28, 30];
 
 /// Returns a certificate's subject, or `None` if the certificate cannot be parsed.
 pub fn of(certificate: &CertificateDer<'_>) -> Option<String> {
@@ -150,7 +150,7 @@ pub(super) fn parts(name: &X509Name<'_>) -> Vec<String> {
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    format_attribute(attribute, &STRINGS, escaped)
+    format_attribute(attribute, &STRING_TAGS, escaped)
 }
 
 /// Java ignores case, Unicode compatibility forms and extra spaces, but only in two string types.
@@ -180,7 +180,10 @@ fn comparable_value(value: &[u8]) -> String {
 fn format_attribute(attribute: &AttributeTypeAndValue<'_>, strings: &[u32], format: fn(&[u8]) -> String) -> String {
     let oid = attribute.attr_type().to_id_string();
     let value = attribute.attr_value();
-    let name = TYPES.iter().find(|(known, _)| *known == oid).map(|(_, name)| *name);
+    let name = ATTRIBUTE_NAMES
+        .iter()
+        .find(|(known, _)| *known == oid)
+        .map(|(_, name)| *name);
     if let Some(name) = name
         && strings.contains(&value.tag().0)
     {

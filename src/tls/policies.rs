@@ -41,9 +41,9 @@ impl<'c> Policies<'c> {
     pub fn add_authority(&mut self, authority: &'c X509Certificate<'_>) -> Result<(), &'static str> {
         let is_rollover = name::is_self_issued(authority);
         self.keep_listed(authority, is_rollover)?;
-        self.map(authority)?;
+        self.apply_mappings(authority)?;
         self.check_required()?;
-        self.count(authority);
+        self.update_counters(authority);
         Ok(())
     }
 
@@ -51,7 +51,7 @@ impl<'c> Policies<'c> {
     pub fn add_peer(&mut self, peer: &'c X509Certificate<'_>) -> Result<(), &'static str> {
         let is_rollover = false;
         self.keep_listed(peer, is_rollover)?;
-        self.count(peer);
+        self.update_counters(peer);
         self.check_required()
     }
 
@@ -94,7 +94,7 @@ impl<'c> Policies<'c> {
     }
 
     /// Applies an authority's `policyMappings`. Like Java, it ignores them if no policy is left.
-    fn map(&mut self, authority: &'c X509Certificate<'_>) -> Result<(), &'static str> {
+    fn apply_mappings(&mut self, authority: &'c X509Certificate<'_>) -> Result<(), &'static str> {
         if self.expected.is_empty() {
             return Ok(());
         }
@@ -123,7 +123,7 @@ impl<'c> Policies<'c> {
     }
 
     /// Advances the counters past a certificate, and lowers them to its own limits.
-    fn count(&mut self, certificate: &X509Certificate<'_>) {
+    fn update_counters(&mut self, certificate: &X509Certificate<'_>) {
         if !name::is_self_issued(certificate) {
             self.require_policy = self.require_policy.saturating_sub(1);
             self.inhibit_mapping = self.inhibit_mapping.saturating_sub(1);

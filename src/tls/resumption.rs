@@ -1,7 +1,7 @@
 //! Resumes a client's TLS session only while the chain that it presented is still valid.
 //!
 //! A resumed handshake has no certificate. rustls takes the chain from the saved session without verifying it, and
-//! issues a new ticket, so a client could keep an expired identity forever. [`Checked`] hides such a session from
+//! issues a new ticket, so a client could keep an expired identity forever. [`VerifiedSessions`] hides such a session from
 //! rustls. The client then gets a full handshake, in which it can present a renewed certificate.
 //!
 //! rustls has no accessor for the chain, so it is read from the encoded session. If a new version of rustls changes
@@ -18,18 +18,18 @@ use rustls::server::{ProducesTickets, StoresServerSessions};
 
 /// A source of saved sessions that returns only those whose chain `verifier` accepts now.
 #[derive(Debug)]
-struct Checked<S: ?Sized> {
+struct VerifiedSessions<S: ?Sized> {
     sessions: Arc<S>,
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
 /// Makes `config` verify the client's chain before it resumes a session, by ticket or by session id.
 pub(super) fn verify_clients(config: &mut ServerConfig, verifier: Arc<dyn ClientCertVerifier>) {
-    config.ticketer = Arc::new(Checked {
+    config.ticketer = Arc::new(VerifiedSessions {
         sessions: Arc::clone(&config.ticketer),
         verifier: Arc::clone(&verifier),
     });
-    config.session_storage = Arc::new(Checked {
+    config.session_storage = Arc::new(VerifiedSessions {
         sessions: Arc::clone(&config.session_storage),
         verifier,
     });
@@ -71,19 +71,22 @@ fn optional_field<'s>(rest: &mut &'s [u8], prefix_len: usize) -> Option<&'s [u8]
     }
 }
 
-impl<S: ?Sized> Checked<S> {
+impl<S: ?Sized> VerifiedSessions<S> {
     fn is_valid(&self, session: &[u8]) -> bool {
         let Some(chain) = client_chain(session) else {
             return false;
         };
         match chain.split_first() {
-            Some((own, others)) => self.verifier.verify_client_cert(own, others, UnixTime::now()).is_ok(),
+            Some((end_entity, intermediates)) => self
+                .verifier
+                .verify_client_cert(end_entity, intermediates, UnixTime::now())
+                .is_ok(),
             None => !self.verifier.client_auth_mandatory(),
         }
     }
 }
 
-impl ProducesTickets for Checked<dyn ProducesTickets> {
+impl ProducesTickets for VerifiedSessions<dyn ProducesTickets> {
     fn enabled(&self) -> bool {
         self.sessions.enabled()
     }
@@ -101,7 +104,7 @@ impl ProducesTickets for Checked<dyn ProducesTickets> {
     }
 }
 
-impl StoresServerSessions for Checked<dyn StoresServerSessions> {
+impl StoresServerSessions for VerifiedSessions<dyn StoresServerSessions> {
     fn put(&self, id: Vec<u8>, session: Vec<u8>) -> bool {
         self.sessions.put(id, session)
     }

@@ -27,7 +27,7 @@ use crate::{pem, signature};
 /// The allowed clock skew, in seconds.
 const CLOCK_SKEW_MAX: i64 = 15 * 60;
 /// The algorithm identifier of SHA-1, with null parameters. OCSP uses SHA-1 to identify a certificate's issuer.
-const BY_SHA1: [u8; 11] = [SEQUENCE, 9, 6, 5, 0x2b, 0x0e, 3, 2, 0x1a, 5, 0];
+const SHA1_ALGORITHM_ID: [u8; 11] = [SEQUENCE, 9, 6, 5, 0x2b, 0x0e, 3, 2, 0x1a, 5, 0];
 
 /// A certificate to check for revocation, and the sources that can answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,15 +61,15 @@ pub fn queries_for(
     purpose: Purpose,
     now: UnixTime,
 ) -> Result<Vec<RevocationQuery>, ChainError> {
-    let Some((own, intermediates)) = chain.split_first() else {
+    let Some((end_entity, intermediates)) = chain.split_first() else {
         return Ok(Vec::new());
     };
-    if trusted.contains(own) {
+    if trusted.contains(end_entity) {
         return Ok(Vec::new());
     }
 
     let roots = Roots::new(trusted);
-    let path = roots.path(own, intermediates, purpose, now)?;
+    let path = roots.path(end_entity, intermediates, purpose, now)?;
     let with_issuers = path.iter().zip(&path[1..]);
     Ok(with_issuers
         .map(|(link, issuer)| query_for(&link.parsed, issuer))
@@ -167,7 +167,7 @@ pub struct RevocationList {
     serials: BTreeSet<Vec<u8>>,
     coverage: Coverage,
     /// The list's `nextUpdate`, in seconds since 1970.
-    until: i64,
+    next_update_s: i64,
 }
 
 /// The certificates that a revocation list covers.
@@ -215,8 +215,8 @@ impl RevocationList {
             return Err("the CRL belongs to a different issuer");
         }
         // Without an expiry time, an attacker could replay an old list forever.
-        let until = list.next_update().ok_or("the CRL has no nextUpdate time")?.timestamp();
-        if list.last_update().timestamp() > now + CLOCK_SKEW_MAX || until < now - CLOCK_SKEW_MAX {
+        let next_update_s = list.next_update().ok_or("the CRL has no nextUpdate time")?.timestamp();
+        if list.last_update().timestamp() > now + CLOCK_SKEW_MAX || next_update_s < now - CLOCK_SKEW_MAX {
             return Err("the CRL has expired or is not valid yet");
         }
         let coverage = coverage(&list, address)?;
@@ -228,13 +228,13 @@ impl RevocationList {
         Ok(RevocationList {
             serials,
             coverage,
-            until,
+            next_update_s,
         })
     }
 
     /// Returns whether the list has not expired yet.
     pub fn is_valid(&self, now: i64) -> bool {
-        now <= self.until
+        now <= self.next_update_s
     }
 
     /// Returns whether the certificate is revoked, or `None` if the list does not cover this kind of certificate.
@@ -305,7 +305,7 @@ pub fn request(query: &RevocationQuery) -> Vec<u8> {
         element(OCTETS, &[&issuer.key]),
         element(INTEGER, &[&query.serial]),
     ];
-    let id = element(SEQUENCE, &[&BY_SHA1, &parts.concat()]);
+    let id = element(SEQUENCE, &[&SHA1_ALGORITHM_ID, &parts.concat()]);
     // Wrap the id in Request, requestList, TBSRequest and OCSPRequest.
     (0..4).fold(id, |inner, _| element(SEQUENCE, &[&inner]))
 }
@@ -321,9 +321,9 @@ fn decode<T: for<'a> Decode<'a>>(bytes: &[u8]) -> Result<T, &'static str> {
 ///
 /// # Errors
 /// If the response is invalid, outdated or has no status for this certificate.
-pub fn is_revoked(answer: &[u8], query: &RevocationQuery, now: i64) -> Result<bool, &'static str> {
-    let answer: OcspResponse = decode(answer)?;
-    let body = match (answer.response_status, answer.response_bytes) {
+pub fn is_revoked(response: &[u8], query: &RevocationQuery, now: i64) -> Result<bool, &'static str> {
+    let response: OcspResponse = decode(response)?;
+    let body = match (response.response_status, response.response_bytes) {
         (OcspResponseStatus::Successful, Some(body)) => body.response,
         _ => return Err("the OCSP responder rejected the request"),
     };
@@ -339,17 +339,22 @@ pub fn is_revoked(answer: &[u8], query: &RevocationQuery, now: i64) -> Result<bo
             && id.issuer_name_hash.as_bytes() == issuer.name
             && id.issuer_key_hash.as_bytes() == issuer.key
     };
-    let Some(own) = basic.tbs_response_data.responses.iter().find(is_for_query) else {
+    let Some(single_response) = basic.tbs_response_data.responses.iter().find(is_for_query) else {
         return Err("the OCSP response is for other certificates");
     };
 
     let seconds = |time: &x509_ocsp::OcspGeneralizedTime| time.0.to_unix_duration().as_secs() as i64;
     // Without nextUpdate, the responder always has current data, so the response must have just been produced.
-    let until = seconds(own.next_update.as_ref().unwrap_or(&basic.tbs_response_data.produced_at));
-    if seconds(&own.this_update) > now + CLOCK_SKEW_MAX || until < now - CLOCK_SKEW_MAX {
+    let next_update_s = seconds(
+        single_response
+            .next_update
+            .as_ref()
+            .unwrap_or(&basic.tbs_response_data.produced_at),
+    );
+    if seconds(&single_response.this_update) > now + CLOCK_SKEW_MAX || next_update_s < now - CLOCK_SKEW_MAX {
         return Err("the OCSP response has expired or is not valid yet");
     }
-    match own.cert_status {
+    match single_response.cert_status {
         CertStatus::Good(_) => Ok(false),
         CertStatus::Revoked(_) => Ok(true),
         CertStatus::Unknown(_) => Err("the OCSP responder does not know the certificate"),
@@ -388,18 +393,18 @@ fn is_authorized(responder: &X509Certificate<'_>, issuer: &X509Certificate<'_>, 
 
 /// Fuzz target: parses arbitrary bytes as a certificate, a CRL and an OCSP response.
 pub fn fuzz_revocation(bytes: &[u8]) {
-    let anything = CertificateDer::from(bytes.to_vec());
-    let _ = queries(std::slice::from_ref(&anything), &[]);
+    let certificate = CertificateDer::from(bytes.to_vec());
+    let _ = queries(std::slice::from_ref(&certificate), &[]);
 
     let query = RevocationQuery {
         serial: Vec::new(),
         is_authority: false,
-        issuer: anything.clone(),
+        issuer: certificate.clone(),
         lists: Vec::new(),
         responders: Vec::new(),
     };
     assert!(
-        RevocationList::read(bytes, "", &anything, 0).is_err(),
+        RevocationList::read(bytes, "", &certificate, 0).is_err(),
         "a CRL cannot be its own issuer"
     );
     assert!(

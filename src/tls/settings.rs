@@ -85,41 +85,44 @@ pub fn identities(store: Store) -> Result<Vec<Identity>, SettingsError> {
         return Err(SettingsError::NoKey);
     }
     let mut identities = Vec::new();
-    let mut unusable = None;
+    let mut key_error = None;
     for key in store.keys {
-        let signing = match aws_lc_rs::sign::any_supported_type(&key) {
-            Ok(signing) => signing,
+        let signing_key = match aws_lc_rs::sign::any_supported_type(&key) {
+            Ok(signing_key) => signing_key,
             Err(error) => {
-                unusable = Some(SettingsError::Key(error.to_string()));
+                key_error = Some(SettingsError::Key(error.to_string()));
                 continue;
             }
         };
-        let public = signing.public_key();
-        let public = public.as_deref();
-        if let Some(own) = certificates.iter().find(|certificate| is_for_key(certificate, public)) {
-            let chain = chain(own, &certificates);
+        let public_key = signing_key.public_key();
+        let public_key = public_key.as_deref();
+        if let Some(end_entity) = certificates
+            .iter()
+            .find(|certificate| is_for_key(certificate, public_key))
+        {
+            let chain = chain(end_entity, &certificates);
             identities.push(Identity { key, chain });
         }
     }
 
     if identities.is_empty() {
-        return Err(unusable.unwrap_or(SettingsError::NoCertificate));
+        return Err(key_error.unwrap_or(SettingsError::NoCertificate));
     }
     Ok(identities)
 }
 
-/// Whether `certificate` is for the `public` key. If that is unknown, any well-formed certificate is.
-fn is_for_key(certificate: &CertificateDer<'_>, public: Option<&[u8]>) -> bool {
+/// Whether `certificate` is for the `public_key` key. If that is unknown, any well-formed certificate is.
+fn is_for_key(certificate: &CertificateDer<'_>, public_key: Option<&[u8]>) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
         return false;
     };
-    public.is_none_or(|public| public == parsed.public_key().raw)
+    public_key.is_none_or(|public_key| public_key == parsed.public_key().raw)
 }
 
-/// Builds the chain from `own` towards its root. The root is omitted unless it is `own` itself, because a peer that
+/// Builds the chain from `end_entity` towards its root. The root is omitted unless it is `end_entity` itself, because a peer that
 /// trusts it already has it.
-fn chain(own: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
-    let mut chain = vec![own.clone()];
+fn chain(end_entity: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
+    let mut chain = vec![end_entity.clone()];
     while chain.len() <= all.len()
         && let Some(next) = next_authority(&chain, all)
     {
@@ -197,9 +200,9 @@ impl KeyResolver {
 /// Groups for the key exchange.
 type Groups = &'static [&'static dyn SupportedKxGroup];
 
-const FAST: Groups = &[aws_lc_rs::kx_group::X25519, aws_lc_rs::kx_group::SECP256R1];
-/// Several times slower than [`FAST`].
-const SLOW: Groups = &[aws_lc_rs::kx_group::SECP384R1, &P521];
+const FAST_GROUPS: Groups = &[aws_lc_rs::kx_group::X25519, aws_lc_rs::kx_group::SECP256R1];
+/// Several times slower than [`FAST_GROUPS`].
+const SLOW_GROUPS: Groups = &[aws_lc_rs::kx_group::SECP384R1, &P521];
 
 /// Whether the client that sent `hello` supports only the slow key exchange groups. The server offers those groups to
 /// no other client, because rustls would prefer them.
@@ -214,7 +217,7 @@ pub fn is_slow(hello: &[u8]) -> bool {
 
     let offered = accepted.client_hello().named_groups().unwrap_or_default();
     let supports = |groups: Groups| groups.iter().any(|group| offered.contains(&group.name()));
-    supports(SLOW) && !supports(FAST)
+    supports(SLOW_GROUPS) && !supports(FAST_GROUPS)
 }
 
 impl TlsRules {
@@ -275,7 +278,7 @@ fn cipher_name(suite: &rustls::SupportedCipherSuite) -> &'static str {
 /// # Errors
 /// If there is no usable key or cipher.
 pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Result<ServerConfig, SettingsError> {
-    let provider = rules.provider(&[if is_slow { SLOW } else { FAST }])?;
+    let provider = rules.provider(&[if is_slow { SLOW_GROUPS } else { FAST_GROUPS }])?;
     let keys = KeyResolver::new(&contents.identities)?;
     if keys.0.is_empty() {
         return Err(SettingsError::NoKey);
@@ -287,8 +290,8 @@ pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Resu
     let verifier: Arc<dyn ClientCertVerifier> = match rules.client_auth {
         ClientAuth::None => Arc::new(NoClientAuth),
         ClientAuth::Want | ClientAuth::Need => {
-            let is_needed = rules.client_auth == ClientAuth::Need;
-            Arc::new(ClientVerifier::new(&contents.trusted, &provider, is_needed))
+            let is_mandatory = rules.client_auth == ClientAuth::Need;
+            Arc::new(ClientVerifier::new(&contents.trusted, &provider, is_mandatory))
         }
     };
     let mut config = builder
@@ -311,13 +314,13 @@ pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Resu
 /// # Errors
 /// The same as [`server`], except that a key is optional.
 pub fn client(contents: &StoreContents, rules: &TlsRules, checks_names: bool) -> Result<ClientConfig, SettingsError> {
-    let provider = rules.provider(&[FAST, SLOW])?;
-    let servers = ServerVerifier::new(&contents.trusted, &provider, checks_names);
+    let provider = rules.provider(&[FAST_GROUPS, SLOW_GROUPS])?;
+    let verifier = ServerVerifier::new(&contents.trusted, &provider, checks_names);
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&rules.versions())
         .map_err(|_| SettingsError::Ciphers(Vec::new()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(servers))
+        .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_cert_resolver(Arc::new(KeyResolver::new(&contents.identities)?));
 
     // SNI is not needed, because each server has one certificate, and it cannot carry an IP address.

@@ -25,7 +25,7 @@ pub struct Store {
     /// Certificates that are marked as trusted. In a PEM file, all certificates are.
     pub trusted: Vec<CertificateDer<'static>>,
     /// The positions in `certificates` of each key's own certificate.
-    own: BTreeSet<usize>,
+    end_entities: BTreeSet<usize>,
 }
 
 impl Store {
@@ -40,7 +40,7 @@ impl Store {
         } else if self.keys.is_empty() {
             self.certificates
         } else {
-            self.own
+            self.end_entities
                 .iter()
                 .filter_map(|index| self.certificates.get(*index).cloned())
                 .collect()
@@ -97,7 +97,7 @@ fn from_jks(file: &[u8], password: &str) -> Result<Store, StoreError> {
     for (key, chain) in contents.keys {
         store.keys.push(PrivatePkcs8KeyDer::from(key).into());
         if !chain.is_empty() {
-            store.own.insert(store.certificates.len());
+            store.end_entities.insert(store.certificates.len());
         }
         store.certificates.extend(chain.into_iter().map(CertificateDer::from));
     }
@@ -114,9 +114,9 @@ fn from_pkcs12(file: &[u8], password: &str) -> Result<Store, StoreError> {
     let (trusted, others): (Vec<_>, Vec<_>) = archive.certs.into_iter().partition(|bag| bag.trusted);
     let key = |bag: &PrivateKeyBag| PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into();
     let certificate = |bag: CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
-    let own = archive.keys.iter().filter_map(|key| own_certificate(key, &others));
+    let end_entities = archive.keys.iter().filter_map(|key| end_entity_index(key, &others));
     Ok(Store {
-        own: own.collect(),
+        end_entities: end_entities.collect(),
         keys: archive.keys.iter().map(key).collect(),
         certificates: others.into_iter().map(certificate).collect(),
         trusted: trusted.into_iter().map(certificate).collect(),
@@ -125,7 +125,7 @@ fn from_pkcs12(file: &[u8], password: &str) -> Result<Store, StoreError> {
 
 /// Finds a key's certificate by its id, or else by its alias. If the key has no id, it can also be the first
 /// certificate.
-fn own_certificate(key: &PrivateKeyBag, certificates: &[CertificateBag]) -> Option<usize> {
+fn end_entity_index(key: &PrivateKeyBag, certificates: &[CertificateBag]) -> Option<usize> {
     let id = key.local_key_id.as_ref().map(|id| &id.0);
     let has_id = |bag: &CertificateBag| id.is_some() && bag.local_key_id.as_ref() == id;
     let has_alias = |bag: &CertificateBag| key.friendly_name.is_some() && bag.friendly_name == key.friendly_name;
@@ -272,7 +272,7 @@ mod tests {
             assert!(open(&whole[..len], PASSWORD).is_err());
         }
 
-        let (_, cut) = file!("new.p12");
-        assert!(open(&cut[..cut.len() / 2], PASSWORD).is_err());
+        let (_, pkcs12) = file!("new.p12");
+        assert!(open(&pkcs12[..pkcs12.len() / 2], PASSWORD).is_err());
     }
 }

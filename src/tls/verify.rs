@@ -104,12 +104,16 @@ impl Trust {
 pub struct ClientVerifier {
     trust: Trust,
     authorities: Vec<DistinguishedName>,
-    is_needed: bool,
+    is_mandatory: bool,
 }
 
 impl ClientVerifier {
-    /// Creates a verifier. Without `is_needed` a certificate is optional, but an invalid one is still refused.
-    pub fn new(trusted: &[CertificateDer<'static>], provider: &Arc<CryptoProvider>, is_needed: bool) -> ClientVerifier {
+    /// Creates a verifier. Without `is_mandatory` a certificate is optional, but an invalid one is still refused.
+    pub fn new(
+        trusted: &[CertificateDer<'static>],
+        provider: &Arc<CryptoProvider>,
+        is_mandatory: bool,
+    ) -> ClientVerifier {
         let trust = Trust::new(trusted, provider);
         let authorities = trusted.iter().filter_map(|certificate| {
             let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
@@ -119,7 +123,7 @@ impl ClientVerifier {
         ClientVerifier {
             trust,
             authorities: authorities.collect(),
-            is_needed,
+            is_mandatory,
         }
     }
 }
@@ -146,12 +150,12 @@ impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.trust.verify(certificate, others, Purpose::Server, now)?;
+        self.trust.verify(certificate, intermediates, Purpose::Server, now)?;
         if self.checks_names && !name::is_for(certificate, &host.to_str()) {
             return Err(CertificateError::NotValidForName.into());
         }
@@ -183,7 +187,7 @@ impl ServerCertVerifier for ServerVerifier {
 
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.is_needed
+        self.is_mandatory
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -193,10 +197,10 @@ impl ClientCertVerifier for ClientVerifier {
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(certificate, others, Purpose::Client, now)?;
+        self.trust.verify(certificate, intermediates, Purpose::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -225,21 +229,20 @@ impl ClientCertVerifier for ClientVerifier {
 
 /// Describes a failed handshake for the operator. `settings` is the prefix of the settings that apply, such as `ssl.`.
 pub fn explain(error: &Error, settings: &str) -> String {
-    use CertificateError as C;
     match error {
         Error::NoCertificatesPresented => {
             format!("it sent no certificate; {settings}clientAuth=want makes certificates optional")
         }
-        Error::InvalidCertificate(C::UnknownIssuer) => {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             format!("no authority (basicConstraints CA:TRUE) in {settings}trustStore has signed its certificate")
         }
-        Error::InvalidCertificate(C::Expired) => ChainError::Expired.to_string(),
-        Error::InvalidCertificate(C::NotValidYet) => ChainError::NotValidYet.to_string(),
-        Error::InvalidCertificate(C::NotValidForName) => "its certificate names another host".to_owned(),
-        Error::InvalidCertificate(C::BadSignature) => {
+        Error::InvalidCertificate(CertificateError::Expired) => ChainError::Expired.to_string(),
+        Error::InvalidCertificate(CertificateError::NotValidYet) => ChainError::NotValidYet.to_string(),
+        Error::InvalidCertificate(CertificateError::NotValidForName) => "its certificate names another host".to_owned(),
+        Error::InvalidCertificate(CertificateError::BadSignature) => {
             "its handshake signature is invalid, or was made with an RSA key below 2,048 bits".to_owned()
         }
-        Error::InvalidCertificate(C::Other(reason)) => reason.to_string(),
+        Error::InvalidCertificate(CertificateError::Other(reason)) => reason.to_string(),
         Error::AlertReceived(
             AlertDescription::UnknownCA
             | AlertDescription::CertificateUnknown
@@ -281,19 +284,23 @@ pub fn explain_to_client(error: &Error) -> String {
 /// If an empty trust store accepts the chain.
 pub fn fuzz_certificate(bytes: &[u8]) {
     resumption::client_chain(bytes);
-    let Ok((rest, own)) = X509Certificate::from_der(bytes) else {
+    let Ok((rest, end_entity)) = X509Certificate::from_der(bytes) else {
         return;
     };
     let der = &bytes[..bytes.len() - rest.len()];
-    let others = [CertificateDer::from(rest.to_vec())];
-    let not_before_s = own.validity().not_before.timestamp().unsigned_abs();
+    let intermediates = [CertificateDer::from(rest.to_vec())];
+    let not_before_s = end_entity.validity().not_before.timestamp().unsigned_abs();
     let now = UnixTime::since_unix_epoch(Duration::from_secs(not_before_s));
 
-    assert!(Roots::new(&[]).path(der, &others, Purpose::Client, now).is_err());
-    let _ = Roots::new(&others).path(der, &[], Purpose::Server, now);
+    assert!(Roots::new(&[]).path(der, &intermediates, Purpose::Client, now).is_err());
+    let _ = Roots::new(&intermediates).path(der, &[], Purpose::Server, now);
 
     // A mutated certificate fails its signature check, so the path never reaches these.
-    constraints::allow(chain::parse(rest).as_ref().unwrap_or(&own), &own, Scope::Peer);
-    let _ = Policies::new().add_authority(&own);
+    constraints::allow(
+        chain::parse(rest).as_ref().unwrap_or(&end_entity),
+        &end_entity,
+        Scope::Peer,
+    );
+    let _ = Policies::new().add_authority(&end_entity);
     name::is_for(&CertificateDer::from(der), "one.example");
 }

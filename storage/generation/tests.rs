@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use super::*;
 use crate::disk::{OpenMode, Strategy};
-use crate::log::tests::{Seen, crash_point, expected, open_unread, open_with, payload, write};
+use crate::log::tests::{Records, crash_point, expected, open_with, open_without_replay, payload, write};
 use crate::log::{Log, LogOptions};
 use crate::mem::{Call, MemDisk, block_on};
 use crate::register::Register;
@@ -12,11 +12,11 @@ use crate::snapshot::{SnapshotWriter, Snapshots};
 
 const BASE: &str = "/data";
 /// The seq of the member's own snapshot.
-const OWN: u64 = 40;
+const OWN_SNAPSHOT_SEQ: u64 = 40;
 /// The last seq of the old log. The incoming snapshot is older.
-const OLD_LAST: u64 = 160;
+const OLD_LAST_SEQ: u64 = 160;
 /// The seq of the leader's snapshot.
-const FOREIGN: u64 = 90;
+const LEADER_SNAPSHOT_SEQ: u64 = 90;
 
 fn options(dir: &Path) -> LogOptions {
     LogOptions {
@@ -42,7 +42,7 @@ struct Member {
     snapshot_seq: u64,
     snapshot: Vec<u8>,
     log: Log<MemDisk>,
-    seen: Seen,
+    records: Records,
 }
 
 /// Returns the seq and the bytes of the newest snapshot, or 0 and no bytes if there is none.
@@ -81,14 +81,14 @@ fn start(disk: &MemDisk) -> Member {
         let snapshots = Snapshots::open(disk.clone(), &dir).await.unwrap();
         let (snapshot_seq, snapshot) = read_snapshot(&snapshots);
         // A snapshot without a log is an error here too, because the log is created before the switch.
-        let (log, _, seen) = open_with(disk, options(&dir), snapshot_seq).unwrap();
+        let (log, _, records) = open_with(disk, options(&dir), snapshot_seq).unwrap();
         Member {
             register,
             generation,
             snapshot_seq,
             snapshot,
             log,
-            seen,
+            records,
         }
     })
 }
@@ -104,7 +104,9 @@ async fn switch(disk: &MemDisk, member: Member, seq: u64) -> Result<(), Generati
     let dir = generation_dir(Path::new(BASE), member.generation + 1);
     prepare_generation(disk, &dir).await?;
     write_snapshot(disk, &dir, seq, b"the leader's").await;
-    open_unread(disk.clone(), creating_options(&dir), seq).await.unwrap();
+    open_without_replay(disk.clone(), creating_options(&dir), seq)
+        .await
+        .unwrap();
 
     member.register.save(&[member.generation as u8 + 1]).await.unwrap();
 
@@ -116,16 +118,16 @@ async fn switch(disk: &MemDisk, member: Member, seq: u64) -> Result<(), Generati
 fn old_member() -> MemDisk {
     let disk = MemDisk::new();
     let member = start(&disk);
-    write(&member.log, 1..=OWN);
-    block_on(write_snapshot(&disk, Path::new(BASE), OWN, b"own"));
-    write(&member.log, OWN + 1..=OLD_LAST);
+    write(&member.log, 1..=OWN_SNAPSHOT_SEQ);
+    block_on(write_snapshot(&disk, Path::new(BASE), OWN_SNAPSHOT_SEQ, b"own"));
+    write(&member.log, OWN_SNAPSHOT_SEQ + 1..=OLD_LAST_SEQ);
     disk.copy()
 }
 
 /// Returns whether the member has the state of [`old_member`].
 fn is_old(member: &Member) -> bool {
-    let has_own_snapshot = member.snapshot_seq == OWN && member.snapshot == b"own";
-    let has_old_state = has_own_snapshot && member.seen == expected(OWN + 1..=OLD_LAST);
+    let has_own_snapshot = member.snapshot_seq == OWN_SNAPSHOT_SEQ && member.snapshot == b"own";
+    let has_old_state = has_own_snapshot && member.records == expected(OWN_SNAPSHOT_SEQ + 1..=OLD_LAST_SEQ);
     if has_old_state {
         assert_eq!(member.generation, 0);
     }
@@ -134,8 +136,8 @@ fn is_old(member: &Member) -> bool {
 
 /// Returns whether the member has the leader's snapshot, and the records after it up to `upto`.
 fn is_new(member: &Member, upto: u64) -> bool {
-    let has_foreign_snapshot = member.snapshot_seq == FOREIGN && member.snapshot == b"the leader's";
-    member.generation == 1 && has_foreign_snapshot && member.seen == expected(FOREIGN + 1..=upto)
+    let has_leader_snapshot = member.snapshot_seq == LEADER_SNAPSHOT_SEQ && member.snapshot == b"the leader's";
+    member.generation == 1 && has_leader_snapshot && member.records == expected(LEADER_SNAPSHOT_SEQ + 1..=upto)
 }
 
 #[test]
@@ -144,13 +146,13 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
     const APPENDED: u64 = 2;
     let disk = old_member();
     let member = start(&disk);
-    let disk_before = disk.recorded();
-    block_on(switch(&disk, member, FOREIGN)).unwrap();
+    let ops_before = disk.recorded();
+    block_on(switch(&disk, member, LEADER_SNAPSHOT_SEQ)).unwrap();
     disk.note(SWITCHED);
     let member = start(&disk);
-    assert!(is_new(&member, FOREIGN));
+    assert!(is_new(&member, LEADER_SNAPSHOT_SEQ));
 
-    write(&member.log, FOREIGN + 1..=FOREIGN + 2);
+    write(&member.log, LEADER_SNAPSHOT_SEQ + 1..=LEADER_SNAPSHOT_SEQ + 2);
     disk.note(APPENDED);
 
     let mut old_states = 0;
@@ -165,17 +167,17 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
             old_states += 1;
         } else {
             let upto = if image.noted == APPENDED {
-                FOREIGN + 2
+                LEADER_SNAPSHOT_SEQ + 2
             } else {
                 member.log.last_seq()
             };
             assert!(is_new(&member, upto), "{case}");
-            assert!(upto <= FOREIGN + 2, "{case}");
+            assert!(upto <= LEADER_SNAPSHOT_SEQ + 2, "{case}");
             new_states += 1;
         }
 
         // For every third operation of the switch, crash again during that startup.
-        let is_during_switch = image.noted == 0 && image.ops >= disk_before;
+        let is_during_switch = image.noted == 0 && image.ops >= ops_before;
         if !is_during_switch || image.ops % 3 != 0 {
             return;
         }
@@ -184,15 +186,15 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
             if was_old {
                 assert!(is_old(&member), "{case}");
             } else {
-                assert!(is_new(&member, FOREIGN), "{case}");
+                assert!(is_new(&member, LEADER_SNAPSHOT_SEQ), "{case}");
             }
             second_crashes += 1;
         });
 
         // Repeat the switch from the recovered state.
         if was_old {
-            block_on(switch(&image.disk, member, FOREIGN)).unwrap();
-            assert!(is_new(&start(&image.disk.crash()), FOREIGN), "{case}");
+            block_on(switch(&image.disk, member, LEADER_SNAPSHOT_SEQ)).unwrap();
+            assert!(is_new(&start(&image.disk.crash()), LEADER_SNAPSHOT_SEQ), "{case}");
         }
     });
     assert!(old_states > 20, "{old_states}");
@@ -208,7 +210,7 @@ fn the_old_state_is_removed_and_other_files_remain() {
         block_on(disk.open(&path, OpenMode::Fresh, Strategy::Buffered)).unwrap();
     }
 
-    block_on(switch(&disk, start(&disk), FOREIGN)).unwrap();
+    block_on(switch(&disk, start(&disk), LEADER_SNAPSHOT_SEQ)).unwrap();
     let disk = disk.crash();
     let is_in_base = |path: &PathBuf| path.parent() == Some(Path::new(BASE));
     let left: Vec<PathBuf> = disk.paths().into_iter().filter(is_in_base).collect();
@@ -234,21 +236,25 @@ fn leftovers_of_an_earlier_attempt_are_not_part_of_the_new_state() {
     block_on(async {
         let dir = generation_dir(Path::new(BASE), 1);
         prepare_generation(&disk, &dir).await.unwrap();
-        write_snapshot(&disk, &dir, FOREIGN + 50, b"of the first try").await;
-        open_unread(disk.clone(), creating_options(&dir), FOREIGN + 50)
+        write_snapshot(&disk, &dir, LEADER_SNAPSHOT_SEQ + 50, b"of the first try").await;
+        open_without_replay(disk.clone(), creating_options(&dir), LEADER_SNAPSHOT_SEQ + 50)
             .await
             .unwrap();
     });
 
-    let disk_before = disk.recorded();
-    block_on(switch(&disk, member, FOREIGN)).unwrap();
+    let ops_before = disk.recorded();
+    block_on(switch(&disk, member, LEADER_SNAPSHOT_SEQ)).unwrap();
     disk.note(1);
 
     disk.images(|image| {
-        if image.ops >= disk_before {
+        if image.ops >= ops_before {
             let member = start(&image.disk);
             let has_not_switched = is_old(&member) && image.noted == 0;
-            assert!(has_not_switched || is_new(&member, FOREIGN), "{}", crash_point(&image));
+            assert!(
+                has_not_switched || is_new(&member, LEADER_SNAPSHOT_SEQ),
+                "{}",
+                crash_point(&image)
+            );
         }
     });
 }
@@ -258,7 +264,7 @@ fn removal_can_be_repeated_after_every_failure() {
     for call in [Call::List, Call::Remove, Call::SyncDir, Call::RemoveDir] {
         for skip in 0..6 {
             let disk = old_member();
-            block_on(switch(&disk, start(&disk), FOREIGN)).unwrap();
+            block_on(switch(&disk, start(&disk), LEADER_SNAPSHOT_SEQ)).unwrap();
             let member = start(&disk);
             assert_eq!(member.generation, 1);
 
@@ -295,16 +301,16 @@ fn a_new_log_after_a_snapshot_accepts_the_following_records() {
     write(&log, 501..=503);
     disk.note(503);
     drop(log);
-    let (log, _, seen) = reopen(&disk);
-    assert_eq!(seen, expected(501..=503));
+    let (log, _, records) = reopen(&disk);
+    assert_eq!(records, expected(501..=503));
     write(&log, 504..=505);
     disk.note(505);
 
     disk.images(|image| {
-        let (log, _, seen) = reopen(&image.disk);
+        let (log, _, records) = reopen(&image.disk);
         let last = log.last_seq();
         assert!(last >= image.noted, "{}", crash_point(&image));
-        assert_eq!(seen, expected(501..=last), "{}", crash_point(&image));
+        assert_eq!(records, expected(501..=last), "{}", crash_point(&image));
         block_on(log.prepare_next()).unwrap();
         log.append(last + 1, &payload(last + 1)).unwrap();
         assert_eq!(block_on(log.sync()).unwrap(), last + 1);

@@ -6,7 +6,7 @@ use std::pin::pin;
 
 use futures_lite::future::block_on;
 
-use super::tests::{SEGMENT_LEN, expected, open, open_unread, options, path, payload, replayed, write};
+use super::tests::{SEGMENT_LEN, expected, open, open_without_replay, options, path, payload, replayed, write};
 use crate::error::{AppendError, PrepareError};
 use crate::mem::{Call, MemDisk, poll_once};
 
@@ -83,7 +83,7 @@ fn opening_waits_until_the_last_batch_can_be_written_again() {
     block_on(log.sync()).unwrap_err();
     disk.copy_on_write();
     disk.set_free(Some(0));
-    let mut opening = pin!(open_unread(disk.clone(), options(), 0));
+    let mut opening = pin!(open_without_replay(disk.clone(), options(), 0));
     assert!(poll_once(opening.as_mut()).is_pending());
 
     disk.set_free(None);

@@ -170,7 +170,7 @@ impl<D: Disk> LogCursor<D> {
     /// Called at the end of the current scan. Remaps the segment or moves to the next one, and returns whether there is
     /// more to read.
     async fn advance(&mut self, wait: Wait) -> Result<bool, ReadError> {
-        if self.scan.ended() {
+        if self.scan.has_ended() {
             self.open_next_segment(wait).await
         } else {
             self.remap_segment(wait).await
@@ -202,7 +202,7 @@ impl<D: Disk> LogCursor<D> {
         }
 
         let next = Scan::open(&self.view, info, wait).await?;
-        next.must_follow(&self.scan)?;
+        next.check_follows(&self.scan)?;
         self.scan = next;
         Ok(true)
     }
@@ -310,7 +310,7 @@ pub(super) struct Scan<M> {
     /// The end of the readable range: the truncation point, the log's durable end, or the end of the file.
     limit: u64,
     /// Whether more data may become durable after `limit`.
-    grows: bool,
+    may_grow: bool,
     position: ScanPosition,
     /// Keeps the segment's file from being reused while it is mapped.
     pin: Arc<()>,
@@ -386,7 +386,7 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             header,
             map,
             limit,
-            grows: durable_end.is_some(),
+            may_grow: durable_end.is_some(),
             position,
             pin,
         })
@@ -416,7 +416,7 @@ impl<M: DiskMap> Scan<M> {
     }
 
     /// Returns whether nothing can follow in this segment.
-    fn ended(&self) -> bool {
+    fn has_ended(&self) -> bool {
         self.position.closed || self.segment.cut_at == Some(self.position.at.offset)
     }
 
@@ -438,14 +438,14 @@ impl<M: DiskMap> Scan<M> {
 
     /// Reads the next record, and returns its seq and the range of its payload in the map.
     fn step(&mut self) -> Result<Option<(u64, Range<usize>)>, ReadError> {
-        while !self.ended() && self.position.at.offset < self.limit {
+        while !self.has_ended() && self.position.at.offset < self.limit {
             match self.position.batch {
                 None => self.read_batch_header()?,
                 Some(batch) => return self.read_record(batch).map(Some),
             }
         }
-        let is_at_durable_end = self.position.batch.is_none() && self.grows;
-        if is_at_durable_end || self.ended() {
+        let is_at_durable_end = self.position.batch.is_none() && self.may_grow;
+        if is_at_durable_end || self.has_ended() {
             Ok(None)
         } else {
             Err(self.damaged("the segment ends before its closing batch"))
@@ -513,7 +513,7 @@ impl<M: DiskMap> Scan<M> {
     }
 
     /// Checks, as recovery does, that this segment's header matches the end of the previous segment.
-    fn must_follow(&self, before: &Scan<M>) -> Result<(), ReadError> {
+    fn check_follows(&self, before: &Scan<M>) -> Result<(), ReadError> {
         let is_successor = self.header.prev_index() == before.segment.index;
         if is_successor && self.header.prev_cursor() == before.position.at {
             Ok(())

@@ -29,13 +29,13 @@ pub(crate) struct State<F: DiskFile> {
     pub durable: Position,
     pub durable_seq: u64,
     /// Whether the last batch holds records that no later batch proves durable.
-    pub(super) unproven: bool,
+    pub(super) needs_proof: bool,
     /// The error that has closed the log.
     pub failed: Option<SyncError>,
     /// Every segment of the log, oldest first, the active one last.
     pub segments: VecDeque<SegmentInfo>,
     /// Segments that a truncation dropped from the log and whose files still have to be removed.
-    pub dead: Vec<u64>,
+    pub dropped_segments: Vec<u64>,
     /// The number of truncations since the log was opened. A cursor from before a truncation may point at removed
     /// records.
     pub truncations: u64,
@@ -75,7 +75,7 @@ pub(super) enum ChunkKind {
 
 impl<F: DiskFile> State<F> {
     /// Creates the state of a log that is durable up to the cursor of `active`.
-    pub fn new(active: Active<F>, segments: VecDeque<SegmentInfo>, unproven: bool) -> State<F> {
+    pub fn new(active: Active<F>, segments: VecDeque<SegmentInfo>, needs_proof: bool) -> State<F> {
         assert_eq!(
             segments.back().map(|last| last.index),
             Some(active.segment_id.index),
@@ -92,10 +92,10 @@ impl<F: DiskFile> State<F> {
             sealed: VecDeque::new(),
             open: None,
             pending_len: 0,
-            unproven,
+            needs_proof,
             failed: None,
             segments,
-            dead: Vec::new(),
+            dropped_segments: Vec::new(),
             truncations: 0,
             pins: Vec::new(),
             spares: Vec::new(),
@@ -115,7 +115,7 @@ impl<F: DiskFile> State<F> {
     /// that survives the loss of that block.
     pub(super) fn begin_mark(&mut self) {
         let is_idle = self.open.is_none() && self.sealed.is_empty();
-        if is_idle && self.unproven && self.fits(0) {
+        if is_idle && self.needs_proof && self.fits(0) {
             let mut chunk = Chunk::open(&self.active, None, 0);
             chunk.has_witness = block_up(chunk.end()) < self.active.segment_len;
             self.active.cursor.offset = chunk.end();
@@ -166,7 +166,7 @@ impl<F: DiskFile> State<F> {
         }
 
         let header = self.next_header(next.index, segment_len, self.active.cursor);
-        self.begin(next.file, header);
+        self.activate(next.file, header);
         true
     }
 
@@ -190,7 +190,7 @@ impl<F: DiskFile> State<F> {
             "a truncation removes at least one record"
         );
 
-        let dead: Vec<u64> = self
+        let dropped_segments: Vec<u64> = self
             .segments
             .iter()
             .map(|info| info.index)
@@ -206,10 +206,10 @@ impl<F: DiskFile> State<F> {
             cut,
             ..self.next_header(next.index, segment_len, end)
         };
-        self.begin(next.file, header);
+        self.activate(next.file, header);
         self.durable_seq = end.last_seq;
         self.truncations += 1;
-        dead
+        dropped_segments
     }
 
     /// Returns the header of a new segment `index` that continues the log after `end`.
@@ -228,7 +228,7 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Makes a new segment the active one, and opens its first batch, which carries the header.
-    fn begin(&mut self, file: Rc<F>, header: Header) {
+    fn activate(&mut self, file: Rc<F>, header: Header) {
         self.active = Active {
             file,
             segment_id: header.segment_id,
@@ -297,19 +297,19 @@ impl<F: DiskFile> State<F> {
         Some((chunk, len))
     }
 
-    /// Records that a chunk is durable. It ends at `done`, and `last_seq` is the highest seq up to there.
-    pub(super) fn on_durable(&mut self, done: Position, last_seq: u64, has_records: bool) {
+    /// Records that a chunk is durable. It ends at `end`, and `last_seq` is the highest seq up to there.
+    pub(super) fn on_durable(&mut self, end: Position, last_seq: u64, has_records: bool) {
         assert!(
-            done > self.durable,
-            "the durable position must advance: {done:?} after {:?}",
+            end > self.durable,
+            "the durable position must advance: {end:?} after {:?}",
             self.durable
         );
         assert!(
             last_seq >= self.durable_seq && last_seq <= self.active.cursor.last_seq,
             "durable <= appended"
         );
-        self.durable = done;
+        self.durable = end;
         self.durable_seq = last_seq;
-        self.unproven = has_records;
+        self.needs_proof = has_records;
     }
 }

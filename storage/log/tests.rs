@@ -23,7 +23,7 @@ pub(crate) fn options() -> LogOptions {
 }
 
 /// Records with their seqs.
-pub(crate) type Seen = Vec<(u64, Vec<u8>)>;
+pub(crate) type Records = Vec<(u64, Vec<u8>)>;
 
 /// Returns the path of a segment of the log that [`options`] describes.
 pub(crate) fn path(index: u64) -> PathBuf {
@@ -36,7 +36,7 @@ pub(crate) fn crash_point(image: &Image) -> String {
 }
 
 /// Opens a log on any disk, and ignores its records.
-pub(crate) async fn open_unread<D: Disk>(
+pub(crate) async fn open_without_replay<D: Disk>(
     disk: D,
     options: LogOptions,
     from_seq: u64,
@@ -51,29 +51,29 @@ pub(crate) fn open_with(
     disk: &MemDisk,
     options: LogOptions,
     from_seq: u64,
-) -> Result<(Log<MemDisk>, Recovered, Seen), OpenError> {
-    let mut seen = Seen::new();
+) -> Result<(Log<MemDisk>, Recovered, Records), OpenError> {
+    let mut records = Records::new();
     let visit = |seq, payload: &[u8]| {
-        seen.push((seq, payload.to_vec()));
+        records.push((seq, payload.to_vec()));
         Ok(())
     };
     let (log, recovered) = block_on(Log::open(disk.clone(), options, from_seq, visit, |_, _| ()))?;
-    Ok((log, recovered, seen))
+    Ok((log, recovered, records))
 }
 
 /// Like [`open_with`], with the usual [`options`].
-pub(crate) fn open_from(disk: &MemDisk, from_seq: u64) -> Result<(Log<MemDisk>, Recovered, Seen), OpenError> {
+pub(crate) fn open_from(disk: &MemDisk, from_seq: u64) -> Result<(Log<MemDisk>, Recovered, Records), OpenError> {
     open_with(disk, options(), from_seq)
 }
 
 /// Opens the log with a segment length that may differ from that of the existing segments.
-fn open_with_segment_len(disk: &MemDisk, segment_len: u64, from_seq: u64) -> (Log<MemDisk>, Seen) {
+fn open_with_segment_len(disk: &MemDisk, segment_len: u64, from_seq: u64) -> (Log<MemDisk>, Records) {
     let options = LogOptions {
         segment_len,
         ..options()
     };
-    let (log, _, seen) = open_with(disk, options, from_seq).unwrap();
-    (log, seen)
+    let (log, _, records) = open_with(disk, options, from_seq).unwrap();
+    (log, records)
 }
 
 /// Returns the number of purged segments that are kept for reuse.
@@ -85,19 +85,19 @@ pub(crate) fn spares(disk: &MemDisk) -> usize {
 }
 
 /// Opens a log that must be intact, and collects all its records.
-pub(crate) fn open(disk: &MemDisk) -> (Log<MemDisk>, Recovered, Seen) {
+pub(crate) fn open(disk: &MemDisk) -> (Log<MemDisk>, Recovered, Records) {
     open_from(disk, 0).unwrap()
 }
 
 /// Returns all records that recovery finds on `disk`.
-pub(crate) fn replayed(disk: &MemDisk) -> Seen {
+pub(crate) fn replayed(disk: &MemDisk) -> Records {
     replayed_from(disk, 0)
 }
 
 /// Returns the records above `from_seq` that recovery finds on `disk`.
-pub(crate) fn replayed_from(disk: &MemDisk, from_seq: u64) -> Seen {
-    let (_, _, seen) = open_from(disk, from_seq).unwrap();
-    seen
+pub(crate) fn replayed_from(disk: &MemDisk, from_seq: u64) -> Records {
+    let (_, _, records) = open_from(disk, from_seq).unwrap();
+    records
 }
 
 /// Returns a payload whose content and length depend on `seq`.
@@ -108,7 +108,7 @@ pub(crate) fn payload(seq: u64) -> Vec<u8> {
 }
 
 /// Returns the records that [`write`] appends for these seqs.
-pub(crate) fn expected(seqs: impl IntoIterator<Item = u64>) -> Seen {
+pub(crate) fn expected(seqs: impl IntoIterator<Item = u64>) -> Records {
     seqs.into_iter().map(|seq| (seq, payload(seq))).collect()
 }
 
@@ -129,8 +129,8 @@ fn synced_records_are_read_back_in_order() {
 
     write(&log, 1..=50);
     drop(log);
-    let (log, recovered, seen) = open(&disk);
-    assert_eq!(seen, expected(1..=50));
+    let (log, recovered, records) = open(&disk);
+    assert_eq!(records, expected(1..=50));
     assert_eq!(recovered.last_seq, 50);
     assert!(!recovered.created);
     assert_eq!(recovered.cut, None);
@@ -153,8 +153,8 @@ fn many_records_go_in_one_batch_and_across_segments() {
         assert_eq!(log.pending(), 0);
     }
     drop(log);
-    let (_, _, seen) = open(&disk);
-    assert_eq!(seen, expected((1..=800).map(|n| n * 3)));
+    let (_, _, records) = open(&disk);
+    assert_eq!(records, expected((1..=800).map(|n| n * 3)));
     assert!(disk.paths().len() > 4, "{:?}", disk.paths());
 }
 
@@ -163,8 +163,8 @@ fn only_records_after_the_snapshot_are_visited() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=400);
-    let (_, recovered, seen) = open_from(&disk, 390).unwrap();
-    assert_eq!(seen, expected(391..=400));
+    let (_, recovered, records) = open_from(&disk, 390).unwrap();
+    assert_eq!(records, expected(391..=400));
     assert!(
         recovered.bytes < 2 * SEGMENT_LEN,
         "segments below the snapshot are not read: {}",
@@ -325,7 +325,7 @@ fn invalid_options_are_rejected_or_clamped() {
     let disk = MemDisk::new();
     let mut wrong = options();
     wrong.segment_len = 5000;
-    let error = block_on(open_unread(disk, wrong, 0)).err().unwrap();
+    let error = block_on(open_without_replay(disk, wrong, 0)).err().unwrap();
     assert!(matches!(error, OpenError::Options { .. }), "{error}");
 
     let mapped = LogOptions::new("/log", 1).with_segment_len(1);
@@ -367,8 +367,8 @@ fn purged_segments_are_used_again() {
     write(&log, 601..=1200);
     assert_eq!(spares(&disk), 0, "the spares were reused");
     block_on(log.purge_before(880)).unwrap();
-    let (_, _, seen) = open_from(&disk, 880).unwrap();
-    assert_eq!(seen, expected(881..=1200));
+    let (_, _, records) = open_from(&disk, 880).unwrap();
+    assert_eq!(records, expected(881..=1200));
     let error = open_from(&disk, 100).err().unwrap();
     assert!(matches!(error, OpenError::Gap { from_seq: 100, .. }), "{error}");
 }
@@ -390,8 +390,8 @@ fn segments_of_another_length_are_not_used_again() {
     assert!(block_on(log.purge_before(390)).unwrap() > 0);
     assert_eq!(spares(&disk), 0);
     write(&log, 451..=800);
-    let (_, seen) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 390);
-    assert_eq!(seen, expected(391..=800));
+    let (_, records) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 390);
+    assert_eq!(records, expected(391..=800));
 }
 
 #[test]
@@ -403,17 +403,17 @@ fn required_next_segment_of_another_length_is_kept_until_replaced() {
     disk.corrupt(&path(2), |bytes| bytes.fill(0));
     disk.remove_unrecorded(&path(3));
     let disk = disk.copy();
-    let (longer, seen) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 0);
-    let last_seq = seen.len() as u64;
-    assert_eq!(seen, expected(1..=last_seq));
+    let (longer, records) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 0);
+    let last_seq = records.len() as u64;
+    assert_eq!(records, expected(1..=last_seq));
 
     drop(longer);
     let disk = disk.crash();
-    let (longer, seen) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 0);
-    assert_eq!(seen, expected(1..=last_seq));
+    let (longer, records) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 0);
+    assert_eq!(records, expected(1..=last_seq));
     write(&longer, last_seq + 1..=200);
-    let (_, seen) = open_with_segment_len(&disk.crash(), 2 * SEGMENT_LEN, 0);
-    assert_eq!(seen, expected(1..=200));
+    let (_, records) = open_with_segment_len(&disk.crash(), 2 * SEGMENT_LEN, 0);
+    assert_eq!(records, expected(1..=200));
 }
 
 #[test]
@@ -464,8 +464,8 @@ fn purge_keeps_the_requested_records() {
         let (log, ..) = open(&disk);
         write(&log, 1..=400);
         block_on(log.purge_before(keep)).unwrap();
-        let (_, _, seen) = open_from(&disk, keep.min(400)).unwrap();
-        assert_eq!(seen, expected(keep.min(400) + 1..=400), "from {keep}");
+        let (_, _, records) = open_from(&disk, keep.min(400)).unwrap();
+        assert_eq!(records, expected(keep.min(400) + 1..=400), "from {keep}");
     }
 }
 
@@ -484,8 +484,8 @@ fn failed_purge_can_be_called_again() {
 fn log_continues_after_each_restart() {
     let disk = MemDisk::new();
     for round in 0..60 {
-        let (log, _, seen) = open(&disk);
-        assert_eq!(seen, expected(1..=round * 7));
+        let (log, _, records) = open(&disk);
+        assert_eq!(records, expected(1..=round * 7));
         if round % 3 == 0 {
             block_on(log.mark()).unwrap();
         }

@@ -65,15 +65,15 @@ impl<D: Disk> Log<D> {
         self.prepare_next().await?;
         {
             let state = &mut *self.state.borrow_mut();
-            let dead = state.truncate(index, end, self.options.segment_len);
-            state.dead.extend(dead);
+            let dropped_segments = state.truncate(index, end, self.options.segment_len);
+            state.dropped_segments.extend(dropped_segments);
         }
         self.sync().await?;
 
         // Prove the new header durable. Otherwise its loss would silently bring back the truncated records.
-        self.state.borrow_mut().unproven = true;
+        self.state.borrow_mut().needs_proof = true;
         self.mark().await?;
-        if let Err(error) = self.remove_dead().await {
+        if let Err(error) = self.remove_dropped_segments().await {
             // The next purge retries, and so does the next start.
             tracing::warn!(%error, "cannot remove the truncated log segments");
         }
@@ -92,17 +92,17 @@ impl<D: Disk> Log<D> {
 
     /// Removes the segments that truncations have dropped. If they reappear after a crash, recovery ignores and removes
     /// them.
-    pub(crate) async fn remove_dead(&self) -> Result<(), PurgeError> {
-        while let Some(index) = self.first_dead() {
+    pub(crate) async fn remove_dropped_segments(&self) -> Result<(), PurgeError> {
+        while let Some(index) = self.first_dropped() {
             let path = self.segment_path(index);
             self.disk.remove(&path).await.map_err(PurgeError::io("remove", &path))?;
-            self.state.borrow_mut().dead.retain(|&other| other != index);
+            self.state.borrow_mut().dropped_segments.retain(|&other| other != index);
         }
         Ok(())
     }
 
-    fn first_dead(&self) -> Option<u64> {
-        self.state.borrow().dead.first().copied()
+    fn first_dropped(&self) -> Option<u64> {
+        self.state.borrow().dropped_segments.first().copied()
     }
 }
 

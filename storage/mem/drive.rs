@@ -53,9 +53,9 @@ mod tests {
         let mut disk = MemDisk::without_history();
         let mut last = 0;
         for round in 0..50 {
-            let (log, recovered, seen) = open(&disk);
+            let (log, recovered, records) = open(&disk);
             assert!(recovered.last_seq >= last, "round {round}");
-            assert_eq!(seen, expected(1..=recovered.last_seq));
+            assert_eq!(records, expected(1..=recovered.last_seq));
 
             for seq in recovered.last_seq + 1..=recovered.last_seq + 9 {
                 block_on(log.prepare_next()).unwrap();

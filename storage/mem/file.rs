@@ -25,7 +25,7 @@ impl DiskFile for MemFile {
             len.is_multiple_of(BLOCK) && offset.is_multiple_of(BLOCK as u64),
             "writes are whole blocks"
         );
-        self.disk.begin(Call::Write)?;
+        self.disk.inject_fault(Call::Write)?;
         self.disk.check_copy_space(self.file, offset, len)?;
         self.disk.grow(self.file, offset + len as u64)?;
 
@@ -51,7 +51,7 @@ impl DiskFile for MemFile {
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
-        self.disk.begin(Call::Allocate)?;
+        self.disk.inject_fault(Call::Allocate)?;
         self.disk.grow(self.file, len)?;
         self.disk.record(Op::Allocate { file: self.file, len });
         Ok(())
@@ -59,7 +59,7 @@ impl DiskFile for MemFile {
 
     async fn sync(&self) -> io::Result<()> {
         self.disk.wait_if_held().await;
-        if let Err(error) = self.disk.begin(Call::Sync) {
+        if let Err(error) = self.disk.inject_fault(Call::Sync) {
             self.disk.record(Op::Lose { file: self.file });
             return Err(error);
         }

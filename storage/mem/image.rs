@@ -30,7 +30,7 @@ pub struct Image {
 
 /// The outcome of one unsynced operation in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Outcome {
     Whole,
     Lost,
     FirstHalf,
@@ -38,15 +38,15 @@ enum Fate {
     EverySecond,
 }
 
-impl Fate {
+impl Outcome {
     /// Returns whether this sector, of a write with `count` sectors, reaches the disk.
     fn keeps(self, sector: usize, count: usize) -> bool {
         match self {
-            Fate::Whole => true,
-            Fate::Lost => false,
-            Fate::FirstHalf => sector < count.div_ceil(2),
-            Fate::LastHalf => sector >= count.div_ceil(2),
-            Fate::EverySecond => sector % 2 == 1,
+            Outcome::Whole => true,
+            Outcome::Lost => false,
+            Outcome::FirstHalf => sector < count.div_ceil(2),
+            Outcome::LastHalf => sector >= count.div_ceil(2),
+            Outcome::EverySecond => sector % 2 == 1,
         }
     }
 }
@@ -92,12 +92,12 @@ impl Durable {
         let (covered, rest): (Vec<Op>, Vec<Op>) = std::mem::take(&mut self.unsynced).into_iter().partition(is_covered);
         self.unsynced = rest;
         for op in &covered {
-            self.apply(op, Fate::Whole);
+            self.apply(op, Outcome::Whole);
         }
     }
 
-    fn apply(&mut self, op: &Op, fate: Fate) {
-        if fate == Fate::Lost {
+    fn apply(&mut self, op: &Op, outcome: Outcome) {
+        if outcome == Outcome::Lost {
             return;
         }
         match op {
@@ -105,7 +105,7 @@ impl Durable {
                 self.names.insert(path.clone(), *file);
                 self.files.entry(*file).or_default();
             }
-            Op::Write { file, offset, data } => self.write(*file, *offset, data, fate),
+            Op::Write { file, offset, data } => self.write(*file, *offset, data, outcome),
             Op::Allocate { file, len } => {
                 let bytes = self.files.entry(*file).or_default();
                 bytes.resize(bytes.len().max(*len as usize), 0);
@@ -127,11 +127,11 @@ impl Durable {
         }
     }
 
-    fn write(&mut self, file: FileId, offset: u64, data: &[u8], fate: Fate) {
+    fn write(&mut self, file: FileId, offset: u64, data: &[u8], outcome: Outcome) {
         let bytes = self.files.entry(file).or_default();
         let count = data.len().div_ceil(SECTOR);
         for (number, sector) in data.chunks(SECTOR).enumerate() {
-            if fate.keeps(number, count) {
+            if outcome.keeps(number, count) {
                 let at = offset as usize + number * SECTOR;
                 bytes.resize(bytes.len().max(at + sector.len()), 0);
                 bytes[at..at + sector.len()].copy_from_slice(sector);
@@ -179,25 +179,25 @@ fn dir_of(op: &Op) -> Option<&Path> {
 }
 
 /// Returns the possible outcomes of an operation.
-fn fates(op: &Op, torn: bool) -> &'static [Fate] {
+fn outcomes(op: &Op, may_tear: bool) -> &'static [Outcome] {
     match op {
-        Op::Write { data, .. } if torn && data.len() > SECTOR => &[
-            Fate::Whole,
-            Fate::Lost,
-            Fate::FirstHalf,
-            Fate::LastHalf,
-            Fate::EverySecond,
+        Op::Write { data, .. } if may_tear && data.len() > SECTOR => &[
+            Outcome::Whole,
+            Outcome::Lost,
+            Outcome::FirstHalf,
+            Outcome::LastHalf,
+            Outcome::EverySecond,
         ],
-        _ => &[Fate::Whole, Fate::Lost],
+        _ => &[Outcome::Whole, Outcome::Lost],
     }
 }
 
 /// Returns every combination of outcomes for the operations.
-fn choices(ops: &[Op]) -> Vec<Vec<Fate>> {
-    let size = |torn| ops.iter().map(|op| fates(op, torn).len()).product::<usize>();
-    let torn = size(true) <= IMAGES_MAX;
+fn choices(ops: &[Op]) -> Vec<Vec<Outcome>> {
+    let size = |may_tear| ops.iter().map(|op| outcomes(op, may_tear).len()).product::<usize>();
+    let may_tear = size(true) <= IMAGES_MAX;
     assert!(
-        size(torn) <= IMAGES_MAX,
+        size(may_tear) <= IMAGES_MAX,
         "too many operations without a sync: {}",
         ops.len()
     );
@@ -206,8 +206,8 @@ fn choices(ops: &[Op]) -> Vec<Vec<Fate>> {
     for op in ops {
         let mut extended = Vec::new();
         for earlier in &combinations {
-            for &fate in fates(op, torn) {
-                extended.push([earlier.as_slice(), &[fate]].concat());
+            for &outcome in outcomes(op, may_tear) {
+                extended.push([earlier.as_slice(), &[outcome]].concat());
             }
         }
         combinations = extended;
@@ -226,8 +226,8 @@ impl MemDisk {
             for choice in choices(&durable.unsynced) {
                 let mut image = durable.clone();
                 let unsynced = std::mem::take(&mut image.unsynced);
-                for (op, &fate) in unsynced.iter().zip(&choice) {
-                    image.apply(op, fate);
+                for (op, &outcome) in unsynced.iter().zip(&choice) {
+                    image.apply(op, outcome);
                 }
                 visit(Image {
                     ops,
@@ -294,8 +294,8 @@ impl MemDisk {
         let inner = self.inner.borrow();
         let mut durable = Durable::now(&inner);
         for op in std::mem::take(&mut durable.unsynced) {
-            let fates = fates(&op, true);
-            durable.apply(&op, fates[choose(fates.len())]);
+            let outcomes = outcomes(&op, true);
+            durable.apply(&op, outcomes[choose(outcomes.len())]);
         }
         durable.disk(&inner)
     }

@@ -149,7 +149,7 @@ struct Inner {
     /// Whether overwriting also needs free space (copy-on-write).
     is_copy_on_write: bool,
     /// How many more syncs complete before syncs are held, or `None` if none are held.
-    held: Option<usize>,
+    syncs_until_hold: Option<usize>,
     waiting: Vec<Waker>,
 }
 
@@ -197,13 +197,13 @@ impl MemDisk {
 
     /// Like [`hold_syncs`](MemDisk::hold_syncs), but lets the next `count` syncs complete.
     pub fn hold_syncs_after(&self, count: usize) {
-        self.inner.borrow_mut().held = Some(count);
+        self.inner.borrow_mut().syncs_until_hold = Some(count);
     }
 
     /// Releases the syncs held by [`hold_syncs`](MemDisk::hold_syncs).
     pub fn release_syncs(&self) {
         let inner = &mut *self.inner.borrow_mut();
-        inner.held = None;
+        inner.syncs_until_hold = None;
         for waker in inner.waiting.drain(..) {
             waker.wake();
         }
@@ -302,7 +302,7 @@ impl MemDisk {
     }
 
     /// Counts a call towards the planned faults, and returns the error of the first one that is due.
-    fn begin(&self, call: Call) -> io::Result<()> {
+    fn inject_fault(&self, call: Call) -> io::Result<()> {
         let inner = &mut *self.inner.borrow_mut();
         for (at, fault) in inner.faults.iter_mut().enumerate() {
             if fault.call != call {
@@ -329,15 +329,15 @@ impl MemDisk {
     /// Extends a file, if there is enough free space.
     fn grow(&self, file: FileId, len: u64) -> io::Result<()> {
         let inner = &mut *self.inner.borrow_mut();
-        let more = len.saturating_sub(inner.files[file].len() as u64);
-        if more > 0 && inner.unused_capacity().is_some_and(|unused| unused < more) {
+        let added_len = len.saturating_sub(inner.files[file].len() as u64);
+        if added_len > 0 && inner.unused_capacity().is_some_and(|unused| unused < added_len) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         if let Some(free) = &mut inner.free {
-            *free = free.checked_sub(more).ok_or(io::ErrorKind::StorageFull)?;
+            *free = free.checked_sub(added_len).ok_or(io::ErrorKind::StorageFull)?;
         }
         let len = usize::try_from(len).expect("a test's file fits into memory");
-        if more > 0 {
+        if added_len > 0 {
             inner.files[file].resize(len, 0);
         }
         Ok(())
@@ -347,7 +347,7 @@ impl MemDisk {
     async fn wait_if_held(&self) {
         poll_fn(|context| {
             let inner = &mut *self.inner.borrow_mut();
-            match &mut inner.held {
+            match &mut inner.syncs_until_hold {
                 Some(0) => {
                     inner.waiting.push(context.waker().clone());
                     return Poll::Pending;
@@ -405,7 +405,7 @@ impl Disk for MemDisk {
     type Map = MemMap;
 
     async fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.begin(Call::CreateDir)?;
+        self.inject_fault(Call::CreateDir)?;
         let inner = &mut *self.inner.borrow_mut();
         for dir in dir.ancestors() {
             if inner.dirs.insert(dir.to_owned()) {
@@ -416,7 +416,7 @@ impl Disk for MemDisk {
     }
 
     async fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        self.begin(Call::RemoveDir)?;
+        self.inject_fault(Call::RemoveDir)?;
         let inner = &mut *self.inner.borrow_mut();
         if !inner.dirs.contains(dir) {
             return Err(io::ErrorKind::NotFound.into());
@@ -430,7 +430,7 @@ impl Disk for MemDisk {
     }
 
     async fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
-        self.begin(Call::List)?;
+        self.inject_fault(Call::List)?;
         let inner = self.inner.borrow();
         if !inner.dirs.contains(dir) {
             return Err(io::ErrorKind::NotFound.into());
@@ -450,7 +450,7 @@ impl Disk for MemDisk {
     }
 
     async fn open(&self, path: &Path, open: OpenMode, _strategy: Strategy) -> io::Result<MemFile> {
-        self.begin(Call::Open)?;
+        self.inject_fault(Call::Open)?;
         let inner = &mut *self.inner.borrow_mut();
         let file = match open {
             OpenMode::Existing => *inner.names.get(path).ok_or(io::ErrorKind::NotFound)?,
@@ -463,7 +463,7 @@ impl Disk for MemDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.begin(Call::Rename)?;
+        self.inject_fault(Call::Rename)?;
         let inner = &mut *self.inner.borrow_mut();
         let file = inner.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         inner.names.insert(to.to_owned(), file);
@@ -482,7 +482,7 @@ impl Disk for MemDisk {
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        self.begin(Call::Remove)?;
+        self.inject_fault(Call::Remove)?;
         let inner = &mut *self.inner.borrow_mut();
         let file = inner.names.remove(path).ok_or(io::ErrorKind::NotFound)?;
         let len = inner.files[file].len() as u64;
@@ -492,7 +492,7 @@ impl Disk for MemDisk {
     }
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.begin(Call::SyncDir)?;
+        self.inject_fault(Call::SyncDir)?;
         self.record(Op::SyncDir { dir: dir.to_owned() });
         Ok(())
     }
@@ -505,7 +505,7 @@ impl Disk for MemDisk {
     async fn rest(&self, _time: Duration) {}
 
     fn map(&self, path: &Path) -> io::Result<MemMap> {
-        self.begin(Call::Map)?;
+        self.inject_fault(Call::Map)?;
         let inner = self.inner.borrow();
         let file = *inner.names.get(path).ok_or(io::ErrorKind::NotFound)?;
         let lost: Vec<usize> = inner

@@ -24,9 +24,9 @@ const SPARE_BUFFERS_MAX: usize = 2;
 const SPARE_LEN_MAX_BYTES: usize = 4 << 20;
 
 /// A write can block its thread on the file system's journal, even through io_uring. It therefore starts on the
-/// executor only within `FAST_FOR` of a sync that took at most `FAST_SYNC_MAX`.
+/// executor only within `FAST_SYNC_WINDOW` of a sync that took at most `FAST_SYNC_MAX`.
 const FAST_SYNC_MAX: Duration = Duration::from_millis(20);
-const FAST_FOR: Duration = Duration::from_secs(1);
+const FAST_SYNC_WINDOW: Duration = Duration::from_secs(1);
 
 /// A write that fails with EAGAIN or EINTR is retried this often, with the delay below: for about a second.
 const RETRIES_MAX: u32 = 100;
@@ -47,7 +47,7 @@ pub struct OsFile {
     spare: RefCell<Vec<Vec<u8>>>,
     disk: OsDisk,
     /// When the last sync began, if it was fast.
-    fast_at: Cell<Option<Instant>>,
+    last_fast_sync_at: Cell<Option<Instant>>,
 }
 
 /// A buffer to write from.
@@ -95,7 +95,7 @@ impl OsFile {
             map: RefCell::default(),
             spare: RefCell::default(),
             disk,
-            fast_at: Cell::new(None),
+            last_fast_sync_at: Cell::new(None),
         })
     }
 
@@ -103,7 +103,13 @@ impl OsFile {
     ///
     /// A retry writes all bytes again, and with O_DSYNC also syncs them again. Its result therefore depends on no
     /// earlier attempt, unlike that of a repeated sync.
-    async fn put(&self, memory: &mut Vec<u8>, range: Range<usize>, offset: u64, wait: Wait) -> io::Result<()> {
+    async fn write_with_retries(
+        &self,
+        memory: &mut Vec<u8>,
+        range: Range<usize>,
+        offset: u64,
+        wait: Wait,
+    ) -> io::Result<()> {
         if self.strategy == Strategy::Mapped {
             return self.store(&memory[range], offset);
         }
@@ -141,7 +147,11 @@ impl OsFile {
 
     /// Chooses how the first attempt of a write reaches the kernel.
     fn route(&self, wait: Wait) -> Route {
-        let is_fast = || self.fast_at.get().is_some_and(|at| at.elapsed() < FAST_FOR);
+        let is_fast = || {
+            self.last_fast_sync_at
+                .get()
+                .is_some_and(|at| at.elapsed() < FAST_SYNC_WINDOW)
+        };
         match wait {
             Wait::Blocking => Route::Inline,
             Wait::Async if !is_fast() => Route::Thread,
@@ -173,7 +183,7 @@ impl OsFile {
     fn clear_direct_flag(&self) -> io::Result<()> {
         fcntl_setfl(self.file.as_std(), OFlags::empty())?;
         self.has_direct_flag.set(false);
-        self.disk.warn_indirect(&self.path);
+        self.disk.warn_no_direct_io(&self.path);
         Ok(())
     }
 
@@ -193,7 +203,7 @@ impl OsFile {
     }
 
     /// Keeps the memory of a write for a later one.
-    fn keep(&self, memory: Vec<u8>) {
+    fn recycle(&self, memory: Vec<u8>) {
         let mut spare = self.spare.borrow_mut();
         if spare.len() < SPARE_BUFFERS_MAX && memory.len() <= SPARE_LEN_MAX_BYTES {
             spare.push(memory);
@@ -223,8 +233,8 @@ impl DiskFile for OsFile {
 
     async fn write(&self, buffer: OsBuffer, len: usize, offset: u64) -> io::Result<()> {
         let (mut memory, range) = buffer.into_prefix(len);
-        self.put(&mut memory, range, offset, Wait::Async).await?;
-        self.keep(memory);
+        self.write_with_retries(&mut memory, range, offset, Wait::Async).await?;
+        self.recycle(memory);
         Ok(())
     }
 
@@ -234,7 +244,7 @@ impl DiskFile for OsFile {
         let began = Instant::now();
 
         let mut waiting = None;
-        while let Err(error) = self.put(&mut memory, range.clone(), offset, wait).await {
+        while let Err(error) = self.write_with_retries(&mut memory, range.clone(), offset, wait).await {
             // A write that also syncs is not retried: it is unknown which of the two ran out of space.
             if write_syncs || !is_no_space(&error) {
                 return Err(error);
@@ -242,7 +252,7 @@ impl DiskFile for OsFile {
             self.disk.space.wait(&mut waiting, &self.path, &error).await;
         }
         drop(waiting);
-        self.keep(memory);
+        self.recycle(memory);
 
         if !write_syncs {
             match wait {
@@ -251,7 +261,7 @@ impl DiskFile for OsFile {
             }
         }
         let was_fast = began.elapsed() <= FAST_SYNC_MAX;
-        self.fast_at.set(was_fast.then_some(began));
+        self.last_fast_sync_at.set(was_fast.then_some(began));
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use runtime::{Driver, Executor};
 use super::*;
 use crate::disk::{BLOCK, DiskFile, Wait, write_zeros};
 use crate::generation::{generation_dir, prepare_generation, remove_generation};
-use crate::log::tests::open_unread;
+use crate::log::tests::open_without_replay;
 use crate::log::{Log, LogOptions};
 use crate::register::Register;
 use crate::snapshot::{SnapshotReader, SnapshotWriter, Snapshots};
@@ -33,7 +33,7 @@ fn long_payload(seq: u64) -> Vec<u8> {
 }
 
 /// Writes across segments, purges and reopens the log, on real files.
-async fn run(dir: &Path, strategy: Strategy) {
+async fn check_write_purge_reopen(dir: &Path, strategy: Strategy) {
     let mut last = 0;
     for round in 0..3 {
         let mut seen = Vec::new();
@@ -68,8 +68,8 @@ async fn run(dir: &Path, strategy: Strategy) {
 
 /// Runs the operations of an ensemble member on real files: a cursor keeps reading while its segment is purged, and the
 /// log is truncated and continued.
-async fn run_member(dir: &Path, strategy: Strategy) {
-    let (log, _) = open_unread(OsDisk::new(), options(dir, strategy), 0)
+async fn check_member_operations(dir: &Path, strategy: Strategy) {
+    let (log, _) = open_without_replay(OsDisk::new(), options(dir, strategy), 0)
         .await
         .expect("open");
     let write = async |from: u64, to: u64| {
@@ -113,7 +113,7 @@ async fn run_member(dir: &Path, strategy: Strategy) {
 
     let oldest = log.oldest();
     drop(log);
-    let (log, recovered) = open_unread(OsDisk::new(), options(dir, strategy), oldest)
+    let (log, recovered) = open_without_replay(OsDisk::new(), options(dir, strategy), oldest)
         .await
         .expect("open");
     assert_eq!(recovered.last_seq, 560);
@@ -132,7 +132,7 @@ async fn run_member(dir: &Path, strategy: Strategy) {
 #[test]
 fn every_strategy_reads_back_and_truncates() {
     for strategy in Strategy::ALL {
-        on_each_driver(async |dir| run_member(dir, strategy).await);
+        on_each_driver(async |dir| check_member_operations(dir, strategy).await);
     }
 }
 
@@ -140,7 +140,7 @@ fn every_strategy_reads_back_and_truncates() {
 fn records_are_read_in_the_background_across_segments_until_a_truncation() {
     on_each_driver(async |dir| {
         let options = options(dir, Strategy::Buffered);
-        let (log, _) = open_unread(OsDisk::new(), options, 0).await.expect("open");
+        let (log, _) = open_without_replay(OsDisk::new(), options, 0).await.expect("open");
 
         let record = |seq: u64| (seq, vec![seq as u8; 1000]);
         let last = 3 * log.options().segment_len / 1000;
@@ -189,7 +189,7 @@ fn register_and_generations_on_real_files() {
             dir: next.clone(),
             ..options(&next, Strategy::Buffered)
         };
-        open_unread(disk.clone(), new_log, 9).await.expect("a log");
+        open_without_replay(disk.clone(), new_log, 9).await.expect("a log");
 
         remove_generation(&disk, dir)
             .await
@@ -206,7 +206,7 @@ fn register_and_generations_on_real_files() {
 #[test]
 fn every_strategy_keeps_what_it_acknowledged() {
     for strategy in Strategy::ALL {
-        on_each_driver(async |dir| run(dir, strategy).await);
+        on_each_driver(async |dir| check_write_purge_reopen(dir, strategy).await);
     }
 }
 
@@ -231,7 +231,9 @@ fn direct_writes_can_overwrite_a_file() {
 fn strategy_may_change_between_starts() {
     on_each_driver(async |dir| {
         for (at, strategy) in Strategy::ALL.into_iter().cycle().take(9).enumerate() {
-            let (log, recovered) = open_unread(OsDisk::new(), options(dir, strategy), 0).await.unwrap();
+            let (log, recovered) = open_without_replay(OsDisk::new(), options(dir, strategy), 0)
+                .await
+                .unwrap();
             assert_eq!(recovered.last_seq, at as u64);
             log.append(at as u64 + 1, b"payload").unwrap();
             let wait = if at % 2 == 0 { Wait::Async } else { Wait::Blocking };
@@ -295,7 +297,9 @@ fn file_system_without_direct_io_is_served_through_the_page_cache() {
     let Ok(dir) = tempfile::tempdir_in("/dev/shm") else {
         return;
     };
-    Executor::new(None).unwrap().run(run(dir.path(), Strategy::DirectDsync));
+    Executor::new(None)
+        .unwrap()
+        .run(check_write_purge_reopen(dir.path(), Strategy::DirectDsync));
 }
 
 #[test]

@@ -6,22 +6,22 @@ use std::pin::pin;
 use futures_lite::future::{block_on, poll_once};
 
 use crate::error::{AppendError, PrepareError};
-use crate::log::tests::{SEGMENT_LEN, Seen, expected, open, open_with, options, payload, replayed, spares, write};
+use crate::log::tests::{Records, SEGMENT_LEN, expected, open, open_with, options, payload, replayed, spares, write};
 use crate::log::{Log, LogOptions};
 use crate::mem::{Call, MemDisk};
 
 /// A record length of ten normal segments.
-const LONG: usize = 10 * SEGMENT_LEN as usize;
+const OVERSIZED_LEN: usize = 10 * SEGMENT_LEN as usize;
 
-fn open_by(disk: &MemDisk, options: LogOptions) -> (Log<MemDisk>, Seen) {
-    let (log, _, seen) = open_with(disk, options, 0).expect("a log");
-    (log, seen)
+fn open_and_replay(disk: &MemDisk, options: LogOptions) -> (Log<MemDisk>, Records) {
+    let (log, _, records) = open_with(disk, options, 0).expect("a log");
+    (log, records)
 }
 
 /// Returns the records that recovery finds on `disk` with these options.
-fn replayed_by(disk: &MemDisk, options: &LogOptions) -> Seen {
-    let (_, seen) = open_by(disk, options.clone());
-    seen
+fn replayed_with(disk: &MemDisk, options: &LogOptions) -> Records {
+    let (_, records) = open_and_replay(disk, options.clone());
+    records
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn segment_is_filled_to_its_end_where_nothing_can_be_allocated() {
     };
     let disk = MemDisk::new();
     disk.fail(Call::Allocate, 0, usize::MAX, io::ErrorKind::Unsupported);
-    let (log, _) = open_by(&disk, options.clone());
+    let (log, _) = open_and_replay(&disk, options.clone());
 
     while log.state.borrow().active.cursor.offset < options.segment_len * 3 / 4 {
         log.append(log.last_seq() + 1, &payload(log.last_seq() + 1)).unwrap();
@@ -50,7 +50,7 @@ fn segment_is_filled_to_its_end_where_nothing_can_be_allocated() {
     let last = log.last_seq() + 1000;
     write(&log, log.last_seq() + 1..=last);
     assert_eq!(log.state.borrow().active.segment_id.index, 2);
-    assert_eq!(replayed_by(&disk.crash(), &options), expected(1..=last));
+    assert_eq!(replayed_with(&disk.crash(), &options), expected(1..=last));
 }
 
 /// Regression: such a record waited until the whole next segment had been filled at the throttled rate.
@@ -62,7 +62,7 @@ fn record_that_waits_for_the_next_segment_ends_the_throttled_fill() {
         record_len_max: segment_len as usize,
         ..options()
     };
-    let (log, _) = open_by(&MemDisk::new(), options);
+    let (log, _) = open_and_replay(&MemDisk::new(), options);
     log.append(1, &vec![1; segment_len as usize / 3]).unwrap();
     block_on(log.sync()).unwrap();
     assert!(block_on(log.pace_filling(0)));
@@ -113,19 +113,19 @@ fn batch_waits_for_copy_on_write_space_and_further_writes_are_rejected() {
 #[test]
 fn oversized_record_gets_its_own_segment() {
     let options = LogOptions {
-        record_len_max: LONG,
+        record_len_max: OVERSIZED_LEN,
         ..options()
     };
     let disk = MemDisk::new();
-    let (log, _) = open_by(&disk, options.clone());
+    let (log, _) = open_and_replay(&disk, options.clone());
     write(&log, 1..=5);
     assert!(log.has_room(), "normal records are accepted");
 
-    let mut seen = expected(1..=5);
+    let mut records = expected(1..=5);
     for seq in [6, 7, 20, 300] {
-        let long = vec![seq as u8; LONG - seq as usize];
+        let long = vec![seq as u8; OVERSIZED_LEN - seq as usize];
         write(&log, log.last_seq() + 1..seq);
-        seen.extend(expected(seen.len() as u64 + 1..seq));
+        records.extend(expected(records.len() as u64 + 1..seq));
         block_on(log.prepare_next()).unwrap();
 
         assert_eq!(log.append(seq, &long), Err(AppendError::NoSpace));
@@ -144,21 +144,21 @@ fn oversized_record_gets_its_own_segment() {
         );
         assert_eq!(block_on(log.sync()).unwrap(), seq);
 
-        seen.push((seq, long));
-        assert!(replayed_by(&disk.crash(), &options) == seen, "{seq}");
+        records.push((seq, long));
+        assert!(replayed_with(&disk.crash(), &options) == records, "{seq}");
     }
 
     write(&log, 301..=400);
-    seen.extend(expected(301..=400));
+    records.extend(expected(301..=400));
     for seed in 0..20 {
-        assert!(replayed_by(&disk.crash_by(seed), &options) == seen, "{seed}");
+        assert!(replayed_with(&disk.crash_by(seed), &options) == records, "{seed}");
     }
 
     block_on(log.truncate_after(299)).unwrap();
     write(&log, 300..=310);
-    seen.truncate(299);
-    seen.extend(expected(300..=310));
-    assert!(replayed_by(&disk.crash(), &options) == seen);
+    records.truncate(299);
+    records.extend(expected(300..=310));
+    assert!(replayed_with(&disk.crash(), &options) == records);
     assert!(block_on(log.purge_before(310)).unwrap() > 3);
     assert!(disk.paths().len() - spares(&disk) < 4, "{:?}", disk.paths());
 }
@@ -166,29 +166,32 @@ fn oversized_record_gets_its_own_segment() {
 #[test]
 fn crash_around_an_oversized_record_keeps_acknowledged_records() {
     let options = LogOptions {
-        record_len_max: LONG,
+        record_len_max: OVERSIZED_LEN,
         ..options()
     };
 
     for seed in 0..100 {
         let disk = MemDisk::new();
-        let (log, _) = open_by(&disk, options.clone());
+        let (log, _) = open_and_replay(&disk, options.clone());
         write(&log, 1..=5);
 
-        assert!(log.append(6, &[7; LONG]).is_err());
+        assert!(log.append(6, &[7; OVERSIZED_LEN]).is_err());
         disk.fail(Call::SyncDir, 0, (seed % 2) as usize + 1, io::ErrorKind::Other);
         // The short prepared segment may have been replaced by now.
         assert!(block_on(log.prepare_next()).is_err());
-        assert!(replayed_by(&disk.crash_by(seed), &options) == expected(1..=5), "{seed}");
+        assert!(
+            replayed_with(&disk.crash_by(seed), &options) == expected(1..=5),
+            "{seed}"
+        );
 
         disk.clear_faults();
         block_on(log.prepare_next()).unwrap();
-        log.append(6, &[7; LONG]).unwrap();
+        log.append(6, &[7; OVERSIZED_LEN]).unwrap();
         disk.hold_syncs();
         assert!(block_on(poll_once(log.sync())).is_none());
 
-        let (_, seen) = open_by(&disk.crash_by(seed), options.clone());
-        assert!(seen[..5] == expected(1..=5), "{seed}");
-        assert!(seen.len() <= 6, "{seed}");
+        let (_, records) = open_and_replay(&disk.crash_by(seed), options.clone());
+        assert!(records[..5] == expected(1..=5), "{seed}");
+        assert!(records.len() <= 6, "{seed}");
     }
 }

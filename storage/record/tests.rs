@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn batch() -> Batch {
+fn sample_batch() -> Batch {
     Batch {
         segment_id: SegmentId {
             salt: 0x1122_3344_5566_7788,
@@ -20,8 +20,8 @@ fn batch() -> Batch {
 #[test]
 fn header_decodes_only_at_its_own_offset() {
     let mut bytes = [0; BATCH_HEADER_LEN];
-    batch().encode(4096, &mut bytes);
-    assert_eq!(Batch::decode(4096, &bytes), Some(batch()));
+    sample_batch().encode(4096, &mut bytes);
+    assert_eq!(Batch::decode(4096, &bytes), Some(sample_batch()));
     assert_eq!(Batch::decode(4104, &bytes), None);
     assert_eq!(Batch::decode(4096, &bytes[..63]), None);
 }
@@ -29,7 +29,7 @@ fn header_decodes_only_at_its_own_offset() {
 #[test]
 fn every_bit_flip_in_a_header_is_detected() {
     let mut bytes = [0; BATCH_HEADER_LEN];
-    batch().encode(4096, &mut bytes);
+    sample_batch().encode(4096, &mut bytes);
     for bit in 0..8 * BATCH_HEADER_LEN {
         bytes[bit / 8] ^= 1 << (bit % 8);
         assert_eq!(Batch::decode(4096, &bytes), None, "bit {bit}");
@@ -72,7 +72,7 @@ fn batch_holds_exactly_its_records() {
         count: 2,
         len: 48,
         end_chain,
-        ..batch()
+        ..sample_batch()
     };
 
     let end = BatchEnd {

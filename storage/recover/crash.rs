@@ -31,29 +31,29 @@ fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, crashes: C
 
         let case = crash_point(&image);
         let recover = |disk: &MemDisk| {
-            let (_, _, seen) = open_from(disk, from_seq).unwrap_or_else(|error| panic!("{case}: {error}"));
-            seen
+            let (_, _, records) = open_from(disk, from_seq).unwrap_or_else(|error| panic!("{case}: {error}"));
+            records
         };
-        let seen = recover(&image.disk);
-        check_seen(&seen, from_seq, image.noted, &case);
+        let records = recover(&image.disk);
+        check_records_found(&records, from_seq, image.noted, &case);
 
         if crashes == Crashes::Twice {
             // The records that one recovery has returned must survive a crash during that recovery.
-            let returned_seq = from_seq + seen.len() as u64;
+            let returned_seq = from_seq + records.len() as u64;
             image.disk.note(returned_seq);
             image.disk.images(|second| {
                 let acked = if second.noted > 0 { returned_seq } else { image.noted };
-                check_seen(&recover(&second.disk), from_seq, acked, &case);
+                check_records_found(&recover(&second.disk), from_seq, acked, &case);
             });
         }
     });
     images
 }
 
-fn check_seen(seen: &[(u64, Vec<u8>)], from_seq: u64, acked: u64, case: &str) {
-    let last = from_seq + seen.len() as u64;
+fn check_records_found(records: &[(u64, Vec<u8>)], from_seq: u64, acked: u64, case: &str) {
+    let last = from_seq + records.len() as u64;
     assert_eq!(
-        seen,
+        records,
         expected(from_seq + 1..=last),
         "{case}: only what was appended, in order"
     );
@@ -61,7 +61,7 @@ fn check_seen(seen: &[(u64, Vec<u8>)], from_seq: u64, acked: u64, case: &str) {
 }
 
 /// Appends and syncs `batches` batches of `size` records, and notes each acknowledged seq.
-fn run(disk: &MemDisk, log: &Log<MemDisk>, batches: u64, size: u64) {
+fn write_batches(disk: &MemDisk, log: &Log<MemDisk>, batches: u64, size: u64) {
     for _ in 0..batches {
         for _ in 0..size {
             let seq = log.last_seq() + 1;
@@ -75,8 +75,8 @@ fn run(disk: &MemDisk, log: &Log<MemDisk>, batches: u64, size: u64) {
 fn every_crash_of_a_small_log_recovers() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    run(&disk, &log, 6, 1);
-    run(&disk, &log, 4, 9);
+    write_batches(&disk, &log, 6, 1);
+    write_batches(&disk, &log, 4, 9);
     assert!(check_images(&disk, |_| 0, Crashes::Twice) > 100);
 }
 
@@ -91,9 +91,9 @@ fn every_crash_around_a_new_segment_recovers() {
     disk.note(115);
     block_on(log.prepare_next()).unwrap();
     // The log rolls over during these runs: once with a batch open, and once between batches.
-    run(&disk, &log, 6, 4);
+    write_batches(&disk, &log, 6, 4);
     block_on(log.prepare_next()).unwrap();
-    run(&disk, &log, 2, 30);
+    write_batches(&disk, &log, 2, 30);
     assert!(disk.paths().len() >= 3);
     assert!(check_images(&disk, |_| 0, Crashes::Once) > 100);
 }
@@ -110,10 +110,10 @@ fn run_with_purges() -> MemDisk {
     assert!(block_on(log.purge_before(480)).unwrap() >= 3);
 
     block_on(log.prepare_next()).unwrap();
-    run(&disk, &log, 8, 20);
+    write_batches(&disk, &log, 8, 20);
     assert!(block_on(log.purge_before(600)).unwrap() > 0);
     block_on(log.prepare_next()).unwrap();
-    run(&disk, &log, 3, 20);
+    write_batches(&disk, &log, 3, 20);
     disk
 }
 
@@ -141,14 +141,14 @@ fn log_continues_after_every_crash_around_a_purge() {
         let (log, ..) = open_from(&image.disk, from_seq).unwrap();
         for _ in 0..3 {
             block_on(log.prepare_next()).unwrap();
-            run(&image.disk, &log, 4, 20);
+            write_batches(&image.disk, &log, 4, 20);
             block_on(log.purge_before(from_seq)).unwrap();
         }
 
-        let (_, recovered, seen) =
+        let (_, recovered, records) =
             open_from(&image.disk, from_seq).unwrap_or_else(|error| panic!("{}: {error}", crash_point(&image)));
         assert_eq!(recovered.last_seq, log.last_seq());
-        assert_eq!(seen, expected(from_seq + 1..=log.last_seq()));
+        assert_eq!(records, expected(from_seq + 1..=log.last_seq()));
     });
     assert!(images > 100, "{images}");
 }
@@ -170,7 +170,7 @@ fn every_crash_while_it_opens_recovers() {
 
     let (log, recovered, _) = open(&disk);
     disk.note(recovered.last_seq);
-    run(&disk, &log, 3, 2);
+    write_batches(&disk, &log, 3, 2);
     block_on(log.mark()).unwrap();
     assert!(check_images(&disk, |_| 0, Crashes::Twice) > 50);
 }
@@ -219,7 +219,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// The log and a model of its contents.
-struct World {
+struct Harness {
     disk: MemDisk,
     log: Option<Log<MemDisk>>,
     /// Every record that is or may be in the log, from seq 1 on. Each payload includes the value of `restarts` when it
@@ -230,11 +230,11 @@ struct World {
     restarts: u32,
 }
 
-impl World {
-    fn new() -> World {
+impl Harness {
+    fn new() -> Harness {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
-        World {
+        Harness {
             disk,
             log: Some(log),
             model: Vec::new(),
@@ -248,7 +248,7 @@ impl World {
         self.log.as_ref().expect("open between steps")
     }
 
-    fn take(&mut self, step: &Step) {
+    fn apply(&mut self, step: &Step) {
         match *step {
             Step::Append(count) => self.append(count),
             Step::Sync => self.acked = block_on(self.log().sync()).unwrap() as usize,
@@ -300,7 +300,7 @@ impl World {
     /// target.
     fn crash_truncating(&mut self, fraction: u8, syncs: usize, seed: u64) {
         let target = self.target(fraction);
-        let log = self.log.take().expect("open between steps");
+        let log = self.log.apply().expect("open between steps");
         self.disk.hold_syncs_after(syncs);
         let done = block_on(poll_once(log.truncate_after(target as u64))).is_some();
         drop(log);
@@ -317,7 +317,7 @@ impl World {
     }
 
     fn stop(&mut self, syncing: bool) {
-        let log = self.log.take().expect("open between steps");
+        let log = self.log.apply().expect("open between steps");
         if syncing {
             self.disk.hold_syncs();
             let _ = block_on(poll_once(log.sync()));
@@ -327,13 +327,14 @@ impl World {
     }
 
     fn restart(&mut self) {
-        let (log, recovered, seen) = open_from(&self.disk, self.snapshot as u64).expect("the log opens after a crash");
+        let (log, recovered, records) =
+            open_from(&self.disk, self.snapshot as u64).expect("the log opens after a crash");
         let last = recovered.last_seq as usize;
         let possible = self.acked..=self.model.len();
         assert!(possible.contains(&last), "{last} is not in {possible:?}");
 
         self.model.truncate(last);
-        let payloads: Vec<&Vec<u8>> = seen.iter().map(|(_, payload)| payload).collect();
+        let payloads: Vec<&Vec<u8>> = records.iter().map(|(_, payload)| payload).collect();
         assert_eq!(payloads, self.model[self.snapshot..].iter().collect::<Vec<_>>());
         // The recovered records must survive from now on.
         self.acked = last;
@@ -347,10 +348,10 @@ proptest! {
 
     #[test]
     fn no_run_of_crashes_loses_or_revives_anything(steps in proptest::collection::vec(step(), 1..120)) {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         for step in &steps {
-            world.take(step);
+            harness.apply(step);
         }
-        world.take(&Step::Crash { syncing: true, seed: 1 });
+        harness.apply(&Step::Crash { syncing: true, seed: 1 });
     }
 }

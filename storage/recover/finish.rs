@@ -48,8 +48,8 @@ pub(crate) async fn create<D: Disk>(
     batch.encode(BATCHES_AT, &mut bytes[BLOCK..]);
 
     let path = options.dir.join(segment::name(index));
-    let made = prepare::make(disk, options, index, &bytes, async |_| true).await;
-    made.map_err(|step| OpenError::io(step.action, &path)(step.source))?;
+    let created = prepare::create_segment(disk, options, index, &bytes, async |_| true).await;
+    created.map_err(|step| OpenError::io(step.action, &path)(step.source))?;
     Ok(())
 }
 
@@ -96,7 +96,7 @@ pub(super) async fn make_writable<D: Disk>(
         closed: end.closed,
         tail,
     };
-    let mut state = State::new(active, segments, end.unproven);
+    let mut state = State::new(active, segments, end.needs_proof);
     state.next = next;
     state.spares = spares;
     Ok(state)
@@ -146,7 +146,7 @@ async fn clean_directory<D: Disk>(
             }
             let is_successor = index == active_index + 1;
             if is_successor && has_segment_len {
-                next = Some(take_next(disk, options, &path, index).await?);
+                next = Some(adopt_next(disk, options, &path, index).await?);
                 continue;
             }
             // Keep it until it is replaced, because the active segment's closing batch requires it to exist.
@@ -175,7 +175,7 @@ async fn clean_directory<D: Disk>(
 
 /// Opens a prepared segment, and wipes the segment header and batch header that a torn first batch may have left.
 /// Otherwise the old batch could become valid under the next segment header.
-async fn take_next<D: Disk>(
+async fn adopt_next<D: Disk>(
     disk: &D,
     options: &LogOptions,
     path: &Path,

@@ -129,11 +129,11 @@ fn header_if_used<D: Disk>(disk: &D, file: &SegmentFile, is_newer_used: bool) ->
 
 /// Builds the segment table. If a segment below the scanned range has an invalid header, it takes the `prev_seq` of its
 /// successor, so that no segment is purged too early.
-pub(super) fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeque<SegmentInfo> {
-    let mut known = VecDeque::<SegmentInfo>::new();
+pub(super) fn segment_table<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeque<SegmentInfo> {
+    let mut table = VecDeque::<SegmentInfo>::new();
     for (at, MappedSegment { file, header, .. }) in used.iter().enumerate() {
         let cut_at = used.get(at + 1).and_then(|newer| newer.header.cut_at());
-        known.push_back(SegmentInfo {
+        table.push_back(SegmentInfo {
             index: file.index,
             prev_seq: header.prev_seq,
             cut_at,
@@ -160,10 +160,10 @@ pub(super) fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]
             HeaderStatus::Header(header) if header.segment_id == id => Some(header),
             _ => None,
         };
-        let newer = known.front_mut().expect("a segment is in use");
+        let newer = table.front_mut().expect("a segment is in use");
         newer.linked = header.is_some() && file.index == prev_index;
         prev_seq = header.map_or(prev_seq, |header| header.prev_seq);
-        known.push_front(SegmentInfo {
+        table.push_front(SegmentInfo {
             index: file.index,
             prev_seq,
             cut_at,
@@ -173,5 +173,5 @@ pub(super) fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]
         prev_index = header.map_or(file.index.saturating_sub(1), |header| header.prev_index());
         cut_at = header.and_then(|header| header.cut_at());
     }
-    known
+    table
 }

@@ -11,28 +11,28 @@ use super::*;
 use crate::disk::{BLOCK, DiskFile, OpenMode};
 use crate::log::Log;
 use crate::log::tests::{
-    SEGMENT_LEN, expected, open, open_from, open_unread, options, path, replayed, replayed_from, write,
+    SEGMENT_LEN, expected, open, open_from, open_without_replay, options, path, replayed, replayed_from, write,
 };
 use crate::mem::{Call, MemDisk};
 use crate::record::{BATCH_HEADER_LEN, SegmentId};
 use crate::segment::{BATCHES_AT, Next};
 
 /// Writes a log of `count` records, one per batch. A large count spans several segments.
-fn written(count: u64) -> MemDisk {
+fn written_log(count: u64) -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=count);
     disk.copy()
 }
 
-fn error(disk: &MemDisk) -> OpenError {
+fn open_error(disk: &MemDisk) -> OpenError {
     open_from(disk, 0).err().expect("the log must not open")
 }
 
 #[track_caller]
 fn assert_corrupt(disk: &MemDisk, index: u64) {
     let before: Vec<_> = disk.paths().iter().map(|path| disk.bytes(path)).collect();
-    let error = error(disk);
+    let error = open_error(disk);
     assert!(
         matches!(&error, OpenError::Corrupt { path: found, .. } if *found == path(index)),
         "{error}"
@@ -44,7 +44,7 @@ fn assert_corrupt(disk: &MemDisk, index: u64) {
 }
 
 /// Returns the start offset of each batch in a segment, and the end offset of the last.
-fn batches(disk: &MemDisk, index: u64) -> Vec<u64> {
+fn batch_offsets(disk: &MemDisk, index: u64) -> Vec<u64> {
     let bytes = disk.bytes(&path(index)).unwrap();
     let HeaderStatus::Header(header) = segment::header(&bytes) else {
         panic!("a header")
@@ -59,7 +59,7 @@ fn batches(disk: &MemDisk, index: u64) -> Vec<u64> {
 }
 
 /// Returns the number of segments that have a valid header.
-fn in_use(disk: &MemDisk) -> u64 {
+fn segments_in_use(disk: &MemDisk) -> u64 {
     let used = |path: &&PathBuf| matches!(segment::header(&disk.bytes(path).unwrap()), HeaderStatus::Header(_));
     disk.paths().iter().filter(used).count() as u64
 }
@@ -75,7 +75,7 @@ fn purge_is_not_misled_by_a_damaged_header_below_the_snapshot() {
 
     // `None` flips a bit instead of replacing the header.
     for segment_id in [None, Some(other_segment), Some(other_log)] {
-        let disk = written(400);
+        let disk = written_log(400);
         disk.corrupt(&path(2), |bytes| match segment_id {
             None => bytes[20] ^= 1,
             Some(segment_id) => Header::first(segment_id, SEGMENT_LEN, 1).encode(bytes),
@@ -96,17 +96,17 @@ fn purge_is_not_misled_by_a_damaged_header_below_the_snapshot() {
 
 #[test]
 fn bit_flip_before_the_last_batch_is_reported_as_corruption() {
-    let whole = written(6);
-    let offsets = batches(&whole, 1);
+    let intact = written_log(6);
+    let offsets = batch_offsets(&intact, 1);
     let last = offsets[offsets.len() - 2];
     for at in BATCHES_AT..last {
-        let disk = whole.copy();
+        let disk = intact.copy();
         disk.corrupt(&path(1), |bytes| bytes[at as usize] ^= 1 << (at % 8));
         assert_corrupt(&disk, 1);
     }
 
     for at in 0..64 {
-        let disk = whole.copy();
+        let disk = intact.copy();
         disk.corrupt(&path(1), |bytes| bytes[at] ^= 1 << (at % 8));
         assert_corrupt(&disk, 1);
     }
@@ -114,10 +114,10 @@ fn bit_flip_before_the_last_batch_is_reported_as_corruption() {
 
 #[test]
 fn damage_is_reported_where_it_is() {
-    let disk = written(6);
-    let offset = batches(&disk, 1)[3] as usize;
+    let disk = written_log(6);
+    let offset = batch_offsets(&disk, 1)[3] as usize;
     disk.corrupt(&path(1), |bytes| bytes[offset + BATCH_HEADER_LEN + 20] ^= 4);
-    let OpenError::Corrupt { offset: reported, .. } = error(&disk) else {
+    let OpenError::Corrupt { offset: reported, .. } = open_error(&disk) else {
         panic!("corrupt")
     };
     assert_eq!(reported as usize, offset + BATCH_HEADER_LEN);
@@ -125,16 +125,16 @@ fn damage_is_reported_where_it_is() {
 
 #[test]
 fn damage_in_an_older_segment_is_reported_as_corruption() {
-    let whole = written(300);
-    assert!(in_use(&whole) >= 3);
-    let offsets = batches(&whole, 2);
+    let intact = written_log(300);
+    assert!(segments_in_use(&intact) >= 3);
+    let offsets = batch_offsets(&intact, 2);
     for at in [
         offsets[0],
         offsets[1] + 30,
         offsets[offsets.len() - 2],
         offsets[offsets.len() - 2] + 50,
     ] {
-        let disk = whole.copy();
+        let disk = intact.copy();
         disk.corrupt(&path(2), |bytes| bytes[at as usize] ^= 8);
         assert_corrupt(&disk, 2);
     }
@@ -145,7 +145,7 @@ fn mark_proves_the_last_batch() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=6);
-    let offset = batches(&disk, 1)[6] as usize;
+    let offset = batch_offsets(&disk, 1)[6] as usize;
     let unmarked = disk.copy();
     unmarked.corrupt(&path(1), |bytes| bytes[offset + 100] ^= 1);
 
@@ -168,8 +168,8 @@ fn mark_proves_the_last_batch() {
 
 #[test]
 fn snapshot_proves_the_tail() {
-    let disk = written(6);
-    let offset = batches(&disk, 1)[6] as usize;
+    let disk = written_log(6);
+    let offset = batch_offsets(&disk, 1)[6] as usize;
     disk.corrupt(&path(1), |bytes| bytes[offset + 100] ^= 1);
     assert!(open_from(&disk.copy(), 5).is_ok());
     let error = open_from(&disk, 6).err().unwrap();
@@ -178,11 +178,11 @@ fn snapshot_proves_the_tail() {
 
 #[test]
 fn missing_segment_is_named() {
-    let whole = written(300);
-    for index in 1..in_use(&whole) {
-        let disk = whole.copy();
+    let intact = written_log(300);
+    for index in 1..segments_in_use(&intact) {
+        let disk = intact.copy();
         disk.remove_unrecorded(&path(index));
-        let error = error(&disk);
+        let error = open_error(&disk);
         match index {
             1 => assert!(matches!(error, OpenError::Gap { from_seq: 0, .. }), "{error}"),
             _ => assert!(
@@ -195,13 +195,16 @@ fn missing_segment_is_named() {
 
 #[test]
 fn successor_of_a_closed_segment_must_exist() {
-    let whole = written(300);
-    let last = in_use(&whole);
-    whole.remove_unrecorded(&path(last + 1));
-    assert!(open_from(&whole.copy(), 0).is_ok(), "a prepared segment may be missing");
+    let intact = written_log(300);
+    let last = segments_in_use(&intact);
+    intact.remove_unrecorded(&path(last + 1));
+    assert!(
+        open_from(&intact.copy(), 0).is_ok(),
+        "a prepared segment may be missing"
+    );
 
-    whole.remove_unrecorded(&path(last));
-    let error = error(&whole);
+    intact.remove_unrecorded(&path(last));
+    let error = open_error(&intact);
     assert!(
         matches!(&error, OpenError::Missing { path: found } if *found == path(last)),
         "{error}"
@@ -210,14 +213,14 @@ fn successor_of_a_closed_segment_must_exist() {
 
 #[test]
 fn swapped_segments_are_rejected() {
-    let disk = written(300);
+    let disk = written_log(300);
     disk.swap(&path(2), &path(3));
-    assert!(matches!(error(&disk), OpenError::Corrupt { .. }));
+    assert!(matches!(open_error(&disk), OpenError::Corrupt { .. }));
 }
 
 #[test]
 fn segment_of_another_log_is_rejected() {
-    let disk = written(300);
+    let disk = written_log(300);
     let other = MemDisk::new();
     let (log, ..) = open(&other);
     write(&log, 2..=310);
@@ -240,11 +243,11 @@ fn older_copy_of_a_segment_is_rejected() {
 
 #[test]
 fn shortened_segments_are_reported() {
-    let whole = written(300);
-    let last = in_use(&whole);
+    let intact = written_log(300);
+    let last = segments_in_use(&intact);
     for index in [1, 2, last] {
         for len in [0, 1, BLOCK - 1, BLOCK, BLOCK + 8, 20_000, SEGMENT_LEN as usize - 1] {
-            let disk = whole.copy();
+            let disk = intact.copy();
             disk.corrupt(&path(index), |bytes| bytes.truncate(len));
             let result = open_from(&disk, 0);
             // A known limit: if the newest segment is shorter than its header, it looks like one that was only
@@ -266,7 +269,7 @@ fn shortened_segments_are_reported() {
 #[test]
 fn only_segment_without_a_header_is_damage() {
     for len in [0, 100, SEGMENT_LEN as usize] {
-        let disk = written(3);
+        let disk = written_log(3);
         disk.remove_unrecorded(&path(2));
         disk.corrupt(&path(1), |bytes| *bytes = vec![0; len]);
         assert_corrupt(&disk, 1);
@@ -276,11 +279,11 @@ fn only_segment_without_a_header_is_damage() {
 #[test]
 fn short_prepared_segment_is_recreated() {
     for len in [0, 5000, SEGMENT_LEN as usize] {
-        let disk = written(5);
+        let disk = written_log(5);
         disk.corrupt(&path(2), |bytes| *bytes = vec![0x77; len]);
         let disk = disk.copy();
-        let (log, _, seen) = open(&disk);
-        assert_eq!(seen, expected(1..=5));
+        let (log, _, records) = open(&disk);
+        assert_eq!(records, expected(1..=5));
         write(&log, 6..=200);
         assert_eq!(replayed(&disk.crash()), expected(1..=200));
     }
@@ -288,9 +291,9 @@ fn short_prepared_segment_is_recreated() {
 
 #[test]
 fn header_lost_before_proven_batches_is_damage() {
-    let disk = written(300);
-    let last = in_use(&disk);
-    assert!(batches(&disk, last).len() > 3);
+    let disk = written_log(300);
+    let last = segments_in_use(&disk);
+    assert!(batch_offsets(&disk, last).len() > 3);
 
     for value in [0, 0xEE] {
         let disk = disk.copy();
@@ -301,7 +304,7 @@ fn header_lost_before_proven_batches_is_damage() {
 
 #[test]
 fn newer_format_is_left_alone() {
-    let disk = written(3);
+    let disk = written_log(3);
     disk.corrupt(&path(1), |bytes| {
         bytes[8] = 2;
         let mut hasher = crc32fast::Hasher::new();
@@ -310,7 +313,7 @@ fn newer_format_is_left_alone() {
         let crc = hasher.finalize();
         bytes[12..16].copy_from_slice(&crc.to_le_bytes());
     });
-    assert!(matches!(error(&disk), OpenError::Version { version: 2, .. }));
+    assert!(matches!(open_error(&disk), OpenError::Version { version: 2, .. }));
 }
 
 #[test]
@@ -321,7 +324,7 @@ fn snapshot_without_a_log_is_an_error() {
 
     let mut import = options();
     import.may_create_after_snapshot = true;
-    let (log, recovered) = block_on(open_unread(disk.clone(), import, 77)).unwrap();
+    let (log, recovered) = block_on(open_without_replay(disk.clone(), import, 77)).unwrap();
     assert!(recovered.created);
     log.append(78, b"first").unwrap();
     block_on(log.sync()).unwrap();
@@ -330,7 +333,7 @@ fn snapshot_without_a_log_is_an_error() {
 
 #[test]
 fn damage_below_the_snapshot_does_not_matter() {
-    let disk = written(400);
+    let disk = written_log(400);
     disk.corrupt(&path(1), |bytes| bytes[5000] ^= 1);
     disk.remove_unrecorded(&path(2));
     assert_eq!(replayed_from(&disk, 390), expected(391..=400));
@@ -338,7 +341,7 @@ fn damage_below_the_snapshot_does_not_matter() {
 
 #[test]
 fn fallback_to_an_older_snapshot_needs_the_log_from_there() {
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open_from(&disk, 390).unwrap();
     // Snapshots at 200 and 390 are kept: the log must reach back to the older.
     block_on(log.purge_before(200)).unwrap();
@@ -347,11 +350,11 @@ fn fallback_to_an_older_snapshot_needs_the_log_from_there() {
 
 #[test]
 fn directory_without_permission_is_named() {
-    let whole = written(3);
+    let intact = written_log(3);
     for call in [Call::CreateDir, Call::List, Call::Map, Call::Open] {
-        let disk = whole.copy();
+        let disk = intact.copy();
         disk.fail(call, 0, 1, io::ErrorKind::PermissionDenied);
-        let error = error(&disk);
+        let error = open_error(&disk);
         assert!(matches!(error, OpenError::Io { .. }), "{error}");
 
         let text = error.to_string();
@@ -363,7 +366,7 @@ fn directory_without_permission_is_named() {
 
 #[test]
 fn io_errors_during_recovery_lose_no_data() {
-    let whole = crashes::torn(100, 101..=110, 3);
+    let intact = crashes::crash_during_sync(100, 101..=110, 3);
     let calls = [
         Call::CreateDir,
         Call::List,
@@ -377,7 +380,7 @@ fn io_errors_during_recovery_lose_no_data() {
 
     for call in calls {
         for skip in 0..6 {
-            let disk = whole.copy();
+            let disk = intact.copy();
             disk.fail(call, skip, 1, io::ErrorKind::Other);
             let _ = open_from(&disk, 0);
             disk.clear_faults();
@@ -392,7 +395,7 @@ fn io_errors_during_recovery_lose_no_data() {
 
 #[test]
 fn record_rejected_by_the_caller_fails_recovery() {
-    let disk = written(5);
+    let disk = written_log(5);
     let visit = |seq, _: &[u8]| {
         if seq == 4 {
             Err("unknown type 99".into())
@@ -410,7 +413,7 @@ fn record_rejected_by_the_caller_fails_recovery() {
 
 #[test]
 fn progress_rises_to_the_total() {
-    let disk = written(300);
+    let disk = written_log(300);
     let mut calls = Vec::new();
     let progress = |done, total| calls.push((done, total));
 
@@ -424,7 +427,7 @@ fn progress_rises_to_the_total() {
 
 #[test]
 fn left_overs_of_a_crash_are_removed_and_other_files_are_not() {
-    let disk = written(5);
+    let disk = written_log(5);
     let dir = PathBuf::from("/log");
     for name in [
         "new.0000000000000009",
@@ -485,7 +488,7 @@ fn storage_reads_no_clock() {
 /// Regression: a cancelled preparation renamed its file after recovery had listed it, and the log did not open.
 #[test]
 fn leftover_file_that_vanishes_is_ignored() {
-    let disk = written(3);
+    let disk = written_log(3);
     let leftover = PathBuf::from("/log").join(segment::new_name(9));
     block_on(disk.open(&leftover, OpenMode::Fresh, options().strategy)).unwrap();
     disk.fail(Call::Remove, 0, 1, io::ErrorKind::NotFound);

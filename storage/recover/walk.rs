@@ -114,7 +114,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             cursor,
             last_write,
             closed: stop.closed,
-            unproven: stop.has_records,
+            needs_proof: stop.has_records,
             torn_end: stop.broken.map(|broken| broken.end),
         })
     }

@@ -20,7 +20,7 @@ fn open(disk: &MemDisk) -> Result<(Register<MemDisk>, Option<Vec<u8>>), Register
 }
 
 /// Opens the register, and returns its value.
-fn stored(disk: &MemDisk) -> Option<Vec<u8>> {
+fn stored_value(disk: &MemDisk) -> Option<Vec<u8>> {
     let (_, value) = open(disk).unwrap();
     value
 }
@@ -31,7 +31,7 @@ fn value(number: u64) -> Vec<u8> {
 }
 
 /// Returns the save number of the value that was found, or 0 for none.
-fn number(found: Option<&[u8]>, upto: u64) -> u64 {
+fn save_number(found: Option<&[u8]>, upto: u64) -> u64 {
     let Some(found) = found else { return 0 };
     (1..=upto)
         .rev()
@@ -45,7 +45,7 @@ fn saved_value_survives_a_crash() {
     let (register, found) = open(&disk).unwrap();
     assert_eq!(found, None);
     assert_eq!(register.value(), None);
-    assert_eq!(stored(&disk.crash()), None);
+    assert_eq!(stored_value(&disk.crash()), None);
 
     for number in 1..=20 {
         block_on(register.save(&value(number))).unwrap();
@@ -56,10 +56,10 @@ fn saved_value_survives_a_crash() {
     }
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&[])).unwrap();
-    assert_eq!(stored(&disk.crash()), Some(vec![]), "an empty value is a value");
+    assert_eq!(stored_value(&disk.crash()), Some(vec![]), "an empty value is a value");
 
     block_on(register.save(&[7; VALUE_LEN_MAX])).unwrap();
-    assert_eq!(stored(&disk.crash()), Some(vec![7; VALUE_LEN_MAX]));
+    assert_eq!(stored_value(&disk.crash()), Some(vec![7; VALUE_LEN_MAX]));
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn every_crash_leaves_the_value_before_or_after() {
         images += 1;
         let case = crash_point(&image);
         let (register, found) = open(&image.disk).unwrap_or_else(|error| panic!("{case}: {error}"));
-        let found = number(found.as_deref(), 4);
+        let found = save_number(found.as_deref(), 4);
         assert!(found >= image.noted, "{case}: {found} after {}", image.noted);
         assert!(found <= image.noted + 1, "{case}: {found} after {}", image.noted);
 
@@ -94,7 +94,7 @@ fn every_crash_leaves_the_value_before_or_after() {
         // slot.
         block_on(register.save(&value(5))).unwrap();
         image.disk.images(|second| {
-            let again = number(stored(&second.disk).as_deref(), 5);
+            let again = save_number(stored_value(&second.disk).as_deref(), 5);
             let was_returned = second.ops > 0 || image.noted > 0;
             let is_earlier_value = !was_returned && again <= found;
             assert!(
@@ -119,7 +119,7 @@ fn unsynced_value_is_synced_before_it_is_returned() {
     // The process was killed. The next one finds its write in the page cache.
     let (_, found) = open(&disk).unwrap();
     assert_eq!(found, Some(value(2)));
-    assert_eq!(stored(&disk.crash()), Some(value(2)));
+    assert_eq!(stored_value(&disk.crash()), Some(value(2)));
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_save_whose_first_write_is_torn_at_any_byte_leaves_the_previous_value() {
                 1 => None,
                 _ => Some(value(number - 1)),
             };
-            assert_eq!(stored(&torn), expected, "{len} bytes of number {number}");
+            assert_eq!(stored_value(&torn), expected, "{len} bytes of number {number}");
         }
     }
 }
@@ -167,7 +167,7 @@ fn damage_to_one_slot_loses_nothing_and_is_repaired() {
             block_on(register.restore_redundancy()).unwrap();
             damaged.corrupt(path, |bytes| bytes[(1 - slot_index) * BLOCK] ^= 1);
             assert_eq!(
-                stored(&damaged),
+                stored_value(&damaged),
                 Some(value(2)),
                 "bit {bit} of slot {slot_index}, and then the other"
             );
@@ -202,7 +202,7 @@ fn slot_at_the_wrong_offset_is_ignored() {
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&value(1))).unwrap();
     disk.corrupt(Path::new(PATH), |bytes| bytes.copy_within(BLOCK.., 0));
-    assert_eq!(stored(&disk), Some(value(1)));
+    assert_eq!(stored_value(&disk), Some(value(1)));
     disk.corrupt(Path::new(PATH), |bytes| bytes[BLOCK] ^= 1);
     assert!(matches!(open(&disk).err().unwrap(), RegisterError::Damaged { .. }));
 }
@@ -243,7 +243,7 @@ fn failed_or_dropped_save_closes_it() {
         assert_eq!(register.value(), Some(value(1)));
 
         for seed in 0..20 {
-            let found = number(stored(&disk.crash_by(seed)).as_deref(), 3);
+            let found = save_number(stored_value(&disk.crash_by(seed)).as_deref(), 3);
             assert!(found == 1 || found == 2, "{found}");
         }
     }
@@ -269,7 +269,7 @@ fn value_found_after_failed_syncs_survives_a_power_failure() {
     let (register, found) = open(&disk).unwrap();
     assert_eq!(found, Some(value(2)), "it is in the page cache");
     block_on(register.restore_redundancy()).unwrap();
-    assert_eq!(stored(&disk.crash()), found);
+    assert_eq!(stored_value(&disk.crash()), found);
 }
 
 /// `check-config` opens the registers of a running server.
@@ -281,7 +281,7 @@ fn opening_an_existing_register_writes_nothing() {
     drop(register);
 
     disk.fail(Call::Write, 0, 1, ErrorKind::Other);
-    assert_eq!(stored(&disk), Some(value(1)));
+    assert_eq!(stored_value(&disk), Some(value(1)));
 }
 
 #[test]
@@ -308,7 +308,7 @@ fn failed_open_can_be_tried_again() {
             assert_eq!(found, None);
 
             block_on(register.save(&value(1))).unwrap();
-            assert_eq!(stored(&disk.crash()), Some(value(1)), "{call:?} {skip}");
+            assert_eq!(stored_value(&disk.crash()), Some(value(1)), "{call:?} {skip}");
         }
     }
 }

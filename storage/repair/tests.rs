@@ -8,7 +8,7 @@ use super::*;
 use crate::log::tests::{crash_point, expected, open, open_from, options, path, replayed_from, write};
 use crate::mem::MemDisk;
 
-fn written(count: u64) -> MemDisk {
+fn written_log(count: u64) -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=count);
@@ -26,8 +26,8 @@ fn repaired(disk: &MemDisk, from_seq: u64) -> (Repaired, u64) {
     }
 
     let disk = disk.crash();
-    let (log, recovered, seen) = open_from(&disk, from_seq).unwrap();
-    assert_eq!(seen, expected(from_seq + 1..=recovered.last_seq));
+    let (log, recovered, records) = open_from(&disk, from_seq).unwrap();
+    assert_eq!(records, expected(from_seq + 1..=recovered.last_seq));
     assert_eq!(recovered.last_seq, report.last_seq);
 
     write(&log, recovered.last_seq + 1..=recovered.last_seq + 200);
@@ -40,7 +40,7 @@ fn repaired(disk: &MemDisk, from_seq: u64) -> (Repaired, u64) {
 
 #[test]
 fn undamaged_log_is_left_unchanged() {
-    let disk = written(10);
+    let disk = written_log(10);
     let before = disk.recorded();
     assert!(matches!(
         block_on(repair(&disk, &options(), 0)),
@@ -51,7 +51,7 @@ fn undamaged_log_is_left_unchanged() {
 
 #[test]
 fn damage_in_the_last_segment_is_truncated_and_saved() {
-    let disk = written(10);
+    let disk = written_log(10);
     let whole = disk.bytes(&path(1)).unwrap();
     disk.corrupt(&path(1), |bytes| bytes[6000] ^= 1);
 
@@ -68,7 +68,7 @@ fn damage_in_the_last_segment_is_truncated_and_saved() {
 
 #[test]
 fn damage_in_an_older_segment_sets_the_later_ones_aside() {
-    let disk = written(400);
+    let disk = written_log(400);
     disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
     let (report, last_seq) = repaired(&disk, 0);
     assert!((100..300).contains(&last_seq), "{last_seq}");
@@ -77,7 +77,7 @@ fn damage_in_an_older_segment_sets_the_later_ones_aside() {
 
 #[test]
 fn missing_segment_ends_the_log_before_it() {
-    let disk = written(400);
+    let disk = written_log(400);
     disk.remove_unrecorded(&path(2));
     let (_, last_seq) = repaired(&disk, 0);
     assert!((50..200).contains(&last_seq), "{last_seq}");
@@ -86,7 +86,7 @@ fn missing_segment_ends_the_log_before_it() {
 #[test]
 fn segment_with_a_lost_header_is_set_aside() {
     for index in [1, 2] {
-        let disk = written(400);
+        let disk = written_log(400);
         disk.corrupt(&path(index), |bytes| bytes[20] ^= 1);
         let (_, last_seq) = repaired(&disk, 0);
         assert_eq!(last_seq == 0, index == 1);
@@ -95,7 +95,7 @@ fn segment_with_a_lost_header_is_set_aside() {
 
 #[test]
 fn log_that_ends_before_the_snapshot_is_recreated_after_it() {
-    let disk = written(10);
+    let disk = written_log(10);
     let (report, last_seq) = repaired(&disk, 10_000);
     assert_eq!(last_seq, 10_000);
     assert!(matches!(report.damage, OpenError::Corrupt { .. }));
@@ -116,7 +116,7 @@ fn missing_log_is_not_repaired_by_guessing() {
 
 #[test]
 fn interrupted_repair_is_still_damaged_or_done() {
-    let disk = written(400);
+    let disk = written_log(400);
     disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
     let disk = disk.copy();
     let report = block_on(repair(&disk, &options(), 0)).unwrap();
@@ -125,8 +125,8 @@ fn interrupted_repair_is_still_damaged_or_done() {
     disk.images(|image| {
         images += 1;
         match open_from(&image.disk, 0) {
-            Ok((_, recovered, seen)) => {
-                assert_eq!(seen, expected(1..=recovered.last_seq));
+            Ok((_, recovered, records)) => {
+                assert_eq!(records, expected(1..=recovered.last_seq));
                 assert_eq!(recovered.last_seq, report.last_seq);
             }
             Err(_) => {
@@ -141,7 +141,7 @@ fn interrupted_repair_is_still_damaged_or_done() {
 
 #[test]
 fn removed_data_survives_a_power_failure_at_any_point() {
-    let disk = written(400);
+    let disk = written_log(400);
     disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
     let disk = disk.copy();
     // The samples lie after the damage, and include several record headers so that they are unique.
@@ -178,7 +178,7 @@ fn removed_data_survives_a_power_failure_at_any_point() {
 
 #[test]
 fn second_repair_keeps_the_files_saved_by_the_first() {
-    let disk = written(10);
+    let disk = written_log(10);
     let mut kept: Vec<(PathBuf, Vec<u8>)> = Vec::new();
     let mut damaged_paths = HashSet::new();
     for _ in 0..3 {

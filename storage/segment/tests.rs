@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn head() -> Header {
+fn sample_header() -> Header {
     Header {
         segment_id: SegmentId { salt: 3, index: 0xAB },
         segment_len: 65536,
@@ -16,14 +16,14 @@ fn head() -> Header {
 #[test]
 fn header_survives_a_round_trip() {
     let mut block = vec![0xFF; BLOCK];
-    head().encode(&mut block);
-    assert_eq!(header(&block), HeaderStatus::Header(head()));
+    sample_header().encode(&mut block);
+    assert_eq!(header(&block), HeaderStatus::Header(sample_header()));
 }
 
 #[test]
 fn every_bit_flip_in_a_header_is_detected() {
     let mut block = vec![0; BLOCK];
-    head().encode(&mut block);
+    sample_header().encode(&mut block);
     for bit in 0..8 * HEADER_LEN {
         block[bit / 8] ^= 1 << (bit % 8);
         assert_eq!(header(&block), HeaderStatus::Damaged, "bit {bit}");
@@ -39,7 +39,7 @@ fn empty_damaged_and_newer_headers_are_distinguished() {
     assert_eq!(header(&[1; BLOCK]), HeaderStatus::Damaged);
 
     let mut newer = vec![0; BLOCK];
-    head().encode(&mut newer);
+    sample_header().encode(&mut newer);
     newer[8..12].copy_from_slice(&9u32.to_le_bytes());
     let crc = header_crc(&newer);
     newer[12..16].copy_from_slice(&crc.to_le_bytes());
@@ -69,20 +69,20 @@ fn names_are_read_exactly_as_they_are_written() {
 /// Returns a segment with three batches of one record each, and the cursors before the first batch and after each one.
 fn image() -> (Vec<u8>, Vec<Cursor>) {
     let mut bytes = vec![0; 65536];
-    head().encode(&mut bytes);
-    let mut cursors = vec![Cursor::start(&head())];
+    sample_header().encode(&mut bytes);
+    let mut cursors = vec![Cursor::start(&sample_header())];
     for seq in 100..103 {
         let Cursor { offset, chain, .. } = *cursors.last().unwrap();
         let begin = offset as usize + BATCH_HEADER_LEN;
         let end = begin + record::record_len(10);
         let end_chain = record::encode_record(chain, seq, &[b"0123456789"], &mut bytes[begin..end]);
         let durable = Position {
-            index: head().segment_id.index,
+            index: sample_header().segment_id.index,
             offset,
         };
         let len = (end - begin) as u32;
         let batch = Batch {
-            segment_id: head().segment_id,
+            segment_id: sample_header().segment_id,
             durable,
             len,
             count: 1,
@@ -104,12 +104,15 @@ fn image() -> (Vec<u8>, Vec<Cursor>) {
 fn walk_stops_where_nothing_was_written() {
     let (bytes, cursors) = image();
     for pair in cursors.windows(2) {
-        let Next::Batch { after, .. } = next(head().segment_id, &bytes, &pair[0], None) else {
+        let Next::Batch { after, .. } = next(sample_header().segment_id, &bytes, &pair[0], None) else {
             panic!("a batch")
         };
         assert_eq!(after, pair[1]);
     }
-    assert_eq!(next(head().segment_id, &bytes, &cursors[3], None), Next::Nothing);
+    assert_eq!(
+        next(sample_header().segment_id, &bytes, &cursors[3], None),
+        Next::Nothing
+    );
 }
 
 #[test]
@@ -117,18 +120,18 @@ fn walk_rejects_batches_of_another_log_segment_or_chain() {
     let (bytes, cursors) = image();
     let other_log = SegmentId {
         salt: 4,
-        ..head().segment_id
+        ..sample_header().segment_id
     };
     let other_segment = SegmentId {
         index: 0xAC,
-        ..head().segment_id
+        ..sample_header().segment_id
     };
     assert_eq!(next(other_log, &bytes, &cursors[0], None), Next::Nothing);
     assert_eq!(next(other_segment, &bytes, &cursors[0], None), Next::Nothing);
 
     let other_chain = Cursor { chain: 9, ..cursors[0] };
     assert!(matches!(
-        next(head().segment_id, &bytes, &other_chain, None),
+        next(sample_header().segment_id, &bytes, &other_chain, None),
         Next::Broken { .. }
     ));
 }
@@ -138,7 +141,7 @@ fn proof_of_loss_is_found_for_every_batch_but_the_last() {
     let (bytes, cursors) = image();
     let proof = |batch: usize, salt| {
         let damage = Position {
-            index: head().segment_id.index,
+            index: sample_header().segment_id.index,
             offset: cursors[batch].offset,
         };
         proof_of_loss(&bytes, salt, damage).map(|proof| proof.offset)
@@ -152,7 +155,7 @@ fn proof_of_loss_is_found_for_every_batch_but_the_last() {
 
 #[test]
 fn proof_of_loss_is_found_at_any_offset_among_zeros() {
-    let segment_id = head().segment_id;
+    let segment_id = sample_header().segment_id;
     let damage = Position {
         index: segment_id.index,
         offset: 8,

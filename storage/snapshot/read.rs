@@ -32,7 +32,7 @@ pub struct SnapshotReader<M> {
 /// Verifies the chunks of a snapshot in order. The caller provides their bytes, so it need not have the whole file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChunkScan {
-    frame: Frame,
+    layout: Layout,
     /// The number of the next chunk.
     chunk: u32,
     /// The CRC of the previous chunk, or of the header.
@@ -43,7 +43,7 @@ pub(crate) struct ChunkScan {
 
 /// The fields of the header, trailer and footer, verified against their CRCs and against each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Frame {
+struct Layout {
     seq: u64,
     header_crc: u32,
     chain: u32,
@@ -107,13 +107,13 @@ impl<M: DiskMap> SnapshotReader<M> {
 
     /// Returns the metadata that the writer attached.
     pub fn metadata(&self) -> &[u8] {
-        let at = self.scan.frame.trailer_at + TRAILER_HEADER_LEN;
-        &self.bytes[at..at + self.scan.frame.metadata_len]
+        let at = self.scan.layout.trailer_at + TRAILER_HEADER_LEN;
+        &self.bytes[at..at + self.scan.layout.metadata_len]
     }
 
     /// Returns the total number of bytes that [`next_chunk`](SnapshotReader::next_chunk) yields.
     pub fn payload_len(&self) -> u64 {
-        self.scan.frame.payload_len
+        self.scan.layout.payload_len
     }
 
     /// Returns the number of payload bytes read so far.
@@ -152,11 +152,11 @@ impl ChunkScan {
     /// Verifies the header, trailer and footer of a file of `len` bytes. `head` holds at least its first block and
     /// `tail` at least its last [`TAIL_LEN_MAX`] bytes, or all of a shorter file.
     pub fn new(head: &[u8], tail: &[u8], len: usize) -> Result<ChunkScan, DamageAt> {
-        let frame = frame(head, tail, len)?;
+        let layout = read_layout(head, tail, len)?;
         Ok(ChunkScan {
-            frame,
+            layout,
             chunk: 0,
-            chain: frame.header_crc,
+            chain: layout.header_crc,
             payload_read: 0,
             finished: false,
         })
@@ -164,7 +164,7 @@ impl ChunkScan {
 
     /// Returns the seq in the header.
     pub fn seq(&self) -> u64 {
-        self.frame.seq
+        self.layout.seq
     }
 
     /// Returns where the next chunk is stored in the file, or `None` after the last.
@@ -172,7 +172,7 @@ impl ChunkScan {
         if self.finished {
             return None;
         }
-        let end = self.frame.trailer_at.min(self.next_at().saturating_add(CHUNK_LEN));
+        let end = self.layout.trailer_at.min(self.next_at().saturating_add(CHUNK_LEN));
         Some(self.next_at().min(end)..end)
     }
 
@@ -198,10 +198,10 @@ impl ChunkScan {
         let payload_read = self.payload_read + len as u64;
         if finished {
             let end = block_up((at + CHUNK_HEADER_LEN + len) as u64) as usize;
-            let matches_trailer = end == self.frame.trailer_at
-                && u64::from(number) + 1 == self.frame.chunks
-                && payload_read == self.frame.payload_len
-                && crc == self.frame.chain
+            let matches_trailer = end == self.layout.trailer_at
+                && u64::from(number) + 1 == self.layout.chunks
+                && payload_read == self.layout.payload_len
+                && crc == self.layout.chain
                 && padding.iter().all(|&byte| byte == 0);
             if !matches_trailer {
                 return Err(damage_at(at, "the chunks do not match the trailer"));
@@ -211,7 +211,7 @@ impl ChunkScan {
         }
 
         *self = ChunkScan {
-            frame: self.frame,
+            layout: self.layout,
             chunk: self.chunk + 1,
             chain: crc,
             payload_read,
@@ -237,8 +237,8 @@ fn check_readable(map: &impl DiskMap, path: &Path) -> Result<(), SnapshotError> 
 }
 
 /// Reads header, footer and trailer. No length is used before it is checked against the file's.
-fn frame(head: &[u8], tail: &[u8], len: usize) -> Result<Frame, DamageAt> {
-    let (seq, header_crc) = header(head)?;
+fn read_layout(head: &[u8], tail: &[u8], len: usize) -> Result<Layout, DamageAt> {
+    let (seq, header_crc) = read_header(head)?;
     if len < 2 * BLOCK {
         return Err(damage_at(len, "the file is too short"));
     }
@@ -269,7 +269,7 @@ fn frame(head: &[u8], tail: &[u8], len: usize) -> Result<Frame, DamageAt> {
         return Err(damage_at(trailer_at, "the trailer's checksum is wrong"));
     }
 
-    Ok(Frame {
+    Ok(Layout {
         seq,
         header_crc,
         chain: u32_at(fields, 12),
@@ -281,7 +281,7 @@ fn frame(head: &[u8], tail: &[u8], len: usize) -> Result<Frame, DamageAt> {
 }
 
 /// Verifies the header in the first block, and returns its seq and its CRC.
-fn header(bytes: &[u8]) -> Result<(u64, u32), DamageAt> {
+fn read_header(bytes: &[u8]) -> Result<(u64, u32), DamageAt> {
     let header = bytes
         .get(..BLOCK)
         .ok_or(damage_at(bytes.len(), "the file is too short"))?;

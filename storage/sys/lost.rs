@@ -23,7 +23,7 @@ use std::sync::{Once, OnceLock};
 const MAPS_MAX: usize = 1 << 16;
 
 /// No page is lost.
-const NONE: usize = usize::MAX;
+const NO_PAGE_LOST: usize = usize::MAX;
 
 static TABLE: [MapEntry; MAPS_MAX] = [const { MapEntry::free() }; MAPS_MAX];
 
@@ -34,7 +34,7 @@ struct MapEntry {
     start: AtomicUsize,
     /// The address after its last byte, or 0 while the map is not registered.
     end: AtomicUsize,
-    /// Offset of the first page that is lost, or `NONE`.
+    /// Offset of the first page that is lost, or `NO_PAGE_LOST`.
     lost: AtomicUsize,
 }
 
@@ -101,7 +101,7 @@ impl MapRegistration {
 
         for entry in &TABLE {
             if entry.try_claim(start) {
-                entry.lost.store(NONE, Ordering::Relaxed);
+                entry.lost.store(NO_PAGE_LOST, Ordering::Relaxed);
                 entry.end.store(end, Ordering::Release);
                 return Ok(MapRegistration(entry));
             }
@@ -115,7 +115,7 @@ impl MapRegistration {
         // Earlier reads must not be reordered after the load. This is free on x86.
         fence(Ordering::Acquire);
         let lost = self.0.lost.load(Ordering::Relaxed);
-        (lost != NONE).then_some(lost as u64)
+        (lost != NO_PAGE_LOST).then_some(lost as u64)
     }
 }
 
@@ -153,7 +153,7 @@ fn install_handler() {
         // - The previous action is stored before the handler can run.
         unsafe {
             let mut action: libc::sigaction = std::mem::zeroed();
-            let known = libc::sigaction(libc::SIGBUS, ptr::null(), &raw mut action);
+            let query_status = libc::sigaction(libc::SIGBUS, ptr::null(), &raw mut action);
             HANDLER_CONTEXT.get_or_init(|| HandlerContext {
                 action,
                 page_len: page_len(),
@@ -162,8 +162,12 @@ fn install_handler() {
             let mut ours: libc::sigaction = std::mem::zeroed();
             ours.sa_sigaction = handler as usize;
             ours.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
-            let taken = libc::sigaction(libc::SIGBUS, &raw const ours, ptr::null_mut());
-            assert_eq!((known, taken), (0, 0), "every process may handle SIGBUS");
+            let install_status = libc::sigaction(libc::SIGBUS, &raw const ours, ptr::null_mut());
+            assert_eq!(
+                (query_status, install_status),
+                (0, 0),
+                "every process may handle SIGBUS"
+            );
         }
     });
 }

@@ -52,13 +52,13 @@ impl Drop for Mapping {
 impl ReadMap {
     /// Maps the file, and advises the kernel that it will be read sequentially.
     pub fn open(path: &Path) -> io::Result<ReadMap> {
-        let read = ReadMap::of(&File::open(path)?)?;
-        if let Some(map) = &read.map.map
+        let read_map = ReadMap::of(&File::open(path)?)?;
+        if let Some(map) = &read_map.map.map
             && !map.is_empty()
         {
             map.advise(Advice::Sequential)?;
         }
-        Ok(read)
+        Ok(read_map)
     }
 
     /// Makes dropping this map leave the unmapping to another thread.
@@ -93,11 +93,11 @@ impl ReadMap {
         let mut file = memory()?;
         let empty_file = memory()?;
         file.write_all(bytes)?;
-        let read = ReadMap::of(&file)?;
+        let read_map = ReadMap::of(&file)?;
 
         let page_len = page_len();
         for &at in losses {
-            let page = read[at - at % page_len..].as_ptr().cast_mut().cast();
+            let page = read_map[at - at % page_len..].as_ptr().cast_mut().cast();
             // SAFETY:
             // - The address is in bounds: the slice above starts at a page boundary inside the map.
             // - The page is unused: no other code has seen the map yet.
@@ -111,7 +111,7 @@ impl ReadMap {
                 return Err(io::Error::last_os_error());
             }
         }
-        Ok(read)
+        Ok(read_map)
     }
 }
 
@@ -197,7 +197,7 @@ mod tests {
         path
     }
 
-    fn cut(path: &Path, pages: usize) {
+    fn truncate_to_pages(path: &Path, pages: usize) {
         let file = OpenOptions::new().write(true).open(path).unwrap();
         file.set_len((pages * page_len()) as u64).unwrap();
     }
@@ -209,7 +209,7 @@ mod tests {
         let path = file(&dir);
         let map = ReadMap::open(&path).unwrap();
         let other = ReadMap::open(&path).unwrap();
-        cut(&path, 3);
+        truncate_to_pages(&path, 3);
         assert_eq!(map[3 * page_len - 1], 3);
         assert_eq!(map.lost(), None, "a lost page is reported only after an access");
         assert_eq!(map[6 * page_len + 5], 0);
@@ -298,7 +298,7 @@ mod tests {
         let page_len = page_len();
         let path = file(&dir);
         let mut map = WriteMap::open(&path).unwrap();
-        cut(&path, 2);
+        truncate_to_pages(&path, 2);
         map[0] = 7;
         map.check().unwrap();
         map[2 * page_len] = 7;
@@ -320,14 +320,14 @@ mod tests {
             let watched = ReadMap::open(&path).unwrap();
             // SAFETY: no other process knows the file, and the access after its truncation is the subject of this test.
             let other = unsafe { Mmap::map(&File::open(&path).unwrap()).unwrap() };
-            cut(&path, 1);
+            truncate_to_pages(&path, 1);
 
             // Avoid leaving a core file.
-            let none = rustix::process::Rlimit {
+            let no_core_file = rustix::process::Rlimit {
                 current: Some(0),
                 maximum: Some(0),
             };
-            rustix::process::setrlimit(rustix::process::Resource::Core, none).unwrap();
+            rustix::process::setrlimit(rustix::process::Resource::Core, no_core_file).unwrap();
             assert_eq!(watched.last(), Some(&0));
             std::process::exit(i32::from(*other.last().unwrap()));
         }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::task::Context;
 use std::time::Instant;
 
-use super::{Current, EventLoop, TASKS_PER_POLL_MAX};
+use super::{CurrentGuard, EventLoop, TASKS_PER_POLL_MAX};
 
 /// The main future of an executor.
 pub type MainFuture = Pin<Box<dyn Future<Output = ()>>>;
@@ -44,7 +44,7 @@ impl SimulatedExecutor {
     /// Fires the timers that are due, and runs the tasks that a real loop would run before it polls again.
     pub fn step(&mut self) {
         let Some(main) = &mut self.main else { return };
-        let _current = Current::enter(&self.event_loop);
+        let _current = CurrentGuard::enter(&self.event_loop);
         let scheduler = &self.event_loop.scheduler;
         self.event_loop.timers.fire(crate::now());
         scheduler.collect_tasks();
@@ -62,7 +62,7 @@ impl SimulatedExecutor {
 
 impl Drop for SimulatedExecutor {
     fn drop(&mut self) {
-        let _current = Current::enter(&self.event_loop);
+        let _current = CurrentGuard::enter(&self.event_loop);
         self.main = None;
         self.event_loop.scheduler.drop_tasks();
     }

@@ -61,17 +61,17 @@ enum Operation {
 
 /// Checks that io_uring is allowed, and has the operations of Linux 5.8.
 pub(crate) fn probe() -> io::Result<()> {
-    let ring = IoUring::new(1).map_err(explain)?;
+    let ring = IoUring::new(1).map_err(with_likely_cause)?;
     let mut probe = Probe::new();
     match ring.submitter().register_probe(&mut probe) {
         Ok(()) if probe.is_supported(opcode::Tee::CODE) => Ok(()),
-        Err(error) if error.kind() != io::ErrorKind::InvalidInput => Err(explain(error)),
+        Err(error) if error.kind() != io::ErrorKind::InvalidInput => Err(with_likely_cause(error)),
         _ => Err(io::Error::other("it needs Linux 5.8 or later")),
     }
 }
 
 /// Adds the usual cause to an error from setting up a ring.
-fn explain(error: io::Error) -> io::Error {
+fn with_likely_cause(error: io::Error) -> io::Error {
     let cause = match Errno::from_io_error(&error) {
         Some(Errno::PERM | Errno::ACCESS | Errno::NOSYS) => {
             "io_uring is blocked by a seccomp filter, a security module or kernel.io_uring_disabled, or the \
@@ -91,10 +91,10 @@ impl Ring {
         builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
         let ring = builder.build(SUBMISSIONS_MAX).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidInput => io::Error::other("it needs Linux 6.1 or later"),
-            _ => explain(error),
+            _ => with_likely_cause(error),
         })?;
         // A filter may allow io_uring_setup, but not io_uring_enter.
-        ring.submit().map_err(explain)?;
+        ring.submit().map_err(with_likely_cause)?;
         Ok(Ring {
             ring,
             operations: Slab::new(),
@@ -330,7 +330,7 @@ mod tests {
     /// between, the flag stayed set, and `poll` spun without returning to the tasks that it had woken.
     #[test]
     fn a_poll_returns_although_the_flag_for_deferred_work_is_stale() {
-        crate::tests::watched(|| {
+        crate::tests::fail_on_hang(|| {
             let mut ring = Ring::new().unwrap();
             let mut params = io_uring_params::default();
             // SAFETY:

@@ -10,20 +10,27 @@ use futures_channel::{mpsc, oneshot};
 use futures_lite::{StreamExt, future};
 use proptest::prelude::*;
 
-use super::{any_driver, cases, executor, on_each_driver, on_event_loop, run_on, watched};
+use super::{any_driver, cases, executor, fail_on_hang, on_each_driver, on_event_loop, run_on};
 use crate::{Driver, sleep, spawn, yield_now};
 
 /// What happens to a task's handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Disposal {
     Awaited,
     Detached,
     Dropped,
     Cancelled,
 }
 
-fn any_fate() -> impl Strategy<Value = Fate> {
-    prop::sample::select(&[Fate::Awaited, Fate::Detached, Fate::Dropped, Fate::Cancelled][..])
+fn any_disposal() -> impl Strategy<Value = Disposal> {
+    prop::sample::select(
+        &[
+            Disposal::Awaited,
+            Disposal::Detached,
+            Disposal::Dropped,
+            Disposal::Cancelled,
+        ][..],
+    )
 }
 
 fn busy_wait(time_us: u64) {
@@ -48,7 +55,7 @@ proptest! {
         let (to_left, left) = mpsc::unbounded();
         let (to_right, right) = mpsc::unbounded();
         to_left.unbounded_send(()).unwrap();
-        let play = move |driver, mut inbox: mpsc::UnboundedReceiver<()>, other: mpsc::UnboundedSender<()>| {
+        let start_side = move |driver, mut inbox: mpsc::UnboundedReceiver<()>, other: mpsc::UnboundedSender<()>| {
             let pauses_us = pauses_us.clone();
             let turns = async move {
                 for pause_us in pauses_us {
@@ -63,24 +70,24 @@ proptest! {
             })
         };
 
-        watched(move || {
-            let left_thread = play(drivers[0], left, to_right);
-            let right_thread = play(drivers[1], right, to_left);
+        fail_on_hang(move || {
+            let left_thread = start_side(drivers[0], left, to_right);
+            let right_thread = start_side(drivers[1], right, to_left);
             left_thread.join().unwrap();
             right_thread.join().unwrap();
         });
     }
 
-    /// Each task yields some number of times, and then waits for a signal. Its fate is decided before the signal.
+    /// Each task yields some number of times, and then waits for a signal. Its handle is disposed of before the signal.
     #[test]
     fn a_task_completes_unless_it_is_cancelled_and_is_always_dropped(
         driver in any_driver(),
-        tasks in prop::collection::vec((0..4_usize, any_fate()), 0..30),
+        tasks in prop::collection::vec((0..4_usize, any_disposal()), 0..30),
         yields_before in 0..4_usize,
     ) {
         run_on(driver, async move || {
             let completed = Rc::new(Cell::new(0));
-            let start = |&(yields, fate): &(usize, Fate)| {
+            let start = |&(yields, disposal): &(usize, Disposal)| {
                 let (signal, signalled) = oneshot::channel::<()>();
                 let completed = Rc::clone(&completed);
                 let task = spawn(async move {
@@ -88,10 +95,10 @@ proptest! {
                         yield_now().await;
                     }
                     signalled.await.unwrap();
-                    assert!(matches!(fate, Fate::Awaited | Fate::Detached));
+                    assert!(matches!(disposal, Disposal::Awaited | Disposal::Detached));
                     completed.set(completed.get() + 1);
                 });
-                (task, fate, signal)
+                (task, disposal, signal)
             };
 
             let started: Vec<_> = tasks.iter().map(start).collect();
@@ -99,13 +106,13 @@ proptest! {
                 yield_now().await;
             }
 
-            for (task, fate, signal) in started {
+            for (task, disposal, signal) in started {
                 let mut awaited = None;
-                match fate {
-                    Fate::Awaited => awaited = Some(task),
-                    Fate::Detached => task.detach(),
-                    Fate::Dropped => drop(task),
-                    Fate::Cancelled => {
+                match disposal {
+                    Disposal::Awaited => awaited = Some(task),
+                    Disposal::Detached => task.detach(),
+                    Disposal::Dropped => drop(task),
+                    Disposal::Cancelled => {
                         assert!(task.cancel().await.is_none());
                         assert!(signal.is_canceled());
                     }
@@ -119,7 +126,7 @@ proptest! {
             while Rc::strong_count(&completed) > 1 {
                 yield_now().await;
             }
-            let survivors = tasks.iter().filter(|(_, fate)| matches!(fate, Fate::Awaited | Fate::Detached));
+            let survivors = tasks.iter().filter(|(_, disposal)| matches!(disposal, Disposal::Awaited | Disposal::Detached));
             assert_eq!(completed.get(), survivors.count());
         });
     }
@@ -164,7 +171,7 @@ fn a_task_that_always_wakes_itself_does_not_starve_timers() {
 #[test]
 fn remaining_tasks_are_dropped_even_while_another_thread_wakes_them() {
     for driver in [Driver::Uring, Driver::Epoll].repeat(50) {
-        watched(move || {
+        fail_on_hang(move || {
             let held = Rc::new(());
             let start = Barrier::new(2);
             let (signals, signalled): (Vec<_>, Vec<_>) = (0..100).map(|_| oneshot::channel::<()>()).unzip();

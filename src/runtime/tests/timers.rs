@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 use proptest::prelude::*;
 
-use super::{any_driver, cases, executor, on_each_driver, run_on, watched};
+use super::{any_driver, cases, executor, fail_on_hang, on_each_driver, run_on};
 use crate::event_loop::EventLoop;
 use crate::{Driver, glommio_driver, sleep, sleep_until, spawn, timeout, yield_now};
 
@@ -161,7 +161,7 @@ fn descending_deadlines_need_few_of_glommios_timers_and_all_fire() {
 
 #[test]
 fn a_timer_that_an_earlier_executor_left_does_not_stop_the_next_ones() {
-    watched(|| {
+    fail_on_hang(|| {
         for driver in Driver::ALL {
             executor(driver, 0).run(async { spawn(sleep(Duration::from_millis(1))).detach() });
             executor(driver, 0).run(sleep(Duration::from_millis(2)));

@@ -14,16 +14,16 @@ use std::{ptr, slice};
 /// An opaque pointer from the library, or null.
 type Handle = *mut c_void;
 
-const INDEFINITE: u32 = u32::MAX;
+const GSS_C_INDEFINITE: u32 = u32::MAX;
 const GSS_C_INITIATE: c_int = 1;
 const GSS_C_ACCEPT: c_int = 2;
-/// `GSS_C_INTEG_FLAG`: the context must be able to sign messages.
-const INTEGRITY: u32 = 32;
+/// The context must be able to sign messages.
+const GSS_C_INTEG_FLAG: u32 = 32;
 /// `GSS_KRB5_NT_PRINCIPAL_NAME`: the name type of a Kerberos principal.
-const PRINCIPAL: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
+const PRINCIPAL_NAME_TYPE: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
 /// The bits of a major status that indicate an error.
-const ERRORS: u32 = 0xffff_0000;
-const CONTINUE_NEEDED: u32 = 1;
+const ERROR_MASK: u32 = 0xffff_0000;
+const GSS_S_CONTINUE_NEEDED: u32 = 1;
 /// The status types for `gss_display_status`: a major (GSS-API) code or a minor (mechanism) code.
 const GSS_C_GSS_CODE: c_int = 1;
 const GSS_C_MECH_CODE: c_int = 2;
@@ -126,7 +126,7 @@ pub struct GssError(pub String);
 
 impl Functions {
     /// Copies the contents of a buffer that the library allocated, and releases the buffer.
-    fn take(&self, mut buffer: Buffer) -> Vec<u8> {
+    fn take_buffer(&self, mut buffer: Buffer) -> Vec<u8> {
         let bytes = if buffer.value.is_null() || buffer.len == 0 {
             Vec::new()
         } else {
@@ -140,15 +140,15 @@ impl Functions {
 
     /// Turns the two status codes of a call into a result.
     fn check(&self, major: u32, minor: u32) -> Result<(), GssError> {
-        if major & ERRORS == 0 {
+        if major & ERROR_MASK == 0 {
             return Ok(());
         }
         let explain = |code, code_type| {
-            let mut buffer = empty();
+            let mut buffer = empty_buffer();
             let mut more = 0;
             // SAFETY: all pointers refer to locals, and a null mechanism selects the default one.
             unsafe { (self.display_status)(&mut 0, code, code_type, ptr::null_mut(), &mut more, &mut buffer) };
-            String::from_utf8_lossy(&self.take(buffer)).into_owned()
+            String::from_utf8_lossy(&self.take_buffer(buffer)).into_owned()
         };
         // The major code says little about the cause, so prefer the minor code.
         let text = if minor == 0 {
@@ -160,7 +160,7 @@ impl Functions {
     }
 }
 
-fn empty() -> Buffer {
+fn empty_buffer() -> Buffer {
     Buffer {
         len: 0,
         value: ptr::null_mut(),
@@ -182,8 +182,8 @@ impl Name {
     fn of(principal: &str) -> Result<Name, GssError> {
         let library = library()?;
         let kind = Oid {
-            len: PRINCIPAL.len() as u32,
-            elements: PRINCIPAL.as_ptr(),
+            len: PRINCIPAL_NAME_TYPE.len() as u32,
+            elements: PRINCIPAL_NAME_TYPE.as_ptr(),
         };
         let mut minor = 0;
         let mut name = ptr::null_mut();
@@ -258,17 +258,17 @@ impl Credentials {
         // mechanism set and the optional outputs may be null.
         let major = unsafe {
             let mechanisms = ptr::null_mut();
-            let held = ptr::null_mut();
+            let actual_mechanisms = ptr::null_mut();
             let time = ptr::null_mut();
             (library.acquire_cred_from)(
                 &mut minor,
                 name,
-                INDEFINITE,
+                GSS_C_INDEFINITE,
                 mechanisms,
                 usage,
                 store,
                 &mut credentials,
-                held,
+                actual_mechanisms,
                 time,
             )
         };
@@ -316,14 +316,14 @@ impl Context {
         let library = library()?;
         let server = Name::of(server)?;
         let mut minor = 0;
-        let mut token = empty();
+        let mut token = empty_buffer();
         // SAFETY: `handle` is null or the value from the previous call, and the credentials and the name outlive the
         // call. A null argument selects the default or omits an output.
         let major = unsafe {
             let mechanism = ptr::null();
             let time = 0;
             let bindings = ptr::null_mut();
-            let used = ptr::null_mut();
+            let actual_mechanism = ptr::null_mut();
             let flags = ptr::null_mut();
             let lifetime = ptr::null_mut();
             (library.init_sec_context)(
@@ -332,17 +332,17 @@ impl Context {
                 &mut self.handle,
                 server.0,
                 mechanism,
-                INTEGRITY,
+                GSS_C_INTEG_FLAG,
                 time,
                 bindings,
                 ptr::null(),
-                used,
+                actual_mechanism,
                 &mut token,
                 flags,
                 lifetime,
             )
         };
-        let token = library.take(token);
+        let token = library.take_buffer(token);
         library.check(major, minor).map(|()| token)
     }
 
@@ -354,7 +354,7 @@ impl Context {
         let library = library()?;
         let mut minor = 0;
         let mut peer = ptr::null_mut();
-        let mut answer = empty();
+        let mut output_token = empty_buffer();
         // SAFETY: `handle` is null or the value from the previous call, and `credentials` outlives the call. The null
         // arguments are optional.
         let major = unsafe {
@@ -371,29 +371,29 @@ impl Context {
                 bindings,
                 &mut peer,
                 mechanism,
-                &mut answer,
+                &mut output_token,
                 flags,
                 time,
                 delegated,
             )
         };
 
-        let answer = library.take(answer);
+        let output_token = library.take_buffer(output_token);
         let accepted = library.check(major, minor);
         if !peer.is_null() {
-            let mut name = empty();
+            let mut name = empty_buffer();
             // SAFETY: the library has just returned this name, and we must release it.
             let major = unsafe {
                 let major = (library.display_name)(&mut minor, peer, &mut name, ptr::null_mut());
                 (library.release_name)(&mut 0, &mut peer);
                 major
             };
-            let name = library.take(name);
+            let name = library.take_buffer(name);
             library.check(major, minor)?;
             self.peer = String::from_utf8(name).ok();
         }
         accepted?;
-        Ok((answer, major & CONTINUE_NEEDED == 0))
+        Ok((output_token, major & GSS_S_CONTINUE_NEEDED == 0))
     }
 
     /// Returns the client's principal, as `name[/host]@REALM`.
@@ -434,9 +434,9 @@ impl Context {
         }
         let library = library()?;
         let mut minor = 0;
-        let mut output = empty();
+        let mut output = empty_buffer();
         let major = call(library, &mut minor, &input_buffer(message), &mut output);
-        let output = library.take(output);
+        let output = library.take_buffer(output);
         library.check(major, minor).map(|()| output)
     }
 }

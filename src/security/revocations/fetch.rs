@@ -61,19 +61,19 @@ pub(super) enum FetchError {
 /// Returns the revocation list at `address`.
 pub(super) async fn list(address: &str) -> Result<Bytes, FetchError> {
     let Some(location) = strip_scheme(address, "file:") else {
-        return in_time(download(address, None, LIST_MAX_BYTES)).await;
+        return with_timeout(download(address, None, LIST_MAX_BYTES)).await;
     };
     let path = local_path(location).ok_or(FetchError::NotLocal)?;
     let read = FILE_READS.run(move || read_file(&path));
-    in_time(async { read.await?.map_err(FetchError::File) }).await
+    with_timeout(async { read.await?.map_err(FetchError::File) }).await
 }
 
 /// Sends `request` to the OCSP responder at `address`, and returns its response.
 pub(super) async fn ocsp_response(address: &str, request: Vec<u8>) -> Result<Bytes, FetchError> {
-    in_time(download(address, Some(request.into()), RESPONSE_MAX_BYTES)).await
+    with_timeout(download(address, Some(request.into()), RESPONSE_MAX_BYTES)).await
 }
 
-async fn in_time(fetch: impl Future<Output = Result<Bytes, FetchError>>) -> Result<Bytes, FetchError> {
+async fn with_timeout(fetch: impl Future<Output = Result<Bytes, FetchError>>) -> Result<Bytes, FetchError> {
     timeout(TIMEOUT, fetch).await.unwrap_or(Err(FetchError::TimedOut))
 }
 

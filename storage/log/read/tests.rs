@@ -6,24 +6,24 @@ mod model;
 use std::pin::pin;
 
 use super::*;
-use crate::log::tests::{Seen, expected, open, open_from, payload, spares, write};
+use crate::log::tests::{Records, expected, open, open_from, payload, spares, write};
 use crate::mem::{Call, MemDisk, block_on, poll_once};
 
 /// Reads all records that the cursor has not returned yet.
-fn rest(cursor: &mut LogCursor<MemDisk>) -> Result<Seen, ReadError> {
-    let mut seen = Seen::new();
+fn read_remaining(cursor: &mut LogCursor<MemDisk>) -> Result<Records, ReadError> {
+    let mut records = Records::new();
     while let Some((seq, payload)) = cursor.next()? {
-        seen.push((seq, payload.to_vec()));
+        records.push((seq, payload.to_vec()));
     }
-    Ok(seen)
+    Ok(records)
 }
 
-fn read(log: &Log<MemDisk>, seq: u64) -> Seen {
-    rest(&mut log.read_after(seq).unwrap()).unwrap()
+fn read(log: &Log<MemDisk>, seq: u64) -> Records {
+    read_remaining(&mut log.read_after(seq).unwrap()).unwrap()
 }
 
 /// Writes a log whose seqs are multiples of ten, in batches of three.
-fn written(last: u64) -> (MemDisk, Log<MemDisk>) {
+fn written_log(last: u64) -> (MemDisk, Log<MemDisk>) {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     for number in 1..=last {
@@ -37,8 +37,8 @@ fn written(last: u64) -> (MemDisk, Log<MemDisk>) {
     (disk, log)
 }
 
-/// Returns the records of [`written`] with the seqs `10 * from` to `10 * to`.
-fn tens(from: u64, to: u64) -> Seen {
+/// Returns the records of [`written_log`] with the seqs `10 * from` to `10 * to`.
+fn tenfold_records(from: u64, to: u64) -> Records {
     expected((from..=to).map(|number| number * 10))
 }
 
@@ -48,17 +48,21 @@ fn located(at_or_below: u64, above: Option<u64>) -> Located {
 
 #[test]
 fn everything_above_any_seq_is_read() {
-    let (disk, log) = written(400);
+    let (disk, log) = written_log(400);
     let (reopened, ..) = open_from(&disk.copy(), 3990).unwrap();
     for log in [&log, &reopened] {
         assert_eq!(log.oldest(), 0);
         for number in [
             0, 1, 2, 3, 100, 120, 121, 122, 123, 124, 125, 126, 127, 128, 240, 398, 399, 400,
         ] {
-            assert_eq!(read(log, number * 10), tens(number + 1, 400), "after {number}");
+            assert_eq!(
+                read(log, number * 10),
+                tenfold_records(number + 1, 400),
+                "after {number}"
+            );
             assert_eq!(
                 read(log, number * 10 + 5),
-                tens(number + 1, 400),
+                tenfold_records(number + 1, 400),
                 "after {number}, between"
             );
         }
@@ -68,7 +72,7 @@ fn everything_above_any_seq_is_read() {
 
 #[test]
 fn neighbours_of_any_seq_are_found() {
-    let (_, log) = written(300);
+    let (_, log) = written_log(300);
     assert_eq!(log.locate(5).unwrap(), located(0, Some(10)));
     for number in 1..300 {
         let seq = number * 10;
@@ -87,7 +91,7 @@ fn cursor_at_the_end_continues_after_new_records() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     let mut cursor = log.read_after(0).unwrap();
-    let mut seen = Seen::new();
+    let mut records = Records::new();
     for seq in 1..=400 {
         block_on(log.prepare_next()).unwrap();
         log.append(seq, &payload(seq)).unwrap();
@@ -95,11 +99,11 @@ fn cursor_at_the_end_continues_after_new_records() {
 
         if seq % 4 == 0 {
             block_on(log.sync()).unwrap();
-            seen.extend(rest(&mut cursor).unwrap());
+            records.extend(read_remaining(&mut cursor).unwrap());
             assert_eq!(cursor.after(), seq);
         }
     }
-    assert_eq!(seen, expected(1..=400));
+    assert_eq!(records, expected(1..=400));
 }
 
 #[test]
@@ -109,20 +113,20 @@ fn unsynced_rollover_is_not_read() {
     write(&log, 1..=120);
     block_on(log.prepare_next()).unwrap();
     let mut cursor = log.read_after(110).unwrap();
-    assert_eq!(rest(&mut cursor).unwrap(), expected(111..=120));
+    assert_eq!(read_remaining(&mut cursor).unwrap(), expected(111..=120));
 
     while log.state.borrow().segments.len() == 1 {
         let seq = log.last_seq() + 1;
         log.append(seq, &payload(seq)).unwrap();
     }
-    assert_eq!(rest(&mut cursor).unwrap(), []);
+    assert_eq!(read_remaining(&mut cursor).unwrap(), []);
     let last = block_on(log.sync()).unwrap();
-    assert_eq!(rest(&mut cursor).unwrap(), expected(121..=last));
+    assert_eq!(read_remaining(&mut cursor).unwrap(), expected(121..=last));
 }
 
 #[test]
 fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
-    let (disk, log) = written(400);
+    let (disk, log) = written_log(400);
     let mut early = log.read_after(0).unwrap();
     let mut late = log.read_after(3900).unwrap();
     assert_eq!(early.next().unwrap().unwrap().0, 10);
@@ -150,18 +154,18 @@ fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
         }
     }
     assert!(matches!(early.next(), Err(ReadError::Purged { .. })));
-    assert_eq!(rest(&mut late).unwrap(), tens(391, 400));
+    assert_eq!(read_remaining(&mut late).unwrap(), tenfold_records(391, 400));
     assert!(matches!(
         log.read_after(oldest - 1).err().unwrap(),
         ReadError::Purged { .. }
     ));
     assert!(matches!(log.locate(oldest - 1).unwrap_err(), ReadError::Purged { .. }));
-    assert_eq!(read(&log, oldest), tens(oldest / 10 + 1, 400));
+    assert_eq!(read(&log, oldest), tenfold_records(oldest / 10 + 1, 400));
 }
 
 #[test]
 fn segment_being_purged_is_hidden_from_new_cursors() {
-    let (disk, log) = written(1000);
+    let (disk, log) = written_log(1000);
     disk.hold_syncs();
     let oldest_during_purge = {
         // The first segments become spares, and the purge is cancelled while removing the next.
@@ -172,7 +176,7 @@ fn segment_being_purged_is_hidden_from_new_cursors() {
     let oldest = log.oldest();
     assert!(0 < oldest, "a cancelled purge restores its segment");
     assert!(oldest < oldest_during_purge, "a cancelled purge restores its segment");
-    assert_eq!(read(&log, oldest), tens(oldest / 10 + 1, 1000));
+    assert_eq!(read(&log, oldest), tenfold_records(oldest / 10 + 1, 1000));
 
     disk.release_syncs();
     assert!(block_on(log.purge_before(9900)).unwrap() > 1);
@@ -180,7 +184,7 @@ fn segment_being_purged_is_hidden_from_new_cursors() {
 
 #[test]
 fn purge_tolerates_a_segment_that_is_already_removed() {
-    let (disk, log) = written(400);
+    let (disk, log) = written_log(400);
     // Simulates an earlier purge that removed the file but then failed.
     block_on(disk.remove(&log.segment_path(1))).unwrap();
     assert!(block_on(log.purge_before(3900)).unwrap() > 1);
@@ -192,9 +196,9 @@ fn cursor_continues_after_its_fully_read_segment_is_purged() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     let mut cursor = log.read_after(0).unwrap();
-    let mut seen = Seen::new();
+    let mut records = Records::new();
     while log.state.borrow().active.segment_id.index == 1 {
-        seen.extend(rest(&mut cursor).unwrap());
+        records.extend(read_remaining(&mut cursor).unwrap());
         write(&log, [log.last_seq() + 1]);
     }
     let last = log.last_seq();
@@ -203,8 +207,8 @@ fn cursor_continues_after_its_fully_read_segment_is_purged() {
     write(&log, last + 1..=last + 5);
     assert_eq!(block_on(log.purge_before(last + 5)).unwrap(), 1);
     assert_eq!(log.oldest(), last - 1);
-    seen.extend(rest(&mut cursor).unwrap());
-    assert_eq!(seen, expected(1..=last + 5));
+    records.extend(read_remaining(&mut cursor).unwrap());
+    assert_eq!(records, expected(1..=last + 5));
 }
 
 #[test]
@@ -213,12 +217,12 @@ fn cursor_beyond_the_durable_end_ignores_purges_below_it() {
     let (log, ..) = open(&disk);
     write(&log, 1..=5);
     let mut cursor = log.read_after(290).unwrap();
-    assert_eq!(rest(&mut cursor).unwrap(), []);
+    assert_eq!(read_remaining(&mut cursor).unwrap(), []);
 
     write(&log, 6..=300);
     assert!(block_on(log.purge_before(285)).unwrap() > 0);
     assert!(log.oldest() > 5);
-    assert_eq!(rest(&mut cursor).unwrap(), expected(291..=300));
+    assert_eq!(read_remaining(&mut cursor).unwrap(), expected(291..=300));
 }
 
 #[test]
@@ -233,18 +237,18 @@ fn purged_segment_without_records_is_not_missed() {
     let mut cursor = log.read_after(second - 1).unwrap();
     assert_eq!(cursor.next().unwrap().unwrap().0, second);
     assert_eq!(block_on(log.purge_before(second + 9)).unwrap(), 2);
-    assert_eq!(rest(&mut cursor).unwrap(), expected(second + 1..=second + 9));
+    assert_eq!(read_remaining(&mut cursor).unwrap(), expected(second + 1..=second + 9));
 }
 
 #[test]
 fn segment_being_read_is_not_reused() {
-    let (disk, log) = written(300);
+    let (disk, log) = written_log(300);
     let cursor = log.read_after(0).unwrap();
     assert_eq!(block_on(log.purge_before(1500)).unwrap(), 1);
     assert_eq!(spares(&disk), 0, "removed");
 
     drop(cursor);
-    let (disk, log) = written(300);
+    let (disk, log) = written_log(300);
     drop(log.read_after(0).unwrap());
     assert_eq!(block_on(log.purge_before(1500)).unwrap(), 1);
     assert_eq!(spares(&disk), 1, "an unread segment is kept as a spare");
@@ -252,23 +256,26 @@ fn segment_being_read_is_not_reused() {
 
 #[test]
 fn truncation_ends_cursors_and_the_next_one_reads_the_new_log() {
-    let (_, log) = written(300);
+    let (_, log) = written_log(300);
     let mut cursor = log.read_after(100).unwrap();
     cursor.next().unwrap();
     block_on(log.truncate_after(1505)).unwrap();
     assert!(matches!(cursor.next(), Err(ReadError::Truncated)));
-    assert_eq!(read(&log, 0), tens(1, 150));
+    assert_eq!(read(&log, 0), tenfold_records(1, 150));
     assert_eq!(log.locate(1500).unwrap(), located(1500, None));
 
     write(&log, 1501..=1700);
     assert!(matches!(cursor.next(), Err(ReadError::Truncated)));
-    assert_eq!(read(&log, 1400), [tens(141, 150), expected(1501..=1700)].concat());
+    assert_eq!(
+        read(&log, 1400),
+        [tenfold_records(141, 150), expected(1501..=1700)].concat()
+    );
     assert_eq!(log.locate(1500).unwrap(), located(1500, Some(1501)));
 }
 
 #[test]
 fn truncated_log_is_read_after_a_restart() {
-    let (disk, log) = written(300);
+    let (disk, log) = written_log(300);
     block_on(log.truncate_after(1505)).unwrap();
     write(&log, 1501..=1700);
     drop(log);
@@ -279,7 +286,7 @@ fn truncated_log_is_read_after_a_restart() {
         assert_eq!(log.oldest(), 0);
         assert_eq!(
             read(&log, 0),
-            [tens(1, 150), expected(1501..=1700)].concat(),
+            [tenfold_records(1, 150), expected(1501..=1700)].concat(),
             "from {from_seq}"
         );
     }
@@ -287,7 +294,7 @@ fn truncated_log_is_read_after_a_restart() {
 
 #[test]
 fn segments_below_a_gap_are_not_offered() {
-    let (disk, log) = written(500);
+    let (disk, log) = written_log(500);
     let path = log.segment_path(2);
     let second = log.state.borrow().segments[2].prev_seq;
     drop(log);
@@ -295,28 +302,28 @@ fn segments_below_a_gap_are_not_offered() {
     let (log, ..) = open_from(&disk, 5000).unwrap();
     assert_eq!(log.oldest(), second);
     assert!(matches!(log.read_after(0).err().unwrap(), ReadError::Purged { .. }));
-    assert_eq!(read(&log, second), tens(second / 10 + 1, 500));
+    assert_eq!(read(&log, second), tenfold_records(second / 10 + 1, 500));
 
     block_on(log.purge_before(5000)).unwrap();
-    assert_eq!(read(&log, log.oldest()), tens(log.oldest() / 10 + 1, 500));
+    assert_eq!(read(&log, log.oldest()), tenfold_records(log.oldest() / 10 + 1, 500));
 }
 
 #[test]
 fn damaged_records_are_never_returned() {
-    let (disk, log) = written(300);
+    let (disk, log) = written_log(300);
     let paths = [1, 2, 3].map(|index| log.segment_path(index));
-    let whole = tens(1, 300);
+    let whole = tenfold_records(1, 300);
     for path in &paths {
         let bytes = disk.bytes(path).unwrap();
         for at in (0..bytes.len()).step_by(997) {
             disk.corrupt(path, |bytes| bytes[at] ^= 0x10);
-            let mut seen = Seen::new();
+            let mut records = Records::new();
             if let Ok(mut cursor) = log.read_after(0) {
                 while let Ok(Some((seq, payload))) = cursor.next() {
-                    seen.push((seq, payload.to_vec()));
+                    records.push((seq, payload.to_vec()));
                 }
             }
-            assert_eq!(seen, whole[..seen.len()], "byte {at} of {}", path.display());
+            assert_eq!(records, whole[..records.len()], "byte {at} of {}", path.display());
             disk.corrupt(path, |bytes| bytes[at] ^= 0x10);
         }
     }
@@ -324,16 +331,19 @@ fn damaged_records_are_never_returned() {
 
 #[test]
 fn swapped_or_emptied_segment_is_damage() {
-    let (disk, log) = written(500);
+    let (disk, log) = written_log(500);
     let paths = [1, 2, 3].map(|index| log.segment_path(index));
     disk.swap(&paths[1], &paths[2]);
     let mut cursor = log.read_after(0).unwrap();
-    assert!(matches!(rest(&mut cursor).unwrap_err(), ReadError::Damaged { .. }));
+    assert!(matches!(
+        read_remaining(&mut cursor).unwrap_err(),
+        ReadError::Damaged { .. }
+    ));
 
     disk.swap(&paths[1], &paths[2]);
     disk.corrupt(&paths[1], |bytes| bytes.truncate(10_000));
     assert!(matches!(
-        rest(&mut log.read_after(0).unwrap()).unwrap_err(),
+        read_remaining(&mut log.read_after(0).unwrap()).unwrap_err(),
         ReadError::Damaged { .. }
     ));
 }
@@ -361,14 +371,14 @@ fn segment_of_another_history_is_damage() {
     let path = log.segment_path(2);
     disk.corrupt(&path, |bytes| *bytes = foreign.bytes(&path).unwrap());
     assert!(matches!(
-        rest(&mut log.read_after(0).unwrap()).unwrap_err(),
+        read_remaining(&mut log.read_after(0).unwrap()).unwrap_err(),
         ReadError::Damaged { .. }
     ));
 }
 
 #[test]
 fn failed_map_can_be_retried() {
-    let (disk, log) = written(300);
+    let (disk, log) = written_log(300);
     disk.fail(Call::Map, 0, 1, std::io::ErrorKind::OutOfMemory);
     assert!(matches!(
         log.read_after(0).err().unwrap(),
@@ -378,17 +388,17 @@ fn failed_map_can_be_retried() {
     disk.fail(Call::Map, 1, 1, std::io::ErrorKind::OutOfMemory);
     let mut cursor = log.read_after(0).unwrap();
     assert!(matches!(
-        rest(&mut cursor).unwrap_err(),
+        read_remaining(&mut cursor).unwrap_err(),
         ReadError::Io { action: "map", .. }
     ));
 
     let after = cursor.after() / 10;
-    assert_eq!(rest(&mut cursor).unwrap(), tens(after + 1, 300));
+    assert_eq!(read_remaining(&mut cursor).unwrap(), tenfold_records(after + 1, 300));
 }
 
 #[test]
 fn closed_log_is_not_read() {
-    let (disk, log) = written(30);
+    let (disk, log) = written_log(30);
     let mut cursor = log.read_after(0).unwrap();
     log.append(301, b"x").unwrap();
     disk.fail(Call::Sync, 0, 1, std::io::ErrorKind::Other);

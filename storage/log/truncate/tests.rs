@@ -7,7 +7,7 @@ use std::pin::pin;
 
 use super::*;
 use crate::error::{AppendError, OpenError};
-use crate::log::tests::{Seen, expected, open, open_from, payload, replayed, replayed_from, write};
+use crate::log::tests::{Records, expected, open, open_from, payload, replayed, replayed_from, write};
 use crate::mem::{Call, MemDisk, block_on, poll_once};
 
 /// Returns the payload of a record appended after a truncation. It differs from the truncated record with the same seq.
@@ -16,12 +16,12 @@ fn newer(seq: u64) -> Vec<u8> {
 }
 
 /// Returns the records that [`write_newer`] appends for these seqs.
-fn newer_records(seqs: impl IntoIterator<Item = u64>) -> Seen {
+fn newer_records(seqs: impl IntoIterator<Item = u64>) -> Records {
     seqs.into_iter().map(|seq| (seq, newer(seq))).collect()
 }
 
 /// Appends `1..=last` in batches of three, and leaves no prepared segment.
-fn written(last: u64) -> MemDisk {
+fn written_log(last: u64) -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     for seq in 1..=last {
@@ -63,7 +63,7 @@ fn write_newer(log: &Log<MemDisk>, seqs: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn later_records_are_removed_and_the_log_continues() {
-    let before = written(400);
+    let before = written_log(400);
     for seq in [0, 1, 2, 3, 4, 100, 125, 126, 127, 200, 250, 398, 399] {
         let disk = before.copy();
         let (log, ..) = open(&disk);
@@ -75,8 +75,8 @@ fn later_records_are_removed_and_the_log_continues() {
         assert_eq!(replayed(&disk.crash()), expected(1..=seq), "after {seq}");
 
         write_newer(&log, seq + 1..=seq + 150);
-        let seen = [expected(1..=seq), newer_records(seq + 1..=seq + 150)].concat();
-        assert_eq!(replayed(&disk.crash()), seen, "after {seq}");
+        let records = [expected(1..=seq), newer_records(seq + 1..=seq + 150)].concat();
+        assert_eq!(replayed(&disk.crash()), records, "after {seq}");
     }
 }
 
@@ -85,7 +85,7 @@ fn appending_the_same_records_does_not_revive_their_successors() {
     // If the same records are appended again, the truncated records after them would continue their CRC chain.
     for (last, seq) in [(40, 10), (400, 250), (400, 20)] {
         for added in 0..9 {
-            let disk = written(last);
+            let disk = written_log(last);
             let (log, ..) = open(&disk);
             block_on(log.truncate_after(seq)).unwrap();
             write(&log, seq + 1..=seq + added);
@@ -98,7 +98,7 @@ fn appending_the_same_records_does_not_revive_their_successors() {
 
 #[test]
 fn log_can_be_truncated_repeatedly() {
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open(&disk);
     for seq in [390, 389, 250, 240, 3, 2] {
         block_on(log.truncate_after(seq)).unwrap();
@@ -108,9 +108,9 @@ fn log_can_be_truncated_repeatedly() {
     block_on(log.truncate_after(150)).unwrap();
     write(&log, 151..=300);
     drop(log);
-    let seen = [expected(1..=2), newer_records(3..=150), expected(151..=300)].concat();
+    let records = [expected(1..=2), newer_records(3..=150), expected(151..=300)].concat();
     let (log, _, found) = open(&disk);
-    assert_eq!(found, seen);
+    assert_eq!(found, records);
     assert!(block_on(log.purge_before(290)).unwrap() > 1);
     assert_eq!(replayed_from(&disk.crash(), 290), expected(291..=300));
 }
@@ -128,7 +128,7 @@ fn seq_between_two_records_keeps_the_lower_one() {
 
 #[test]
 fn truncation_at_or_beyond_the_end_changes_nothing() {
-    let disk = written(40);
+    let disk = written_log(40);
     let (log, ..) = open(&disk);
     let before = disk.recorded();
     for seq in [40, 41, u64::MAX] {
@@ -143,7 +143,7 @@ fn truncation_at_or_beyond_the_end_changes_nothing() {
 fn pending_records_are_removed_too() {
     // In the last two cases, the pending records roll over to the next segment.
     for (durable, pending, seq) in [(40, 5, 43), (40, 5, 40), (40, 5, 39), (120, 40, 125), (120, 40, 150)] {
-        let disk = written(durable);
+        let disk = written_log(durable);
         let (log, ..) = open(&disk);
         block_on(log.prepare_next()).unwrap();
         for _ in 0..pending {
@@ -163,7 +163,7 @@ fn pending_records_are_removed_too() {
 
 #[test]
 fn below_the_oldest_record_nothing_is_changed() {
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open(&disk);
     block_on(log.purge_before(300)).unwrap();
     let oldest = log.oldest();
@@ -188,7 +188,7 @@ fn below_the_oldest_record_nothing_is_changed() {
 
 #[test]
 fn damaged_log_is_not_truncated() {
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open(&disk);
     let path = log.segment_path(2);
     disk.corrupt(&path, |bytes| bytes[20_000] ^= 1);
@@ -205,7 +205,7 @@ fn damaged_log_is_not_truncated() {
 
 #[test]
 fn truncated_segments_are_removed_and_damage_after_the_end_is_ignored() {
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(50)).unwrap();
     assert_eq!(segments(&disk), 2, "{:?}", disk.paths());
@@ -223,7 +223,7 @@ fn truncated_segments_are_removed_and_damage_after_the_end_is_ignored() {
 #[test]
 fn loss_of_the_truncation_header_is_detected() {
     // Otherwise the old log would silently come back.
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(50)).unwrap();
     let path = log.segment_path(log.state.borrow().active.segment_id.index);
@@ -236,7 +236,7 @@ fn loss_of_the_truncation_header_is_detected() {
 #[test]
 fn foreign_records_before_the_truncation_point_are_detected() {
     // The foreign segment has the same index, salt, seqs and lengths, as in an older copy.
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(50)).unwrap();
     let path = log.segment_path(1);
@@ -259,7 +259,7 @@ fn foreign_records_before_the_truncation_point_are_detected() {
 
 #[test]
 fn damage_before_the_truncation_point_is_detected() {
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(50)).unwrap();
     write_newer(&log, 51..=60);
@@ -275,7 +275,7 @@ fn damage_before_the_truncation_point_is_detected() {
 
 #[test]
 fn every_failing_call_leaves_one_log_or_the_other() {
-    let before = written(300);
+    let before = written_log(300);
     let mut failed = 0;
     for call in [
         Call::Open,
@@ -312,10 +312,10 @@ fn every_failing_call_leaves_one_log_or_the_other() {
 
                 drop(log);
                 for disk in [disk.crash(), disk.copy()] {
-                    let (log, recovered, seen) = open(&disk);
+                    let (log, recovered, records) = open(&disk);
                     let is_old = result.is_err() && recovered.last_seq == 300;
                     assert!(recovered.last_seq == 100 || is_old, "{case}");
-                    assert_eq!(seen, expected(1..=recovered.last_seq), "{case}");
+                    assert_eq!(records, expected(1..=recovered.last_seq), "{case}");
                     write_newer(&log, [recovered.last_seq + 1]);
                 }
             }
@@ -326,7 +326,7 @@ fn every_failing_call_leaves_one_log_or_the_other() {
 
 #[test]
 fn failed_removal_of_truncated_segments_is_retried() {
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open(&disk);
     disk.fail(Call::Remove, 0, 1, ErrorKind::PermissionDenied);
     assert!(block_on(log.truncate_after(10)).unwrap().removed);
@@ -342,7 +342,7 @@ fn failed_removal_of_truncated_segments_is_retried() {
 #[test]
 #[should_panic(expected = "one segment is made at a time")]
 fn truncation_during_segment_preparation_panics() {
-    let disk = written(40);
+    let disk = written_log(40);
     let (log, ..) = open(&disk);
     disk.hold_syncs();
     let mut preparing = pin!(log.prepare_next());
@@ -353,7 +353,7 @@ fn truncation_during_segment_preparation_panics() {
 #[test]
 #[should_panic(expected = "nothing is purged while the log is truncated")]
 fn purge_during_a_truncation_panics() {
-    let disk = written(400);
+    let disk = written_log(400);
     let (log, ..) = open(&disk);
     disk.hold_syncs();
     let mut truncating = pin!(log.truncate_after(200));
@@ -364,7 +364,7 @@ fn purge_during_a_truncation_panics() {
 #[test]
 fn dropped_truncation_leaves_one_log_or_the_other() {
     for syncs in 0..3 {
-        let disk = written(300);
+        let disk = written_log(300);
         let (log, ..) = open(&disk);
         disk.hold_syncs_after(syncs);
         assert!(poll_once(pin!(log.truncate_after(100))).is_pending());
@@ -376,10 +376,10 @@ fn dropped_truncation_leaves_one_log_or_the_other() {
         }
 
         for disk in [disk.crash(), disk.copy()] {
-            let seen = replayed(&disk);
+            let records = replayed(&disk);
             let newer = [expected(1..=100), newer_records([101])].concat();
             assert!(
-                seen == newer || seen == expected(1..=100) || seen == expected(1..=300),
+                records == newer || records == expected(1..=100) || records == expected(1..=300),
                 "{syncs}"
             );
         }
@@ -389,7 +389,7 @@ fn dropped_truncation_leaves_one_log_or_the_other() {
 #[test]
 #[should_panic(expected = "nothing is appended while the log is truncated")]
 fn append_during_a_truncation_panics() {
-    let disk = written(40);
+    let disk = written_log(40);
     let (log, ..) = open(&disk);
     disk.hold_syncs();
     let mut truncating = pin!(log.truncate_after(5));

@@ -5,13 +5,13 @@ use std::ops::RangeInclusive;
 
 use futures_lite::future::{block_on, poll_once};
 
-use super::in_use;
+use super::segments_in_use;
 use crate::disk::BLOCK;
 use crate::log::tests::{crash_point, expected, open, path, payload, replayed, write};
 use crate::mem::{Call, MemDisk};
 
 /// Returns a disk that crashed while it wrote the records `waiting`. `seed` decides which sectors were written.
-pub(super) fn torn(count: u64, waiting: RangeInclusive<u64>, seed: u64) -> MemDisk {
+pub(super) fn crash_during_sync(count: u64, waiting: RangeInclusive<u64>, seed: u64) -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=count);
@@ -27,12 +27,12 @@ pub(super) fn torn(count: u64, waiting: RangeInclusive<u64>, seed: u64) -> MemDi
 fn torn_tail_is_discarded() {
     let mut cuts = 0;
     for seed in 0..40 {
-        let disk = torn(10, 11..=30, seed);
-        let (log, recovered, seen) = open(&disk);
-        if seen.len() == 30 {
+        let disk = crash_during_sync(10, 11..=30, seed);
+        let (log, recovered, records) = open(&disk);
+        if records.len() == 30 {
             continue; // The whole batch reached the disk.
         }
-        assert_eq!(seen, expected(1..=10));
+        assert_eq!(records, expected(1..=10));
 
         if recovered.cut.is_some() {
             cuts += 1;
@@ -41,9 +41,9 @@ fn torn_tail_is_discarded() {
         // start.
         log.append(11, b"eleven").unwrap();
         block_on(log.sync()).unwrap();
-        let (_, recovered, seen) = open(&disk.crash());
-        assert_eq!(seen.len(), 11);
-        assert_eq!(seen[10].1.as_slice(), b"eleven".as_slice());
+        let (_, recovered, records) = open(&disk.crash());
+        assert_eq!(records.len(), 11);
+        assert_eq!(records[10].1.as_slice(), b"eleven".as_slice());
         assert_eq!(recovered.cut, None);
     }
     assert!(cuts > 5, "{cuts}");
@@ -55,7 +55,10 @@ fn torn_tail_is_wiped_on_disk() {
         let (_, recovered, _) = open(&disk.copy());
         recovered.cut.is_some()
     };
-    let disk = (0..40).map(|seed| torn(10, 11..=30, seed)).find(has_torn_tail).unwrap();
+    let disk = (0..40)
+        .map(|seed| crash_during_sync(10, 11..=30, seed))
+        .find(has_torn_tail)
+        .unwrap();
 
     let (_, recovered, _) = open(&disk);
 
@@ -85,7 +88,7 @@ fn torn_first_batch_of_a_segment_does_not_come_back_under_the_next_header() {
     let (log, ..) = open(&disk);
     log.append(14, &[b'o'; 3000]).unwrap();
     assert_eq!(block_on(log.sync()).unwrap(), 14);
-    assert_eq!(in_use(&disk), 2, "the log rolled over");
+    assert_eq!(segments_in_use(&disk), 2, "the log rolled over");
 
     let mut headless = Vec::new();
     disk.images(|image| {
@@ -98,17 +101,17 @@ fn torn_first_batch_of_a_segment_does_not_come_back_under_the_next_header() {
 
     let mut images = 0;
     for disk in headless {
-        let (log, _, seen) = open(&disk);
-        assert_eq!(seen.len(), 13);
+        let (log, _, records) = open(&disk);
+        assert_eq!(records.len(), 13);
         block_on(log.prepare_next()).unwrap();
         log.append(14, &[b'n'; 3000]).unwrap();
         block_on(log.sync()).unwrap();
 
         disk.images(|image| {
             images += 1;
-            let seen = replayed(&image.disk);
-            let has_new_record = || seen[13].1 == [b'n'; 3000];
-            assert!(seen.len() == 13 || has_new_record(), "{}", crash_point(&image));
+            let records = replayed(&image.disk);
+            let has_new_record = || records[13].1 == [b'n'; 3000];
+            assert!(records.len() == 13 || has_new_record(), "{}", crash_point(&image));
         });
     }
     assert!(images > 10, "{images}");

@@ -21,7 +21,7 @@ enum Step {
     Truncate(u8),
     Restart,
     /// Creates a cursor at this fraction of the log.
-    Begin(u8),
+    OpenCursor(u8),
     /// Reads this many records with each cursor.
     Read(u8),
 }
@@ -35,13 +35,13 @@ fn step() -> impl Strategy<Value = Step> {
         1 => any::<u8>().prop_map(Step::Purge),
         1 => any::<u8>().prop_map(Step::Truncate),
         1 => Just(Step::Restart),
-        3 => any::<u8>().prop_map(Step::Begin),
+        3 => any::<u8>().prop_map(Step::OpenCursor),
         5 => (1u8..60).prop_map(Step::Read),
     ]
 }
 
 /// A log, a model of its expected contents, and the open cursors.
-struct World {
+struct Harness {
     disk: MemDisk,
     log: Log<MemDisk>,
     model: Vec<Vec<u8>>,
@@ -62,11 +62,11 @@ fn between(fraction: u8, from: usize, to: usize) -> usize {
     from + (to - from) * usize::from(fraction) / 255
 }
 
-impl World {
-    fn new() -> World {
+impl Harness {
+    fn new() -> Harness {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
-        World {
+        Harness {
             disk,
             log,
             model: Vec::new(),
@@ -77,7 +77,7 @@ impl World {
         }
     }
 
-    fn take(&mut self, step: &Step) {
+    fn apply(&mut self, step: &Step) {
         match *step {
             Step::Append(count) => self.append(count),
             Step::Sync => self.durable = block_on(self.log.sync()).unwrap() as usize,
@@ -110,7 +110,7 @@ impl World {
                 self.disk = log.disk.clone();
                 self.log = log;
             }
-            Step::Begin(fraction) => {
+            Step::OpenCursor(fraction) => {
                 let from = between(fraction, self.purged, self.model.len()) as u64;
                 let cursor = self.log.read_after(from).unwrap();
                 self.cursors.push(OpenCursor {
@@ -176,10 +176,10 @@ proptest! {
 
     #[test]
     fn cursors_match_the_model_under_random_operations(steps in proptest::collection::vec(step(), 1..150)) {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         for step in &steps {
-            world.take(step);
+            harness.apply(step);
         }
-        world.take(&Step::Read(255));
+        harness.apply(&Step::Read(255));
     }
 }

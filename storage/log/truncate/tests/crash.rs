@@ -35,15 +35,15 @@ fn check_crashes(before: &MemDisk, last: u64, seq: u64, next: NextSegment) -> us
     disk.images(|image| {
         images += 1;
         let case = format!("after {seq} of {last}, {}", crash_point(&image));
-        let (log, recovered, seen) = open_from(&image.disk, 0).unwrap_or_else(|error| panic!("{case}: {error}"));
+        let (log, recovered, records) = open_from(&image.disk, 0).unwrap_or_else(|error| panic!("{case}: {error}"));
         if image.noted == 0 && recovered.last_seq == last {
-            assert_eq!(seen, expected(1..=last), "{case}: the old log");
+            assert_eq!(records, expected(1..=last), "{case}: the old log");
         } else {
             let found = recovered.last_seq;
             assert!(found >= seq.max(image.noted), "{case}: {found}");
             assert!(found <= seq + 3, "{case}: {found}");
             assert_eq!(
-                seen,
+                records,
                 [expected(1..=seq), newer_records(seq + 1..=found)].concat(),
                 "{case}: the truncated log"
             );
@@ -54,10 +54,10 @@ fn check_crashes(before: &MemDisk, last: u64, seq: u64, next: NextSegment) -> us
         image.disk.images(|second| {
             let case = format!("{case}, then {}", crash_point(&second));
             let (.., again) = open_from(&second.disk, 0).unwrap_or_else(|error| panic!("{case}: {error}"));
-            let with_new_record = [seen.clone(), newer_records([recovered.last_seq + 1])].concat();
+            let with_new_record = [records.clone(), newer_records([recovered.last_seq + 1])].concat();
             let may_be_old = second.ops < image.disk.recorded() && image.noted == 0 && recovered.last_seq == seq;
             let is_old = may_be_old && again == expected(1..=last);
-            assert!(again == seen || again == with_new_record || is_old, "{case}");
+            assert!(again == records || again == with_new_record || is_old, "{case}");
         });
     });
     images
@@ -65,8 +65,8 @@ fn check_crashes(before: &MemDisk, last: u64, seq: u64, next: NextSegment) -> us
 
 #[test]
 fn every_crash_of_a_truncation_leaves_one_log_or_the_other() {
-    let short = written(31);
-    let long = written(300);
+    let short = written_log(31);
+    let long = written_log(300);
     let mut images = 0;
     for seq in [0, 1, 3, 14, 30] {
         images += check_crashes(&short, 31, seq, NextSegment::Missing);
@@ -83,7 +83,7 @@ fn every_crash_of_a_truncation_leaves_one_log_or_the_other() {
 #[test]
 fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
     // The log continues in a recycled segment that held other records of this log.
-    let disk = written(500);
+    let disk = written_log(500);
     let (log, ..) = open(&disk);
     assert!(block_on(log.purge_before(300)).unwrap() > 0);
 
@@ -98,18 +98,18 @@ fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
     disk.note(453);
 
     disk.images(|image| {
-        let (_, recovered, seen) = open_from(&image.disk, oldest).unwrap();
+        let (_, recovered, records) = open_from(&image.disk, oldest).unwrap();
         let last = recovered.last_seq;
         let truncated = [expected(oldest + 1..=450), newer_records(451..=last)].concat();
-        let is_old = image.noted == 0 && seen == expected(oldest + 1..=500);
-        let is_truncated = seen == truncated && last >= image.noted;
+        let is_old = image.noted == 0 && records == expected(oldest + 1..=500);
+        let is_truncated = records == truncated && last >= image.noted;
         assert!(is_old || is_truncated, "operation {}: {last}", image.ops);
     });
 }
 
 #[test]
 fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state() {
-    let disk = written(300);
+    let disk = written_log(300);
     // Use a separate directory, so that the log's directory syncs do not make the removal of snapshots durable.
     let dir = Path::new("/snapshots");
     block_on(Snapshots::open(disk.clone(), dir)).unwrap();
@@ -139,11 +139,11 @@ fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state()
     disk.images(|image| {
         let snapshots = block_on(Snapshots::open(image.disk.clone(), dir)).unwrap();
         let from = *snapshots.seqs().last().unwrap();
-        let (.., seen) = open_from(&image.disk, from).unwrap();
-        let last = from + seen.len() as u64;
-        let is_old = image.noted == 0 && seen == expected(from + 1..=300);
+        let (.., records) = open_from(&image.disk, from).unwrap();
+        let last = from + records.len() as u64;
+        let is_old = image.noted == 0 && records == expected(from + 1..=300);
         let truncated = [expected(51..=100), newer_records(101..=last)].concat();
-        let is_truncated = from == 50 && seen == truncated && last >= image.noted;
+        let is_truncated = from == 50 && records == truncated && last >= image.noted;
         assert!(is_old || is_truncated, "operation {}: {from} to {last}", image.ops);
     });
 }
