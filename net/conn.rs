@@ -251,27 +251,36 @@ impl Connection {
         if self.last_receive_was_full.take() {
             yield_now().await;
         }
-        poll_fn(|cx| {
-            if self.is_closed() {
-                return Poll::Ready(Ok(Bytes::new()));
-            }
-            let received = match self.tls.get() {
-                None => blocks.poll_receive(len_max_bytes, |room| self.stream.poll_read(cx, room)),
-                Some(tls) => {
-                    let mut plaintext = tls.plaintext.borrow_mut();
-                    if plaintext.bytes().is_empty() {
-                        ready!(self.poll_tls(cx, tls, &mut plaintext))?;
-                    }
-                    let received = blocks.poll_receive(len_max_bytes, |room| Poll::Ready(Ok(plaintext.take(room))));
-                    plaintext.release_idle_memory();
-                    received
+        poll_fn(|cx| self.poll_receive_bytes(cx, blocks, len_max_bytes)).await
+    }
+
+    /// Makes one attempt to receive for [`receive_bytes`](Self::receive_bytes).
+    fn poll_receive_bytes(
+        &self,
+        cx: &mut Context<'_>,
+        blocks: &Blocks,
+        len_max_bytes: usize,
+    ) -> Poll<io::Result<Bytes>> {
+        if self.is_closed() {
+            return Poll::Ready(Ok(Bytes::new()));
+        }
+
+        let received = match self.tls.get() {
+            None => blocks.poll_receive(len_max_bytes, |room| self.stream.poll_read(cx, room)),
+            Some(tls) => {
+                let mut plaintext = tls.plaintext.borrow_mut();
+                if plaintext.bytes().is_empty() {
+                    ready!(self.poll_tls(cx, tls, &mut plaintext))?;
                 }
-            };
-            let (bytes, was_full) = ready!(received)?;
-            self.last_receive_was_full.set(was_full);
-            Poll::Ready(Ok(bytes))
-        })
-        .await
+                let received = blocks.poll_receive(len_max_bytes, |room| Poll::Ready(Ok(plaintext.take(room))));
+                plaintext.release_idle_memory();
+                received
+            }
+        };
+
+        let (bytes, was_full) = ready!(received)?;
+        self.last_receive_was_full.set(was_full);
+        Poll::Ready(Ok(bytes))
     }
 
     /// Returns the buffer of outgoing replies. Appended bytes are sent by the next `try_flush` or by a running `flush`.
@@ -324,9 +333,10 @@ impl Connection {
     /// # Cancel safety
     /// Unsent bytes stay in the outbox.
     pub async fn flush(&self) -> io::Result<()> {
-        if self.is_flushing.replace(true) {
+        if self.is_flushing.get() {
             return Ok(());
         }
+        self.is_flushing.set(true);
         let _reset = ResetOnDrop(&self.is_flushing);
 
         while self.pending_bytes() > 0 {
@@ -381,7 +391,8 @@ impl Connection {
     /// Shuts down both directions immediately. The reader sees the end of the stream, and a waiting `flush` fails.
     /// Bytes that the kernel has already accepted still reach the peer.
     pub fn close(&self) {
-        if !self.is_closed.replace(true) {
+        if !self.is_closed.get() {
+            self.is_closed.set(true);
             // Fails only when the peer has already broken the connection.
             let _ = self.stream.shutdown(Shutdown::Both);
         }

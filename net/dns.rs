@@ -1,8 +1,8 @@
 //! Resolves host names with the system's blocking resolver, on separate threads, and remembers the last answers.
 //!
 //! Every connection between members looks its host up again, because the addresses of members can change. If the lookup
-//! fails or takes longer than [`LOOKUP_TIMEOUT`], the last known answer is used, so an election does not depend on DNS. The
-//! members' hosts are also looked up in the background, because a member may never have dialled its next leader.
+//! fails or takes longer than [`LOOKUP_TIMEOUT`], the last known answer is used, so an election does not depend on DNS.
+//! The members' hosts are also looked up in the background, because a member may never have dialled its next leader.
 //!
 //! The proxy opens many connections, so it uses [`Resolver::cached`], where only the first use of a name waits for DNS.
 //!
@@ -26,9 +26,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long to wait for the resolver if an earlier answer is known. A working resolver needs a few milliseconds.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// A host check waits for up to [`CHECK_TIMEOUT`] instead, unless the resolver was asked for that name this recently.
+/// A host check waits for [`CHECK_TIMEOUT`] instead of [`LOOKUP_TIMEOUT`] if the name's last lookup is older than this.
 const CHECK_AGE_MAX: Duration = Duration::from_secs(600);
-/// Less than the timeout of the handshake that the check is part of.
+/// How long a host check waits to replace an old answer. It is less than the timeout of the handshake that needs it.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of remembered lookups of each kind. Unknown peers can name hosts too. At the limit, all but the
@@ -148,12 +148,16 @@ impl Resolver {
 
     /// Starts a lookup of `host` in the background, unless one is running. Returns `false` if `host` is an IP address.
     pub fn refresh(&self, host: &str) -> bool {
-        let is_name = literal(host).is_none();
-        if is_name && self.known.addresses.remembered(host).running_since.is_none() {
+        if literal(host).is_some() {
+            return false;
+        }
+
+        let is_running = self.known.addresses.remembered(host).running_since.is_some();
+        if !is_running {
             self.known.addresses.update(host, |known| known.is_member = true);
             drop(self.known.addresses.start(&self.pool, host));
         }
-        is_name
+        true
     }
 
     /// Returns the name that reverse DNS has for `address`, if that name also resolves to `address`.
@@ -239,9 +243,10 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         if known.into_usable(purpose).is_none() {
             return self.start(pool, name).await;
         }
-        if let Some(time_limit) = time_limit.checked_sub(waited) {
+        // An earlier lookup that is still running has used up part of the time.
+        if let Some(remaining) = time_limit.checked_sub(waited) {
             // The lookup stores its result before it completes.
-            timeout(time_limit, self.start(pool, name)).await;
+            timeout(remaining, self.start(pool, name)).await;
         }
         let answer = self.remembered(name).into_usable(purpose);
         answer.ok_or_else(|| LookupError::NoSuchHost("it was withdrawn".into()))
@@ -276,10 +281,12 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         }
     }
 
+    /// Returns a copy of what is known about `name`, which may be nothing.
     fn remembered(&self, name: &str) -> Remembered<T> {
         self.lock().get(name).cloned().unwrap_or_default()
     }
 
+    /// Changes the entry of `name`, creating it if necessary. A full table first forgets all but the members' hosts.
     fn update(&self, name: &str, change: impl FnOnce(&mut Remembered<T>)) {
         let mut by_name = self.lock();
         if by_name.len() >= REMEMBERED_MAX && !by_name.contains_key(name) {
@@ -375,6 +382,7 @@ mod tests {
         let lookups = Lookups::new(|_| NEXT.lock().unwrap().clone().unwrap());
         let pool = ThreadPool::serial("test");
         let executor = Executor::new(None).unwrap();
+        // Makes the resolver return `answer`, asserts which address is dialled, and returns the one that a check uses.
         let checked_after = async |answer: Answer<u8>, dialled: u8| {
             *NEXT.lock().unwrap() = Some(answer);
             drop(lookups.start(&pool, "a").await);

@@ -216,6 +216,7 @@ impl Accepted {
 /// As for [`Listener::bind`].
 pub fn bind_std(address: SocketAddr) -> io::Result<TcpListener> {
     let listen = |address| listen_at(address, &ListenOptions::default());
+    // Try the IPv6 wildcard first, because it also accepts IPv4.
     let socket = if address.ip() == Ipv4Addr::UNSPECIFIED {
         match listen((Ipv6Addr::UNSPECIFIED, address.port()).into()) {
             Ok(socket) => socket,

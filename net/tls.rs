@@ -110,8 +110,9 @@ impl Session {
         self.state().peer_certificates()
     }
 
-    /// Consumes records from the front of `received` until one yields plaintext, which is passed to `on_plaintext`. Returns the
-    /// number of bytes consumed and the outcome. TLS messages for the peer are appended to `outgoing`, even on error.
+    /// Consumes records from the front of `received` until one yields plaintext, which is passed to `on_plaintext`.
+    /// Returns the number of bytes consumed and the outcome. TLS messages for the peer are appended to `outgoing`, even
+    /// on error.
     ///
     /// # Panics
     /// If `received` does not begin with the bytes that the last call left unused.
@@ -149,6 +150,7 @@ impl Session {
                     self.set_failed(InvalidMessage::HandshakePayloadTooLarge.into(), outgoing);
                 }
                 Ok(Decrypted::End) => self.is_ended = true,
+                // The record had no plaintext, but another one may follow it.
                 Ok(Decrypted::Nothing) if record.is_some() => {}
                 Ok(decrypted) => return (used, Ok(decrypted)),
             }
@@ -178,7 +180,8 @@ impl Session {
     fn set_failed(&mut self, error: Error, outgoing: &mut Vec<u8>) {
         // rustls ignores its input while it has data to send, so an empty slice is safe.
         while self.state().wants_write() {
-            let (_, step) = self.step(&mut [], outgoing, &mut |_| {});
+            let mut ignore_plaintext = |_: &[u8]| {};
+            let (_, step) = self.step(&mut [], outgoing, &mut ignore_plaintext);
             if step.is_err() {
                 break;
             }

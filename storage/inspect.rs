@@ -77,7 +77,10 @@ pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
 /// # Errors
 /// If the log could not be opened for a state that ends at `from_seq`.
 pub async fn last_seq<D: Disk>(disk: &D, dir: &Path, from_seq: u64) -> Result<u64, OpenError> {
-    let scan = recover::examine(disk, &LogOptions::new(dir, 0), from_seq).await?;
+    // The salt is only used to create a log.
+    let unused_salt = 0;
+    let options = LogOptions::new(dir, unused_salt);
+    let scan = recover::examine(disk, &options, from_seq).await?;
     Ok(scan.recovered.last_seq)
 }
 

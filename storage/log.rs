@@ -204,8 +204,11 @@ impl<D: Disk> Log<D> {
         if !self.fits_pending_limit(state, len) {
             return Err(AppendError::Busy);
         }
-        if !state.fits(len) && !self.try_roll(state, len) {
-            return Err(AppendError::NoSpace);
+        if !state.fits(len) {
+            let has_rolled = self.try_roll(state, len);
+            if !has_rolled {
+                return Err(AppendError::NoSpace);
+            }
         }
         state.push(seq, parts, len);
         Ok(())
@@ -293,7 +296,8 @@ impl<D: Disk> Log<D> {
     /// # Cancel safety
     /// As `sync`.
     pub async fn sync_by(&self, wait: Wait) -> Result<u64, SyncError> {
-        assert!(!self.syncing.replace(true), "one sync at a time");
+        assert!(!self.syncing.get(), "one sync at a time");
+        self.syncing.set(true);
         let guard = SyncGuard { log: self };
 
         // The limit on pending bytes ends this loop, because the open chunk is not written in the meantime.
@@ -302,6 +306,7 @@ impl<D: Disk> Log<D> {
         }
         self.write_chunk(ChunkKind::Open, wait).await?;
 
+        // The sync is complete, so the guard must not close the log.
         std::mem::forget(guard);
         self.syncing.set(false);
         Ok(self.state.borrow().durable_seq)
@@ -430,17 +435,18 @@ impl<D: Disk> Log<D> {
             offset: chunk.end(),
         };
         let last_seq = chunk.last_seq;
-        let count = chunk.count;
+        let has_records = chunk.count > 0;
 
         let written = chunk
             .file
             .write_durable(chunk.buffer, len, chunk.file_offset, wait)
             .await;
         match written {
-            Ok(()) => self.state.borrow_mut().on_durable(end, last_seq, count > 0),
+            Ok(()) => self.state.borrow_mut().on_durable(end, last_seq, has_records),
             Err(source) => return Err(self.fail("write and sync", end.index, source)),
         }
 
+        // If not all space is allocated in advance, this write may have used up the rest.
         if self.free_bytes_wanted.get() > 0 {
             self.check_free_space();
         }
@@ -476,7 +482,8 @@ pub(crate) struct InProgress<'a>(&'a Cell<bool>);
 impl<'a> InProgress<'a> {
     /// Sets `flag`. Panics with the message `rule` if it is already set.
     pub(crate) fn begin(flag: &'a Cell<bool>, rule: &str) -> InProgress<'a> {
-        assert!(!flag.replace(true), "{rule}");
+        assert!(!flag.get(), "{rule}");
+        flag.set(true);
         InProgress(flag)
     }
 }

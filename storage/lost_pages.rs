@@ -346,7 +346,7 @@ fn a_record_stored_into_a_lost_page_is_not_acknowledged() {
 fn a_repair_that_cannot_write_fails_and_can_be_retried() {
     let disk = written_log();
     disk.lose_page(&path(1), 2 * PAGE);
-    disk.fail(Call::Write, 1, 1, std::io::ErrorKind::Other);
+    disk.fail_after(Call::Write, 1, std::io::ErrorKind::Other);
     let error = block_on(repair(&disk, &options(), 0)).unwrap_err();
     assert!(matches!(error, RepairError::Io { .. }), "{error}");
     assert!(open_from(&disk, 0).is_err(), "the log is still reported as damaged");

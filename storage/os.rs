@@ -66,7 +66,8 @@ impl OsDisk {
     }
 
     fn warn_no_direct_io(&self, path: &Path) {
-        if !self.warned.replace(true) {
+        if !self.warned.get() {
+            self.warned.set(true);
             tracing::warn!(
                 path = %path.display(),
                 "O_DIRECT is not available: writing through the page cache, which is slower"

@@ -80,22 +80,16 @@ impl<D: Disk> Log<D> {
             ..self.options.clone()
         };
 
-        let (index, spare) = {
-            let state = &mut *self.state.borrow_mut();
-            if self.has_next(state) {
-                self.is_urgent.set(false);
-                return Ok(());
-            }
-            let spare = if options.segment_len == self.options.segment_len {
-                state.spares.pop()
-            } else {
-                None
-            };
-            // Discard a prepared segment that is too short. The longer one replaces its file, and after an error it is
-            // unknown whether that has happened.
-            state.next = None;
-            (state.active.segment_id.index + 1, spare)
-        };
+        if self.has_next(&self.state.borrow()) {
+            self.is_urgent.set(false);
+            return Ok(());
+        }
+
+        // Discard a prepared segment that is too short. The longer one replaces its file, and after an error it is
+        // unknown whether that has happened.
+        self.state.borrow_mut().next = None;
+        let index = self.state.borrow().active.segment_id.index + 1;
+        let spare = self.take_spare(options.segment_len);
 
         let prepared = match spare {
             Some(number) => reuse_spare(&self.disk, &options, number, index).await,
@@ -122,6 +116,14 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
+    /// Takes a spare for a segment of `segment_len` bytes, and returns its number. Spares have the configured length.
+    fn take_spare(&self, segment_len: u64) -> Option<u64> {
+        if segment_len != self.options.segment_len {
+            return None;
+        }
+        self.state.borrow_mut().spares.pop()
+    }
+
     /// Speeds up the current or next preparation of a segment by skipping the zero fill. This only makes writes to that
     /// segment slower.
     pub fn hurry(&self) {
@@ -142,6 +144,7 @@ impl<D: Disk> Log<D> {
         self.options.segment_len.max(self.requested_segment_len.get())
     }
 
+    /// Returns whether a next segment is prepared, and is long enough.
     fn has_next(&self, state: &State<D::File>) -> bool {
         state.next.is_some() && self.next_len.get() >= self.next_len_required()
     }
@@ -182,6 +185,7 @@ impl<D: Disk> Log<D> {
         let spares_max = self.spares_max().await;
         let mut purged = 0;
         while let Some(index) = self.oldest_purgeable(seq) {
+            // Keep no more spares than this purge frees segments.
             self.purge_oldest(index, spares_max.min(purged + 1)).await?;
             purged += 1;
         }
@@ -309,6 +313,7 @@ struct PurgeGuard<'a, D: Disk> {
 }
 
 impl<D: Disk> PurgeGuard<'_, D> {
+    /// Leaves the segment out of the table, because its purge has succeeded.
     fn commit(mut self) {
         self.info = None;
     }
@@ -326,6 +331,7 @@ impl<D: Disk> Drop for PurgeGuard<'_, D> {
 ///
 /// It allocates the space first, so that a full disk is detected early. It then writes `head` (whole blocks) at the
 /// start, fills the rest with zeros, and gives the file its final name.
+/// `should_continue` is called with the offset that the filling has reached, and may stop it early.
 pub(crate) async fn create_segment<D: Disk>(
     disk: &D,
     options: &LogOptions,

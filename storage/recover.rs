@@ -126,6 +126,24 @@ pub struct LogScan {
     pub(crate) segments: VecDeque<SegmentInfo>,
 }
 
+impl LogScan {
+    /// Returns the result for a directory that has no log, and whose snapshot ends at `from_seq`.
+    fn without_log(from_seq: u64) -> LogScan {
+        let recovered = Recovered {
+            last_seq: from_seq,
+            records: 0,
+            bytes: 0,
+            created: false,
+            cut: None,
+        };
+        LogScan {
+            recovered,
+            end: None,
+            segments: VecDeque::new(),
+        }
+    }
+}
+
 /// The end of the log.
 #[derive(Debug)]
 pub(crate) struct End {
@@ -266,7 +284,8 @@ async fn open<D: Disk>(
     let reader = find(disk, options, from_seq).await?;
     let mut scan = read(reader)?;
     if scan.end.is_none() {
-        create(disk, options, 1, from_seq).await?;
+        let first_index = 1;
+        create(disk, options, first_index, from_seq).await?;
         scan = examine(disk, options, from_seq).await?;
         scan.recovered.created = true;
     }
@@ -290,20 +309,8 @@ async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<
     let files = list_segments(disk, &dir).await?;
     let SegmentGroups { lower, used, unused } = group_segments(disk, files, from_seq)?;
 
-    match used.first() {
-        None if from_seq > 0 && !options.may_create_after_snapshot => {
-            return Err(OpenError::NoLog { dir, from_seq }.into());
-        }
-        Some((_, first)) if first.prev_seq > from_seq => {
-            let error = OpenError::Gap {
-                dir,
-                from_seq,
-                log_after_seq: first.prev_seq,
-            };
-            return Err(LogScanError::whole_segment(first.segment_id.index, error));
-        }
-        _ => {}
-    }
+    let first_header = used.first().map(|(_, header)| header);
+    check_start(options, from_seq, first_header)?;
 
     let mut mapped = Vec::new();
     for (file, header) in used {
@@ -317,6 +324,25 @@ async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<
         used: mapped,
         unused,
     })
+}
+
+/// Checks that the log reaches back to the snapshot at `from_seq`. `first_header` is that of the oldest segment to
+/// read, or `None` if there is no log.
+fn check_start(options: &LogOptions, from_seq: u64, first_header: Option<&Header>) -> Result<(), LogScanError> {
+    let dir = options.dir.clone();
+    let needs_log = from_seq > 0 && !options.may_create_after_snapshot;
+    match first_header {
+        None if needs_log => Err(OpenError::NoLog { dir, from_seq }.into()),
+        Some(first) if first.prev_seq > from_seq => {
+            let error = OpenError::Gap {
+                dir,
+                from_seq,
+                log_after_seq: first.prev_seq,
+            };
+            Err(LogScanError::whole_segment(first.segment_id.index, error))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// A mapped segment that must be read.
@@ -357,6 +383,7 @@ impl<M: DiskMap> LogReader<M> {
         Ok(self.examine(visit, progress)?)
     }
 
+    /// Reads the log as [`read`](LogReader::read) does, but its error also has the position for a repair.
     fn examine(
         self,
         visit: impl FnMut(u64, &[u8]) -> Result<(), VisitError>,
@@ -370,18 +397,7 @@ impl<M: DiskMap> LogReader<M> {
             unused,
         } = self;
         if used.is_empty() {
-            let recovered = Recovered {
-                last_seq: from_seq,
-                records: 0,
-                bytes: 0,
-                created: false,
-                cut: None,
-            };
-            return Ok(LogScan {
-                recovered,
-                end: None,
-                segments: VecDeque::new(),
-            });
+            return Ok(LogScan::without_log(from_seq));
         }
 
         let segments = segment_table(&lower, &used);

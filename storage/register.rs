@@ -35,6 +35,7 @@ const MAGIC: &[u8; 8] = b"ringslot";
 const VERSION: u32 = 1;
 /// The size of a sector, which a disk writes atomically.
 const SLOT_LEN: usize = 512;
+const SLOTS: usize = 2;
 const VALUE_AT: usize = 32;
 const TMP_SUFFIX: &str = ".tmp";
 
@@ -67,14 +68,7 @@ impl<D: Disk> Register<D> {
     /// # Errors
     /// See [`RegisterError`]. A damaged register is not changed.
     pub async fn open(disk: &D, path: &Path) -> Result<(Register<D>, Option<Vec<u8>>), RegisterError> {
-        let found = match disk.map(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                create_empty(disk, path).await?;
-                disk.map(path)
-            }
-            found => found,
-        };
-        let map = found.map_err(RegisterError::io("map", path))?;
+        let map = map_or_create(disk, path).await?;
 
         let slot = newest(&map, path)?;
         let holds_value =
@@ -117,14 +111,12 @@ impl<D: Disk> Register<D> {
     /// Not cancel safe: dropping the future before it completes closes the register, as an error does.
     pub async fn save(&self, value: &[u8]) -> Result<(), RegisterError> {
         assert!(value.len() <= VALUE_LEN_MAX, "a value of {} bytes", value.len());
-        assert!(!self.saving.replace(true), "one save at a time");
+        assert!(!self.saving.get(), "one save at a time");
+        self.saving.set(true);
         let _guard = SaveGuard(&self.saving);
-        if self.closed.replace(true) {
-            return Err(RegisterError::Closed);
-        }
+        self.close_until_written()?;
 
-        // The register stays closed unless the save completes, so an error or a cancellation leaves it closed.
-        for _ in 0..2 {
+        for _ in 0..SLOTS {
             let number = self.number.get() + 1;
             let mut buffer = self.file.buffer(BLOCK);
             encode(number, Some(value), &mut buffer.as_mut()[..BLOCK]);
@@ -162,9 +154,7 @@ impl<D: Disk> Register<D> {
 
     /// Writes the newest slot again, because after a failed sync it may be in the page cache only.
     async fn rewrite_newest_slot(&self) -> Result<(), RegisterError> {
-        if self.closed.replace(true) {
-            return Err(RegisterError::Closed);
-        }
+        self.close_until_written()?;
 
         let number = self.number.get();
         let mut block = vec![0; BLOCK];
@@ -175,6 +165,16 @@ impl<D: Disk> Register<D> {
 
         self.is_written.set(true);
         self.closed.set(false);
+        Ok(())
+    }
+
+    /// Closes the register before a write, or fails if it is already closed. The caller reopens it once the write has
+    /// succeeded, so an error or a cancellation leaves it closed.
+    fn close_until_written(&self) -> Result<(), RegisterError> {
+        if self.closed.get() {
+            return Err(RegisterError::Closed);
+        }
+        self.closed.set(true);
         Ok(())
     }
 
@@ -221,6 +221,18 @@ fn offset_of(number: u64) -> u64 {
     number % 2 * BLOCK as u64
 }
 
+/// Maps the register's file, after creating it if it does not exist.
+async fn map_or_create<D: Disk>(disk: &D, path: &Path) -> Result<D::Map, RegisterError> {
+    let mapped = match disk.map(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            create_empty(disk, path).await?;
+            disk.map(path)
+        }
+        mapped => mapped,
+    };
+    mapped.map_err(RegisterError::io("map", path))
+}
+
 /// Creates an empty register. A crash leaves either the complete file or none. The caller syncs the directory.
 async fn create_empty<D: Disk>(disk: &D, path: &Path) -> Result<(), RegisterError> {
     let dir = dir_of(path);
@@ -231,7 +243,7 @@ async fn create_empty<D: Disk>(disk: &D, path: &Path) -> Result<(), RegisterErro
         .await
         .map_err(RegisterError::io("create", &tmp))?;
 
-    let mut bytes = vec![0; 2 * BLOCK];
+    let mut bytes = vec![0; SLOTS * BLOCK];
     encode(0, None, &mut bytes[..BLOCK]);
     file.allocate(bytes.len() as u64)
         .await
@@ -299,14 +311,14 @@ fn decode(bytes: &[u8], slot_index: usize) -> SlotStatus {
 /// Returns the valid slot with the highest number. An unreadable slot reads as zeros, which are invalid.
 fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
     let mut newest_so_far: Option<Slot> = None;
-    for slot_index in 0..2 {
+    for slot_index in 0..SLOTS {
         match decode(bytes, slot_index) {
             SlotStatus::Slot(slot)
                 if newest_so_far
                     .as_ref()
                     .is_none_or(|newest_so_far| slot.number > newest_so_far.number) =>
             {
-                newest_so_far = Some(slot)
+                newest_so_far = Some(slot);
             }
             SlotStatus::Slot(_) | SlotStatus::Nothing => {}
             SlotStatus::Version(version) => {
@@ -329,7 +341,7 @@ pub fn fuzz_register(bytes: &[u8]) {
     let path = Path::new("register");
     let _ = newest(&bytes, path);
     let mut image = bytes.to_vec();
-    image.resize(2 * BLOCK, 0);
+    image.resize(SLOTS * BLOCK, 0);
     for slot in image.chunks_mut(BLOCK) {
         slot[0..8].copy_from_slice(MAGIC);
         let crc = slot_crc(slot);
@@ -339,7 +351,7 @@ pub fn fuzz_register(bytes: &[u8]) {
     let Ok(slot) = newest(&image.as_slice(), path) else {
         return;
     };
-    let mut encoded = vec![0; 2 * BLOCK];
+    let mut encoded = vec![0; SLOTS * BLOCK];
     let at = offset_of(slot.number) as usize;
     encode(slot.number, slot.value.as_deref(), &mut encoded[at..at + BLOCK]);
     let decoded = newest(&encoded.as_slice(), path).expect("an encoded slot is valid");

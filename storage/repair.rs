@@ -131,26 +131,7 @@ impl<D: Disk> Repairer<'_, D> {
             return Err(io_error("read", &path)(std::io::Error::other(UNREADABLE)));
         }
 
-        let copy = self
-            .disk
-            .open(&saved, OpenMode::Fresh, Strategy::Buffered)
-            .await
-            .map_err(io_error("create", &saved))?;
-        for (number, piece) in map[keep as usize..].chunks(COPY_LEN).enumerate() {
-            write_padded(&copy, piece, (number * COPY_LEN) as u64)
-                .await
-                .map_err(io_error("write", &saved))?;
-        }
-        if let Some(offset) = map.lost() {
-            tracing::warn!(
-                path = %path.display(),
-                offset,
-                "unreadable pages are saved as zeros in {}",
-                saved.display()
-            );
-        }
-        copy.sync().await.map_err(io_error("sync", &saved))?;
-        self.sync_dir().await?;
+        self.save_from(&map, keep, &path, &saved).await?;
         drop(map);
 
         let file = self
@@ -163,6 +144,32 @@ impl<D: Disk> Repairer<'_, D> {
             .map_err(io_error("wipe", &path))?;
         file.sync().await.map_err(io_error("sync", &path))?;
         Ok(saved)
+    }
+
+    /// Durably copies the segment at `path`, which is mapped as `map`, from `offset` on to the new file `saved`.
+    async fn save_from(&self, map: &D::Map, offset: u64, path: &Path, saved: &Path) -> Result<(), RepairError> {
+        let copy = self
+            .disk
+            .open(saved, OpenMode::Fresh, Strategy::Buffered)
+            .await
+            .map_err(io_error("create", saved))?;
+        for (number, piece) in map[offset as usize..].chunks(COPY_LEN).enumerate() {
+            write_padded(&copy, piece, (number * COPY_LEN) as u64)
+                .await
+                .map_err(io_error("write", saved))?;
+        }
+
+        if let Some(offset) = map.lost() {
+            tracing::warn!(
+                path = %path.display(),
+                offset,
+                "unreadable pages are saved as zeros in {}",
+                saved.display()
+            );
+        }
+
+        copy.sync().await.map_err(io_error("sync", saved))?;
+        self.sync_dir().await
     }
 
     /// Creates a new first segment. Its index is above all earlier ones, so that a saved segment cannot be mistaken for
@@ -234,6 +241,7 @@ fn saved_index(name: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
+/// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
 fn io_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> RepairError {
     move |source| RepairError::Io {
         action,

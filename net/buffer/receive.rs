@@ -106,8 +106,11 @@ impl ReceiveBuffer {
     /// Returns the size of the buffered data. An incomplete first frame counts with its full declared length.
     pub fn claimed_bytes(&self) -> usize {
         let unhandled = self.bytes();
+        if unhandled.is_empty() {
+            return 0;
+        }
+
         match frame::split(unhandled, usize::MAX) {
-            _ if unhandled.is_empty() => 0,
             Ok(Split::Partial { total_len }) => total_len,
             Ok(Split::Frame { .. }) | Err(_) => unhandled.len(),
         }
@@ -161,6 +164,7 @@ impl ReceiveBuffer {
 
     /// Returns the space to receive into, which is never empty. Call `received` to commit the bytes written there.
     pub fn space(&mut self) -> &mut [u8] {
+        // An idle buffer has no block, or only a copy of its leftover bytes.
         if self.block.len() < self.pool.receive_len_bytes() {
             let mut block = self.pool.take_receive();
             let unhandled_len = self.tail - self.head;
@@ -216,7 +220,9 @@ impl ReceiveBuffer {
     pub fn release_idle_memory(&mut self) {
         let unhandled_len = self.tail - self.head;
         let block_len = self.pool.receive_len_bytes();
-        if self.block.len() < block_len || unhandled_len > block_len / COPY_OUT_DIVISOR {
+        let has_block = self.block.len() >= block_len;
+        let is_cheap_to_copy = unhandled_len <= block_len / COPY_OUT_DIVISOR;
+        if !has_block || !is_cheap_to_copy {
             return;
         }
 

@@ -186,12 +186,13 @@ impl ReplyBuffer {
     pub fn advance(&mut self, mut count_bytes: usize) {
         assert!(count_bytes <= self.pending_bytes(), "sent more than was pending");
         while let Some(front) = self.shared.front_mut() {
-            let small = count_bytes.min(front.small_end - self.small_sent);
-            let large = (count_bytes - small).min(front.bytes.len());
-            self.small_sent += small;
-            self.shared_bytes -= large;
-            front.bytes.advance(large);
-            count_bytes -= small + large;
+            // The small bytes before a shared value are sent before the value itself.
+            let from_small = count_bytes.min(front.small_end - self.small_sent);
+            let from_shared = (count_bytes - from_small).min(front.bytes.len());
+            self.small_sent += from_small;
+            self.shared_bytes -= from_shared;
+            front.bytes.advance(from_shared);
+            count_bytes -= from_small + from_shared;
             if !front.bytes.is_empty() {
                 break;
             }
@@ -348,7 +349,7 @@ mod tests {
                 buffer.raw_shared(Bytes::from(piece));
             }
             assert_eq!(buffer.small.len(), 17, "small pieces are stored contiguously");
-            assert_eq!(buffer.shared.len(), 3, "small pieces are stored contiguously");
+            assert_eq!(buffer.shared.len(), 3, "large pieces are held by reference");
             assert!(drain(&mut buffer, step) == expected, "in steps of {step}");
         }
     }

@@ -61,6 +61,9 @@ mod tests {
     use super::*;
     use crate::buffer::{Pool, ReceiveBuffer};
 
+    /// A limit that no frame of these tests reaches.
+    const FRAME_LEN_MAX: usize = 100_000;
+
     fn frames_of(bodies: &[Vec<u8>]) -> Vec<u8> {
         let mut bytes = Vec::new();
         for body in bodies {
@@ -89,7 +92,7 @@ mod tests {
             let mut buffer = received(&frames_of(&bodies));
             let mut copier = RequestCopier::default();
             for (number, body) in bodies.iter().enumerate() {
-                let frame = buffer.next_frame(100_000).unwrap().unwrap();
+                let frame = buffer.next_frame(FRAME_LEN_MAX).unwrap().unwrap();
                 if chosen & (1 << number) != 0 {
                     assert_eq!(copier.body(frame, 8), body[8..], "frame {number} of choice {chosen:b}");
                 }
@@ -102,7 +105,7 @@ mod tests {
         let bodies = [vec![1; 100], vec![2; 200], vec![3; SHARED_COPY_MAX_BYTES + 1]];
         let mut buffer = received(&frames_of(&bodies));
         let mut copier = RequestCopier::default();
-        let mut next = || copier.body(buffer.next_frame(100_000).unwrap().unwrap(), 0);
+        let mut next = || copier.body(buffer.next_frame(FRAME_LEN_MAX).unwrap().unwrap(), 0);
         let first = next();
         let second = next();
         let large = next();

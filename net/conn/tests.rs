@@ -23,6 +23,13 @@ const HEADER: ReplyHeader = ReplyHeader {
 };
 const HEADER_FRAME_LEN: usize = 20;
 
+/// The number of replies that [`overfill_outbox`] queues, and the length of the value in each.
+const OVERFILL_REPLIES: usize = 100;
+const OVERFILL_VALUE_LEN: usize = 100_000;
+
+/// The length prefixes of a frame and of the value in it.
+const PREFIXES_LEN: usize = 8;
+
 /// Runs `server` with one accepted connection, and `client` with the other end on its own thread. Does so on each
 /// driver, and returns the client's result, which must be the same on all.
 fn with_peer<C, R, S, F>(client: C, server: S) -> R
@@ -63,6 +70,14 @@ async fn next_frame(connection: &Connection, inbox: &mut ReceiveBuffer) -> Optio
     }
 }
 
+/// Queues more replies than the socket's buffers can hold.
+fn overfill_outbox(connection: &Connection) {
+    for _ in 0..OVERFILL_REPLIES {
+        queue_reply(connection, &Bytes::from(vec![0; OVERFILL_VALUE_LEN]));
+    }
+}
+
+/// Queues a frame that holds `value` as a jute buffer.
 fn queue_reply(connection: &Connection, value: &Bytes) {
     let mut outbox = connection.outbox();
     let mut frame = outbox.frame();
@@ -151,9 +166,7 @@ fn close_wakes_the_reader_and_the_writer() {
     };
 
     with_peer(client, |connection, mut inbox| async move {
-        for _ in 0..100 {
-            queue_reply(&connection, &Bytes::from(vec![0; 100_000]));
-        }
+        overfill_outbox(&connection);
         let writer = {
             let connection = Rc::clone(&connection);
             runtime::spawn(async move { connection.flush().await })
@@ -230,15 +243,13 @@ fn a_cancelled_flush_leaves_the_rest_to_the_next_one() {
     };
 
     let received = with_peer(client, |connection, _| async move {
-        for _ in 0..100 {
-            queue_reply(&connection, &Bytes::from(vec![0; 100_000]));
-        }
+        overfill_outbox(&connection);
         let cancelled = runtime::timeout(Duration::from_millis(5), connection.flush());
         assert!(cancelled.await.is_none());
         MAY_READ.wait();
         connection.flush().await.unwrap();
     });
-    assert_eq!(received, 100 * 100_008);
+    assert_eq!(received, OVERFILL_REPLIES * (OVERFILL_VALUE_LEN + PREFIXES_LEN));
 }
 
 #[test]

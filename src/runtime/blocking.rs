@@ -138,23 +138,31 @@ impl ThreadPool {
             return Ok(());
         }
 
-        let are_all_busy = state.threads <= state.calls;
-        if are_all_busy && state.threads < self.0.threads_max {
-            let shared = Arc::clone(&self.0);
-            let builder = thread::Builder::new().name(self.0.name.into());
-            match builder.spawn(move || shared.run_worker()) {
-                Ok(_) => state.threads += 1,
-                Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(error)),
-                // The call waits for one of the existing threads.
-                Err(_) => {}
-            }
-        }
+        self.start_thread_if_needed(&mut state)?;
 
         state.calls += 1;
         state.queue.push_back(Box::new(call));
         // Unlock first, or the woken thread would wait again, for the lock.
         drop(state);
         self.0.queued.notify_one();
+        Ok(())
+    }
+
+    /// Starts a thread for one more call if all threads are busy and the pool may grow.
+    fn start_thread_if_needed(&self, state: &mut State) -> Result<(), BlockingError> {
+        let are_all_busy = state.threads <= state.calls;
+        if !are_all_busy || state.threads >= self.0.threads_max {
+            return Ok(());
+        }
+
+        let shared = Arc::clone(&self.0);
+        let builder = thread::Builder::new().name(self.0.name.into());
+        match builder.spawn(move || shared.run_worker()) {
+            Ok(_) => state.threads += 1,
+            Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(error)),
+            // The call waits for one of the existing threads.
+            Err(_) => {}
+        }
         Ok(())
     }
 }
@@ -180,7 +188,7 @@ pub fn resolve(host: &str) -> io::Result<Vec<SocketAddr>> {
 
 impl fmt::Debug for ThreadPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ThreadPool").field(&self.0.name).run_counted()
+        f.debug_tuple("ThreadPool").field(&self.0.name).finish()
     }
 }
 
@@ -216,7 +224,7 @@ impl Shared {
         }
     }
 
-    /// Runs a call that has been counted.
+    /// Runs a call that is counted in [`State::calls`], and then removes it from that count.
     fn run_counted(&self, call: impl FnOnce()) {
         call();
         self.state().calls -= 1;

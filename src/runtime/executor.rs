@@ -83,12 +83,7 @@ impl Executor {
         for &driver in candidates {
             match DriverState::new(planned, driver) {
                 Ok(state) => {
-                    let reason = if failures.is_empty() {
-                        preference.to_owned()
-                    } else {
-                        let reasons: Vec<String> = failures.iter().map(RuntimeError::to_string).collect();
-                        reasons.join("; ")
-                    };
+                    let reason = reason_for_choice(preference, &failures);
                     return Ok(Executor { state, driver, reason });
                 }
                 Err(cause) => failures.push(RuntimeError { driver, cause }),
@@ -154,6 +149,15 @@ impl RuntimeError {
             cause,
         }
     }
+}
+
+/// Explains the choice of a driver: by the `failures` of the preferred ones, or by the `preference` if none failed.
+fn reason_for_choice(preference: &str, failures: &[RuntimeError]) -> String {
+    if failures.is_empty() {
+        return preference.to_owned();
+    }
+    let reasons: Vec<String> = failures.iter().map(RuntimeError::to_string).collect();
+    reasons.join("; ")
 }
 
 /// Restricts this thread to the planned CPUs.

@@ -76,7 +76,8 @@ impl File {
     /// # Errors
     /// The process is out of file descriptors.
     pub fn new(file: fs::File) -> io::Result<File> {
-        let duplicate = if EventLoop::current().is_none() {
+        let is_on_glommio = EventLoop::current().is_none();
+        let duplicate = if is_on_glommio {
             Some(file.try_clone()?.into())
         } else {
             None
@@ -155,21 +156,27 @@ impl File {
     /// The state of all bytes written since the last successful sync is unknown, even after another sync.
     pub async fn sync_data(&self) -> io::Result<()> {
         let ring = EventLoop::current_ring();
-        let uses_io_uring = ring.is_some() || EventLoop::current().is_none();
-        if !uses_io_uring || !worker::start().await {
+        let is_on_glommio = EventLoop::current().is_none();
+        let uses_io_uring = ring.is_some() || is_on_glommio;
+        let has_worker = uses_io_uring && worker::start().await;
+        if !has_worker {
             return self.unblock(fs::File::sync_data).await;
         }
 
         let Some(ring) = ring else {
-            let file = self
-                .for_glommio
-                .get_or_init(|| adopt(self.duplicate.take().expect("the file was bound to glommio")));
-            return file.fdatasync().await.map_err(into_io_error);
+            return self.glommio_file().fdatasync().await.map_err(into_io_error);
         };
-
         let completion = ring.borrow_mut().sync_data(Arc::clone(&self.file));
         let (_, synced) = completion.await.expect("the ring outlives its tasks");
         synced.map(drop)
+    }
+
+    /// Returns glommio's handle to the file. The first call creates it from the duplicate descriptor.
+    fn glommio_file(&self) -> &BufferedFile {
+        self.for_glommio.get_or_init(|| {
+            let duplicate = self.duplicate.take().expect("the file was bound to glommio");
+            adopt(duplicate)
+        })
     }
 
     /// Closes the file on a file thread, because closing waits for the server of a network file system. Errors of

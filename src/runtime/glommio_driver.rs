@@ -24,6 +24,7 @@ const LOCKED_MEMORY_MIN_BYTES: u64 = 512 << 10;
 /// the same effect, but only [`RING_DEPTH`] simultaneous completions reach it, and [`pulse`] ends the sleep that
 /// follows.
 const PREEMPT: Duration = Duration::from_secs(3600);
+/// The number of entries in each of glommio's rings.
 const RING_DEPTH: usize = 1024;
 
 /// The periods of the pulses. The slow one ends a stall that begins just as the fast one is due.

@@ -27,7 +27,8 @@ impl Mutex {
     /// If cancelled, the mutex is not locked.
     pub async fn lock(&self) -> MutexGuard<'_> {
         poll_fn(|context| {
-            if !self.is_locked.replace(true) {
+            if !self.is_locked.get() {
+                self.is_locked.set(true);
                 return Poll::Ready(MutexGuard(self));
             }
             self.waiting.borrow_mut().push(context.waker().clone());

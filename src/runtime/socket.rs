@@ -94,6 +94,7 @@ impl Stream {
             poll_fn(|cx| stream.poll_connected(cx)).await?;
             return Ok(Stream(StreamKind::Simulated(stream)));
         }
+        // Without an event loop, the driver is glommio.
         let Some(event_loop) = EventLoop::current() else {
             let stream = TcpStream::connect_timeout(address, timeout).await?;
             return Ok(Stream(StreamKind::glommio(stream)));
@@ -111,7 +112,8 @@ impl Stream {
             StreamKind::EventLoop(Registration { source, .. }) => {
                 let receive = || net::recv(source, &mut *buffer, RecvFlags::DONTWAIT);
                 let (len, _) = ready!(source.poll_read(cx, receive))?;
-                if 0 < len && len < buffer.len() {
+                let is_short_read = 0 < len && len < buffer.len();
+                if is_short_read {
                     source.on_drained();
                 }
                 Poll::Ready(Ok(len))

@@ -18,7 +18,7 @@ const BYTES_PER_UNIT: usize = 1024;
 thread_local! {
     /// The units of work that this thread has done.
     static DONE: Cell<u64> = const { Cell::new(0) };
-    /// How often the size of a slice is halved.
+    /// The number of times that the size of a slice is halved. Only the simulator sets it.
     static HALVINGS: Cell<u32> = const { Cell::new(0) };
 }
 

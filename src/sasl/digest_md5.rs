@@ -118,7 +118,8 @@ pub fn answer(
     let mut challenge = parse_directives(std::str::from_utf8(challenge).ok()?)?;
     let mut take = |name: &str| challenge.remove(name);
     let nonce = take("nonce")?;
-    if take("realm")? != realm || take("algorithm")? != "md5-sess" || !nonce.bytes().all(is_plain) {
+    let is_supported = take("realm")? == realm && take("algorithm")? == "md5-sess";
+    if !is_supported || !nonce.bytes().all(is_plain) {
         return None;
     }
 

@@ -22,7 +22,7 @@ use crate::sys::{Context, Credentials, GssError};
 const OFFER: [u8; 4] = [1, 1, 0, 0];
 /// The placeholder for a host name in a principal.
 const HOST_PLACEHOLDER: &str = "_HOST";
-/// No security layer.
+/// The bit for "no security layer" in the first byte of an offer or a choice.
 const NO_SECURITY_LAYER: u8 = 1;
 
 /// The Kerberos service principal of the servers.
@@ -117,13 +117,16 @@ impl GssContext {
     /// # Errors
     /// If the offer's signature is invalid, or the offer requires a security layer.
     pub fn accept_offer(&self, offer: &[u8]) -> Result<Vec<u8>, GssError> {
-        match self.context.unwrap(offer)?.first() {
-            Some(offered) if offered & NO_SECURITY_LAYER != 0 => self.context.wrap(&[NO_SECURITY_LAYER, 0, 0, 0]),
-            _ => Err(GssError(
-                "the server requires signed or encrypted messages, which ZooKeeper's protocol does not support"
-                    .to_owned(),
-            )),
+        let offer = self.context.unwrap(offer)?;
+        let allows_no_layer = offer.first().is_some_and(|layers| layers & NO_SECURITY_LAYER != 0);
+        if !allows_no_layer {
+            let reason =
+                "the server requires signed or encrypted messages, which ZooKeeper's protocol does not support";
+            return Err(GssError(reason.to_owned()));
         }
+
+        // Without a security layer, the three bytes of the maximum message length are zero.
+        self.context.wrap(&[NO_SECURITY_LAYER, 0, 0, 0])
     }
 }
 
@@ -169,35 +172,42 @@ impl Exchange {
     /// If authentication fails.
     pub fn step(&mut self, keytab: &Path, token: &[u8]) -> Result<GssStep, GssError> {
         match self.stage {
-            Stage::AwaitingTicket => {
-                // Read the keytab each time, because it may have been replaced.
-                let credentials = Credentials::of_keytab(keytab)?;
-                let (proof, is_complete) = self.context.accept(&credentials, token)?;
-                drop(credentials);
-
-                if is_complete && proof.is_empty() {
-                    return self.offer();
-                }
-                if is_complete {
-                    self.stage = Stage::ProofSent;
-                }
-                Ok(GssStep::Challenge(proof))
-            }
+            Stage::AwaitingTicket => self.accept_ticket(keytab, token),
             Stage::ProofSent => self.offer(),
-            Stage::OfferSent => {
-                let choice = self.context.unwrap(token)?;
-                match (choice.first(), self.context.peer()) {
-                    (Some(&NO_SECURITY_LAYER), Some(peer)) => Ok(GssStep::Authenticated(peer.to_owned())),
-                    _ => Err(GssError(
-                        "the client requires signed or encrypted messages, which ZooKeeper's protocol does not \
-                             support"
-                            .to_owned(),
-                    )),
-                }
-            }
+            Stage::OfferSent => self.accept_choice(token),
         }
     }
 
+    /// Verifies the client's ticket, and returns the server's proof. If the client wants none, the offer follows.
+    fn accept_ticket(&mut self, keytab: &Path, token: &[u8]) -> Result<GssStep, GssError> {
+        // Read the keytab each time, because it may have been replaced.
+        let credentials = Credentials::of_keytab(keytab)?;
+        let (proof, is_complete) = self.context.accept(&credentials, token)?;
+        drop(credentials);
+
+        if is_complete && proof.is_empty() {
+            return self.offer();
+        }
+        if is_complete {
+            self.stage = Stage::ProofSent;
+        }
+        Ok(GssStep::Challenge(proof))
+    }
+
+    /// Verifies that the client has chosen no security layer, which completes its authentication.
+    fn accept_choice(&self, token: &[u8]) -> Result<GssStep, GssError> {
+        let choice = self.context.unwrap(token)?;
+        if choice.first() == Some(&NO_SECURITY_LAYER)
+            && let Some(peer) = self.context.peer()
+        {
+            return Ok(GssStep::Authenticated(peer.to_owned()));
+        }
+
+        let reason = "the client requires signed or encrypted messages, which ZooKeeper's protocol does not support";
+        Err(GssError(reason.to_owned()))
+    }
+
+    /// Returns the server's signed offer of security layers.
     fn offer(&mut self) -> Result<GssStep, GssError> {
         self.stage = Stage::OfferSent;
         self.context.wrap(&OFFER).map(GssStep::Challenge)

@@ -75,13 +75,15 @@ pub fn parse(text: &str, property: impl Fn(&str) -> Option<String>) -> Result<Se
             entries.push(tokens.entry(class)?);
         }
         tokens.expect(';')?;
-        if sections.insert(name.clone(), entries).is_some() {
+        let earlier = sections.insert(name.clone(), entries);
+        if earlier.is_some() {
             return Err(tokens.error(&format!("the section {name} is defined twice")));
         }
     }
     Ok(sections)
 }
 
+/// A parser that reads the tokens of a login file from the front.
 struct Tokens<'t> {
     rest: &'t str,
     line: usize,
@@ -96,6 +98,7 @@ impl Tokens<'_> {
         }
     }
 
+    /// Parses the rest of a login module after its `class`, up to the semicolon.
     fn entry(&mut self, class: String) -> Result<Entry, LoginFileError> {
         match self.next()? {
             Some(Token::Text(flag)) if FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) => {}
@@ -185,6 +188,7 @@ impl Tokens<'_> {
         Ok(Some(Token::Text(word)))
     }
 
+    /// Parses the quoted string at the front, and resolves its escapes. The end of the line also closes it.
     fn quoted(&mut self) -> Result<String, LoginFileError> {
         let mut text = String::new();
         let mut characters = self.rest.char_indices().skip(1).peekable();

@@ -129,7 +129,7 @@ impl Certificates {
         self.check_for(chain, Purpose::Client).await
     }
 
-    /// As [`Self::check`], for a peer in either role.
+    /// Checks the chain of a client or a server for revocation. Passes if there is no chain.
     pub async fn check_for(
         &self,
         chain: Option<Vec<CertificateDer<'static>>>,

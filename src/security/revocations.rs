@@ -21,9 +21,9 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use tls::chain::{ChainError, Purpose};
 use tls::revocation::{RevocationList, RevocationQuery, is_revoked, queries_for, request};
 use tls::settings::StoreContents;
-use tokio::request::JoinError;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::JoinError;
 use tokio::time::timeout;
 
 use fetch::FetchError;
@@ -86,6 +86,7 @@ impl From<FetchError> for SourceError {
 }
 
 impl SourceError {
+    /// Returns the error of a check whose last source, at `address`, has failed for this reason.
     fn with_address(self, address: &str) -> RevocationError {
         RevocationError::Unavailable {
             address: address.into(),
@@ -142,7 +143,7 @@ impl Revocations {
         self.check_for(chain, Purpose::Client, contents).await
     }
 
-    /// As [`Self::check`], for a peer in either role.
+    /// Checks that no certificate of a client's or a server's chain is revoked. See [`Self::check`] for the errors.
     pub async fn check_for(
         &self,
         chain: Vec<CertificateDer<'static>>,
@@ -247,6 +248,7 @@ async fn query_responder(address: &str, query: &RevocationQuery) -> Result<bool,
 /// The cached lists, by address and issuer.
 type Lists = HashMap<(Box<str>, CertificateDer<'static>), Arc<CachedList>>;
 
+/// The state that all concurrent checks share.
 struct RevocationChecker {
     /// Limits concurrent OCSP requests. `None` if OCSP is disabled.
     responders: Option<Semaphore>,
@@ -307,7 +309,8 @@ impl RevocationChecker {
             return fetch.await.map_err(|error| SourceError::Join(Arc::new(error)))?;
         };
         match timeout(REFRESH_WAIT, fetch).await {
-            Ok(Ok(Ok(fresh))) => Ok(fresh),
+            Ok(Ok(Ok(fetched))) => Ok(fetched),
+            // The fetch has timed out, panicked or failed.
             _ => Ok(stale),
         }
     }

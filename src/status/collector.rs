@@ -15,13 +15,19 @@ use crate::roles::{Expiries, FrontendStatus};
 use crate::scan::{Row, Scan, SessionScope};
 use crate::status_report::StatusReport;
 
-/// A report, and the rows that are not in it yet. A `u16` is the index of a frontend.
+/// The index of a frontend.
+type FrontendIndex = u16;
+
+/// The slot at which the scan of a table starts.
+const FIRST_SLOT: u32 = 0;
+
+/// A report, and the rows that are not in it yet.
 #[derive(Debug)]
 pub struct Collector {
     command: FourLetterCommand,
     report: StatusReport,
-    by_session: BTreeMap<(u16, WatcherId, SessionId), Vec<String>>,
-    by_path: BTreeMap<(u16, String), Vec<(WatcherId, SessionId)>>,
+    by_session: BTreeMap<(FrontendIndex, WatcherId, SessionId), Vec<String>>,
+    by_path: BTreeMap<(FrontendIndex, String), Vec<(WatcherId, SessionId)>>,
     ephemerals: BTreeMap<String, SessionId>,
     expiries: BTreeMap<SessionId, (SessionScope, Millis)>,
     quotas: QuotaSums,
@@ -41,48 +47,51 @@ impl Collector {
         }
     }
 
-    /// Returns the scans that the command needs, each with its frontend. Those of the tree and the replica have `own_frontend`.
-    pub fn scans(&self, own_frontend: u16) -> Vec<(u16, Scan)> {
+    /// Returns the scans that the command needs, each with the frontend that runs it. The scans of the tree and of the
+    /// replica run on `own_frontend`.
+    pub fn scans(&self, own_frontend: FrontendIndex) -> Vec<(FrontendIndex, Scan)> {
         match self.command {
             FourLetterCommand::Mntr => vec![(own_frontend, Scan::Quotas(String::new()))],
-            FourLetterCommand::Cons | FourLetterCommand::Stat => self.on_each_frontend(Scan::Connections(0)),
-            FourLetterCommand::Crst => self.on_each_frontend(Scan::ResetStats(0)),
+            FourLetterCommand::Cons | FourLetterCommand::Stat => self.on_each_frontend(Scan::Connections(FIRST_SLOT)),
+            FourLetterCommand::Crst => self.on_each_frontend(Scan::ResetStats(FIRST_SLOT)),
             FourLetterCommand::Wchc => {
-                let mut scans = self.on_each_frontend(Scan::Watchers(0));
-                scans.extend(self.on_each_frontend(Scan::Watches(0)));
+                let mut scans = self.on_each_frontend(Scan::Watchers(FIRST_SLOT));
+                scans.extend(self.on_each_frontend(Scan::Watches(FIRST_SLOT)));
                 scans
             }
-            FourLetterCommand::Wchp => self.on_each_frontend(Scan::Watches(0)),
+            FourLetterCommand::Wchp => self.on_each_frontend(Scan::Watches(FIRST_SLOT)),
             // The totals of several frontends cannot simply be added, because they may watch the same paths.
-            FourLetterCommand::Wchs if self.report.frontends.len() > 1 => self.on_each_frontend(Scan::Watches(0)),
+            FourLetterCommand::Wchs if self.report.frontends.len() > 1 => {
+                self.on_each_frontend(Scan::Watches(FIRST_SLOT))
+            }
             FourLetterCommand::Dump => self.dump_scans(own_frontend),
             _ => Vec::new(),
         }
     }
 
-    fn on_each_frontend(&self, scan: Scan) -> Vec<(u16, Scan)> {
+    fn on_each_frontend(&self, scan: Scan) -> Vec<(FrontendIndex, Scan)> {
         let frontends = self.report.frontends.iter();
         frontends.map(|frontend| (frontend.index, scan.clone())).collect()
     }
 
-    fn dump_scans(&self, own_frontend: u16) -> Vec<(u16, Scan)> {
+    fn dump_scans(&self, own_frontend: FrontendIndex) -> Vec<(FrontendIndex, Scan)> {
         let replica = &self.report.replica;
         let mut scans = Vec::new();
         if replica.local_expiries.is_some() {
-            scans.push((own_frontend, Scan::Expiries(SessionScope::Local, 0)));
+            scans.push((own_frontend, Scan::Expiries(SessionScope::Local, FIRST_SLOT)));
         }
         if replica.expiries.is_some() {
-            scans.push((own_frontend, Scan::Expiries(SessionScope::Global, 0)));
+            scans.push((own_frontend, Scan::Expiries(SessionScope::Global, FIRST_SLOT)));
         } else {
             scans.push((own_frontend, Scan::Sessions(SessionId::new(i64::MIN))));
         }
-        scans.push((own_frontend, Scan::Ephemerals(0)));
-        scans.extend(self.on_each_frontend(Scan::Timeouts(0)));
+        scans.push((own_frontend, Scan::Ephemerals(FIRST_SLOT)));
+        scans.extend(self.on_each_frontend(Scan::Timeouts(FIRST_SLOT)));
         scans
     }
 
     /// Adds a row of one of the [`scans`](Collector::scans).
-    pub fn add(&mut self, index: u16, row: Row) {
+    pub fn add(&mut self, index: FrontendIndex, row: Row) {
         match row {
             Row::Connection(conn) => frontend(&mut self.report, index).conns.push(conn),
             Row::Timeout(peer, session, timeout_ms) => frontend(&mut self.report, index)
@@ -128,9 +137,14 @@ impl Collector {
         }
         report.ephemerals = group(self.ephemerals.into_iter().map(|(path, owner)| (owner, path)));
 
-        let by_due = |wanted| -> Expiries {
-            let sessions = self.expiries.iter().filter(|(_, (scope, _))| *scope == wanted);
-            group(sessions.map(|(session, (_, due))| (*due, *session)))
+        let by_due = |wanted: SessionScope| -> Expiries {
+            let mut sessions = Vec::new();
+            for (&session, &(scope, due)) in &self.expiries {
+                if scope == wanted {
+                    sessions.push((due, session));
+                }
+            }
+            group(sessions.into_iter())
         };
         if let Some(expiries) = &mut report.replica.expiries {
             *expiries = by_due(SessionScope::Global);
@@ -147,7 +161,7 @@ impl Collector {
     }
 }
 
-fn frontend(report: &mut StatusReport, index: u16) -> &mut FrontendStatus {
+fn frontend(report: &mut StatusReport, index: FrontendIndex) -> &mut FrontendStatus {
     report
         .frontends
         .iter_mut()

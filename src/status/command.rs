@@ -84,12 +84,12 @@ impl FourLetterCommand {
         Some(*command)
     }
 
-    /// Returns the name used in the whitelist and in the rejection message.
+    /// Returns the name used in the whitelist and in the rejection message. It is empty for [`Page`](Self::Page).
     pub fn name(self) -> &'static str {
         FourLetterCommand::ALL
             .iter()
             .find(|(_, command, _)| *command == self)
-            .map_or("", |(.., name)| name)
+            .map_or("", |(_, _, name)| name)
     }
 
     /// Returns whether the output needs the metrics of all roles.

@@ -138,15 +138,16 @@ pub(crate) struct QuotaSums(BTreeMap<String, [Option<i64>; QUOTA_METRICS.len()]>
 impl QuotaSums {
     /// Adds the quota of `path`. A hard limit takes precedence over a soft one.
     pub fn add(&mut self, path: &str, limits: &[u8], usage: &[u8]) {
+        // Such a path belongs to the limits or the usage of another quota.
         if path.contains("/zookeeper_") {
             return;
         }
         let limits = QuotaText::parse(limits).unwrap_or_default();
         let usage = QuotaText::parse(usage).unwrap_or_default();
-        let pick = |hard: i64, soft: i64| if hard > -1 { hard } else { soft };
+        let hard_or_soft = |hard: i64, soft: i64| if hard >= 0 { hard } else { soft };
         let values = [
-            pick(limits.count_hard_limit(), limits.count()),
-            pick(limits.byte_hard_limit(), limits.bytes()),
+            hard_or_soft(limits.count_hard_limit(), limits.count()),
+            hard_or_soft(limits.byte_hard_limit(), limits.bytes()),
             usage.count(),
             usage.bytes(),
         ];

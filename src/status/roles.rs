@@ -46,7 +46,7 @@ pub struct FrontendStatus {
     pub watch_bytes: usize,
     /// The memory used by the ring of results, in bytes.
     pub result_bytes: usize,
-    /// The number of paused connections.
+    /// The number of connections that are not read from, because of backpressure.
     pub not_read: usize,
     /// Share of handshakes refused by the throttle.
     pub drop_probability: f64,

@@ -185,7 +185,7 @@ impl Sample {
         self
     }
 
-    /// Formats what follows the group's name in a line. `end` follows the last label.
+    /// Formats the suffix and the labels. `end` follows the last label: a comma for Prometheus, and nothing for `mntr`.
     fn name_tail(&self, end: &str) -> String {
         format!("{}{}", self.suffix, labels(&self.labels, end))
     }

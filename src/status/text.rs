@@ -39,7 +39,12 @@ pub struct TextOptions {
 /// # Panics
 /// If the command needs no status query.
 pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOptions) -> String {
-    // ZooKeeper has no such lines.
+    // The leader may have been lost during the status query.
+    if status.mode == Mode::Idle && command.needs_a_leader() {
+        return NOT_SERVING.to_owned();
+    }
+
+    // Ringkeeper appends these lines to the output that ZooKeeper has for `srvr` and `stat`.
     let draining = if options.is_draining {
         "Refusing clients: draining\n"
     } else {
@@ -47,8 +52,6 @@ pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOp
     };
     let refusals = [draining, &write_refusal(status)].concat();
     let text = match command {
-        // The leader was lost meanwhile.
-        _ if status.mode == Mode::Idle && command.needs_a_leader() => return NOT_SERVING.to_owned(),
         FourLetterCommand::Srvr => report::srvr(&status.summary) + &refusals,
         FourLetterCommand::Stat => report::stat(&status.summary, &connections(status)) + &refusals,
         FourLetterCommand::Cons => report::cons(&connections(status)),

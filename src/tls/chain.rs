@@ -174,6 +174,7 @@ impl Roots {
             .any(|root| root.parsed.public_key().raw == link.parsed.public_key().raw)
     }
 
+    /// Returns the roots that have this subject.
     fn named(&self, subject: &[String]) -> impl Iterator<Item = Link<'_>> + use<'_> {
         let roots = self.0.get(subject).map(Vec::as_slice).unwrap_or_default();
         roots.iter().filter_map(|der| Link::new(der))
@@ -279,6 +280,7 @@ impl<'c> Search<'c> {
         Ok(())
     }
 
+    /// Evaluates the certificate policies of the path, from the authority below the root down to the peer.
     fn check_policies(&self) -> Result<(), ChainError> {
         let mut policies = Policies::new();
         for (depth, Link { parsed, .. }) in self.path.iter().enumerate().rev() {
@@ -372,18 +374,27 @@ impl<'c> Search<'c> {
             return Err(ChainError::Expired);
         }
 
-        if let Some(usage) = certificate.extended_key_usage().map_err(|_| ChainError::Malformed)? {
-            let (is_listed, needed) = match self.purpose {
-                Purpose::Client => (usage.value.client_auth, "clientAuth"),
-                Purpose::Server => (usage.value.server_auth, "serverAuth"),
-            };
-            if !is_listed && !usage.value.any {
-                return Err(ChainError::Purpose(subject(certificate), needed));
-            }
-        }
+        self.check_purpose(certificate)?;
         match unknown_critical_extension(certificate) {
             Some(oid) => Err(ChainError::CriticalExtension(subject(certificate), oid)),
             None => Ok(()),
+        }
+    }
+
+    /// Checks that the `extendedKeyUsage` of a certificate, if it has one, allows the peer's role.
+    fn check_purpose(&self, certificate: &X509Certificate<'_>) -> Result<(), ChainError> {
+        let Some(usage) = certificate.extended_key_usage().map_err(|_| ChainError::Malformed)? else {
+            return Ok(());
+        };
+
+        let (is_listed, needed) = match self.purpose {
+            Purpose::Client => (usage.value.client_auth, "clientAuth"),
+            Purpose::Server => (usage.value.server_auth, "serverAuth"),
+        };
+        if is_listed || usage.value.any {
+            Ok(())
+        } else {
+            Err(ChainError::Purpose(subject(certificate), needed))
         }
     }
 }
@@ -425,6 +436,7 @@ fn identifies(certificate: &X509Certificate<'_>, root: &X509Certificate<'_>) -> 
     })
 }
 
+/// Whether `root` has the key identifier in `wanted`. True if either of them has none.
 fn has_key_id(root: &X509Certificate<'_>, wanted: &AuthorityKeyIdentifier<'_>) -> bool {
     let Some(wanted) = &wanted.key_identifier else {
         return true;

@@ -52,11 +52,7 @@ pub(super) fn allow(authority: &X509Certificate<'_>, certificate: &X509Certifica
         Err(_) => return false,
     };
     let subject = certificate.subject();
-    let common_name = name::common_name(subject).filter(|text| match scope {
-        Scope::Root => false,
-        Scope::Intermediate => name::is_host(text),
-        Scope::Peer => true,
-    });
+    let common_name = name::common_name(subject).filter(|text| is_common_name_constrained(text, scope));
     let address = common_name.as_deref().and_then(|text| text.parse::<IpAddr>().ok());
     let octets = address.map(name::octets);
     let host = match (&octets, common_name.as_deref()) {
@@ -71,6 +67,15 @@ pub(super) fn allow(authority: &X509Certificate<'_>, certificate: &X509Certifica
     }
     let mut names = listed.iter().chain(&implied);
     names.all(|name| is_allowed(name, permitted, excluded, scope))
+}
+
+/// Whether constraints apply to the common name `text` of a certificate in this scope.
+fn is_common_name_constrained(text: &str, scope: Scope) -> bool {
+    match scope {
+        Scope::Root => false,
+        Scope::Intermediate => name::is_host(text),
+        Scope::Peer => true,
+    }
 }
 
 /// Returns the names in a subject to which constraints apply besides those `listed` in the `subjectAltName`. `host` is
@@ -120,7 +125,9 @@ fn is_fully_parsed(authority: &X509Certificate<'_>, subtree_count: usize, scope:
 
 /// Returns the bytes after the name in each subtree of the encoded extension.
 fn subtree_limits<'c>(authority: &X509Certificate<'c>) -> Option<Vec<&'c [u8]>> {
-    let extension = authority.get_extension_unique(&OID_X509_EXT_NAME_CONSTRAINTS).ok()??;
+    let Ok(Some(extension)) = authority.get_extension_unique(&OID_X509_EXT_NAME_CONSTRAINTS) else {
+        return None;
+    };
     let (mut lists, _) = der::split(extension.value)?;
     let mut limits = Vec::new();
     while !lists.is_empty() {
@@ -241,7 +248,7 @@ fn is_address_within(address: &[u8], base: &[u8]) -> bool {
     (0..address.len()).all(|index| (address[index] ^ network[index]) & mask[index] == 0)
 }
 
-/// A `base` with a leading dot matches its subdomains. Any other matches only itself.
+/// Whether `base` matches `host`. A `base` with a leading dot matches its subdomains, and any other only itself.
 fn is_host_within(host: &str, base: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     let base = base.to_ascii_lowercase();

@@ -16,6 +16,7 @@ const DEPTH_MAX: usize = 32;
 /// Returns the contents of the first element of `der`, and the bytes after it. Returns `None` if the element is
 /// truncated.
 pub(super) fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
+    // After the tag comes either a length below 0x80, or 0x80 plus the number of length bytes that follow.
     let (len, rest) = match der {
         [_, len @ ..=0x7f, rest @ ..] => (usize::from(*len), rest),
         [_, 0x81, len, rest @ ..] => (usize::from(*len), rest),

@@ -62,8 +62,9 @@ pub fn read(
 /// The same as [`read`].
 pub fn client(trusted: &Path, key: Option<&Path>, password_file: Option<&Path>) -> Result<ClientConfig, FilesError> {
     let contents = read(Some(trusted), key, password_file)?;
+    let all_versions = [true, true];
     let rules = TlsRules {
-        versions: [true, true],
+        versions: all_versions,
         ciphers: Vec::new(),
         client_auth: ClientAuth::None,
     };

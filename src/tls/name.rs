@@ -224,15 +224,18 @@ fn escaped(value: &[u8]) -> String {
 
 /// Fuzz target: formats any bytes that parse as a distinguished name.
 pub fn fuzz_x509_name(bytes: &[u8]) {
+    // A generous bound on the growth through escapes, hexadecimal and Unicode normalization.
+    const EXPANSION_MAX: usize = 64;
+
     if let Ok((_, name)) = X509Name::from_der(bytes) {
         let text = text(&name);
         assert!(
-            text.len() <= bytes.len() * 64,
+            text.len() <= bytes.len() * EXPANSION_MAX,
             "the text's length is bounded by the input's"
         );
         assert!(
-            comparable(&name).concat().len() <= bytes.len() * 64,
-            "so is that of the comparable form"
+            comparable(&name).concat().len() <= bytes.len() * EXPANSION_MAX,
+            "the comparable form's length is bounded by the input's"
         );
         common_name(&name);
     }

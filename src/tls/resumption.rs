@@ -1,8 +1,8 @@
 //! Resumes a client's TLS session only while the chain that it presented is still valid.
 //!
 //! A resumed handshake has no certificate. rustls takes the chain from the saved session without verifying it, and
-//! issues a new ticket, so a client could keep an expired identity forever. [`VerifiedSessions`] hides such a session from
-//! rustls. The client then gets a full handshake, in which it can present a renewed certificate.
+//! issues a new ticket, so a client could keep an expired identity forever. [`VerifiedSessions`] hides such a session
+//! from rustls. The client then gets a full handshake, in which it can present a renewed certificate.
 //!
 //! rustls has no accessor for the chain, so it is read from the encoded session. If a new version of rustls changes
 //! that encoding, no session is resumed, and the tests fail.
@@ -38,19 +38,24 @@ pub(super) fn verify_clients(config: &mut ServerConfig, verifier: Arc<dyn Client
 /// Returns the client's chain in an encoded session, which is empty if the client presented none. Returns `None` if the
 /// encoding is not the expected one.
 pub(super) fn client_chain(mut session: &[u8]) -> Option<Vec<CertificateDer<'_>>> {
+    // The sizes of the length prefixes.
+    const U8: usize = 1;
+    const U16: usize = 2;
+    const U24: usize = 3;
+
     let rest = &mut session;
-    let _server_name = optional_field(rest, 1)?;
-    let _version_and_cipher = rest.split_off(..4)?;
-    let _secret = field(rest, 1)?;
+    let _server_name = optional_field(rest, U8)?;
+    let _version_and_cipher = rest.split_off(..2 * size_of::<u16>())?;
+    let _secret = field(rest, U8)?;
     let _has_extended_secret = rest.split_off_first()?;
-    let mut certificates = optional_field(rest, 3)?;
-    let _protocol = optional_field(rest, 1)?;
-    let _application_data = field(rest, 2)?;
-    let _time_and_age_offset = rest.split_off(..12)?;
+    let mut certificates = optional_field(rest, U24)?;
+    let _protocol = optional_field(rest, U8)?;
+    let _application_data = field(rest, U16)?;
+    let _time_and_age_offset = rest.split_off(..size_of::<u64>() + size_of::<u32>())?;
 
     let mut chain = Vec::new();
     while !certificates.is_empty() {
-        chain.push(field(&mut certificates, 3)?.into());
+        chain.push(field(&mut certificates, U24)?.into());
     }
     rest.is_empty().then_some(chain)
 }

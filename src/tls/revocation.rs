@@ -115,6 +115,7 @@ fn query_for(certificate: &X509Certificate<'_>, issuer: &Link<'_>) -> Revocation
     }
 }
 
+/// Returns the addresses of a distribution point from which we can fetch a list.
 fn addresses(point: &DistributionPointName<'_>) -> Vec<Box<str>> {
     match point {
         DistributionPointName::FullName(names) => names
@@ -192,15 +193,8 @@ impl RevocationList {
         if user_file::utf16_unit(bytes).is_some() {
             return Err("the CRL is UTF-16; save it as UTF-8");
         }
-        // DER starts with a sequence of a long length, and is not searched for PEM sections.
-        let is_der = matches!(bytes, [SEQUENCE, 0x80..=0x84, ..]);
-        let sections = if is_der {
-            Vec::new()
-        } else {
-            pem::sections(bytes).unwrap_or_default()
-        };
-        let section = sections.iter().find(|section| section.label == "X509 CRL");
-        let bytes = section.map_or(bytes, |section| &section.contents);
+        let decoded = decode_pem_list(bytes);
+        let bytes = decoded.as_deref().unwrap_or(bytes);
 
         let (_, issuer) = X509Certificate::from_der(issuer).map_err(|_| "the issuer's certificate cannot be parsed")?;
         let may_sign = issuer
@@ -216,7 +210,7 @@ impl RevocationList {
         }
         // Without an expiry time, an attacker could replay an old list forever.
         let next_update_s = list.next_update().ok_or("the CRL has no nextUpdate time")?.timestamp();
-        if list.last_update().timestamp() > now + CLOCK_SKEW_MAX || next_update_s < now - CLOCK_SKEW_MAX {
+        if !is_within_validity(list.last_update().timestamp(), next_update_s, now) {
             return Err("the CRL has expired or is not valid yet");
         }
         let coverage = coverage(&list, address)?;
@@ -246,6 +240,23 @@ impl RevocationList {
         };
         is_covered.then(|| self.serials.contains(&query.serial))
     }
+}
+
+/// Returns the DER of the first revocation list in a PEM file, or `None` if `bytes` is no such file.
+fn decode_pem_list(bytes: &[u8]) -> Option<Vec<u8>> {
+    // DER starts with a sequence of a long length, and is not searched for PEM sections.
+    if matches!(bytes, [SEQUENCE, 0x80..=0x84, ..]) {
+        return None;
+    }
+
+    let sections = pem::sections(bytes).ok()?;
+    let section = sections.into_iter().find(|section| section.label == "X509 CRL")?;
+    Some(section.contents)
+}
+
+/// Whether `now` lies between two times, give or take [`CLOCK_SKEW_MAX`]. All are in seconds since 1970.
+fn is_within_validity(this_update_s: i64, next_update_s: i64, now: i64) -> bool {
+    this_update_s <= now + CLOCK_SKEW_MAX && next_update_s >= now - CLOCK_SKEW_MAX
 }
 
 /// Reads from the extensions of the list at `address` which certificates it covers.
@@ -351,7 +362,7 @@ pub fn is_revoked(response: &[u8], query: &RevocationQuery, now: i64) -> Result<
             .as_ref()
             .unwrap_or(&basic.tbs_response_data.produced_at),
     );
-    if seconds(&single_response.this_update) > now + CLOCK_SKEW_MAX || next_update_s < now - CLOCK_SKEW_MAX {
+    if !is_within_validity(seconds(&single_response.this_update), next_update_s, now) {
         return Err("the OCSP response has expired or is not valid yet");
     }
     match single_response.cert_status {

@@ -119,8 +119,8 @@ fn is_for_key(certificate: &CertificateDer<'_>, public_key: Option<&[u8]>) -> bo
     public_key.is_none_or(|public_key| public_key == parsed.public_key().raw)
 }
 
-/// Builds the chain from `end_entity` towards its root. The root is omitted unless it is `end_entity` itself, because a peer that
-/// trusts it already has it.
+/// Builds the chain from `end_entity` towards its root. The root is omitted unless it is `end_entity` itself, because a
+/// peer that trusts it already has it.
 fn chain(end_entity: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![end_entity.clone()];
     while chain.len() <= all.len()

@@ -18,6 +18,7 @@ const OLD_LAST_SEQ: u64 = 160;
 /// The seq of the leader's snapshot.
 const LEADER_SNAPSHOT_SEQ: u64 = 90;
 
+/// Returns the options for a log in `dir`. Directories with names of different lengths get different salts.
 fn options(dir: &Path) -> LogOptions {
     LogOptions {
         dir: dir.to_owned(),
@@ -273,7 +274,7 @@ fn removal_can_be_repeated_after_every_failure() {
                 prepare_generation(&disk, &next).await.unwrap();
                 write_snapshot(&disk, &next, 7, b"").await;
 
-                disk.fail(call, skip, 1, ErrorKind::PermissionDenied);
+                disk.fail_after(call, skip, ErrorKind::PermissionDenied);
                 let first = remove_generation(&disk, &next).await;
                 disk.clear_faults();
                 if let Err(error) = first {

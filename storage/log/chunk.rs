@@ -37,7 +37,7 @@ pub(super) struct Chunk<F: DiskFile> {
 
 impl<F: DiskFile> Chunk<F> {
     /// Starts an empty batch at the end of the active segment. The first batch of a segment also carries the segment's
-    /// `header`.
+    /// `header`. The buffer has room for at least `room_len` bytes of records.
     pub fn open(active: &Active<F>, header: Option<Header>, room_len: usize) -> Chunk<F> {
         let (file_offset, batch_at) = match header {
             Some(_) => (0, BATCHES_AT as usize),
@@ -65,6 +65,11 @@ impl<F: DiskFile> Chunk<F> {
             last_seq: active.cursor.last_seq,
             has_witness: false,
         }
+    }
+
+    /// Starts a batch that gets no records, at the end of a segment whose header is already part of an earlier batch.
+    pub fn open_empty(active: &Active<F>) -> Chunk<F> {
+        Chunk::open(active, None, 0)
     }
 
     /// Makes space for `len` more bytes, at least doubling the buffer if it must grow.

@@ -18,7 +18,7 @@ fn failed_sync_is_permanent_and_never_retried() {
         write(&log, 1..=3);
         log.append(4, b"four").unwrap();
 
-        disk.fail(call, 0, 1, io::ErrorKind::Other);
+        disk.fail_next(call, io::ErrorKind::Other);
         let error = block_on(log.sync()).unwrap_err();
         assert!(error.to_string().contains(&path(1).display().to_string()), "{error}");
 
@@ -57,7 +57,7 @@ fn records_found_after_a_failed_sync_survive_a_power_failure() {
         }
 
         append_batch();
-        disk.fail(Call::Sync, skip, 1, io::ErrorKind::Other);
+        disk.fail_after(Call::Sync, skip, io::ErrorKind::Other);
         while log.pending() > 0 && block_on(log.sync()).is_ok() {}
         disk.clear_faults();
 
@@ -79,7 +79,7 @@ fn opening_waits_until_the_last_batch_can_be_written_again() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     log.append(1, &payload(1)).unwrap();
-    disk.fail(Call::Sync, 0, 1, io::ErrorKind::Other);
+    disk.fail_next(Call::Sync, io::ErrorKind::Other);
     block_on(log.sync()).unwrap_err();
     disk.copy_on_write();
     disk.set_free(Some(0));
@@ -163,7 +163,7 @@ fn full_disk_is_detected_at_every_step_of_preparing_a_segment() {
         disk.remove_unrecorded(&path(2));
         let (log, ..) = open(&disk);
 
-        disk.fail(call, 0, 1, io::ErrorKind::StorageFull);
+        disk.fail_next(call, io::ErrorKind::StorageFull);
         let error = block_on(log.prepare_next()).unwrap_err();
         assert!(matches!(error, PrepareError::NoSpace { .. }), "{call:?}: {error}");
         write(&log, 3..=200);

@@ -23,7 +23,7 @@ mod background;
 
 use std::cell::RefCell;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -59,6 +59,7 @@ impl<D: Disk> Log<D> {
         run_blocking(self.cursor_after(seq, Wait::Blocking))
     }
 
+    /// Creates a cursor after `seq`. It fails if the log is truncated while the position is being searched for.
     async fn cursor_after(&self, seq: u64, wait: Wait) -> Result<LogCursor<D>, ReadError> {
         let view = self.view();
         let truncations = self.state.borrow().truncations;
@@ -248,6 +249,33 @@ impl<D: Disk> LogView<D> {
         }
     }
 
+    /// Maps the segment `index` at `path`. A failure is reported as a purge if the segment has left the log meanwhile.
+    async fn map_segment(&self, index: u64, path: &Path, wait: Wait) -> Result<D::Map, ReadError> {
+        match self.map(path, wait).await {
+            Ok(map) => Ok(map),
+            Err(_) if self.segment(index).is_none() => Err(self.purged()),
+            Err(source) => Err(ReadError::Io {
+                action: "map",
+                path: path.to_owned(),
+                source,
+            }),
+        }
+    }
+
+    /// Reads the header in `map`, and checks that it is that of this log's segment `index`.
+    async fn read_header(&self, index: u64, path: &Path, map: &Arc<D::Map>, wait: Wait) -> Result<Header, ReadError> {
+        let map = Arc::clone(map);
+        let status = self.access(path, wait, move || segment::mapped_header(&*map)).await?;
+
+        let salt = self.state.borrow().active.segment_id.salt;
+        let id = SegmentId { salt, index };
+        match status {
+            HeaderStatus::Header(header) if header.segment_id == id => Ok(header),
+            HeaderStatus::Unreadable => Err(damaged_at_start(path, UNREADABLE)),
+            _ => Err(damaged_at_start(path, "the segment header is corrupt")),
+        }
+    }
+
     /// Returns the segment `index` if it has durable data.
     fn segment(&self, index: u64) -> Option<ReadableSegment> {
         let state = self.state.borrow();
@@ -277,6 +305,15 @@ impl<D: Disk> LogView<D> {
             .readable()
             .rfind(|info| info.index <= state.durable.index && info.prev_seq <= seq);
         found.copied()
+    }
+}
+
+/// Returns the error for damage that makes the whole segment at `path` unreadable.
+fn damaged_at_start(path: &Path, reason: &'static str) -> ReadError {
+    ReadError::Damaged {
+        path: path.to_owned(),
+        offset: 0,
+        reason,
     }
 }
 
@@ -338,41 +375,13 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
         let path = view.dir.join(segment::name(info.index));
         // Map the file before reading the durable end. Everything durable by then is in the map.
         let pin = view.state.borrow_mut().pin(info.index);
-        let map = match view.map(&path, wait).await {
-            Ok(map) => Arc::new(map),
-            Err(_) if view.segment(info.index).is_none() => return Err(view.purged()),
-            Err(source) => {
-                return Err(ReadError::Io {
-                    action: "map",
-                    path,
-                    source,
-                });
-            }
-        };
-
-        let shared = Arc::clone(&map);
-        let status = view
-            .access(&path, wait, move || segment::mapped_header(&*shared))
-            .await?;
-        let id = SegmentId {
-            salt: view.state.borrow().active.segment_id.salt,
-            index: info.index,
-        };
-        let damaged = |reason| ReadError::Damaged {
-            path: path.clone(),
-            offset: 0,
-            reason,
-        };
-        let header = match status {
-            HeaderStatus::Header(header) if header.segment_id == id => header,
-            HeaderStatus::Unreadable => return Err(damaged(UNREADABLE)),
-            _ => return Err(damaged("the segment header is corrupt")),
-        };
+        let map = Arc::new(view.map_segment(info.index, &path, wait).await?);
+        let header = view.read_header(info.index, &path, &map, wait).await?;
 
         let durable_end = view.segment(info.index).and_then(|segment| segment.durable_end);
         let limit = info.cut_at.or(durable_end).unwrap_or(map.len() as u64);
         if limit > map.len() as u64 {
-            return Err(damaged("the file is shorter than expected"));
+            return Err(damaged_at_start(&path, "the file is shorter than expected"));
         }
 
         let position = ScanPosition {
@@ -456,9 +465,9 @@ impl<M: DiskMap> Scan<M> {
     fn read_batch_header(&mut self) -> Result<(), ReadError> {
         let at = self.position.at;
         let bytes = &self.map[..self.limit as usize];
-        let found = Batch::decode(at.offset, &bytes[at.offset as usize..]);
-        let Some(batch) = found.filter(|batch| batch.segment_id == self.header.segment_id && batch.chain == at.chain)
-        else {
+        let continues_log = |batch: &Batch| batch.segment_id == self.header.segment_id && batch.chain == at.chain;
+        let decoded = Batch::decode(at.offset, &bytes[at.offset as usize..]);
+        let Some(batch) = decoded.filter(continues_log) else {
             return Err(self.damaged("corrupt batch"));
         };
 

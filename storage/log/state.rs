@@ -116,7 +116,7 @@ impl<F: DiskFile> State<F> {
     pub(super) fn begin_mark(&mut self) {
         let is_idle = self.open.is_none() && self.sealed.is_empty();
         if is_idle && self.needs_proof && self.fits(0) {
-            let mut chunk = Chunk::open(&self.active, None, 0);
+            let mut chunk = Chunk::open_empty(&self.active);
             chunk.has_witness = block_up(chunk.end()) < self.active.segment_len;
             self.active.cursor.offset = chunk.end();
             self.open = Some(chunk);
@@ -159,7 +159,7 @@ impl<F: DiskFile> State<F> {
         );
 
         if !self.active.closed {
-            let mut last = self.open.take().unwrap_or_else(|| Chunk::open(&self.active, None, 0));
+            let mut last = self.open.take().unwrap_or_else(|| Chunk::open_empty(&self.active));
             last.flags |= FLAG_CLOSES;
             self.active.cursor.offset = last.end();
             self.sealed.push_back(last);

@@ -323,13 +323,13 @@ fn rollover_wakes_the_task_that_prepares_segments() {
 #[test]
 fn invalid_options_are_rejected_or_clamped() {
     let disk = MemDisk::new();
-    let mut wrong = options();
-    wrong.segment_len = 5000;
-    let error = block_on(open_without_replay(disk, wrong, 0)).err().unwrap();
+    let mut unaligned = options();
+    unaligned.segment_len = 5000;
+    let error = block_on(open_without_replay(disk, unaligned, 0)).err().unwrap();
     assert!(matches!(error, OpenError::Options { .. }), "{error}");
 
-    let mapped = LogOptions::new("/log", 1).with_segment_len(1);
-    assert!(mapped.check().is_ok(), "{mapped:?}");
+    let shortest = LogOptions::new("/log", 1).with_segment_len(1);
+    assert!(shortest.check().is_ok(), "{shortest:?}");
     assert!(LogOptions::new("/log", 1).with_segment_len(u64::MAX).check().is_ok());
 
     let huge = LogOptions {
@@ -474,7 +474,7 @@ fn failed_purge_can_be_called_again() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=400);
-    disk.fail(Call::Rename, 0, 1, io::ErrorKind::PermissionDenied);
+    disk.fail_next(Call::Rename, io::ErrorKind::PermissionDenied);
     assert!(block_on(log.purge_before(400)).is_err());
     block_on(log.purge_before(400)).unwrap();
     assert_eq!(replayed_from(&disk, 399), expected([400]));

@@ -260,6 +260,18 @@ impl MemDisk {
         self.inner.borrow_mut().names.remove(path).expect("a file to remove");
     }
 
+    /// Makes the next call of this kind fail with `error`.
+    #[cfg(test)]
+    pub(crate) fn fail_next(&self, call: Call, error: io::ErrorKind) {
+        self.fail_after(call, 0, error);
+    }
+
+    /// Makes one call of this kind fail with `error`, after `skip` others have succeeded.
+    #[cfg(test)]
+    pub(crate) fn fail_after(&self, call: Call, skip: usize, error: io::ErrorKind) {
+        self.fail(call, skip, 1, error);
+    }
+
     /// Returns the number of operations recorded so far.
     pub fn recorded(&self) -> usize {
         self.inner.borrow().history.len()
@@ -519,21 +531,18 @@ impl Disk for MemDisk {
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         let inner = self.inner.borrow();
-        match inner.names.get(path) {
-            Some(&file) => Ok(Metadata {
-                is_dir: false,
-                device: 0,
-                inode: file as u64,
-                created: None,
-            }),
-            None if inner.dirs.contains(path) => Ok(Metadata {
-                is_dir: true,
-                device: 0,
-                inode: 0,
-                created: None,
-            }),
-            None => Err(io::ErrorKind::NotFound.into()),
+        let file = inner.names.get(path);
+        if file.is_none() && !inner.dirs.contains(path) {
+            return Err(io::ErrorKind::NotFound.into());
         }
+
+        // There is only one device, and directories have no inode numbers.
+        Ok(Metadata {
+            is_dir: file.is_none(),
+            device: 0,
+            inode: file.map_or(0, |&file| file as u64),
+            created: None,
+        })
     }
 
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {

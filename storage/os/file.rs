@@ -139,6 +139,7 @@ impl OsFile {
                 },
             }
 
+            // A retry may block, so it leaves the executor unless the caller has asked to block it.
             if wait == Wait::Async {
                 route = Route::Thread;
             }

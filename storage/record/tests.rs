@@ -2,6 +2,12 @@
 
 use super::*;
 
+/// The offset of a batch in its segment.
+const OFFSET: u64 = 4096;
+
+/// The CRC of the record before the one under test.
+const PREVIOUS_CRC: u32 = 77;
+
 fn sample_batch() -> Batch {
     Batch {
         segment_id: SegmentId {
@@ -20,19 +26,19 @@ fn sample_batch() -> Batch {
 #[test]
 fn header_decodes_only_at_its_own_offset() {
     let mut bytes = [0; BATCH_HEADER_LEN];
-    sample_batch().encode(4096, &mut bytes);
-    assert_eq!(Batch::decode(4096, &bytes), Some(sample_batch()));
-    assert_eq!(Batch::decode(4104, &bytes), None);
-    assert_eq!(Batch::decode(4096, &bytes[..63]), None);
+    sample_batch().encode(OFFSET, &mut bytes);
+    assert_eq!(Batch::decode(OFFSET, &bytes), Some(sample_batch()));
+    assert_eq!(Batch::decode(OFFSET + ALIGN as u64, &bytes), None);
+    assert_eq!(Batch::decode(OFFSET, &bytes[..BATCH_HEADER_LEN - 1]), None);
 }
 
 #[test]
 fn every_bit_flip_in_a_header_is_detected() {
     let mut bytes = [0; BATCH_HEADER_LEN];
-    sample_batch().encode(4096, &mut bytes);
+    sample_batch().encode(OFFSET, &mut bytes);
     for bit in 0..8 * BATCH_HEADER_LEN {
         bytes[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(Batch::decode(4096, &bytes), None, "bit {bit}");
+        assert_eq!(Batch::decode(OFFSET, &bytes), None, "bit {bit}");
         bytes[bit / 8] ^= 1 << (bit % 8);
     }
 }
@@ -40,24 +46,24 @@ fn every_bit_flip_in_a_header_is_detected() {
 #[test]
 fn record_is_valid_only_after_its_predecessor() {
     let mut bytes = vec![0xFF; record_len(5)];
-    let chain = encode_record(77, 9, &[b"he", b"llo"], &mut bytes);
+    let chain = encode_record(PREVIOUS_CRC, 9, &[b"he", b"llo"], &mut bytes);
     let record = Record {
         seq: 9,
         payload: b"hello",
         chain,
     };
-    assert_eq!(decode_record(77, &bytes), Some(record));
-    assert_eq!(decode_record(78, &bytes), None);
+    assert_eq!(decode_record(PREVIOUS_CRC, &bytes), Some(record));
+    assert_eq!(decode_record(PREVIOUS_CRC + 1, &bytes), None);
 }
 
 #[test]
 fn every_bit_flip_in_a_record_is_detected() {
     for payload in [b"".as_slice(), b"hello", b"12345678"] {
         let mut bytes = vec![0; record_len(payload.len())];
-        encode_record(77, 9, &[payload], &mut bytes);
+        encode_record(PREVIOUS_CRC, 9, &[payload], &mut bytes);
         for bit in 0..8 * bytes.len() {
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode_record(77, &bytes), None, "bit {bit}");
+            assert_eq!(decode_record(PREVIOUS_CRC, &bytes), None, "bit {bit}");
             bytes[bit / 8] ^= 1 << (bit % 8);
         }
     }

@@ -50,6 +50,12 @@ fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, crashes: C
     images
 }
 
+/// Makes recovery start at the beginning of the log, whatever was acknowledged.
+fn no_snapshot(_acked: u64) -> u64 {
+    0
+}
+
+/// Checks that `records` are the appended ones after `from_seq`, and that they include all up to `acked`.
 fn check_records_found(records: &[(u64, Vec<u8>)], from_seq: u64, acked: u64, case: &str) {
     let last = from_seq + records.len() as u64;
     assert_eq!(
@@ -77,7 +83,7 @@ fn every_crash_of_a_small_log_recovers() {
     let (log, ..) = open(&disk);
     write_batches(&disk, &log, 6, 1);
     write_batches(&disk, &log, 4, 9);
-    assert!(check_images(&disk, |_| 0, Crashes::Twice) > 100);
+    assert!(check_images(&disk, no_snapshot, Crashes::Twice) > 100);
 }
 
 #[test]
@@ -95,8 +101,12 @@ fn every_crash_around_a_new_segment_recovers() {
     block_on(log.prepare_next()).unwrap();
     write_batches(&disk, &log, 2, 30);
     assert!(disk.paths().len() >= 3);
-    assert!(check_images(&disk, |_| 0, Crashes::Once) > 100);
+    assert!(check_images(&disk, no_snapshot, Crashes::Once) > 100);
 }
+
+/// The seqs at which [`run_with_purges`] purges the log.
+const FIRST_SNAPSHOT_SEQ: u64 = 480;
+const SECOND_SNAPSHOT_SEQ: u64 = 600;
 
 /// Records a run with two purges, after the second of which a purged segment is reused.
 fn run_with_purges() -> MemDisk {
@@ -107,11 +117,11 @@ fn run_with_purges() -> MemDisk {
 
     let (log, ..) = open(&disk);
     disk.note(500);
-    assert!(block_on(log.purge_before(480)).unwrap() >= 3);
+    assert!(block_on(log.purge_before(FIRST_SNAPSHOT_SEQ)).unwrap() >= 3);
 
     block_on(log.prepare_next()).unwrap();
     write_batches(&disk, &log, 8, 20);
-    assert!(block_on(log.purge_before(600)).unwrap() > 0);
+    assert!(block_on(log.purge_before(SECOND_SNAPSHOT_SEQ)).unwrap() > 0);
     block_on(log.prepare_next()).unwrap();
     write_batches(&disk, &log, 3, 20);
     disk
@@ -119,7 +129,11 @@ fn run_with_purges() -> MemDisk {
 
 /// Returns the seq of the oldest snapshot that `run_with_purges` retained at that point.
 fn kept_snapshot(acked: u64) -> u64 {
-    if acked > 600 { 600 } else { 480 }
+    if acked > SECOND_SNAPSHOT_SEQ {
+        SECOND_SNAPSHOT_SEQ
+    } else {
+        FIRST_SNAPSHOT_SEQ
+    }
 }
 
 #[test]
@@ -172,7 +186,7 @@ fn every_crash_while_it_opens_recovers() {
     disk.note(recovered.last_seq);
     write_batches(&disk, &log, 3, 2);
     block_on(log.mark()).unwrap();
-    assert!(check_images(&disk, |_| 0, Crashes::Twice) > 50);
+    assert!(check_images(&disk, no_snapshot, Crashes::Twice) > 50);
 }
 
 /// One step of a random run.
@@ -300,7 +314,7 @@ impl Harness {
     /// target.
     fn crash_truncating(&mut self, fraction: u8, syncs: usize, seed: u64) {
         let target = self.target(fraction);
-        let log = self.log.apply().expect("open between steps");
+        let log = self.log.take().expect("open between steps");
         self.disk.hold_syncs_after(syncs);
         let done = block_on(poll_once(log.truncate_after(target as u64))).is_some();
         drop(log);
@@ -317,7 +331,7 @@ impl Harness {
     }
 
     fn stop(&mut self, syncing: bool) {
-        let log = self.log.apply().expect("open between steps");
+        let log = self.log.take().expect("open between steps");
         if syncing {
             self.disk.hold_syncs();
             let _ = block_on(poll_once(log.sync()));

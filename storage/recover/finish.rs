@@ -72,20 +72,7 @@ pub(super) async fn make_writable<D: Disk>(
         .await
         .map_err(OpenError::io("open", &path))?;
 
-    let written_from = end.cursor.offset - end.last_write.len() as u64;
-    let tail_at = (block_down(end.cursor.offset) - written_from) as usize;
-    let tail = end.last_write[tail_at..].to_vec();
-    rewrite(&file, &end.last_write, written_from)
-        .await
-        .map_err(OpenError::io("rewrite the last batch of", &path))?;
-    if let Some(torn_end) = end.torn_end {
-        Probe::TornTailWiped.reach();
-        wipe(&file, &tail, end.cursor.offset, torn_end)
-            .await
-            .map_err(OpenError::io("wipe the torn tail of", &path))?;
-    }
-    // This also covers a wipe that the previous process did not live to sync.
-    file.sync().await.map_err(OpenError::io("sync", &path))?;
+    let tail = make_end_durable(&file, &path, &end).await?;
 
     let Adopted { next, spares } = clean_directory(disk, options, &segments, end.closed).await?;
     let active = Active {
@@ -100,6 +87,28 @@ pub(super) async fn make_writable<D: Disk>(
     state.next = next;
     state.spares = spares;
     Ok(state)
+}
+
+/// Rewrites the last batch, wipes the torn tail after it, and syncs the segment. Returns the bytes of the last, partial
+/// block, which the next batch shares.
+async fn make_end_durable<F: DiskFile>(file: &F, path: &Path, end: &End) -> Result<Vec<u8>, OpenError> {
+    let written_from = end.cursor.offset - end.last_write.len() as u64;
+    let tail_at = (block_down(end.cursor.offset) - written_from) as usize;
+    let tail = end.last_write[tail_at..].to_vec();
+    rewrite(file, &end.last_write, written_from)
+        .await
+        .map_err(OpenError::io("rewrite the last batch of", path))?;
+
+    if let Some(torn_end) = end.torn_end {
+        Probe::TornTailWiped.reach();
+        wipe(file, &tail, end.cursor.offset, torn_end)
+            .await
+            .map_err(OpenError::io("wipe the torn tail of", path))?;
+    }
+
+    // This also covers a wipe that the previous process exited before syncing.
+    file.sync().await.map_err(OpenError::io("sync", path))?;
+    Ok(tail)
 }
 
 /// Writes zeros from `offset` to the end of the block that holds `end`. `tail` holds the bytes from the start of the

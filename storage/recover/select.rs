@@ -57,10 +57,12 @@ pub(super) fn group_segments<D: Disk>(
     let mut unused = Vec::new();
     while let Some(candidate) = files.pop() {
         if let Some((_, newer)) = used.last() {
+            // The snapshot covers this segment and all older ones.
             if newer.prev_seq <= from_seq {
                 files.push(candidate);
                 break;
             }
+            // A truncation has dropped this segment.
             if candidate.index > newer.prev_index() {
                 Probe::TruncatedSegmentSkipped.reach();
                 continue;
@@ -141,8 +143,13 @@ pub(super) fn segment_table<M>(lower: &[SegmentFile], used: &[MappedSegment<M>])
         });
     }
 
+    prepend_lower_segments(&mut table, lower, &used[0].header);
+    table
+}
+
+/// Adds the segments that recovery has not read to the front of `table`, whose first entry has the header `oldest`.
+fn prepend_lower_segments(table: &mut VecDeque<SegmentInfo>, lower: &[SegmentFile], oldest: &Header) {
     // Go back through the lower segments. These variables hold what each one's successor records about it.
-    let oldest = &used[0].header;
     let salt = oldest.segment_id.salt;
     let mut prev_index = oldest.prev_index();
     let mut prev_seq = oldest.prev_seq;
@@ -173,5 +180,4 @@ pub(super) fn segment_table<M>(lower: &[SegmentFile], used: &[MappedSegment<M>])
         prev_index = header.map_or(file.index.saturating_sub(1), |header| header.prev_index());
         cut_at = header.and_then(|header| header.cut_at());
     }
-    table
 }

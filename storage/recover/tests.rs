@@ -353,7 +353,7 @@ fn directory_without_permission_is_named() {
     let intact = written_log(3);
     for call in [Call::CreateDir, Call::List, Call::Map, Call::Open] {
         let disk = intact.copy();
-        disk.fail(call, 0, 1, io::ErrorKind::PermissionDenied);
+        disk.fail_next(call, io::ErrorKind::PermissionDenied);
         let error = open_error(&disk);
         assert!(matches!(error, OpenError::Io { .. }), "{error}");
 
@@ -381,7 +381,7 @@ fn io_errors_during_recovery_lose_no_data() {
     for call in calls {
         for skip in 0..6 {
             let disk = intact.copy();
-            disk.fail(call, skip, 1, io::ErrorKind::Other);
+            disk.fail_after(call, skip, io::ErrorKind::Other);
             let _ = open_from(&disk, 0);
             disk.clear_faults();
             assert_eq!(
@@ -491,7 +491,7 @@ fn leftover_file_that_vanishes_is_ignored() {
     let disk = written_log(3);
     let leftover = PathBuf::from("/log").join(segment::new_name(9));
     block_on(disk.open(&leftover, OpenMode::Fresh, options().strategy)).unwrap();
-    disk.fail(Call::Remove, 0, 1, io::ErrorKind::NotFound);
+    disk.fail_next(Call::Remove, io::ErrorKind::NotFound);
     let (log, ..) = open(&disk);
     assert_eq!(log.last_seq(), 3);
 }

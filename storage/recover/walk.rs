@@ -34,14 +34,19 @@ struct Stop {
     broken: Option<BrokenBatch>,
 }
 
+/// A batch with a valid header and invalid records.
 #[derive(Clone, Copy)]
 struct BrokenBatch {
+    /// The offset of the first invalid record.
     bad_offset: u64,
+    /// The offset at which the batch ends according to its header.
     end: u64,
 }
 
 impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V, P> {
     /// Starts a scan over segments whose lengths add up to `total_bytes`.
+    ///
+    /// `visit` receives the seq and the payload of each record. `report` receives the bytes read and `total_bytes`.
     pub fn new(from_seq: u64, total_bytes: u64, visit: V, report: P) -> Walk<V, P> {
         let progress = Progress {
             report,

@@ -233,7 +233,7 @@ fn failed_or_dropped_save_closes_it() {
             assert!(poll_once(pin!(register.save(&value(2)))).is_pending());
             disk.release_syncs();
         } else {
-            disk.fail(call, 0, 1, ErrorKind::Other);
+            disk.fail_next(call, ErrorKind::Other);
             assert!(matches!(
                 block_on(register.save(&value(2))),
                 Err(RegisterError::Io { .. })
@@ -255,10 +255,10 @@ fn value_found_after_failed_syncs_survives_a_power_failure() {
     let disk = disk();
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&value(1))).unwrap();
-    disk.fail(Call::Sync, 0, 1, ErrorKind::Other);
+    disk.fail_next(Call::Sync, ErrorKind::Other);
     block_on(register.save(&value(2))).unwrap_err();
     let (register, _) = open(&disk).unwrap();
-    disk.fail(Call::Sync, 0, 1, ErrorKind::Other);
+    disk.fail_next(Call::Sync, ErrorKind::Other);
     block_on(register.restore_redundancy()).unwrap_err();
     assert!(matches!(
         block_on(register.restore_redundancy()),
@@ -280,7 +280,7 @@ fn opening_an_existing_register_writes_nothing() {
     block_on(register.save(&value(1))).unwrap();
     drop(register);
 
-    disk.fail(Call::Write, 0, 1, ErrorKind::Other);
+    disk.fail_next(Call::Write, ErrorKind::Other);
     assert_eq!(stored_value(&disk), Some(value(1)));
 }
 
@@ -297,7 +297,7 @@ fn failed_open_can_be_tried_again() {
     ] {
         for skip in 0..3 {
             let disk = disk();
-            disk.fail(call, skip, 1, ErrorKind::Other);
+            disk.fail_after(call, skip, ErrorKind::Other);
             let first = open(&disk);
             disk.clear_faults();
             let (register, found) = match first {

@@ -8,6 +8,13 @@ use super::*;
 use crate::log::tests::{crash_point, expected, open, open_from, options, path, replayed_from, write};
 use crate::mem::MemDisk;
 
+/// An offset among the records of a full segment.
+const MID_SEGMENT: usize = 30_000;
+
+/// An offset in a segment header that its CRC covers.
+const IN_HEADER: usize = 20;
+
+/// Returns a disk with a log of `count` records, one per batch.
 fn written_log(count: u64) -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -69,7 +76,7 @@ fn damage_in_the_last_segment_is_truncated_and_saved() {
 #[test]
 fn damage_in_an_older_segment_sets_the_later_ones_aside() {
     let disk = written_log(400);
-    disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
+    disk.corrupt(&path(2), |bytes| bytes[MID_SEGMENT] ^= 1);
     let (report, last_seq) = repaired(&disk, 0);
     assert!((100..300).contains(&last_seq), "{last_seq}");
     assert!(report.saved.len() >= 3, "{:?}", report.saved);
@@ -87,7 +94,7 @@ fn missing_segment_ends_the_log_before_it() {
 fn segment_with_a_lost_header_is_set_aside() {
     for index in [1, 2] {
         let disk = written_log(400);
-        disk.corrupt(&path(index), |bytes| bytes[20] ^= 1);
+        disk.corrupt(&path(index), |bytes| bytes[IN_HEADER] ^= 1);
         let (_, last_seq) = repaired(&disk, 0);
         assert_eq!(last_seq == 0, index == 1);
     }
@@ -117,7 +124,7 @@ fn missing_log_is_not_repaired_by_guessing() {
 #[test]
 fn interrupted_repair_is_still_damaged_or_done() {
     let disk = written_log(400);
-    disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
+    disk.corrupt(&path(2), |bytes| bytes[MID_SEGMENT] ^= 1);
     let disk = disk.copy();
     let report = block_on(repair(&disk, &options(), 0)).unwrap();
     disk.note(1);
@@ -142,7 +149,7 @@ fn interrupted_repair_is_still_damaged_or_done() {
 #[test]
 fn removed_data_survives_a_power_failure_at_any_point() {
     let disk = written_log(400);
-    disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
+    disk.corrupt(&path(2), |bytes| bytes[MID_SEGMENT] ^= 1);
     let disk = disk.copy();
     // The samples lie after the damage, and include several record headers so that they are unique.
     let mut samples = Vec::new();
@@ -189,7 +196,7 @@ fn second_repair_keeps_the_files_saved_by_the_first() {
         if newest != used {
             disk.remove_unrecorded(newest);
         }
-        disk.corrupt(used, |bytes| bytes[20] ^= 1);
+        disk.corrupt(used, |bytes| bytes[IN_HEADER] ^= 1);
         let is_new_index = damaged_paths.insert(used.clone());
         assert!(
             is_new_index,

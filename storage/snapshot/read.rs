@@ -245,18 +245,7 @@ fn read_layout(head: &[u8], tail: &[u8], len: usize) -> Result<Layout, DamageAt>
     let tail_at = len - tail.len();
 
     let footer_at = len - FOOTER_LEN;
-    let footer = &tail[footer_at - tail_at..];
-    if &footer[0..8] != FOOTER_MAGIC || u32_at(footer, 12) != crc32fast::hash(&footer[..12]) {
-        return Err(damage_at(footer_at, "the footer is damaged, or the file was truncated"));
-    }
-    let blocks = u32_at(footer, 8) as usize;
-    if blocks == 0 || blocks > trailer_blocks(METADATA_LEN_MAX) || !len.is_multiple_of(BLOCK) {
-        return Err(damage_at(footer_at, "the footer has an invalid length"));
-    }
-    // The first block belongs to the header.
-    if blocks * BLOCK > len - BLOCK {
-        return Err(damage_at(footer_at, "the trailer is longer than the file"));
-    }
+    let blocks = read_footer(&tail[footer_at - tail_at..], len)?;
 
     let trailer_at = len - blocks * BLOCK;
     let trailer = &tail[trailer_at - tail_at..footer_at - tail_at];
@@ -278,6 +267,24 @@ fn read_layout(head: &[u8], tail: &[u8], len: usize) -> Result<Layout, DamageAt>
         trailer_at,
         metadata_len,
     })
+}
+
+/// Verifies the footer of a file of `len` bytes, and returns the number of blocks of the trailer.
+fn read_footer(footer: &[u8], len: usize) -> Result<usize, DamageAt> {
+    let footer_at = len - FOOTER_LEN;
+    if &footer[0..8] != FOOTER_MAGIC || u32_at(footer, 12) != crc32fast::hash(&footer[..12]) {
+        return Err(damage_at(footer_at, "the footer is damaged, or the file was truncated"));
+    }
+
+    let blocks = u32_at(footer, 8) as usize;
+    if blocks == 0 || blocks > trailer_blocks(METADATA_LEN_MAX) || !len.is_multiple_of(BLOCK) {
+        return Err(damage_at(footer_at, "the footer has an invalid length"));
+    }
+    // The first block belongs to the header.
+    if blocks * BLOCK > len - BLOCK {
+        return Err(damage_at(footer_at, "the trailer is longer than the file"));
+    }
+    Ok(blocks)
 }
 
 /// Verifies the header in the first block, and returns its seq and its CRC.

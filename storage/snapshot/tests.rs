@@ -233,7 +233,7 @@ fn full_disk_abandons_the_snapshot_and_leaves_no_file() {
 fn failed_sync_leaves_no_snapshot() {
     let disk = disk();
     for call in [Call::Write, Call::Sync, Call::Rename] {
-        disk.fail(call, 0, 1, io::ErrorKind::Other);
+        disk.fail_next(call, io::ErrorKind::Other);
         let error = block_on(write(&disk, 20, b"state")).unwrap_err();
         assert!(matches!(error, SnapshotError::Io { .. }), "{call:?}: {error}");
         assert!(disk.paths().is_empty(), "{call:?}");

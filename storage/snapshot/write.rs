@@ -9,6 +9,9 @@ use super::{
 use crate::disk::{BLOCK, Disk, DiskFile, OpenMode, Strategy, block_up, write_padded};
 use crate::error::SnapshotError;
 
+/// The flags of every chunk but the last.
+const NO_FLAGS: u32 = 0;
+
 /// A snapshot that is being written.
 ///
 /// If it is dropped before [`finish`](SnapshotWriter::finish), no snapshot is created. The temporary file is removed at
@@ -44,13 +47,7 @@ impl<D: Disk> SnapshotWriter<D> {
             .await
             .map_err(SnapshotError::io("create", &tmp))?;
 
-        let mut header = [0; BLOCK];
-        header[0..8].copy_from_slice(MAGIC);
-        header[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        header[16..24].copy_from_slice(&seq.to_le_bytes());
-        header[24..28].copy_from_slice(&(CHUNK_LEN as u32).to_le_bytes());
-        let chain = crc32fast::hash(&header[16..32]);
-        header[12..16].copy_from_slice(&chain.to_le_bytes());
+        let (header, chain) = encode_header(seq);
 
         let buffer = file.buffer(CHUNK_LEN);
         let writer = SnapshotWriter {
@@ -86,7 +83,7 @@ impl<D: Disk> SnapshotWriter<D> {
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
         while !bytes.is_empty() {
             if self.used == CHUNK_LEN {
-                self.flush(0).await?;
+                self.flush(NO_FLAGS).await?;
             }
             let len = bytes.len().min(CHUNK_LEN - self.used);
             let (now, later) = bytes.split_at(len);
@@ -209,4 +206,17 @@ impl<D: Disk> SnapshotWriter<D> {
         footer[12..16].copy_from_slice(&crc.to_le_bytes());
         trailer
     }
+}
+
+/// Returns the first block of the snapshot at `seq`, and its CRC, which the first chunk continues.
+fn encode_header(seq: u64) -> ([u8; BLOCK], u32) {
+    let mut header = [0; BLOCK];
+    header[0..8].copy_from_slice(MAGIC);
+    header[8..12].copy_from_slice(&VERSION.to_le_bytes());
+    header[16..24].copy_from_slice(&seq.to_le_bytes());
+    header[24..28].copy_from_slice(&(CHUNK_LEN as u32).to_le_bytes());
+
+    let crc = crc32fast::hash(&header[16..32]);
+    header[12..16].copy_from_slice(&crc.to_le_bytes());
+    (header, crc)
 }

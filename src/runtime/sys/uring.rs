@@ -270,6 +270,7 @@ impl Ring {
                     self.queued.push_back(poll_request(source).user_data(key as u64));
                 }
             }
+            // A cancelled watch may still report events, which are ignored.
             _ if !is_last => {}
             _ => match self.operations.remove(key) {
                 // The caller may have been cancelled.

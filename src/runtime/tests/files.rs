@@ -116,27 +116,32 @@ fn writes_and_syncs_succeed_at_the_limit_on_processes() {
     }
 
     for first_sync in [FirstSync::AfterWrite, FirstSync::BeforeWrite, FirstSync::BeforeLimit] {
-        on_each_driver(async move || {
-            let file = temporary_file();
-            // A server has a file thread from opening its files.
-            unblock(|| Ok(())).await.unwrap();
-            if first_sync == FirstSync::BeforeLimit {
-                file.sync_data().await.unwrap();
-            }
-            let limit = forbid_new_threads();
-            if first_sync != FirstSync::AfterWrite {
-                file.sync_data().await.unwrap();
-            }
-
-            let (_, written) = file.write_at(b"abcdef".to_vec(), 1..4, 2).await;
-            assert_eq!(written.unwrap(), 3);
-            future::try_zip(file.sync_data(), file.sync_data()).await.unwrap();
-            assert_eq!(std::io::read_to_string(file.as_std()).unwrap(), "\0\0bcd");
-            file.close().await.unwrap();
-            assert_pipe_cannot_be_synced().await;
-            setrlimit(Resource::Nproc, limit).unwrap();
-        });
+        on_each_driver(async move || write_and_sync_at_the_limit(first_sync).await);
     }
+}
+
+/// Writes, syncs and closes a file while no thread can be started.
+async fn write_and_sync_at_the_limit(first_sync: FirstSync) {
+    let file = temporary_file();
+    // A server has a file thread from opening its files.
+    unblock(|| Ok(())).await.unwrap();
+    if first_sync == FirstSync::BeforeLimit {
+        file.sync_data().await.unwrap();
+    }
+
+    let limit = forbid_new_threads();
+    if first_sync != FirstSync::AfterWrite {
+        file.sync_data().await.unwrap();
+    }
+
+    let (_, written) = file.write_at(b"abcdef".to_vec(), 1..4, 2).await;
+    assert_eq!(written.unwrap(), 3);
+    future::try_zip(file.sync_data(), file.sync_data()).await.unwrap();
+    assert_eq!(std::io::read_to_string(file.as_std()).unwrap(), "\0\0bcd");
+    file.close().await.unwrap();
+    assert_pipe_cannot_be_synced().await;
+
+    setrlimit(Resource::Nproc, limit).unwrap();
 }
 
 /// Keeps this thread from starting others, and returns the previous limit.

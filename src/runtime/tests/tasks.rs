@@ -126,7 +126,9 @@ proptest! {
             while Rc::strong_count(&completed) > 1 {
                 yield_now().await;
             }
-            let survivors = tasks.iter().filter(|(_, disposal)| matches!(disposal, Disposal::Awaited | Disposal::Detached));
+            let survivors = tasks
+                .iter()
+                .filter(|(_, disposal)| matches!(disposal, Disposal::Awaited | Disposal::Detached));
             assert_eq!(completed.get(), survivors.count());
         });
     }

@@ -191,6 +191,17 @@ impl Name {
         let major = unsafe { (library.import_name)(&mut minor, &input_buffer(principal.as_bytes()), &kind, &mut name) };
         library.check(major, minor).map(|()| Name(name))
     }
+
+    /// Returns the name as text, which need not be UTF-8.
+    fn text(&self) -> Result<Vec<u8>, GssError> {
+        let library = library()?;
+        let mut minor = 0;
+        let mut text = empty_buffer();
+        // SAFETY: we own the handle, the outputs are locals, and the name type is optional.
+        let major = unsafe { (library.display_name)(&mut minor, self.0, &mut text, ptr::null_mut()) };
+        let text = library.take_buffer(text);
+        library.check(major, minor).map(|()| text)
+    }
 }
 
 impl Drop for Name {
@@ -232,15 +243,20 @@ impl Credentials {
         let library = library()?;
         let name = principal.map(Name::of).transpose()?;
 
-        let values = store.iter().map(|(_, value)| CString::new(value.as_bytes()));
-        let values: Vec<CString> = values
-            .collect::<Result<_, _>>()
-            .map_err(|_| GssError("a path must not contain a NUL byte".to_owned()))?;
-        let pairs = store.iter().zip(&values).map(|((key, _), value)| Pair {
-            key: key.as_ptr(),
-            value: value.as_ptr(),
-        });
-        let pairs: Vec<Pair> = pairs.collect();
+        let mut values = Vec::new();
+        for (_, value) in store {
+            let value = CString::new(value.as_bytes())
+                .map_err(|_| GssError("a path must not contain a NUL byte".to_owned()))?;
+            values.push(value);
+        }
+        let mut pairs = Vec::new();
+        for ((key, _), value) in store.iter().zip(&values) {
+            pairs.push(Pair {
+                key: key.as_ptr(),
+                value: value.as_ptr(),
+            });
+        }
+
         let store = Pairs {
             count: pairs.len() as u32,
             elements: pairs.as_ptr(),
@@ -294,7 +310,8 @@ pub struct Context {
     peer: Option<String>,
 }
 
-// SAFETY: the same argument as for `Credentials`.
+// SAFETY: the library allows any thread to use a context, but only one at a time. The type is not `Sync`, which ensures
+// that.
 unsafe impl Send for Context {}
 
 impl Default for Context {
@@ -381,16 +398,8 @@ impl Context {
         let output_token = library.take_buffer(output_token);
         let accepted = library.check(major, minor);
         if !peer.is_null() {
-            let mut name = empty_buffer();
-            // SAFETY: the library has just returned this name, and we must release it.
-            let major = unsafe {
-                let major = (library.display_name)(&mut minor, peer, &mut name, ptr::null_mut());
-                (library.release_name)(&mut 0, &mut peer);
-                major
-            };
-            let name = library.take_buffer(name);
-            library.check(major, minor)?;
-            self.peer = String::from_utf8(name).ok();
+            // The library has just returned this name, and we must release it.
+            self.peer = String::from_utf8(Name(peer).text()?).ok();
         }
         accepted?;
         Ok((output_token, major & GSS_S_CONTINUE_NEEDED == 0))
@@ -407,8 +416,20 @@ impl Context {
     /// If the context is not established.
     pub fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         self.transform(message, |library, minor, input, output| {
+            let encrypts = 0;
+            let default_qop = 0;
             // SAFETY: `transform` checks that the context is not null, and the other pointers refer to its locals.
-            unsafe { (library.wrap)(minor, self.handle, 0, 0, input, ptr::null_mut(), output) }
+            unsafe {
+                (library.wrap)(
+                    minor,
+                    self.handle,
+                    encrypts,
+                    default_qop,
+                    input,
+                    ptr::null_mut(),
+                    output,
+                )
+            }
         })
     }
 

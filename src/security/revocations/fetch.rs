@@ -142,22 +142,28 @@ fn resolve(base: &Uri, location: &str) -> Option<Uri> {
         [b'/', b'/', ..] => format!("http:{location}"),
         [b'/', ..] => format!("http://{server}{location}"),
         [b'?', ..] => format!("http://{server}{}{location}", base.path()),
-        _ => {
-            let mut segments: Vec<&str> = base.path().split('/').skip(1).collect();
-            segments.pop();
-            for segment in location.split('/') {
-                match segment {
-                    "." => {}
-                    ".." => drop(segments.pop()),
-                    _ => segments.push(segment),
-                }
-            }
-            format!("http://{server}/{}", segments.join("/"))
-        }
+        _ => format!("http://{server}/{}", join_relative(base.path(), location)),
     };
     absolute.parse().ok()
 }
 
+/// Replaces the last segment of `base_path` by the path `relative`. The result has no leading slash.
+fn join_relative(base_path: &str, relative: &str) -> String {
+    let mut segments: Vec<&str> = base_path.split('/').skip(1).collect();
+    segments.pop();
+    for segment in relative.split('/') {
+        match segment {
+            "." => {}
+            ".." => {
+                segments.pop();
+            }
+            _ => segments.push(segment),
+        }
+    }
+    segments.join("/")
+}
+
+/// Sends one request on a new connection: a POST of an OCSP request if there is a `body`, or else a GET.
 async fn send(uri: &Uri, body: Option<Bytes>) -> Result<Response<Incoming>, FetchError> {
     let server = uri.authority().ok_or(FetchError::InvalidAddress)?;
     let host = server.host().trim_matches(['[', ']']);

@@ -17,6 +17,9 @@ use crate::record::record_len;
 /// Copies of records, with their seqs.
 type Records = Vec<(u64, Vec<u8>)>;
 
+/// A length at which [`LogCursor::next_records`] stops after the first record.
+const ONE_RECORD_BYTES: usize = 1;
+
 impl<D: Disk> Log<D> {
     /// Like [`read_after`](Log::read_after), but only the calling task waits for the disk.
     ///
@@ -33,7 +36,7 @@ impl<D: Disk> Log<D> {
     pub async fn locate_async(&self, seq: u64) -> Result<Located, ReadError> {
         let mut cursor = self.read_after_async(seq).await?;
         let at_or_below = cursor.scan.at().last_seq;
-        let records = cursor.next_records(1).await?;
+        let records = cursor.next_records(ONE_RECORD_BYTES).await?;
         let above = records.first().map(|(above, _)| *above);
         Ok(Located { at_or_below, above })
     }

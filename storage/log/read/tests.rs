@@ -52,6 +52,7 @@ fn everything_above_any_seq_is_read() {
     let (reopened, ..) = open_from(&disk.copy(), 3990).unwrap();
     for log in [&log, &reopened] {
         assert_eq!(log.oldest(), 0);
+        // The first records, those around the end of the first segment, and the last ones.
         for number in [
             0, 1, 2, 3, 100, 120, 121, 122, 123, 124, 125, 126, 127, 128, 240, 398, 399, 400,
         ] {
@@ -379,13 +380,13 @@ fn segment_of_another_history_is_damage() {
 #[test]
 fn failed_map_can_be_retried() {
     let (disk, log) = written_log(300);
-    disk.fail(Call::Map, 0, 1, std::io::ErrorKind::OutOfMemory);
+    disk.fail_next(Call::Map, std::io::ErrorKind::OutOfMemory);
     assert!(matches!(
         log.read_after(0).err().unwrap(),
         ReadError::Io { action: "map", .. }
     ));
 
-    disk.fail(Call::Map, 1, 1, std::io::ErrorKind::OutOfMemory);
+    disk.fail_after(Call::Map, 1, std::io::ErrorKind::OutOfMemory);
     let mut cursor = log.read_after(0).unwrap();
     assert!(matches!(
         read_remaining(&mut cursor).unwrap_err(),
@@ -401,7 +402,7 @@ fn closed_log_is_not_read() {
     let (disk, log) = written_log(30);
     let mut cursor = log.read_after(0).unwrap();
     log.append(301, b"x").unwrap();
-    disk.fail(Call::Sync, 0, 1, std::io::ErrorKind::Other);
+    disk.fail_next(Call::Sync, std::io::ErrorKind::Other);
     assert!(block_on(log.sync()).is_err());
     assert!(matches!(cursor.next(), Err(ReadError::Closed)));
     assert!(matches!(log.read_after(0).err().unwrap(), ReadError::Closed));

@@ -289,34 +289,9 @@ fn every_failing_call_leaves_one_log_or_the_other() {
     ] {
         for skip in 0..8 {
             for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
-                let disk = before.copy();
-                let (log, ..) = open(&disk);
-
-                disk.fail(call, skip, 1, kind);
-                let result = block_on(log.truncate_after(100));
-                disk.clear_faults();
-                let case = format!("{call:?} {skip}: {result:?}");
-                match &result {
-                    Ok(truncated) => assert_eq!(truncated.last_seq, 100, "{case}"),
-                    Err(TruncateError::Sync(_)) => assert_eq!(log.append(500, b""), Err(AppendError::Failed), "{case}"),
-                    Err(_) => {
-                        assert_eq!(log.last_seq(), 300, "{case}");
-                        assert_eq!(replayed(&disk.crash()), expected(1..=300), "{case}");
-                        let retried = block_on(log.truncate_after(100)).unwrap();
-                        assert_eq!(retried.last_seq, 100, "{case}: again");
-                    }
-                }
+                let result = check_truncation_with_fault(&before, call, skip, kind);
                 if result.is_err() {
                     failed += 1;
-                }
-
-                drop(log);
-                for disk in [disk.crash(), disk.copy()] {
-                    let (log, recovered, records) = open(&disk);
-                    let is_old = result.is_err() && recovered.last_seq == 300;
-                    assert!(recovered.last_seq == 100 || is_old, "{case}");
-                    assert_eq!(records, expected(1..=recovered.last_seq), "{case}");
-                    write_newer(&log, [recovered.last_seq + 1]);
                 }
             }
         }
@@ -324,11 +299,48 @@ fn every_failing_call_leaves_one_log_or_the_other() {
     assert!(failed > 15, "{failed}");
 }
 
+/// Truncates a copy of `before` from 300 records to 100 while one call fails. Checks that the log is the old one or the
+/// truncated one, both before and after a restart, and returns the result of the truncation.
+fn check_truncation_with_fault(
+    before: &MemDisk,
+    call: Call,
+    skip: usize,
+    kind: ErrorKind,
+) -> Result<Truncated, TruncateError> {
+    let disk = before.copy();
+    let (log, ..) = open(&disk);
+    disk.fail_after(call, skip, kind);
+    let result = block_on(log.truncate_after(100));
+    disk.clear_faults();
+
+    let case = format!("{call:?} {skip}: {result:?}");
+    match &result {
+        Ok(truncated) => assert_eq!(truncated.last_seq, 100, "{case}"),
+        Err(TruncateError::Sync(_)) => assert_eq!(log.append(500, b""), Err(AppendError::Failed), "{case}"),
+        Err(_) => {
+            assert_eq!(log.last_seq(), 300, "{case}");
+            assert_eq!(replayed(&disk.crash()), expected(1..=300), "{case}");
+            let retried = block_on(log.truncate_after(100)).unwrap();
+            assert_eq!(retried.last_seq, 100, "{case}: again");
+        }
+    }
+    drop(log);
+
+    for disk in [disk.crash(), disk.copy()] {
+        let (log, recovered, records) = open(&disk);
+        let is_old = result.is_err() && recovered.last_seq == 300;
+        assert!(recovered.last_seq == 100 || is_old, "{case}");
+        assert_eq!(records, expected(1..=recovered.last_seq), "{case}");
+        write_newer(&log, [recovered.last_seq + 1]);
+    }
+    result
+}
+
 #[test]
 fn failed_removal_of_truncated_segments_is_retried() {
     let disk = written_log(400);
     let (log, ..) = open(&disk);
-    disk.fail(Call::Remove, 0, 1, ErrorKind::PermissionDenied);
+    disk.fail_next(Call::Remove, ErrorKind::PermissionDenied);
     assert!(block_on(log.truncate_after(10)).unwrap().removed);
     assert!(segments(&disk) > 3);
 

@@ -127,7 +127,7 @@ fn name_that_a_killed_server_did_not_sync_is_made_durable_before_it_is_used() {
     let disk = disk.copy();
 
     let (log, ..) = open(&disk);
-    disk.fail(Call::SyncDir, 0, 1, io::ErrorKind::Other);
+    disk.fail_next(Call::SyncDir, io::ErrorKind::Other);
     assert!(block_on(log.prepare_next()).is_err());
     drop(log);
 

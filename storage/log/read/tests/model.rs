@@ -91,37 +91,45 @@ impl Harness {
                 block_on(self.log.purge_before(seq)).unwrap();
                 self.purged = self.log.oldest() as usize;
             }
-            Step::Truncate(fraction) => {
-                let target = between(fraction, self.purged, self.model.len());
-                let truncated = block_on(self.log.truncate_after(target as u64)).unwrap();
-                assert_eq!(truncated.last_seq as usize, target);
-
-                if truncated.removed {
-                    self.truncations += 1;
-                }
-                self.model.truncate(target);
-                self.durable = target;
-            }
-            Step::Restart => {
-                self.cursors.clear();
-                let (log, recovered, _) = open_from(&self.disk.crash(), self.purged as u64).unwrap();
-                assert_eq!(recovered.last_seq as usize, self.durable);
-                self.model.truncate(self.durable);
-                self.disk = log.disk.clone();
-                self.log = log;
-            }
-            Step::OpenCursor(fraction) => {
-                let from = between(fraction, self.purged, self.model.len()) as u64;
-                let cursor = self.log.read_after(from).unwrap();
-                self.cursors.push(OpenCursor {
-                    cursor,
-                    truncations_before: self.truncations,
-                });
-                if self.cursors.len() > CURSORS_MAX {
-                    self.cursors.remove(0);
-                }
-            }
+            Step::Truncate(fraction) => self.truncate(fraction),
+            Step::Restart => self.restart(),
+            Step::OpenCursor(fraction) => self.open_cursor(fraction),
             Step::Read(count) => self.read(count),
+        }
+    }
+
+    fn truncate(&mut self, fraction: u8) {
+        let target = between(fraction, self.purged, self.model.len());
+        let truncated = block_on(self.log.truncate_after(target as u64)).unwrap();
+        assert_eq!(truncated.last_seq as usize, target);
+
+        if truncated.removed {
+            self.truncations += 1;
+        }
+        self.model.truncate(target);
+        self.durable = target;
+    }
+
+    /// Crashes and reopens the log, which loses the cursors and the pending records.
+    fn restart(&mut self) {
+        self.cursors.clear();
+        let (log, recovered, _) = open_from(&self.disk.crash(), self.purged as u64).unwrap();
+        assert_eq!(recovered.last_seq as usize, self.durable);
+
+        self.model.truncate(self.durable);
+        self.disk = log.disk.clone();
+        self.log = log;
+    }
+
+    fn open_cursor(&mut self, fraction: u8) {
+        let from = between(fraction, self.purged, self.model.len()) as u64;
+        let cursor = self.log.read_after(from).unwrap();
+        self.cursors.push(OpenCursor {
+            cursor,
+            truncations_before: self.truncations,
+        });
+        if self.cursors.len() > CURSORS_MAX {
+            self.cursors.remove(0);
         }
     }
 

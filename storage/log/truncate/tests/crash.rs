@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{newer, newer_records, write_newer, written};
+use super::{newer, newer_records, write_newer, written_log};
 use crate::log::tests::{crash_point, expected, open, open_from};
 use crate::mem::{MemDisk, block_on};
 use crate::snapshot::{SnapshotWriter, Snapshots};
