@@ -65,7 +65,7 @@ pub enum Flushed {
     /// Bytes are left and no task is flushing. The caller must start a task that awaits `flush`.
     Remainder,
     /// A `flush` is already running and will also send the new bytes.
-    Underway,
+    InProgress,
 }
 
 /// A TCP connection.
@@ -251,27 +251,36 @@ impl Connection {
         if self.last_receive_was_full.take() {
             yield_now().await;
         }
-        poll_fn(|cx| {
-            if self.is_closed() {
-                return Poll::Ready(Ok(Bytes::new()));
-            }
-            let received = match self.tls.get() {
-                None => blocks.poll_receive(len_max_bytes, |room| self.stream.poll_read(cx, room)),
-                Some(tls) => {
-                    let mut plaintext = tls.plaintext.borrow_mut();
-                    if plaintext.bytes().is_empty() {
-                        ready!(self.poll_tls(cx, tls, &mut plaintext))?;
-                    }
-                    let received = blocks.poll_receive(len_max_bytes, |room| Poll::Ready(Ok(plaintext.take(room))));
-                    plaintext.release_idle_memory();
-                    received
+        poll_fn(|cx| self.poll_receive_bytes(cx, blocks, len_max_bytes)).await
+    }
+
+    /// Makes one attempt to receive for [`receive_bytes`](Self::receive_bytes).
+    fn poll_receive_bytes(
+        &self,
+        cx: &mut Context<'_>,
+        blocks: &Blocks,
+        len_max_bytes: usize,
+    ) -> Poll<io::Result<Bytes>> {
+        if self.is_closed() {
+            return Poll::Ready(Ok(Bytes::new()));
+        }
+
+        let received = match self.tls.get() {
+            None => blocks.poll_receive(len_max_bytes, |room| self.stream.poll_read(cx, room)),
+            Some(tls) => {
+                let mut plaintext = tls.plaintext.borrow_mut();
+                if plaintext.bytes().is_empty() {
+                    ready!(self.poll_tls(cx, tls, &mut plaintext))?;
                 }
-            };
-            let (bytes, was_full) = ready!(received)?;
-            self.last_receive_was_full.set(was_full);
-            Poll::Ready(Ok(bytes))
-        })
-        .await
+                let received = blocks.poll_receive(len_max_bytes, |room| Poll::Ready(Ok(plaintext.take(room))));
+                plaintext.release_idle_memory();
+                received
+            }
+        };
+
+        let (bytes, was_full) = ready!(received)?;
+        self.last_receive_was_full.set(was_full);
+        Poll::Ready(Ok(bytes))
     }
 
     /// Returns the buffer of outgoing replies. Appended bytes are sent by the next `try_flush` or by a running `flush`.
@@ -305,12 +314,12 @@ impl Connection {
     /// If the connection is broken. The reader task will also notice that.
     pub fn try_flush(&self) -> io::Result<Flushed> {
         if self.is_flushing.get() {
-            return Ok(Flushed::Underway);
+            return Ok(Flushed::InProgress);
         }
         if self.pending_bytes() == 0 {
             return Ok(Flushed::All);
         }
-        match self.send()? {
+        match self.try_send()? {
             Some(_) if self.pending_bytes() == 0 => Ok(Flushed::All),
             _ => Ok(Flushed::Remainder),
         }
@@ -324,13 +333,14 @@ impl Connection {
     /// # Cancel safety
     /// Unsent bytes stay in the outbox.
     pub async fn flush(&self) -> io::Result<()> {
-        if self.is_flushing.replace(true) {
+        if self.is_flushing.get() {
             return Ok(());
         }
+        self.is_flushing.set(true);
         let _reset = ResetOnDrop(&self.is_flushing);
 
         while self.pending_bytes() > 0 {
-            match self.send()? {
+            match self.try_send()? {
                 Some(_) if self.pending_bytes() == 0 => break,
                 Some(_) => yield_now().await,
                 None => poll_fn(|cx| self.poll_until_writable(cx)).await?,
@@ -361,7 +371,7 @@ impl Connection {
 
     /// Makes one non-blocking attempt to send the front of the outgoing buffer. Returns `None` if the socket has no
     /// room.
-    fn send(&self) -> io::Result<Option<usize>> {
+    fn try_send(&self) -> io::Result<Option<usize>> {
         let mut outbox = self.outgoing()?;
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let used = outbox.slices(&mut slices, SEND_BYTES_MAX);
@@ -381,7 +391,8 @@ impl Connection {
     /// Shuts down both directions immediately. The reader sees the end of the stream, and a waiting `flush` fails.
     /// Bytes that the kernel has already accepted still reach the peer.
     pub fn close(&self) {
-        if !self.is_closed.replace(true) {
+        if !self.is_closed.get() {
+            self.is_closed.set(true);
             // Fails only when the peer has already broken the connection.
             let _ = self.stream.shutdown(Shutdown::Both);
         }
@@ -408,7 +419,7 @@ impl Connection {
             }
 
             if let Some(tls) = self.tls.get() {
-                tls.end();
+                tls.queue_close_notify();
                 self.flush().await?;
             }
             self.stream.shutdown(Shutdown::Write)?;

@@ -1,8 +1,8 @@
 //! Resolves host names with the system's blocking resolver, on separate threads, and remembers the last answers.
 //!
 //! Every connection between members looks its host up again, because the addresses of members can change. If the lookup
-//! fails or takes longer than [`PATIENCE`], the last known answer is used, so an election does not depend on DNS. The
-//! members' hosts are also looked up in the background, because a member may never have dialled its next leader.
+//! fails or takes longer than [`LOOKUP_TIMEOUT`], the last known answer is used, so an election does not depend on DNS.
+//! The members' hosts are also looked up in the background, because a member may never have dialled its next leader.
 //!
 //! The proxy opens many connections, so it uses [`Resolver::cached`], where only the first use of a name waits for DNS.
 //!
@@ -24,12 +24,12 @@ const REFRESH_AFTER: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long to wait for the resolver if an earlier answer is known. A working resolver needs a few milliseconds.
-const PATIENCE: Duration = Duration::from_millis(200);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// A host check waits for up to [`CHECK_PATIENCE`] instead, unless the resolver was asked for that name this recently.
+/// A host check waits for [`CHECK_TIMEOUT`] instead of [`LOOKUP_TIMEOUT`] if the name's last lookup is older than this.
 const CHECK_AGE_MAX: Duration = Duration::from_secs(600);
-/// Less than the timeout of the handshake that the check is part of.
-const CHECK_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a host check waits to replace an old answer. It is less than the timeout of the handshake that needs it.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of remembered lookups of each kind. Unknown peers can name hosts too. At the limit, all but the
 /// members' hosts are forgotten.
@@ -148,12 +148,16 @@ impl Resolver {
 
     /// Starts a lookup of `host` in the background, unless one is running. Returns `false` if `host` is an IP address.
     pub fn refresh(&self, host: &str) -> bool {
-        let is_name = literal(host).is_none();
-        if is_name && self.known.addresses.remembered(host).running_since.is_none() {
+        if literal(host).is_some() {
+            return false;
+        }
+
+        let is_running = self.known.addresses.remembered(host).running_since.is_some();
+        if !is_running {
             self.known.addresses.update(host, |known| known.is_member = true);
             drop(self.known.addresses.start(&self.pool, host));
         }
-        is_name
+        true
     }
 
     /// Returns the name that reverse DNS has for `address`, if that name also resolves to `address`.
@@ -231,17 +235,18 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         let known = self.remembered(name);
         let waited = known.running_since.map_or(Duration::ZERO, runtime::since);
         let is_old = known.requested_at.is_none_or(|at| runtime::since(at) > CHECK_AGE_MAX);
-        let patience = if purpose == Purpose::Check && is_old {
-            CHECK_PATIENCE
+        let time_limit = if purpose == Purpose::Check && is_old {
+            CHECK_TIMEOUT
         } else {
-            PATIENCE
+            LOOKUP_TIMEOUT
         };
         if known.into_usable(purpose).is_none() {
             return self.start(pool, name).await;
         }
-        if let Some(patience) = patience.checked_sub(waited) {
+        // An earlier lookup that is still running has used up part of the time.
+        if let Some(remaining) = time_limit.checked_sub(waited) {
             // The lookup stores its result before it completes.
-            timeout(patience, self.start(pool, name)).await;
+            timeout(remaining, self.start(pool, name)).await;
         }
         let answer = self.remembered(name).into_usable(purpose);
         answer.ok_or_else(|| LookupError::NoSuchHost("it was withdrawn".into()))
@@ -250,7 +255,7 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
     /// Starts a lookup. It runs even if the returned future is dropped.
     fn start(self: &Arc<Self>, pool: &ThreadPool, name: &str) -> impl Future<Output = Answer<T>> + use<T> {
         let (sender, answer) = oneshot::channel();
-        let owned = name.to_owned();
+        let owned_name = name.to_owned();
         let now = runtime::now();
         self.update(name, |known| {
             known.running_since.get_or_insert(now);
@@ -259,8 +264,8 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
 
         let lookups = Arc::clone(self);
         let started = pool.spawn(move || {
-            let answer = (lookups.look_up)(&owned);
-            lookups.update(&owned, |known| known.record(&answer));
+            let answer = (lookups.look_up)(&owned_name);
+            lookups.update(&owned_name, |known| known.record(&answer));
             drop(sender.send(answer));
         });
         let started = started.map_err(|error| LookupError::Unavailable(error.to_string()));
@@ -276,10 +281,12 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         }
     }
 
+    /// Returns a copy of what is known about `name`, which may be nothing.
     fn remembered(&self, name: &str) -> Remembered<T> {
         self.lock().get(name).cloned().unwrap_or_default()
     }
 
+    /// Changes the entry of `name`, creating it if necessary. A full table first forgets all but the members' hosts.
     fn update(&self, name: &str, change: impl FnOnce(&mut Remembered<T>)) {
         let mut by_name = self.lock();
         if by_name.len() >= REMEMBERED_MAX && !by_name.contains_key(name) {
@@ -375,6 +382,7 @@ mod tests {
         let lookups = Lookups::new(|_| NEXT.lock().unwrap().clone().unwrap());
         let pool = ThreadPool::serial("test");
         let executor = Executor::new(None).unwrap();
+        // Makes the resolver return `answer`, asserts which address is dialled, and returns the one that a check uses.
         let checked_after = async |answer: Answer<u8>, dialled: u8| {
             *NEXT.lock().unwrap() = Some(answer);
             drop(lookups.start(&pool, "a").await);

@@ -76,36 +76,30 @@ impl<D: Disk> Log<D> {
     pub async fn prepare_next(&self) -> Result<(), PrepareError> {
         let _in_progress = InProgress::begin(&self.preparing, "one segment is made at a time");
         let options = LogOptions {
-            segment_len: self.next_len_wanted(),
+            segment_len: self.next_len_required(),
             ..self.options.clone()
         };
 
-        let (index, spare) = {
-            let state = &mut *self.state.borrow_mut();
-            if self.has_next(state) {
-                self.is_urgent.set(false);
-                return Ok(());
-            }
-            let spare = if options.segment_len == self.options.segment_len {
-                state.spares.pop()
-            } else {
-                None
-            };
-            // Discard a prepared segment that is too short. The longer one replaces its file, and after an error it is
-            // unknown whether that has happened.
-            state.next = None;
-            (state.active.segment_id.index + 1, spare)
-        };
+        if self.has_next(&self.state.borrow()) {
+            self.is_urgent.set(false);
+            return Ok(());
+        }
 
-        let made = match spare {
-            Some(number) => reuse(&self.disk, &options, number, index).await,
+        // Discard a prepared segment that is too short. The longer one replaces its file, and after an error it is
+        // unknown whether that has happened.
+        self.state.borrow_mut().next = None;
+        let index = self.state.borrow().active.segment_id.index + 1;
+        let spare = self.take_spare(options.segment_len);
+
+        let prepared = match spare {
+            Some(number) => reuse_spare(&self.disk, &options, number, index).await,
             None => {
                 let pace = async |filled| self.pace_filling(filled).await;
-                make(&self.disk, &options, index, &[], pace).await
+                create_segment(&self.disk, &options, index, &[], pace).await
             }
         };
         self.check_free_space_async().await;
-        let file = made.map_err(|step| self.prepare_error(index, options.segment_len, step))?;
+        let file = prepared.map_err(|step| self.prepare_error(index, options.segment_len, step))?;
 
         let state = &mut *self.state.borrow_mut();
         assert_eq!(
@@ -122,6 +116,14 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
+    /// Takes a spare for a segment of `segment_len` bytes, and returns its number. Spares have the configured length.
+    fn take_spare(&self, segment_len: u64) -> Option<u64> {
+        if segment_len != self.options.segment_len {
+            return None;
+        }
+        self.state.borrow_mut().spares.pop()
+    }
+
     /// Speeds up the current or next preparation of a segment by skipping the zero fill. This only makes writes to that
     /// segment slower.
     pub fn hurry(&self) {
@@ -132,18 +134,19 @@ impl<D: Disk> Log<D> {
     /// spare.
     pub fn next_allocation_bytes(&self) -> u64 {
         let state = self.state.borrow();
-        let len = self.next_len_wanted();
+        let len = self.next_len_required();
         let has_spare = len == self.options.segment_len && !state.spares.is_empty();
         if has_spare || self.has_next(&state) { 0 } else { len }
     }
 
     /// Returns the length that the next segment must have.
-    fn next_len_wanted(&self) -> u64 {
-        self.options.segment_len.max(self.wanted_len.get())
+    fn next_len_required(&self) -> u64 {
+        self.options.segment_len.max(self.requested_segment_len.get())
     }
 
+    /// Returns whether a next segment is prepared, and is long enough.
     fn has_next(&self, state: &State<D::File>) -> bool {
-        state.next.is_some() && self.next_len.get() >= self.next_len_wanted()
+        state.next.is_some() && self.next_len.get() >= self.next_len_required()
     }
 
     /// Waits until a segment must be prepared. Returns immediately if none is prepared. Otherwise waits until the log
@@ -177,11 +180,12 @@ impl<D: Disk> Log<D> {
     pub async fn purge_before(&self, seq: u64) -> Result<usize, PurgeError> {
         assert!(!self.truncating.get(), "nothing is purged while the log is truncated");
         let _in_progress = InProgress::begin(&self.purging, "one purge at a time");
-        self.remove_dead().await?;
+        self.remove_dropped_segments().await?;
 
         let spares_max = self.spares_max().await;
         let mut purged = 0;
-        while let Some(index) = self.purgeable(seq) {
+        while let Some(index) = self.oldest_purgeable(seq) {
+            // Keep no more spares than this purge frees segments.
             self.purge_oldest(index, spares_max.min(purged + 1)).await?;
             purged += 1;
         }
@@ -209,7 +213,7 @@ impl<D: Disk> Log<D> {
         // A cursor can keep reading a mapped file after it is unlinked, but not after it is shrunk or overwritten.
         let is_pinned = self.state.borrow().is_pinned(index);
         let needs_spare = self.state.borrow().spares.len() < spares_max;
-        let becomes_spare = !is_pinned && needs_spare && self.reusable(&path).await;
+        let becomes_spare = !is_pinned && needs_spare && self.is_reusable(&path).await;
         if becomes_spare {
             let spare = self.dir().join(segment::spare_name(index));
             self.disk
@@ -244,7 +248,7 @@ impl<D: Disk> Log<D> {
             (active.cursor.offset, active.segment_len)
         };
         let is_half_full = used > segment_len / 2;
-        let needs_longer_segment = self.wanted_len.get() > self.options.segment_len;
+        let needs_longer_segment = self.requested_segment_len.get() > self.options.segment_len;
         if is_half_full || self.is_urgent.get() || needs_longer_segment {
             return false;
         }
@@ -268,7 +272,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the oldest segment if all its records are below `seq`.
-    fn purgeable(&self, seq: u64) -> Option<u64> {
+    fn oldest_purgeable(&self, seq: u64) -> Option<u64> {
         let state = self.state.borrow();
         let second = state.segments.get(1)?;
         // The second segment may exist only in memory. Until it is durable, the first one is the end of the log.
@@ -277,7 +281,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns whether a purged segment has the configured length.
-    async fn reusable(&self, path: &Path) -> bool {
+    async fn is_reusable(&self, path: &Path) -> bool {
         self.disk
             .map_async(path)
             .await
@@ -309,6 +313,7 @@ struct PurgeGuard<'a, D: Disk> {
 }
 
 impl<D: Disk> PurgeGuard<'_, D> {
+    /// Leaves the segment out of the table, because its purge has succeeded.
     fn commit(mut self) {
         self.info = None;
     }
@@ -326,7 +331,8 @@ impl<D: Disk> Drop for PurgeGuard<'_, D> {
 ///
 /// It allocates the space first, so that a full disk is detected early. It then writes `head` (whole blocks) at the
 /// start, fills the rest with zeros, and gives the file its final name.
-pub(crate) async fn make<D: Disk>(
+/// `should_continue` is called with the offset that the filling has reached, and may stop it early.
+pub(crate) async fn create_segment<D: Disk>(
     disk: &D,
     options: &LogOptions,
     index: u64,
@@ -368,7 +374,7 @@ async fn fill<F: DiskFile>(
 }
 
 /// Turns a spare into segment `index`. Once its header is wiped, nothing in it can be mistaken for log data.
-async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, FailedStep> {
+async fn reuse_spare<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, FailedStep> {
     Probe::SpareSegmentReused.reach();
     let path = options.dir.join(segment::spare_name(number));
     // A crash must not bring back the file's old name next to its new one. Purging the old name would then recycle a

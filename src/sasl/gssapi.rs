@@ -21,9 +21,9 @@ use crate::sys::{Context, Credentials, GssError};
 /// The server's offer: no security layer, and the maximum message length that ZooKeeper announces.
 const OFFER: [u8; 4] = [1, 1, 0, 0];
 /// The placeholder for a host name in a principal.
-const HOST: &str = "_HOST";
-/// No security layer.
-const CHOICE: u8 = 1;
+const HOST_PLACEHOLDER: &str = "_HOST";
+/// The bit for "no security layer" in the first byte of an offer or a choice.
+const NO_SECURITY_LAYER: u8 = 1;
 
 /// The Kerberos service principal of the servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,13 +36,13 @@ pub struct Service {
 
 impl Service {
     /// Returns the principal for `host`. This may block on DNS.
-    fn at(&self, host: &str) -> String {
+    fn principal_at(&self, host: &str) -> String {
         let host = if self.is_canonical {
             canonical(host)
         } else {
             host.to_owned()
         };
-        self.principal.replace(HOST, &host.to_lowercase())
+        self.principal.replace(HOST_PLACEHOLDER, &host.to_lowercase())
     }
 }
 
@@ -91,7 +91,7 @@ impl GssContext {
     /// # Errors
     /// If no ticket can be obtained.
     pub fn begin(client: &KerberosIdentity, service: &Service, host: &str) -> Result<GssContext, GssError> {
-        let server = service.at(host);
+        let server = service.principal_at(host);
         let begun = GssContext::for_server(client, &server);
         begun.map_err(|error| GssError(format!("cannot obtain a Kerberos ticket for {server}: {error}")))
     }
@@ -117,13 +117,16 @@ impl GssContext {
     /// # Errors
     /// If the offer's signature is invalid, or the offer requires a security layer.
     pub fn accept_offer(&self, offer: &[u8]) -> Result<Vec<u8>, GssError> {
-        match self.context.unwrap(offer)?.first() {
-            Some(offered) if offered & CHOICE != 0 => self.context.wrap(&[CHOICE, 0, 0, 0]),
-            _ => Err(GssError(
-                "the server requires signed or encrypted messages, which ZooKeeper's protocol does not support"
-                    .to_owned(),
-            )),
+        let offer = self.context.unwrap(offer)?;
+        let allows_no_layer = offer.first().is_some_and(|layers| layers & NO_SECURITY_LAYER != 0);
+        if !allows_no_layer {
+            let reason =
+                "the server requires signed or encrypted messages, which ZooKeeper's protocol does not support";
+            return Err(GssError(reason.to_owned()));
         }
+
+        // Without a security layer, the three bytes of the maximum message length are zero.
+        self.context.wrap(&[NO_SECURITY_LAYER, 0, 0, 0])
     }
 }
 
@@ -138,20 +141,20 @@ pub struct Exchange {
 enum Stage {
     /// The client's ticket is expected.
     #[default]
-    Ticket,
+    AwaitingTicket,
     /// The server's proof has been sent.
-    Proven,
+    ProofSent,
     /// The offer has been sent.
-    Offered,
+    OfferSent,
 }
 
 /// The result of one step of the exchange.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum GssStep {
     /// Send this token to the client and continue.
-    Said(Vec<u8>),
+    Challenge(Vec<u8>),
     /// The client is authenticated as this principal.
-    Known(String),
+    Authenticated(String),
 }
 
 /// Checks that a keytab can be used to verify tickets.
@@ -169,38 +172,45 @@ impl Exchange {
     /// If authentication fails.
     pub fn step(&mut self, keytab: &Path, token: &[u8]) -> Result<GssStep, GssError> {
         match self.stage {
-            Stage::Ticket => {
-                // Read the keytab each time, because it may have been replaced.
-                let credentials = Credentials::of_keytab(keytab)?;
-                let (proof, is_complete) = self.context.accept(&credentials, token)?;
-                drop(credentials);
-
-                if is_complete && proof.is_empty() {
-                    return self.offer();
-                }
-                if is_complete {
-                    self.stage = Stage::Proven;
-                }
-                Ok(GssStep::Said(proof))
-            }
-            Stage::Proven => self.offer(),
-            Stage::Offered => {
-                let choice = self.context.unwrap(token)?;
-                match (choice.first(), self.context.peer()) {
-                    (Some(&CHOICE), Some(peer)) => Ok(GssStep::Known(peer.to_owned())),
-                    _ => Err(GssError(
-                        "the client requires signed or encrypted messages, which ZooKeeper's protocol does not \
-                             support"
-                            .to_owned(),
-                    )),
-                }
-            }
+            Stage::AwaitingTicket => self.accept_ticket(keytab, token),
+            Stage::ProofSent => self.offer(),
+            Stage::OfferSent => self.accept_choice(token),
         }
     }
 
+    /// Verifies the client's ticket, and returns the server's proof. If the client wants none, the offer follows.
+    fn accept_ticket(&mut self, keytab: &Path, token: &[u8]) -> Result<GssStep, GssError> {
+        // Read the keytab each time, because it may have been replaced.
+        let credentials = Credentials::of_keytab(keytab)?;
+        let (proof, is_complete) = self.context.accept(&credentials, token)?;
+        drop(credentials);
+
+        if is_complete && proof.is_empty() {
+            return self.offer();
+        }
+        if is_complete {
+            self.stage = Stage::ProofSent;
+        }
+        Ok(GssStep::Challenge(proof))
+    }
+
+    /// Verifies that the client has chosen no security layer, which completes its authentication.
+    fn accept_choice(&self, token: &[u8]) -> Result<GssStep, GssError> {
+        let choice = self.context.unwrap(token)?;
+        if choice.first() == Some(&NO_SECURITY_LAYER)
+            && let Some(peer) = self.context.peer()
+        {
+            return Ok(GssStep::Authenticated(peer.to_owned()));
+        }
+
+        let reason = "the client requires signed or encrypted messages, which ZooKeeper's protocol does not support";
+        Err(GssError(reason.to_owned()))
+    }
+
+    /// Returns the server's signed offer of security layers.
     fn offer(&mut self) -> Result<GssStep, GssError> {
-        self.stage = Stage::Offered;
-        self.context.wrap(&OFFER).map(GssStep::Said)
+        self.stage = Stage::OfferSent;
+        self.context.wrap(&OFFER).map(GssStep::Challenge)
     }
 }
 
@@ -219,12 +229,15 @@ mod tests {
             ..configured(principal)
         };
 
-        assert_eq!(configured("zk/_HOST@REALM").at("One.Example"), "zk/one.example@REALM");
-        assert_eq!(canonical("zk/_HOST").at("127.0.0.1"), "zk/localhost");
         assert_eq!(
-            canonical("zk/_HOST").at("no.such.host.invalid"),
+            configured("zk/_HOST@REALM").principal_at("One.Example"),
+            "zk/one.example@REALM"
+        );
+        assert_eq!(canonical("zk/_HOST").principal_at("127.0.0.1"), "zk/localhost");
+        assert_eq!(
+            canonical("zk/_HOST").principal_at("no.such.host.invalid"),
             "zk/no.such.host.invalid"
         );
-        assert_eq!(canonical("zk/fixed").at("127.0.0.1"), "zk/fixed");
+        assert_eq!(canonical("zk/fixed").principal_at("127.0.0.1"), "zk/fixed");
     }
 }

@@ -139,15 +139,15 @@ impl Roots {
         Roots(roots)
     }
 
-    /// Returns the first valid path: `own`, some of `intermediates`, and a root.
+    /// Returns the first valid path: `end_entity`, some of `intermediates`, and a root.
     pub fn path<'c>(
         &'c self,
-        own: &'c [u8],
+        end_entity: &'c [u8],
         intermediates: &'c [CertificateDer<'_>],
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<Vec<Link<'c>>, ChainError> {
-        let own = Link::new(own).ok_or(ChainError::Malformed)?;
+        let end_entity = Link::new(end_entity).ok_or(ChainError::Malformed)?;
         let intermediates = intermediates.iter().filter_map(|der| Link::new(der));
         let intermediates = intermediates
             .map(|link| (name::comparable(link.parsed.subject()), link))
@@ -162,8 +162,8 @@ impl Roots {
             path: Vec::new(),
         };
 
-        search.check(&own.parsed)?;
-        search.extend(own)?;
+        search.check(&end_entity.parsed)?;
+        search.extend(end_entity)?;
         search.check_authority_key_id()?;
         Ok(search.path)
     }
@@ -174,6 +174,7 @@ impl Roots {
             .any(|root| root.parsed.public_key().raw == link.parsed.public_key().raw)
     }
 
+    /// Returns the roots that have this subject.
     fn named(&self, subject: &[String]) -> impl Iterator<Item = Link<'_>> + use<'_> {
         let roots = self.0.get(subject).map(Vec::as_slice).unwrap_or_default();
         roots.iter().filter_map(|der| Link::new(der))
@@ -210,7 +211,7 @@ impl<'c> Search<'c> {
         self.path.push(link);
 
         // The first error that is more specific than this one is reported.
-        let mut refusal = ChainError::UnknownIssuer;
+        let mut best_error = ChainError::UnknownIssuer;
         for candidate in self.candidates(&issuer) {
             let result = match candidate {
                 Issuer::Root(root) => self.end_at(root),
@@ -218,12 +219,12 @@ impl<'c> Search<'c> {
             };
             match result {
                 Ok(()) => return Ok(()),
-                Err(error) if refusal == ChainError::UnknownIssuer => refusal = error,
+                Err(error) if best_error == ChainError::UnknownIssuer => best_error = error,
                 Err(_) => {}
             }
         }
         self.path.pop();
-        Err(refusal)
+        Err(best_error)
     }
 
     /// Returns the certificates with the subject `issuer` that may extend the path, roots first.
@@ -279,6 +280,7 @@ impl<'c> Search<'c> {
         Ok(())
     }
 
+    /// Evaluates the certificate policies of the path, from the authority below the root down to the peer.
     fn check_policies(&self) -> Result<(), ChainError> {
         let mut policies = Policies::new();
         for (depth, Link { parsed, .. }) in self.path.iter().enumerate().rev() {
@@ -372,18 +374,27 @@ impl<'c> Search<'c> {
             return Err(ChainError::Expired);
         }
 
-        if let Some(usage) = certificate.extended_key_usage().map_err(|_| ChainError::Malformed)? {
-            let (is_listed, needed) = match self.purpose {
-                Purpose::Client => (usage.value.client_auth, "clientAuth"),
-                Purpose::Server => (usage.value.server_auth, "serverAuth"),
-            };
-            if !is_listed && !usage.value.any {
-                return Err(ChainError::Purpose(subject(certificate), needed));
-            }
-        }
+        self.check_purpose(certificate)?;
         match unknown_critical_extension(certificate) {
             Some(oid) => Err(ChainError::CriticalExtension(subject(certificate), oid)),
             None => Ok(()),
+        }
+    }
+
+    /// Checks that the `extendedKeyUsage` of a certificate, if it has one, allows the peer's role.
+    fn check_purpose(&self, certificate: &X509Certificate<'_>) -> Result<(), ChainError> {
+        let Some(usage) = certificate.extended_key_usage().map_err(|_| ChainError::Malformed)? else {
+            return Ok(());
+        };
+
+        let (is_listed, needed) = match self.purpose {
+            Purpose::Client => (usage.value.client_auth, "clientAuth"),
+            Purpose::Server => (usage.value.server_auth, "serverAuth"),
+        };
+        if is_listed || usage.value.any {
+            Ok(())
+        } else {
+            Err(ChainError::Purpose(subject(certificate), needed))
         }
     }
 }
@@ -425,6 +436,7 @@ fn identifies(certificate: &X509Certificate<'_>, root: &X509Certificate<'_>) -> 
     })
 }
 
+/// Whether `root` has the key identifier in `wanted`. True if either of them has none.
 fn has_key_id(root: &X509Certificate<'_>, wanted: &AuthorityKeyIdentifier<'_>) -> bool {
     let Some(wanted) = &wanted.key_identifier else {
         return true;

@@ -23,7 +23,7 @@ mod background;
 
 use std::cell::RefCell;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -59,6 +59,7 @@ impl<D: Disk> Log<D> {
         run_blocking(self.cursor_after(seq, Wait::Blocking))
     }
 
+    /// Creates a cursor after `seq`. It fails if the log is truncated while the position is being searched for.
     async fn cursor_after(&self, seq: u64, wait: Wait) -> Result<LogCursor<D>, ReadError> {
         let view = self.view();
         let truncations = self.state.borrow().truncations;
@@ -170,7 +171,7 @@ impl<D: Disk> LogCursor<D> {
     /// Called at the end of the current scan. Remaps the segment or moves to the next one, and returns whether there is
     /// more to read.
     async fn advance(&mut self, wait: Wait) -> Result<bool, ReadError> {
-        if self.scan.ended() {
+        if self.scan.has_ended() {
             self.open_next_segment(wait).await
         } else {
             self.remap_segment(wait).await
@@ -202,7 +203,7 @@ impl<D: Disk> LogCursor<D> {
         }
 
         let next = Scan::open(&self.view, info, wait).await?;
-        next.must_follow(&self.scan)?;
+        next.check_follows(&self.scan)?;
         self.scan = next;
         Ok(true)
     }
@@ -248,6 +249,33 @@ impl<D: Disk> LogView<D> {
         }
     }
 
+    /// Maps the segment `index` at `path`. A failure is reported as a purge if the segment has left the log meanwhile.
+    async fn map_segment(&self, index: u64, path: &Path, wait: Wait) -> Result<D::Map, ReadError> {
+        match self.map(path, wait).await {
+            Ok(map) => Ok(map),
+            Err(_) if self.segment(index).is_none() => Err(self.purged()),
+            Err(source) => Err(ReadError::Io {
+                action: "map",
+                path: path.to_owned(),
+                source,
+            }),
+        }
+    }
+
+    /// Reads the header in `map`, and checks that it is that of this log's segment `index`.
+    async fn read_header(&self, index: u64, path: &Path, map: &Arc<D::Map>, wait: Wait) -> Result<Header, ReadError> {
+        let map = Arc::clone(map);
+        let status = self.access(path, wait, move || segment::mapped_header(&*map)).await?;
+
+        let salt = self.state.borrow().active.segment_id.salt;
+        let id = SegmentId { salt, index };
+        match status {
+            HeaderStatus::Header(header) if header.segment_id == id => Ok(header),
+            HeaderStatus::Unreadable => Err(damaged_at_start(path, UNREADABLE)),
+            _ => Err(damaged_at_start(path, "the segment header is corrupt")),
+        }
+    }
+
     /// Returns the segment `index` if it has durable data.
     fn segment(&self, index: u64) -> Option<ReadableSegment> {
         let state = self.state.borrow();
@@ -277,6 +305,15 @@ impl<D: Disk> LogView<D> {
             .readable()
             .rfind(|info| info.index <= state.durable.index && info.prev_seq <= seq);
         found.copied()
+    }
+}
+
+/// Returns the error for damage that makes the whole segment at `path` unreadable.
+fn damaged_at_start(path: &Path, reason: &'static str) -> ReadError {
+    ReadError::Damaged {
+        path: path.to_owned(),
+        offset: 0,
+        reason,
     }
 }
 
@@ -310,7 +347,7 @@ pub(super) struct Scan<M> {
     /// The end of the readable range: the truncation point, the log's durable end, or the end of the file.
     limit: u64,
     /// Whether more data may become durable after `limit`.
-    grows: bool,
+    may_grow: bool,
     position: ScanPosition,
     /// Keeps the segment's file from being reused while it is mapped.
     pin: Arc<()>,
@@ -338,41 +375,13 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
         let path = view.dir.join(segment::name(info.index));
         // Map the file before reading the durable end. Everything durable by then is in the map.
         let pin = view.state.borrow_mut().pin(info.index);
-        let map = match view.map(&path, wait).await {
-            Ok(map) => Arc::new(map),
-            Err(_) if view.segment(info.index).is_none() => return Err(view.purged()),
-            Err(source) => {
-                return Err(ReadError::Io {
-                    action: "map",
-                    path,
-                    source,
-                });
-            }
-        };
-
-        let shared = Arc::clone(&map);
-        let status = view
-            .access(&path, wait, move || segment::mapped_header(&*shared))
-            .await?;
-        let id = SegmentId {
-            salt: view.state.borrow().active.segment_id.salt,
-            index: info.index,
-        };
-        let damaged = |reason| ReadError::Damaged {
-            path: path.clone(),
-            offset: 0,
-            reason,
-        };
-        let header = match status {
-            HeaderStatus::Header(header) if header.segment_id == id => header,
-            HeaderStatus::Unreadable => return Err(damaged(UNREADABLE)),
-            _ => return Err(damaged("the segment header is corrupt")),
-        };
+        let map = Arc::new(view.map_segment(info.index, &path, wait).await?);
+        let header = view.read_header(info.index, &path, &map, wait).await?;
 
         let durable_end = view.segment(info.index).and_then(|segment| segment.durable_end);
         let limit = info.cut_at.or(durable_end).unwrap_or(map.len() as u64);
         if limit > map.len() as u64 {
-            return Err(damaged("the file is shorter than expected"));
+            return Err(damaged_at_start(&path, "the file is shorter than expected"));
         }
 
         let position = ScanPosition {
@@ -386,7 +395,7 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             header,
             map,
             limit,
-            grows: durable_end.is_some(),
+            may_grow: durable_end.is_some(),
             position,
             pin,
         })
@@ -416,7 +425,7 @@ impl<M: DiskMap> Scan<M> {
     }
 
     /// Returns whether nothing can follow in this segment.
-    fn ended(&self) -> bool {
+    fn has_ended(&self) -> bool {
         self.position.closed || self.segment.cut_at == Some(self.position.at.offset)
     }
 
@@ -438,14 +447,14 @@ impl<M: DiskMap> Scan<M> {
 
     /// Reads the next record, and returns its seq and the range of its payload in the map.
     fn step(&mut self) -> Result<Option<(u64, Range<usize>)>, ReadError> {
-        while !self.ended() && self.position.at.offset < self.limit {
+        while !self.has_ended() && self.position.at.offset < self.limit {
             match self.position.batch {
                 None => self.read_batch_header()?,
                 Some(batch) => return self.read_record(batch).map(Some),
             }
         }
-        let is_at_durable_end = self.position.batch.is_none() && self.grows;
-        if is_at_durable_end || self.ended() {
+        let is_at_durable_end = self.position.batch.is_none() && self.may_grow;
+        if is_at_durable_end || self.has_ended() {
             Ok(None)
         } else {
             Err(self.damaged("the segment ends before its closing batch"))
@@ -456,9 +465,9 @@ impl<M: DiskMap> Scan<M> {
     fn read_batch_header(&mut self) -> Result<(), ReadError> {
         let at = self.position.at;
         let bytes = &self.map[..self.limit as usize];
-        let found = Batch::decode(at.offset, &bytes[at.offset as usize..]);
-        let Some(batch) = found.filter(|batch| batch.segment_id == self.header.segment_id && batch.chain == at.chain)
-        else {
+        let continues_log = |batch: &Batch| batch.segment_id == self.header.segment_id && batch.chain == at.chain;
+        let decoded = Batch::decode(at.offset, &bytes[at.offset as usize..]);
+        let Some(batch) = decoded.filter(continues_log) else {
             return Err(self.damaged("corrupt batch"));
         };
 
@@ -513,7 +522,7 @@ impl<M: DiskMap> Scan<M> {
     }
 
     /// Checks, as recovery does, that this segment's header matches the end of the previous segment.
-    fn must_follow(&self, before: &Scan<M>) -> Result<(), ReadError> {
+    fn check_follows(&self, before: &Scan<M>) -> Result<(), ReadError> {
         let is_successor = self.header.prev_index() == before.segment.index;
         if is_successor && self.header.prev_cursor() == before.position.at {
             Ok(())

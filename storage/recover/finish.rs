@@ -48,8 +48,8 @@ pub(crate) async fn create<D: Disk>(
     batch.encode(BATCHES_AT, &mut bytes[BLOCK..]);
 
     let path = options.dir.join(segment::name(index));
-    let made = prepare::make(disk, options, index, &bytes, async |_| true).await;
-    made.map_err(|step| OpenError::io(step.action, &path)(step.source))?;
+    let created = prepare::create_segment(disk, options, index, &bytes, async |_| true).await;
+    created.map_err(|step| OpenError::io(step.action, &path)(step.source))?;
     Ok(())
 }
 
@@ -72,20 +72,7 @@ pub(super) async fn make_writable<D: Disk>(
         .await
         .map_err(OpenError::io("open", &path))?;
 
-    let written_from = end.cursor.offset - end.last_write.len() as u64;
-    let tail_at = (block_down(end.cursor.offset) - written_from) as usize;
-    let tail = end.last_write[tail_at..].to_vec();
-    rewrite(&file, &end.last_write, written_from)
-        .await
-        .map_err(OpenError::io("rewrite the last batch of", &path))?;
-    if let Some(torn_end) = end.torn_end {
-        Probe::TornTailWiped.reach();
-        wipe(&file, &tail, end.cursor.offset, torn_end)
-            .await
-            .map_err(OpenError::io("wipe the torn tail of", &path))?;
-    }
-    // This also covers a wipe that the previous process did not live to sync.
-    file.sync().await.map_err(OpenError::io("sync", &path))?;
+    let tail = make_end_durable(&file, &path, &end).await?;
 
     let Adopted { next, spares } = clean_directory(disk, options, &segments, end.closed).await?;
     let active = Active {
@@ -96,10 +83,32 @@ pub(super) async fn make_writable<D: Disk>(
         closed: end.closed,
         tail,
     };
-    let mut state = State::new(active, segments, end.unproven);
+    let mut state = State::new(active, segments, end.needs_proof);
     state.next = next;
     state.spares = spares;
     Ok(state)
+}
+
+/// Rewrites the last batch, wipes the torn tail after it, and syncs the segment. Returns the bytes of the last, partial
+/// block, which the next batch shares.
+async fn make_end_durable<F: DiskFile>(file: &F, path: &Path, end: &End) -> Result<Vec<u8>, OpenError> {
+    let written_from = end.cursor.offset - end.last_write.len() as u64;
+    let tail_at = (block_down(end.cursor.offset) - written_from) as usize;
+    let tail = end.last_write[tail_at..].to_vec();
+    rewrite(file, &end.last_write, written_from)
+        .await
+        .map_err(OpenError::io("rewrite the last batch of", path))?;
+
+    if let Some(torn_end) = end.torn_end {
+        Probe::TornTailWiped.reach();
+        wipe(file, &tail, end.cursor.offset, torn_end)
+            .await
+            .map_err(OpenError::io("wipe the torn tail of", path))?;
+    }
+
+    // This also covers a wipe that the previous process exited before syncing.
+    file.sync().await.map_err(OpenError::io("sync", path))?;
+    Ok(tail)
 }
 
 /// Writes zeros from `offset` to the end of the block that holds `end`. `tail` holds the bytes from the start of the
@@ -146,7 +155,7 @@ async fn clean_directory<D: Disk>(
             }
             let is_successor = index == active_index + 1;
             if is_successor && has_segment_len {
-                next = Some(take_next(disk, options, &path, index).await?);
+                next = Some(adopt_next(disk, options, &path, index).await?);
                 continue;
             }
             // Keep it until it is replaced, because the active segment's closing batch requires it to exist.
@@ -175,7 +184,7 @@ async fn clean_directory<D: Disk>(
 
 /// Opens a prepared segment, and wipes the segment header and batch header that a torn first batch may have left.
 /// Otherwise the old batch could become valid under the next segment header.
-async fn take_next<D: Disk>(
+async fn adopt_next<D: Disk>(
     disk: &D,
     options: &LogOptions,
     path: &Path,

@@ -57,10 +57,12 @@ pub(super) fn group_segments<D: Disk>(
     let mut unused = Vec::new();
     while let Some(candidate) = files.pop() {
         if let Some((_, newer)) = used.last() {
+            // The snapshot covers this segment and all older ones.
             if newer.prev_seq <= from_seq {
                 files.push(candidate);
                 break;
             }
+            // A truncation has dropped this segment.
             if candidate.index > newer.prev_index() {
                 Probe::TruncatedSegmentSkipped.reach();
                 continue;
@@ -129,11 +131,11 @@ fn header_if_used<D: Disk>(disk: &D, file: &SegmentFile, is_newer_used: bool) ->
 
 /// Builds the segment table. If a segment below the scanned range has an invalid header, it takes the `prev_seq` of its
 /// successor, so that no segment is purged too early.
-pub(super) fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeque<SegmentInfo> {
-    let mut known = VecDeque::<SegmentInfo>::new();
+pub(super) fn segment_table<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeque<SegmentInfo> {
+    let mut table = VecDeque::<SegmentInfo>::new();
     for (at, MappedSegment { file, header, .. }) in used.iter().enumerate() {
         let cut_at = used.get(at + 1).and_then(|newer| newer.header.cut_at());
-        known.push_back(SegmentInfo {
+        table.push_back(SegmentInfo {
             index: file.index,
             prev_seq: header.prev_seq,
             cut_at,
@@ -141,8 +143,13 @@ pub(super) fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]
         });
     }
 
+    prepend_lower_segments(&mut table, lower, &used[0].header);
+    table
+}
+
+/// Adds the segments that recovery has not read to the front of `table`, whose first entry has the header `oldest`.
+fn prepend_lower_segments(table: &mut VecDeque<SegmentInfo>, lower: &[SegmentFile], oldest: &Header) {
     // Go back through the lower segments. These variables hold what each one's successor records about it.
-    let oldest = &used[0].header;
     let salt = oldest.segment_id.salt;
     let mut prev_index = oldest.prev_index();
     let mut prev_seq = oldest.prev_seq;
@@ -160,10 +167,10 @@ pub(super) fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]
             HeaderStatus::Header(header) if header.segment_id == id => Some(header),
             _ => None,
         };
-        let newer = known.front_mut().expect("a segment is in use");
+        let newer = table.front_mut().expect("a segment is in use");
         newer.linked = header.is_some() && file.index == prev_index;
         prev_seq = header.map_or(prev_seq, |header| header.prev_seq);
-        known.push_front(SegmentInfo {
+        table.push_front(SegmentInfo {
             index: file.index,
             prev_seq,
             cut_at,
@@ -173,5 +180,4 @@ pub(super) fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]
         prev_index = header.map_or(file.index.saturating_sub(1), |header| header.prev_index());
         cut_at = header.and_then(|header| header.cut_at());
     }
-    known
 }

@@ -61,19 +61,19 @@ pub(super) enum FetchError {
 /// Returns the revocation list at `address`.
 pub(super) async fn list(address: &str) -> Result<Bytes, FetchError> {
     let Some(location) = strip_scheme(address, "file:") else {
-        return in_time(download(address, None, LIST_MAX_BYTES)).await;
+        return with_timeout(download(address, None, LIST_MAX_BYTES)).await;
     };
     let path = local_path(location).ok_or(FetchError::NotLocal)?;
     let read = FILE_READS.run(move || read_file(&path));
-    in_time(async { read.await?.map_err(FetchError::File) }).await
+    with_timeout(async { read.await?.map_err(FetchError::File) }).await
 }
 
 /// Sends `request` to the OCSP responder at `address`, and returns its response.
 pub(super) async fn ocsp_response(address: &str, request: Vec<u8>) -> Result<Bytes, FetchError> {
-    in_time(download(address, Some(request.into()), RESPONSE_MAX_BYTES)).await
+    with_timeout(download(address, Some(request.into()), RESPONSE_MAX_BYTES)).await
 }
 
-async fn in_time(fetch: impl Future<Output = Result<Bytes, FetchError>>) -> Result<Bytes, FetchError> {
+async fn with_timeout(fetch: impl Future<Output = Result<Bytes, FetchError>>) -> Result<Bytes, FetchError> {
     timeout(TIMEOUT, fetch).await.unwrap_or(Err(FetchError::TimedOut))
 }
 
@@ -142,22 +142,28 @@ fn resolve(base: &Uri, location: &str) -> Option<Uri> {
         [b'/', b'/', ..] => format!("http:{location}"),
         [b'/', ..] => format!("http://{server}{location}"),
         [b'?', ..] => format!("http://{server}{}{location}", base.path()),
-        _ => {
-            let mut segments: Vec<&str> = base.path().split('/').skip(1).collect();
-            segments.pop();
-            for segment in location.split('/') {
-                match segment {
-                    "." => {}
-                    ".." => drop(segments.pop()),
-                    _ => segments.push(segment),
-                }
-            }
-            format!("http://{server}/{}", segments.join("/"))
-        }
+        _ => format!("http://{server}/{}", join_relative(base.path(), location)),
     };
     absolute.parse().ok()
 }
 
+/// Replaces the last segment of `base_path` by the path `relative`. The result has no leading slash.
+fn join_relative(base_path: &str, relative: &str) -> String {
+    let mut segments: Vec<&str> = base_path.split('/').skip(1).collect();
+    segments.pop();
+    for segment in relative.split('/') {
+        match segment {
+            "." => {}
+            ".." => {
+                segments.pop();
+            }
+            _ => segments.push(segment),
+        }
+    }
+    segments.join("/")
+}
+
+/// Sends one request on a new connection: a POST of an OCSP request if there is a `body`, or else a GET.
 async fn send(uri: &Uri, body: Option<Bytes>) -> Result<Response<Incoming>, FetchError> {
     let server = uri.authority().ok_or(FetchError::InvalidAddress)?;
     let host = server.host().trim_matches(['[', ']']);
