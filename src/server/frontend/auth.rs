@@ -144,7 +144,7 @@ impl Authenticator {
     /// phase.
     pub fn on_verified(&mut self, client: &mut Responder<'_>, result: VerifyResult) {
         *client.conn.credentials_mut().login_mut() = match result.exchange {
-            Some(exchange) => SaslState::Ticket(exchange),
+            Some(exchange) => SaslState::AwaitingKerberosToken(exchange),
             None => SaslState::Finished,
         };
         self.answer_sasl(client, result.request, result.step);
@@ -200,8 +200,8 @@ impl Authenticator {
         step: SaslStep,
     ) -> Option<ReaderAction> {
         match step {
-            SaslStep::Said(token) => reply(client, request, Code::Ok, token.as_deref()),
-            SaslStep::Known { user, token } => {
+            SaslStep::Challenge(token) => reply(client, request, Code::Ok, token.as_deref()),
+            SaslStep::Authenticated { user, token } => {
                 let identities = login::identities(&client.context.settings.auth.sasl, &user);
                 let is_added = client.conn.add_identities(identities);
                 if !is_added {

@@ -140,7 +140,7 @@ impl Output {
                     return;
                 }
             }
-            Ok(Flushed::Underway) => {}
+            Ok(Flushed::InProgress) => {}
             Ok(Flushed::Remainder) => {
                 conn.flush_rest();
                 self.sending.push(conn.id());

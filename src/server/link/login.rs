@@ -70,7 +70,7 @@ impl SaslConnection<'_> {
                     drop(self.received.split_to(len));
                     return Ok(SaslInput::Packet(status, token));
                 }
-                Split::Foreign => return Ok(SaslInput::Other),
+                Split::Invalid => return Ok(SaslInput::Other),
                 Split::Partial => {
                     let is_open = self.receive().await?;
                     if !is_open {

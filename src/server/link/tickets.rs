@@ -49,7 +49,7 @@ impl SaslConnection<'_> {
             let hosts = self.peers.hosts.borrow().clone();
             let verify = move || {
                 let answer = match exchange.step(&verifier.keytab, &token) {
-                    Ok(GssStep::Known(peer)) if !names_one_of(&peer, &hosts, verifier.is_canonical) => {
+                    Ok(GssStep::Authenticated(peer)) if !names_one_of(&peer, &hosts, verifier.is_canonical) => {
                         Err(format!("principal {peer} names no host in the member list").into())
                     }
                     answer => answer.map_err(LinkError::other),
@@ -60,8 +60,8 @@ impl SaslConnection<'_> {
             let (next, answer) = verified.map_err(LinkError::other)?;
             exchange = next;
             match answer? {
-                GssStep::Known(_) => return Ok(()),
-                GssStep::Said(answer) => self.send(Status::InProgress, &answer).await?,
+                GssStep::Authenticated(_) => return Ok(()),
+                GssStep::Challenge(answer) => self.send(Status::InProgress, &answer).await?,
             }
 
             let SaslInput::Packet(_, answer) = self.next().await? else {

@@ -76,14 +76,14 @@ impl KerberosVerifier {
 /// Advances a client's exchange by its token. It blocks, so an executor must not call it.
 fn verify(mut task: VerifyRequest) -> VerifyResult {
     let step = match task.exchange.step(&task.keytab, &task.token) {
-        Ok(GssStep::Said(token)) => SaslStep::Said(Some(token)),
-        Ok(GssStep::Known(principal)) => match task.names.identity(&principal) {
-            Some(user) => SaslStep::Known { user, token: None },
+        Ok(GssStep::Challenge(token)) => SaslStep::Challenge(Some(token)),
+        Ok(GssStep::Authenticated(principal)) => match task.names.identity(&principal) {
+            Some(user) => SaslStep::Authenticated { user, token: None },
             None => SaslStep::Failed(format!("{principal} is not a valid Kerberos principal name")),
         },
         Err(error) => SaslStep::Failed(error.to_string()),
     };
-    let continues = matches!(step, SaslStep::Said(_));
+    let continues = matches!(step, SaslStep::Challenge(_));
     VerifyResult {
         conn: task.conn,
         request: task.request,

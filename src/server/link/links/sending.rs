@@ -56,7 +56,7 @@ impl Links {
                 runtime::spawn(Rc::clone(self).flush_rest(Rc::clone(socket))).detach();
             }
             Some(Err(error)) => self.on_send_error(socket, error),
-            Some(Ok(Flushed::Underway)) | None => {}
+            Some(Ok(Flushed::InProgress)) | None => {}
         }
     }
 
