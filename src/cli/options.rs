@@ -4,7 +4,7 @@ use std::slice::Iter;
 use std::str::FromStr;
 use std::time::Duration;
 
-use output::duration::{DurationError, to_millis};
+use time_format::duration::{DurationError, to_millis};
 
 use crate::failure::CliError;
 

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use output::dates::java_date;
 use proto::record::{Acl, Stat};
 use serde_json::{Value, json};
+use time_format::dates::java_date;
 use tree::acl::{letters, perms};
 
 use crate::failure::CliError;

@@ -31,10 +31,11 @@ use client::members::follow;
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{FutureExt, StreamExt, future};
 use ids::Millis;
-use output::{duration, errln, logging};
+use output::{errln, logging};
 use recipe::ephemerals::Ephemerals;
 use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
+use time_format::duration;
 
 use crate::command::error::{CommandError, fail};
 use crate::command::options::client::{ClientArguments, RESPONSE_TIMEOUT_MS};

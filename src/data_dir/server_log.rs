@@ -8,10 +8,10 @@ use std::rc::Rc;
 use futures_lite::future;
 use ids::Zxid;
 use output::cause::with_cause;
-use process::shared::LogRoom;
-use process::shared::disk_space::UrgentPurge;
 use runtime::mutex::{Mutex, MutexGuard};
 use runtime::notify::Notify;
+use shared::LogRoom;
+use shared::disk_space::UrgentPurge;
 use storage::record::SegmentId;
 use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait};
 

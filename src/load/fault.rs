@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use output::duration;
 use serde::{Deserialize, Serialize};
+use time_format::duration;
 
 /// How often a waiting thread checks whether the benchmark was stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

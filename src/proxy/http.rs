@@ -74,7 +74,7 @@ async fn serve(mut stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
 fn response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
-    let content_type = HeaderValue::from_static(output::prometheus::CONTENT_TYPE);
+    let content_type = HeaderValue::from_static(::metrics::prometheus::CONTENT_TYPE);
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use output::prometheus;
+use metrics::prometheus;
 
 use crate::core::{CloseReason, MemberReport, MoveCause, Stats, Status};
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use proto::record::ProxyHello;
 
 use crate::admission::Admission;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use ids::Millis;
 use net::buffer::{self, ReceiveBuffer};
 use net::conn::Handshakes;
-use output::log_throttle::LogThrottle;
+use output::logging::log_throttle::LogThrottle;
 use proto::proxy_protocol::Header;
 use slab::Slab;
 

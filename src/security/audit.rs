@@ -16,10 +16,10 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use config::Audit;
 use ids::{Millis, SessionId};
 use jiff::Timestamp;
-use output::dates;
 use output::logging::AUDIT_TARGET;
 use runtime::clock::Now;
 use status::host;
+use time_format::dates;
 
 /// [`AUDIT_TARGET`] as abbreviated by the pattern in ZooKeeper's logback.xml.
 const LOGGER_SHORT: &str = "o.a.z.a.Slf4jAuditLogger";

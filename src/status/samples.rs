@@ -12,9 +12,9 @@ use std::fmt::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
 
 use metrics::families::{Family, Value, families, parse_line};
+use metrics::prometheus::{self, labels};
 use metrics::window::Window;
 use metrics::{LatencyHistogram, Metrics, SummaryStats};
-use output::prometheus::{self, labels};
 use tls::expiry::{self, Certificate};
 
 use crate::host::process;

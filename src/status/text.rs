@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use output::dates::java_date;
 use runtime::clock::Now;
+use time_format::dates::java_date;
 use tree::watch::WatchTotals;
 
 use crate::command::FourLetterCommand;

@@ -182,10 +182,10 @@ fn simulated_code_reads_clocks_only_through_the_runtime() {
         "src/data_dir/",
         "src/metrics/",
         "src/process/dump",
-        "src/process/shared",
         "src/proxy/",
         "src/recover/",
         "src/server/",
+        "src/shared/",
         "src/status/",
     ];
     let not_simulated = [

@@ -3,7 +3,6 @@
 use client::pages::Page;
 use client::znodes::CreateMode;
 use client::znodes::decoded;
-use output::duration::millis;
 use output::stdout::{self, print_item};
 use output::terminal::escape;
 use output::{errln, outln};
@@ -13,6 +12,7 @@ use proto::record::{
     Request, SetDataRequest, SetDataResponse, Stat,
 };
 use serde_json::json;
+use time_format::duration::millis;
 
 use crate::copier::create_ancestors;
 use crate::failure::CliError;

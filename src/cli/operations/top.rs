@@ -6,11 +6,11 @@ use std::mem;
 
 use client::survey::{ClientConnectionStats, clients, survey};
 use ids::Millis;
-use output::duration::seconds;
 use output::stdout::is_pipe_closed;
 use output::{errln, outln, stdout};
 use proto::record::{AddWatchRequest, Request};
 use serde_json::{Value, json};
+use time_format::duration::seconds;
 
 use super::watches::PERSISTENT_RECURSIVE;
 use crate::control::NO_SESSION;

@@ -5,11 +5,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use client::core::{Event, State};
 use client::watches::Change;
 use futures_lite::future;
-use output::dates::java_date;
 use output::errln;
 use output::stdout::is_pipe_closed;
 use proto::record::{AddWatchRequest, RemoveWatchesRequest, Request};
 use serde_json::{Value, json};
+use time_format::dates::java_date;
 
 use crate::failure::CliError;
 use crate::options::ParsedArgs;

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use admin::balance::messages::{DrainRequest, DrainStatus, Rate};
 use backup::admin_client::AdminClient;
 use clap::Args;
-use output::{duration, outln};
+use output::outln;
+use time_format::duration;
 use tokio::time::sleep;
 
 use super::admin_port::{self, AdminError, AdminPort};

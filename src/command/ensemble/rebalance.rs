@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use admin::balance::messages::{Availability, MemberLoad, Rate, RebalanceRequest, RebalanceRound, Unlisted, describe};
 use admin::balance::plan::{self, Spread};
 use clap::Args;
-use output::{duration, errln, outln};
+use output::{errln, outln};
+use time_format::duration;
 use tokio::task::JoinError;
 
 use super::admin_port::{self, AdminError, AdminPort};

@@ -10,8 +10,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::sockets::now;
-use output::duration;
 use rustix::process::{Pid, Signal, kill_process_group};
+use time_format::duration;
 
 use super::message::JobReport;
 use super::running::supervisor_command;

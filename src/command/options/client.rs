@@ -12,10 +12,11 @@ use client::members::follow;
 use client::{Config, sockets, transport};
 use futures_channel::mpsc;
 use futures_lite::{StreamExt, future};
+use output::errln;
 use output::stdout::is_pipe_closed;
-use output::{duration, errln};
 use proto::record::Acl;
 use signal_hook::consts::SIGTERM;
+use time_format::duration;
 
 use super::acl_check::warn_if_unprotected;
 use super::credentials::{Auth, Credentials};

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use output::duration;
 use recipe::barrier::{self, DoubleBarrier};
+use time_format::duration;
 
 use crate::command::error::CommandError;
 use crate::command::job::{CommandInput, Job, owner};

@@ -12,7 +12,7 @@ use clap::Args;
 use cli::session::Cli;
 use cli::shell::{Shell, final_signal};
 use client::core::SessionConfig;
-use output::duration::{millis, to_millis};
+use time_format::duration::{millis, to_millis};
 
 use crate::command::error::{CommandError, report_exit};
 use crate::command::options::client::ClientArguments;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use client::Client;
-use output::duration;
 use output::outln;
 use recipe::election::candidates;
 use recipe::lock::{Lock, Mode};
 use serde_json::json;
+use time_format::duration;
 
 use crate::command::error::CommandError;
 use crate::command::job::{CommandInput, Job, owner};

@@ -6,12 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use cli::table::table;
 use client::{Client, ClientError};
-use output::dates::log_date;
-use output::{duration, errln, outln};
+use output::{errln, outln};
 use recipe::election::{Participant, participants};
 use recipe::lock::{Lock, Mode};
 use recipe::stripes::{STRIPES_MAX, stripe};
 use serde_json::{Value, json};
+use time_format::dates::log_date;
+use time_format::duration;
 
 use crate::command::error::CommandError;
 use crate::command::job::{CommandInput, Job, owner};

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use client::Client;
-use output::duration;
 use output::stdout::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
 use recipe::queue::{Entry, Item, PRIORITY, PRIORITY_MAX, Queue};
 use serde_json::json;
+use time_format::duration;
 
 use super::input::Input;
 use crate::command::error::{CommandError, report_exit};

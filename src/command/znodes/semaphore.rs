@@ -4,8 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use output::duration;
 use recipe::semaphore::{Layout, Semaphore};
+use time_format::duration;
 
 use crate::command::job::{CommandInput, Job, owner};
 use crate::command::options::client::node_path;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use client::error::ClientError;
-use output::duration;
 use output::stdout::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
 use recipe::topic::{Message, RETAINED_DEFAULT, Retention, Subscription, Topic};
 use serde_json::json;
+use time_format::duration;
 
 use super::input::Input;
 use crate::command::error::CommandError;

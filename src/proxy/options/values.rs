@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use client::connect_string::{Address, ConnectStringError};
-use output::duration;
+use time_format::duration;
 
 /// The highest weight of a server.
 pub(super) const WEIGHT_MAX: u32 = 1000;

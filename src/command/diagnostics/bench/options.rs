@@ -17,8 +17,9 @@ use client::transport;
 use load::fault::Fault;
 use load::plan::Load;
 use load::workload::{KeyDistribution, Mixes, Pace, ValueLengths};
-use output::{duration, errln};
+use output::errln;
 use serde::{Deserialize, Deserializer, de};
+use time_format::duration;
 use toml::Value;
 
 /// The name and TOML text of each preset.

@@ -1,4 +1,4 @@
-//! Finds a server's admin port from a client address or a server id (`admin::identity`). All functions block.
+//! Finds a server's admin port from a client address or a server id (`status::identity`). All functions block.
 //!
 //! No session is needed, so this also works at a member that is draining or has no leader.
 //!
@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use admin::identity::{COMMAND, INSTANCE_HEADER, Identity};
 use backup::admin_client::{Location, Locator};
 use cli::member_list::id_list;
 use client::connect_string::Address;
@@ -22,6 +21,7 @@ use client::survey::survey;
 use client::transport::{self, Stream};
 use client::wrong_port::{Port, diagnose};
 use futures_lite::future;
+use status::identity::{COMMAND, INSTANCE_HEADER, Identity};
 
 /// The timeout for connecting, and for each read.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ids::Millis;
-use output::{duration, errln};
+use output::errln;
+use time_format::duration;
 
 use crate::command::error::CommandError;
 use crate::command::job::{CommandInput, Job, TimeLimit};

@@ -15,8 +15,9 @@ use client::error::ClientError;
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{StreamExt, future};
 use minijinja::Value;
-use output::{duration, errln, outln};
+use output::{errln, outln};
 use recipe::config::RawSettings;
+use time_format::duration;
 
 use super::reload::Reload;
 use super::sources::{MergedSettings, Sources};

@@ -9,11 +9,11 @@ use clap::Args;
 use client::connect_string::Address;
 use client::handle::Client;
 use futures_lite::{StreamExt, future};
-use output::duration;
 use recipe::ephemerals::{Ephemerals, uuid};
 use recipe::group::keep_registered;
 use recipe::instance::{Instance, UriSpec, WEIGHT_MAX};
 use serde_json::Value;
+use time_format::duration;
 
 use super::health::checks;
 use crate::command::error::{CommandError, report_exit};
