@@ -50,8 +50,8 @@ pub struct Clients {
     sessions: BTreeMap<Session, SessionRecord>,
     admissions: Admissions,
     abandoned: Abandoned,
-    /// For each server, when the last write was sent that it has executed.
-    write_sent_at: BTreeMap<NodeId, Micros>,
+    /// For each server, when the client sent the newest write that the server has executed.
+    last_write_sent_at: BTreeMap<NodeId, Micros>,
     /// The connections that had a session, and have ended.
     ended: Vec<Summary>,
 }
@@ -85,7 +85,7 @@ pub struct SessionRecord {
     /// The password, once a client has received it.
     password: Option<[u8; 16]>,
     /// The server that has opened it, unless a proxy has hidden that.
-    home: Option<NodeId>,
+    opened_by: Option<NodeId>,
     /// Its latest connection.
     conn: Option<StreamId>,
     /// The attempts to resume it whose outcome the client has not learned, oldest first.
@@ -103,10 +103,15 @@ struct Stream {
     phase: Phase,
 }
 
+/// How far a connection has got.
 enum Phase {
+    /// The client has not sent its handshake yet.
     Dialing,
+    /// The handshake has no answer yet.
     Handshake(Attempt),
+    /// The server has granted a session.
     Served(Box<Connection>),
+    /// The server has reported the session as expired.
     Refused,
 }
 
@@ -134,18 +139,18 @@ impl Clients {
             return Ok(());
         };
 
-        let context = |problem| format!("{problem}, on c{} of n{client}", conn.0);
+        let with_context = |problem| format!("{problem}, on c{} of n{client}", conn.0);
         match traffic {
             Traffic::Sent(bytes) => {
                 stream.sent.extend(bytes);
                 while let Some(frame) = next_frame(&mut stream.sent) {
-                    self.on_sent(&mut stream, &frame, facts).map_err(context)?;
+                    self.on_sent(&mut stream, &frame, facts).map_err(with_context)?;
                 }
             }
             Traffic::Received(bytes) => {
                 stream.received.extend(bytes);
                 while let Some(frame) = next_frame(&mut stream.received) {
-                    self.on_received(&mut stream, &frame, facts).map_err(context)?;
+                    self.on_received(&mut stream, &frame, facts).map_err(with_context)?;
                 }
             }
             Traffic::ShutDown => {
@@ -236,30 +241,34 @@ impl Clients {
     /// If one is.
     pub fn check_deadlines(&self, facts: Facts<'_>) -> Result<(), String> {
         for stream in self.streams.values() {
-            let write_sent_at = match stream.route.server {
-                Some(server) => self.write_sent_at.get(&server).copied().unwrap_or(0),
+            let last_write_sent_at = match stream.route.server {
+                Some(server) => self.last_write_sent_at.get(&server).copied().unwrap_or(0),
                 None => 0,
             };
             match &stream.phase {
                 Phase::Dialing => overdue::check_silent(stream.route, facts)?,
                 Phase::Handshake(attempt) => {
                     overdue::check_handshake(stream.route, attempt.sent_at, facts)?;
-                    overdue::check_overtaken(stream.route, attempt.sent_at, write_sent_at, facts)?;
+                    overdue::check_overtaken(stream.route, attempt.sent_at, last_write_sent_at, facts)?;
                 }
                 Phase::Served(connection) => {
                     connection.check_progress(facts)?;
-                    connection.check_overtaken(write_sent_at, facts)?;
+                    connection.check_overtaken(last_write_sent_at, facts)?;
                     connection.check_eviction(&self.sessions[&connection.session()], facts)?;
                 }
                 Phase::Refused => {}
             }
         }
         self.abandoned.check(facts)?;
+        self.check_overdue_sessions(facts)
+    }
 
+    /// Checks that a healthy ensemble keeps no session open beyond its timeout.
+    fn check_overdue_sessions(&self, facts: Facts<'_>) -> Result<(), String> {
         let Some(healthy_since) = facts.healthy_since() else {
             return Ok(());
         };
-        for (session, _) in facts.history.entry(facts.history.last()).state.sessions() {
+        for (session, _) in facts.history.committed_state().sessions() {
             let record = &self.sessions[session];
             // A session that no client knows may be a proxy's own.
             if record.password.is_some() || !facts.rules.has_proxies {
@@ -333,8 +342,9 @@ impl Clients {
                     .sessions
                     .get_mut(&connection.session())
                     .expect("the session was granted");
-                if let Some(closed) = connection.on_request(frame, record, facts)? {
-                    self.sessions.entry(closed).or_default().lifetime.allow_early_end();
+                let closed_by_operator = connection.on_request(frame, record, facts)?;
+                if let Some(session) = closed_by_operator {
+                    self.sessions.entry(session).or_default().lifetime.allow_early_end();
                 }
                 Ok(())
             }
@@ -386,8 +396,8 @@ impl Clients {
                     .expect("the session was granted");
                 connection.on_frame(frame, record, facts)?;
                 if let Some(server) = stream.route.server {
-                    let write_sent_at = self.write_sent_at.entry(server).or_default();
-                    *write_sent_at = connection.write_sent_at().max(*write_sent_at);
+                    let last_write_sent_at = self.last_write_sent_at.entry(server).or_default();
+                    *last_write_sent_at = connection.last_write_sent_at().max(*last_write_sent_at);
                 }
                 Ok(())
             }

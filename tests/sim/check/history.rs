@@ -113,6 +113,11 @@ impl History {
         *self.committed.last().expect("the empty state is committed")
     }
 
+    /// Returns the state after the last committed transaction.
+    pub fn committed_state(&self) -> &State {
+        &self.entry(self.last()).state
+    }
+
     /// Returns the last committed zxid that is at most `zxid`.
     pub fn last_upto(&self, zxid: Zxid) -> Zxid {
         self.committed[self.committed_count_upto(zxid) - 1]
@@ -147,10 +152,10 @@ impl History {
     pub fn includes(&self, tip: Zxid, zxid: Zxid) -> bool {
         // A log that a restore has begun may end at a zxid that is no transaction.
         let mut upto_tip = self.entries.range(..=tip);
-        let (tip, _) = upto_tip.next_back().expect("no zxid is below the first");
+        let (last_txn, _) = upto_tip.next_back().expect("no zxid is below the first");
 
         let epoch = epoch_of(zxid);
-        let mut ancestors = self.lineage(*tip).map(Entry::zxid);
+        let mut ancestors = self.lineage(*last_txn).map(Entry::zxid);
         let Some(end_of_epoch) = ancestors.find(|ancestor| epoch_of(*ancestor) <= epoch) else {
             return false;
         };
@@ -261,23 +266,23 @@ impl History {
     /// # Errors
     /// If they do not continue the committed history.
     pub fn commit(&mut self, member: NodeId, zxid: Zxid) -> Result<Vec<Zxid>, String> {
-        let mut new: Vec<Zxid> = self
+        let mut newly_committed: Vec<Zxid> = self
             .lineage(zxid)
             .map(Entry::zxid)
             .take_while(|zxid| !self.is_committed(*zxid))
             .collect();
-        new.reverse();
+        newly_committed.reverse();
 
         let last = self.last();
-        if let Some(&first) = new.first()
+        if let Some(&first) = newly_committed.first()
             && self.entry(first).prev != last
         {
             return Err(format!(
                 "identical history: n{member} commits {first:#x}, which does not follow {last:#x}"
             ));
         }
-        self.committed.extend(&new);
-        Ok(new)
+        self.committed.extend(&newly_committed);
+        Ok(newly_committed)
     }
 
     /// Drops the proposals after `last`, whose zxids a standalone server will use again.
@@ -302,7 +307,7 @@ impl History {
         self.committed.retain(|zxid| *zxid <= kept);
     }
 
-    /// Drops all transactions.
+    /// Drops all transactions. Only the empty state at zxid 0 remains.
     pub fn clear(&mut self) {
         self.entries.split_off(&1);
         self.committed.truncate(1);

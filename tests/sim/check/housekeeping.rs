@@ -22,7 +22,8 @@ const REAP_TIME: Micros = SECOND;
 const FILE_TIME: Micros = SECOND;
 /// The time for the current snapshot and the next one, if sliced work is slow.
 const SLOW_SNAPSHOT_TIME: Micros = 5 * SECOND;
-/// A snapshot waits until the log has half the size of the tree. A transaction has more than half this many bytes.
+/// A server postpones a snapshot until its log has half the size of the tree. One transaction for each this many bytes
+/// of the tree is enough to reach that size.
 const TREE_BYTES_PER_TRANSACTION: u64 = 64;
 /// The transactions after a snapshot are counted at every zxid that is a multiple of this.
 const COUNT_INTERVAL: Zxid = 32;
@@ -57,7 +58,7 @@ impl Chores {
         let Facts {
             now, rules, history, ..
         } = facts;
-        let tree_bytes = history.entry(history.last()).state.memory().bytes;
+        let tree_bytes = history.committed_state().memory().bytes;
         self.tree_bytes_max = self.tree_bytes_max.max(tree_bytes);
 
         // The most transactions that the log may have after the newest snapshot.
@@ -117,7 +118,7 @@ impl Chores {
 
     /// Forgets the work of a server that has stopped.
     pub fn on_crash(&mut self, member: NodeId) {
-        self.due.retain(|(other, _), _| *other != member);
+        self.due.retain(|(server, _), _| *server != member);
     }
 
     /// Returns whether a repair is outstanding.
@@ -200,19 +201,19 @@ pub fn check_reaped(facts: Facts<'_>) -> Result<(), String> {
     let Facts {
         now, rules, history, ..
     } = facts;
-    let patience = rules.timing.reap_interval + REAP_TIME + 2 * rules.latency_max;
-    let is_settled = facts.healthy_since().is_some_and(|since| now >= since + patience);
+    let wait_max = rules.timing.reap_interval + REAP_TIME + 2 * rules.latency_max;
+    let is_settled = facts.healthy_since().is_some_and(|since| now >= since + wait_max);
     if !is_settled || has_wrong_clocks(rules) {
         return Ok(());
     }
 
-    for (path, znode) in history.entry(history.last()).state.znodes() {
+    for (path, znode) in history.committed_state().znodes() {
         let Some(lifetime) = lifetime(znode, rules) else {
             continue;
         };
         let last_change = znode.stat.mzxid.max(znode.stat.pzxid) as Zxid;
         let changed_at = history.entry(last_change).proposal.at;
-        if now > changed_at + lifetime + patience {
+        if now > changed_at + lifetime + wait_max {
             return Err(format!(
                 "reaping: {path} has been due since {}, but still exists",
                 ms(changed_at + lifetime)

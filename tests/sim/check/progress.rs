@@ -58,15 +58,22 @@ impl Activity {
     }
 }
 
+/// How often a process has performed an activity within one second.
+#[derive(Debug, Default)]
+struct SecondCount {
+    /// The number of that second since the start of the run.
+    second: u64,
+    count: u32,
+}
+
 /// The activity of all servers and proxies.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// The current second of each activity, and its count in that second.
-    counts: BTreeMap<(NodeId, Activity), (Micros, u32)>,
+    counts: BTreeMap<(NodeId, Activity), SecondCount>,
     /// The first excess during [`STEADY`], which matters only if faults last.
-    unsteady: Option<String>,
+    steady_violation: Option<String>,
     /// Whether the end of [`STEADY`] has been checked.
-    has_checked: bool,
+    has_checked_steady: bool,
 }
 
 impl Progress {
@@ -76,7 +83,7 @@ impl Progress {
     /// If it has become a storm.
     pub fn count(&mut self, now: Micros, node: NodeId, activity: Activity, times: u32) -> Result<(), String> {
         let current_second = now / SECOND;
-        let (second, count) = self.counts.entry((node, activity)).or_default();
+        let SecondCount { second, count } = self.counts.entry((node, activity)).or_default();
         if *second != current_second {
             *second = current_second;
             *count = 0;
@@ -91,7 +98,7 @@ impl Progress {
             )
         };
         if *count > steady_max && STEADY.contains(&now) {
-            self.unsteady.get_or_insert_with(describe);
+            self.steady_violation.get_or_insert_with(describe);
         }
         if *count > burst_max { Err(describe()) } else { Ok(()) }
     }
@@ -103,18 +110,18 @@ impl Progress {
     /// If that was possible, and has not happened.
     pub fn check_lasting_faults(&mut self, facts: Facts<'_>, quorums: &Quorums) -> Result<(), String> {
         let rules = facts.rules;
-        if !rules.has_lasting_faults || facts.now < STEADY.end || self.has_checked {
+        if !rules.has_lasting_faults || facts.now < STEADY.end || self.has_checked_steady {
             return Ok(());
         }
-        self.has_checked = true;
-        if let Some(storm) = self.unsteady.take() {
+        self.has_checked_steady = true;
+        if let Some(storm) = self.steady_violation.take() {
             return Err(storm);
         }
 
         let Some(candidate) = (0..rules.servers).find(|member| can_lead(*member, facts, quorums)) else {
             return Ok(());
         };
-        if has_known_gap(rules) {
+        if hits_known_limitation(rules) {
             return Ok(());
         }
         let Some((leader, serving)) = steady_quorum(facts) else {
@@ -173,7 +180,7 @@ fn steady_quorum(facts: Facts<'_>) -> Option<(NodeId, NodeSet)> {
 
 /// Returns whether links are cut while a member votes but cannot follow. The winner may then keep relying on that
 /// member, as `docs/reference/ensembles.md` says.
-fn has_known_gap(rules: &Rules) -> bool {
+fn hits_known_limitation(rules: &Rules) -> bool {
     let only_votes = |planned: &PlannedFault| match planned.fault {
         Fault::Crash { .. } => planned.end < STEADY.end,
         Fault::SlowDisk { .. } | Fault::Stall { role: "log", .. } => true,

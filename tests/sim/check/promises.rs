@@ -28,20 +28,23 @@ use crate::schedule::Micros;
 pub struct Promises {
     members: BTreeMap<NodeId, MemberPromises>,
     /// The last zxid of each epoch's initial history.
-    beginnings: BTreeMap<u32, Zxid>,
+    initial_history_ends: BTreeMap<u32, Zxid>,
 }
 
 #[derive(Debug, Default)]
 struct MemberPromises {
     disk: OnDisk,
+    /// The latest epoch that the member has promised.
     promised: u32,
+    /// The latest epoch whose initial history it has acknowledged.
     adopted: u32,
     /// The member has acknowledged everything up to this zxid.
     acknowledged: Zxid,
-    /// The part of that which was committed when the member connected to its leader. It must never be truncated.
+    /// The last acknowledged zxid that was committed when the member connected to its leader. No truncation may
+    /// remove it.
     kept: Zxid,
-    /// What the member had when it began to adopt the epoch of its current leader.
-    synchronized: Option<Zxid>,
+    /// The member's last zxid when it began to adopt the epoch of its current leader.
+    last_at_adoption: Option<Zxid>,
     /// The truncations of its log.
     truncations: Vec<Truncation>,
     /// The last snapshot that was found to belong to the log's history.
@@ -71,12 +74,12 @@ struct LoggedMembers {
 impl Promises {
     /// Returns whether a leader has adopted an epoch.
     pub fn has_begun(&self, epoch: u32) -> bool {
-        self.beginnings.contains_key(&epoch)
+        self.initial_history_ends.contains_key(&epoch)
     }
 
     /// Forgets the epochs, because a new ensemble uses the same ones again.
     pub fn forget_epochs(&mut self) {
-        self.beginnings.clear();
+        self.initial_history_ends.clear();
     }
 
     /// Records a change of a member's durable files.
@@ -84,49 +87,27 @@ impl Promises {
     /// # Errors
     /// If it has stored an epoch before the history that belongs to it, or a member list before the previous one.
     pub fn on_disk(&mut self, member: NodeId, disk: OnDisk) -> Result<(), String> {
-        let own = self.members.entry(member).or_default();
-        let before = own.disk.registered.epochs;
-        own.disk = disk;
+        let promises = self.members.entry(member).or_default();
+        let before = promises.disk.registered.epochs;
+        promises.disk = disk;
 
         let Stored { epochs, last } = disk.registered;
         let has_new_generation = epochs.generation > before.generation;
         let is_adoption = epochs.current > before.current || has_new_generation;
-        let beginning = self.beginnings.get(&epochs.current).copied().unwrap_or(0);
-        if is_adoption && epochs.current == epochs.accepted && last < beginning {
+        let initial_end = self.initial_history_ends.get(&epochs.current).copied().unwrap_or(0);
+        if is_adoption && epochs.current == epochs.accepted && last < initial_end {
             let epoch = epochs.current;
             return Err(format!(
-                "durability: n{member} stores epoch {epoch} with a log up to {last:#x}, not {beginning:#x}"
+                "durability: n{member} stores epoch {epoch} with a log up to {last:#x}, not {initial_end:#x}"
             ));
         }
-        let has_new_state = has_new_generation && own.synchronized.is_some();
+        let has_new_state = has_new_generation && promises.last_at_adoption.is_some();
         if has_new_state && epochs.current < epochs.accepted {
             return Err(format!(
                 "durability: n{member} switches to its leader's state, but not to its epoch"
             ));
         }
-
-        if disk.durable.epochs.accepted < own.promised {
-            return Err(format!(
-                "durability: n{member} has lost its promise of epoch {}",
-                own.promised
-            ));
-        }
-        if disk.durable.epochs.current < own.adopted {
-            return Err(format!(
-                "durability: n{member} has lost its adoption of epoch {}",
-                own.adopted
-            ));
-        }
-
-        let now_durable = own.logged_members.take_if(|logged| disk.durable.last >= logged.zxid);
-        if let Some(LoggedMembers { zxid, version }) = now_durable
-            && disk.members_version < version
-        {
-            return Err(format!(
-                "durability: n{member} has logged the member list {zxid:#x} before it has stored {version:#x}"
-            ));
-        }
-        Ok(())
+        promises.check_durable(member)
     }
 
     /// Checks that a member's newest snapshot is a part of the history in its log.
@@ -134,14 +115,14 @@ impl Promises {
     /// # Errors
     /// If it has transactions that the log has lost in a truncation.
     pub fn check_snapshot(&mut self, member: NodeId, history: &History) -> Result<(), String> {
-        let own = self.members.entry(member).or_default();
-        let snapshot = own.disk.snapshot;
-        let last = own.disk.durable.last;
+        let promises = self.members.entry(member).or_default();
+        let snapshot = promises.disk.snapshot;
+        let last = promises.disk.durable.last;
         let are_known = history.get(snapshot).is_some() && history.get(last).is_some();
-        if snapshot == own.checked_snapshot || epoch_of(snapshot) == epoch_of(last) || !are_known {
+        if snapshot == promises.checked_snapshot || epoch_of(snapshot) == epoch_of(last) || !are_known {
             return Ok(());
         }
-        own.checked_snapshot = snapshot;
+        promises.checked_snapshot = snapshot;
         if !history.includes(last, snapshot) {
             return Err(format!(
                 "durability: n{member} has the snapshot {snapshot:#x}, which does not lead to {last:#x}"
@@ -156,9 +137,9 @@ impl Promises {
     /// # Errors
     /// If it has not, although nothing has damaged it.
     pub fn check_kept(&self, member: NodeId, history: &History, rules: &Rules) -> Result<(), String> {
-        let own = &self.members[&member];
-        let kept = history.last_upto(own.kept);
-        let last = own.disk.durable.last.max(own.disk.registered.last);
+        let promises = &self.members[&member];
+        let kept = history.last_upto(promises.kept);
+        let last = promises.disk.durable.last.max(promises.disk.registered.last);
         let may_be_damaged = || rules.is_scripted || contains(rules.plan.damaged_disks(Micros::MAX), member);
         if last < kept && !may_be_damaged() {
             return Err(format!(
@@ -188,15 +169,16 @@ impl Promises {
     /// If it has promised a later epoch, or if its disk lacks the promise or the history that it reports.
     pub fn on_promise(&mut self, member: NodeId, promise: Promise, history: &History) -> Result<(), String> {
         let Promise { epoch, last, .. } = promise;
-        let own = self.members.entry(member).or_default();
-        if epoch < own.promised {
+        let promises = self.members.entry(member).or_default();
+        if epoch < promises.promised {
             return Err(format!(
                 "promises: n{member} accepts epoch {epoch} after promising epoch {}",
-                own.promised
+                promises.promised
             ));
         }
 
-        let durable = own.disk.durable;
+        let durable = promises.disk.durable;
+        // Neither of these two special values claims a history.
         let abstains = (last as i64).is_negative();
         let asks_for_snapshot = last == start_of_epoch(epoch + 1);
         let claims_more = last > durable.last && !abstains && !asks_for_snapshot;
@@ -205,22 +187,22 @@ impl Promises {
                 "durability: n{member} promises epoch {epoch} at {last:#x}, but its disk has {durable:x?}"
             ));
         }
-        if own.disk.fallback.accepted < epoch {
+        if promises.disk.fallback.accepted < epoch {
             return Err(format!(
                 "durability: n{member} promises epoch {epoch}, which only one slot has"
             ));
         }
 
-        own.promised = epoch;
+        promises.promised = epoch;
         // A deposed leader does not know what its successor has committed.
-        let is_deposed = self.beginnings.keys().any(|begun| *begun > epoch);
-        own.kept = if is_deposed {
+        let is_deposed = self.initial_history_ends.keys().any(|begun| *begun > epoch);
+        promises.kept = if is_deposed {
             0
         } else {
-            history.last_upto(own.acknowledged)
+            history.last_upto(promises.acknowledged)
         };
-        own.synchronized = None;
-        own.logged_members = None;
+        promises.last_at_adoption = None;
+        promises.logged_members = None;
         Ok(())
     }
 
@@ -231,11 +213,11 @@ impl Promises {
     /// If it has promised a later epoch, or if its disk lacks what it acknowledges.
     pub fn on_acknowledged(&mut self, member: NodeId, zxid: Zxid) -> Result<(), String> {
         let epoch = epoch_of(zxid);
-        let own = self.members.entry(member).or_default();
-        let durable = own.disk.durable;
+        let promises = self.members.entry(member).or_default();
+        let durable = promises.disk.durable;
         let upto = if zxid == start_of_epoch(epoch) {
-            own.acknowledge_epoch(member, epoch)?;
-            self.beginnings.get(&epoch).copied().unwrap_or(0)
+            promises.acknowledge_epoch(member, epoch)?;
+            self.initial_history_ends.get(&epoch).copied().unwrap_or(0)
         } else {
             zxid
         };
@@ -245,18 +227,18 @@ impl Promises {
                 "durability: n{member} acknowledges {upto:#x}, but its disk has {durable:x?}"
             ));
         }
-        own.acknowledged = own.acknowledged.max(upto);
+        promises.acknowledged = promises.acknowledged.max(upto);
         Ok(())
     }
 
     /// Records that a member has an epoch's initial history, and is storing that. The leader does so first.
     pub fn on_adoption(&mut self, member: NodeId, adoption: &Adoption) {
-        self.beginnings.entry(adoption.epoch).or_insert(adoption.last);
-        let own = self.members.entry(member).or_default();
+        self.initial_history_ends.entry(adoption.epoch).or_insert(adoption.last);
+        let promises = self.members.entry(member).or_default();
         if adoption.is_state_new {
-            own.generations += 1;
+            promises.generations += 1;
         }
-        own.synchronized.get_or_insert(adoption.last);
+        promises.last_at_adoption.get_or_insert(adoption.last);
     }
 
     /// Records that a member logs the list at `zxid`, while it regards the version `committed` as committed.
@@ -265,8 +247,8 @@ impl Promises {
         let previous = change.and_then(|change| change.previous.as_ref());
         let version = previous.map_or(0, |previous| previous.zxid.min(committed));
 
-        let own = self.members.entry(member).or_default();
-        own.logged_members = Some(LoggedMembers { zxid, version });
+        let promises = self.members.entry(member).or_default();
+        promises.logged_members = Some(LoggedMembers { zxid, version });
     }
 
     /// Records that the leader has told a member to truncate everything after `last`.
@@ -274,16 +256,16 @@ impl Promises {
     /// # Errors
     /// If that removes a transaction that was committed when the member connected.
     pub fn on_truncation(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
-        let own = self.members.entry(member).or_default();
-        if last < own.kept {
+        let promises = self.members.entry(member).or_default();
+        if last < promises.kept {
             return Err(format!(
                 "promises: n{member} was told to truncate {:#x}, which was committed",
-                own.kept
+                promises.kept
             ));
         }
-        own.acknowledged = own.acknowledged.min(last);
-        own.truncations.push(Truncation {
-            epoch: own.promised,
+        promises.acknowledged = promises.acknowledged.min(last);
+        promises.truncations.push(Truncation {
+            epoch: promises.promised,
             last,
         });
         Ok(())
@@ -299,23 +281,54 @@ impl Promises {
     /// # Errors
     /// If the member has lost something that it promised or acknowledged.
     pub fn on_recovered(&mut self, member: NodeId, recovered: Stored, history: &History) -> Result<(), String> {
-        let own = self.members.entry(member).or_default();
-        let beginning = self.beginnings.get(&recovered.epochs.current).copied().unwrap_or(0);
-        if let Err(problem) = own.check_recovered(recovered, beginning, history) {
+        let promises = self.members.entry(member).or_default();
+        let initial_end = self
+            .initial_history_ends
+            .get(&recovered.epochs.current)
+            .copied()
+            .unwrap_or(0);
+        if let Err(problem) = promises.check_recovered(recovered, initial_end, history) {
             return Err(format!("promises: n{member} restarted {problem}"));
         }
 
-        own.promised = recovered.epochs.accepted;
-        own.adopted = recovered.epochs.current;
-        own.generations = recovered.epochs.generation;
-        own.logged_members = None;
+        promises.promised = recovered.epochs.accepted;
+        promises.adopted = recovered.epochs.current;
+        promises.generations = recovered.epochs.generation;
+        promises.logged_members = None;
         // The member votes with everything that it recovered, so it must keep that too.
-        own.acknowledged = own.acknowledged.max(recovered.last);
+        promises.acknowledged = promises.acknowledged.max(recovered.last);
         Ok(())
     }
 }
 
 impl MemberPromises {
+    /// Checks that the durable files of `member` keep its epochs, and have its member lists in order.
+    fn check_durable(&mut self, member: NodeId) -> Result<(), String> {
+        let disk = self.disk;
+        if disk.durable.epochs.accepted < self.promised {
+            return Err(format!(
+                "durability: n{member} has lost its promise of epoch {}",
+                self.promised
+            ));
+        }
+        if disk.durable.epochs.current < self.adopted {
+            return Err(format!(
+                "durability: n{member} has lost its adoption of epoch {}",
+                self.adopted
+            ));
+        }
+
+        let now_durable = self.logged_members.take_if(|logged| disk.durable.last >= logged.zxid);
+        if let Some(LoggedMembers { zxid, version }) = now_durable
+            && disk.members_version < version
+        {
+            return Err(format!(
+                "durability: n{member} has logged the member list {zxid:#x} before it has stored {version:#x}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks and records that `member` acknowledges the initial history of `epoch`.
     fn acknowledge_epoch(&mut self, member: NodeId, epoch: u32) -> Result<(), String> {
         let durable = self.disk.durable;
@@ -325,7 +338,7 @@ impl MemberPromises {
                 self.promised
             ));
         }
-        if durable.epochs.current < epoch || durable.last < self.synchronized.unwrap_or(0) {
+        if durable.epochs.current < epoch || durable.last < self.last_at_adoption.unwrap_or(0) {
             return Err(format!(
                 "durability: n{member} acknowledges epoch {epoch}, but its disk has {durable:x?}"
             ));
@@ -340,8 +353,8 @@ impl MemberPromises {
         Ok(())
     }
 
-    /// Checks that a restart has lost nothing. The initial history of the recovered epoch ends at `beginning`.
-    fn check_recovered(&self, recovered: Stored, beginning: Zxid, history: &History) -> Result<(), String> {
+    /// Checks that a restart has lost nothing. The initial history of the recovered epoch ends at `initial_end`.
+    fn check_recovered(&self, recovered: Stored, initial_end: Zxid, history: &History) -> Result<(), String> {
         let Stored { epochs, last } = recovered;
         if epochs.accepted < self.promised {
             return Err(format!(
@@ -365,12 +378,12 @@ impl MemberPromises {
             .truncations
             .iter()
             .filter(|truncation| truncation.epoch > epochs.current);
-        let beginning = later_truncations
+        let initial_end = later_truncations
             .map(|truncation| truncation.last)
-            .fold(beginning, Zxid::min);
-        if last < beginning {
+            .fold(initial_end, Zxid::min);
+        if last < initial_end {
             return Err(format!(
-                "at {last:#x} in epoch {}, whose initial history ends at {beginning:#x}",
+                "at {last:#x} in epoch {}, whose initial history ends at {initial_end:#x}",
                 epochs.current
             ));
         }

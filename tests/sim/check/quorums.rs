@@ -30,10 +30,10 @@ const GRACE_FACTOR: Micros = 6;
 #[derive(Debug)]
 pub struct Quorums {
     /// The member list before the first change.
-    first: Rc<MemberList>,
-    /// Whether the first leader's list may still replace `first`. A server that is to join has a longer list than the
-    /// others.
-    is_first_open: bool,
+    initial_list: Rc<MemberList>,
+    /// Whether the first leader's list may still replace `initial_list`. A server that is to join has a longer list
+    /// than the others.
+    may_initial_list_change: bool,
     members: Vec<MemberDisk>,
     /// For each epoch and leader, the intact members that have promised it, each with its history.
     promises: BTreeMap<(u32, NodeId), Vec<(NodeId, Stored)>>,
@@ -49,9 +49,9 @@ struct MemberDisk {
     /// What it had before it was last wiped or damaged.
     lost: Stored,
     /// Whether its files may be damaged at any time.
-    is_fragile: bool,
+    may_be_damaged: bool,
     /// Whether it has lost data, and no leader has given it a new state yet.
-    has_forgotten: bool,
+    has_lost_data: bool,
 }
 
 /// The members that have promised a leader's epoch, including the leader.
@@ -66,12 +66,12 @@ impl Quorums {
     pub fn new(rules: &Rules) -> Quorums {
         let damaged = rules.plan.damaged_disks(Micros::MAX);
         let disk = |member| MemberDisk {
-            is_fragile: rules.is_scripted || contains(damaged, member),
+            may_be_damaged: rules.is_scripted || contains(damaged, member),
             ..MemberDisk::default()
         };
         Quorums {
-            first: Rc::clone(&rules.members),
-            is_first_open: rules.is_dynamic,
+            initial_list: Rc::clone(&rules.members),
+            may_initial_list_change: rules.is_dynamic,
             members: (0..rules.servers).map(disk).collect(),
             promises: BTreeMap::new(),
             foreign: 0,
@@ -89,20 +89,20 @@ impl Quorums {
     /// # Errors
     /// If a committed transaction is no longer on a quorum.
     pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, history: &History) -> Result<(), String> {
-        let own = &mut self.members[member];
-        let before = std::mem::replace(&mut own.stored, disk.durable);
+        let member_disk = &mut self.members[member];
+        let before = std::mem::replace(&mut member_disk.stored, disk.durable);
         let old = before.epochs;
         let new = disk.durable.epochs;
         let has_new_state = new.generation > old.generation || new.current > old.current;
         if has_new_state {
-            own.has_forgotten = false;
+            member_disk.has_lost_data = false;
         }
         if disk.durable.last >= before.last {
             return Ok(());
         }
 
-        if own.is_fragile && before.last > own.lost.last {
-            own.lost = before;
+        if member_disk.may_be_damaged && before.last > member_disk.lost.last {
+            member_disk.lost = before;
         }
         self.check_commit(history.last(), history)
             .map_err(|problem| format!("{problem}, since n{member} has dropped it"))
@@ -110,23 +110,23 @@ impl Quorums {
 
     /// Records that a member has an empty disk.
     pub fn on_wiped(&mut self, member: NodeId) {
-        let own = &mut self.members[member];
-        if own.stored != Stored::default() {
-            own.lost = std::mem::take(&mut own.stored);
-            own.has_forgotten = true;
+        let member_disk = &mut self.members[member];
+        if member_disk.stored != Stored::default() {
+            member_disk.lost = std::mem::take(&mut member_disk.stored);
+            member_disk.has_lost_data = true;
         }
     }
 
     /// Records that a member cannot read its data.
     pub fn on_damage(&mut self, member: NodeId) {
-        self.members[member].has_forgotten = true;
+        self.members[member].has_lost_data = true;
     }
 
     /// Records that a member has read its data. A power failure can undo damage.
     pub fn on_recovered(&mut self, member: NodeId) {
-        let own = &mut self.members[member];
-        if own.stored.epochs.current != 0 {
-            own.has_forgotten = false;
+        let member_disk = &mut self.members[member];
+        if member_disk.stored.epochs.current != 0 {
+            member_disk.has_lost_data = false;
         }
     }
 
@@ -135,7 +135,7 @@ impl Quorums {
         self.superseded.extend(self.promises.keys().map(|(epoch, _)| epoch));
         for member in &mut self.members {
             member.lost = Stored::default();
-            member.has_forgotten = false;
+            member.has_lost_data = false;
         }
     }
 
@@ -154,12 +154,12 @@ impl Quorums {
     /// If it lacks the promises of a quorum, or a committed transaction.
     pub fn check_elected(&mut self, leader: NodeId, adoption: &Adoption, history: &History) -> Result<(), String> {
         let Adoption { epoch, last, .. } = *adoption;
-        if self.is_first_open {
-            self.first = Rc::clone(&adoption.members);
+        if self.may_initial_list_change {
+            self.initial_list = Rc::clone(&adoption.members);
         }
 
         let committed = history.last_upto(start_of_epoch(epoch));
-        let (list, earlier) = self.lists_at(last, history);
+        let (list, _) = self.lists_at(last, history);
         // A later leader commits its history when it begins to serve, even if it has no transaction of its own.
         let in_later_epoch = self.select(|member| member.stored.epochs.current > epoch);
         let is_deposed = history.last() > committed || list.has_quorum(in_later_epoch);
@@ -169,8 +169,15 @@ impl Quorums {
             ));
         }
 
+        self.check_support(leader, adoption, history)
+    }
+
+    /// Checks that a quorum of intact members has promised the epoch to `leader`.
+    fn check_support(&self, leader: NodeId, adoption: &Adoption, history: &History) -> Result<(), String> {
+        let Adoption { epoch, last, .. } = *adoption;
+        let (list, earlier) = self.lists_at(last, history);
         let Support { promised, not_ahead } = self.support_of(leader, adoption);
-        let intact = self.select(|member| !member.has_forgotten);
+        let intact = self.select(|member| !member.has_lost_data);
         let change = history.get(last).and_then(|entry| entry.members.as_deref());
         let joiners = change.map_or(0, |change| {
             list.voters & !self.list_of(change.previous.as_deref()).voters
@@ -180,7 +187,8 @@ impl Quorums {
         // committed.
         let has_quorum = match earlier {
             Some(earlier) => earlier.has_quorum(not_ahead & intact) && list.has_quorum(promised & intact),
-            // What only those and the silent voters have was not committed, if they are no quorum.
+            // Joiners that are ahead count too, provided that the voters which may have more than the leader are no
+            // quorum. Their further transactions then cannot have been committed.
             None => {
                 let supporters = not_ahead | (promised & joiners);
                 list.has_quorum(supporters & intact) && !list.has_quorum(!(not_ahead & intact))
@@ -206,7 +214,7 @@ impl Quorums {
         last: Zxid,
         history: &History,
     ) -> Result<(), String> {
-        self.is_first_open = false;
+        self.may_initial_list_change = false;
         // A member that has gone on to a later epoch may have dropped that history again.
         let has_history = |stored: Stored| stored.epochs.accepted > epoch || history.includes(stored.last, last);
         let has_adopted = |stored: Stored| stored.epochs.current >= epoch && has_history(stored);
@@ -275,10 +283,11 @@ impl Quorums {
         self.promises.get(&(epoch, leader)).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the last list in the history up to `last`, and the one before it unless a quorum of both has the change.
+    /// Returns the newest member list in the history up to `last`. Also returns the previous list if that is still in
+    /// effect, because the change is not on a quorum of both lists.
     fn lists_at<'a>(&'a self, last: Zxid, history: &'a History) -> (&'a MemberList, Option<&'a MemberList>) {
         let Some(change) = history.get(last).and_then(|entry| entry.members.as_deref()) else {
-            return (&self.first, None);
+            return (&self.initial_list, None);
         };
         let earlier = self.list_of(change.previous.as_deref());
         let holders = self.holders(change.zxid, history);
@@ -292,7 +301,7 @@ impl Quorums {
     }
 
     fn list_of<'a>(&'a self, change: Option<&'a MemberChange>) -> &'a MemberList {
-        change.map_or(&self.first, |change| &change.list)
+        change.map_or(&self.initial_list, |change| &change.list)
     }
 
     /// Returns the members that have a transaction on disk, or had it before they were wiped or damaged.
@@ -316,9 +325,9 @@ impl Quorums {
 
     /// Returns whether an adoption begins a new ensemble after a wipe of the majority.
     pub fn is_founding_again(&self, leader: NodeId, adoption: &Adoption, history: &History) -> bool {
-        let wiped = self.select(|member| member.has_forgotten && member.stored.epochs.current == 0);
+        let wiped = self.select(|member| member.has_lost_data && member.stored.epochs.current == 0);
         let has_past = history.last() != 0 || self.members.iter().any(|member| member.lost.epochs.current != 0);
-        adoption.last == 0 && has_past && contains(wiped, leader) && self.first.has_quorum(wiped)
+        adoption.last == 0 && has_past && contains(wiped, leader) && self.initial_list.has_quorum(wiped)
     }
 
     /// Checks that the founders have waited for the other voters, and have met none that has data.
@@ -365,8 +374,8 @@ impl Quorums {
         self.foreign = self.select(|member| history.last_upto(member.stored.last) != 0);
         for (node, member) in self.members.iter_mut().enumerate() {
             member.lost = Stored::default();
-            member.has_forgotten = contains(self.foreign, node);
-            if member.has_forgotten {
+            member.has_lost_data = contains(self.foreign, node);
+            if member.has_lost_data {
                 member.stored = Stored::default();
             }
         }

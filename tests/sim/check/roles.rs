@@ -98,18 +98,18 @@ impl Roles {
     /// Returns whether a member has lost its leader, and then rejoined it or skipped an epoch, between the times `from`
     /// and `to`. A handover leaves no request unanswered, so it may skip epochs.
     pub fn has_broken_succession(&self, member: NodeId, from: Micros, to: Micros) -> bool {
-        let mut served = None;
+        let mut previous_epoch = None;
         let mut has_lost_leader = false;
         for (since, role) in self.of(member).iter().filter(|(since, _)| *since < to) {
             let Some(epoch) = role.epoch() else {
                 has_lost_leader = true;
                 continue;
             };
-            let is_broken = served.is_some_and(|served| epoch != served + 1);
+            let is_broken = previous_epoch.is_some_and(|previous| epoch != previous + 1);
             if has_lost_leader && *since > from && is_broken {
                 return true;
             }
-            served = Some(epoch);
+            previous_epoch = Some(epoch);
             has_lost_leader = false;
         }
         false
@@ -226,8 +226,8 @@ impl Roles {
 }
 
 impl Facts<'_> {
-    /// Returns since when all members have served in their current roles, and no node has felt a fault. Returns `None`
-    /// if one does not serve, if its disk may be full, or if it is overloaded.
+    /// Returns since when all members have served in their current roles, and no fault has affected any node. Returns
+    /// `None` if one does not serve, if its disk may be full, or if it is overloaded.
     pub fn healthy_since(self) -> Option<Micros> {
         let Facts { now, rules, roles, .. } = self;
         let do_all_serve = (0..rules.servers).all(|member| roles.current(member).epoch().is_some());

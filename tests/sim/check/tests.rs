@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::Checks;
 use super::event::{Adoption, Change, CheckEvent, Position, Promise, Txn};
-use super::members::MemberList;
+use super::members::{MemberList, set_of};
 use super::rules::{Rules, Timing};
 use crate::faults::damage::Damage;
 use crate::faults::{Fault, FaultPlan, PlannedFault};
@@ -17,7 +17,7 @@ use crate::stream::StreamId;
 use crate::world::Traffic;
 
 /// The first transaction of the first epoch.
-const FIRST: Zxid = 1 << 32 | 1;
+const FIRST_ZXID: Zxid = 1 << 32 | 1;
 
 fn members(ids: &[usize]) -> Rc<MemberList> {
     let lines: String = ids
@@ -25,6 +25,19 @@ fn members(ids: &[usize]) -> Rc<MemberList> {
         .map(|id| format!("server.{id}=host:1:2:participant\n"))
         .collect();
     Rc::new(MemberList::parse(&lines))
+}
+
+/// The end of an empty log.
+const EMPTY: Zxid = 0;
+
+/// Reports a disk that has promised `epoch` but adopted none, and has an empty log.
+fn promised_on_disk(epoch: u32) -> CheckEvent {
+    on_disk(epoch, 0, EMPTY)
+}
+
+/// Reports a disk that has adopted the first epoch, and has a log up to `last`.
+fn logged_on_disk(last: Zxid) -> CheckEvent {
+    on_disk(1, 1, last)
 }
 
 /// Reports a disk with these accepted and current epochs in both slots, and a log up to `last`.
@@ -66,7 +79,7 @@ fn adoption(epoch: u32) -> CheckEvent {
 fn proposal(change: Change) -> CheckEvent {
     let txn = Txn {
         stamp: Stamp {
-            zxid: FIRST,
+            zxid: FIRST_ZXID,
             ..Stamp::default()
         },
         change,
@@ -81,7 +94,10 @@ fn proposal(change: Change) -> CheckEvent {
 
 fn commit() -> CheckEvent {
     CheckEvent::Applied {
-        position: Position { zxid: FIRST, digest: 0 },
+        position: Position {
+            zxid: FIRST_ZXID,
+            digest: 0,
+        },
         payload: 0,
         is_committed: true,
     }
@@ -100,12 +116,12 @@ fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Optio
         leads: true,
     };
     let election = [
-        (0, on_disk(1, 0, 0)),
-        (1, on_disk(1, 0, 0)),
+        (0, promised_on_disk(1)),
+        (1, promised_on_disk(1)),
         (1, promise(1, 0)),
         (0, adoption(1)),
-        (0, on_disk(1, 1, 0)),
-        (1, on_disk(1, 1, 0)),
+        (0, logged_on_disk(EMPTY)),
+        (1, logged_on_disk(EMPTY)),
         (0, serving),
     ];
     for (node, event) in election {
@@ -125,7 +141,7 @@ fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Optio
 fn commit_on(holders: &[NodeId], change: Change) -> Vec<(NodeId, CheckEvent)> {
     let mut events = vec![(0, proposal(change))];
     for holder in holders {
-        events.push((*holder, on_disk(1, 1, FIRST)));
+        events.push((*holder, logged_on_disk(FIRST_ZXID)));
     }
     events.push((0, commit()));
     events
@@ -164,7 +180,7 @@ fn a_commit_needs_the_disks_of_a_quorum_and_keeps_them() {
     assert_eq!(failed_check(commit_on(&[0, 3], Change::Nothing)).unwrap(), "quorum");
 
     let mut dropped = commit_on(&[0, 1], Change::Nothing);
-    dropped.push((1, on_disk(1, 1, 0)));
+    dropped.push((1, logged_on_disk(EMPTY)));
     assert_eq!(failed_check(dropped).unwrap(), "quorum");
 }
 
@@ -180,8 +196,8 @@ fn a_reconfig_needs_a_quorum_of_both_lists() {
 fn a_learner_sends_only_what_its_disk_has() {
     let claims = [
         promise(2, 0),
-        CheckEvent::Acknowledged(FIRST),
-        CheckEvent::Votes { last: FIRST },
+        CheckEvent::Acknowledged(FIRST_ZXID),
+        CheckEvent::Votes { last: FIRST_ZXID },
     ];
     for claim in claims {
         assert_eq!(failed_check([(1, claim)]).unwrap(), "durability");
@@ -209,7 +225,9 @@ fn a_promise_needs_both_slots_of_the_register() {
         ..OnDisk::default()
     });
 
-    assert_eq!(failed_check([(1, on_disk(2, 1, 0)), (1, promise(2, 2))]), None);
+    let both_slots = on_disk(stored.epochs.accepted, stored.epochs.current, EMPTY);
+
+    assert_eq!(failed_check([(1, both_slots), (1, promise(2, 2))]), None);
     assert_eq!(failed_check([(1, one_slot), (1, promise(2, 2))]).unwrap(), "durability");
 }
 
@@ -255,8 +273,8 @@ fn a_connection_without_a_handshake_must_be_closed() {
 fn the_promise_of_a_wiped_member_does_not_count() {
     let election = || {
         [
-            (2, on_disk(2, 0, 0)),
-            (1, on_disk(2, 0, 0)),
+            (2, promised_on_disk(2)),
+            (1, promised_on_disk(2)),
             (1, promise(2, 2)),
             (2, adoption(2)),
         ]
@@ -277,7 +295,11 @@ fn groups_need_most_of_the_weight_in_most_groups_that_have_any() {
     let servers: String = (1..=6).map(|id| format!("server.{id}=host:1:2\n")).collect();
     let list = MemberList::parse(&(servers + "group.1=1:2:3\ngroup.2=4:5\ngroup.3=6\nweight.1=3\nweight.6=0"));
 
-    assert!(list.has_quorum(0b01_1001));
-    assert!(!list.has_quorum(0b11_1110));
-    assert!(!list.has_quorum(0b10_1111));
+    let has_quorum = |ids: &[usize]| list.has_quorum(set_of(ids.iter().map(|id| id - 1)));
+    assert!(has_quorum(&[1, 4, 5]));
+    assert!(
+        !has_quorum(&[2, 3, 4, 5, 6]),
+        "server 1 has most of the weight in group 1"
+    );
+    assert!(!has_quorum(&[1, 2, 3, 4, 6]), "half of group 2 is not enough");
 }

@@ -14,18 +14,30 @@ use crate::network::{NodeId, NodeSet};
 use crate::schedule::Micros;
 use crate::stream::StreamId;
 
-/// The share of `ringkeeper.maxSessions` from which a server opens no session for an address that has opened few.
+/// At this percentage of `ringkeeper.maxSessions`, a server refuses new sessions even to addresses that have few.
 const SESSION_PERCENT_MAX: u64 = 110;
 
 /// The attempts to connect.
 #[derive(Default)]
 pub struct Admissions {
-    /// Every connection, with the time at which its client ended or lost it.
-    dialed: BTreeMap<StreamId, (Route, Option<Micros>)>,
-    /// Those whose handshake got no answer, each with the time of its end.
-    unanswered: Vec<(Route, Attempt, Micros)>,
-    /// Those that got a new session, each with the time.
+    dialed: BTreeMap<StreamId, Dialed>,
+    unanswered: Vec<Unanswered>,
+    /// The connections that got a new session, each with the time.
     opened: Vec<(Route, Micros)>,
+}
+
+/// A connection that a client has started.
+struct Dialed {
+    route: Route,
+    /// When the client ended or lost it.
+    ended_at: Option<Micros>,
+}
+
+/// A connection that was closed before its handshake got an answer.
+struct Unanswered {
+    route: Route,
+    attempt: Attempt,
+    closed_at: Micros,
 }
 
 /// A limit on the connections of one server.
@@ -39,19 +51,23 @@ struct ConnectionLimit {
 impl Admissions {
     /// Records that a client starts to connect.
     pub fn on_dialed(&mut self, route: Route) {
-        self.dialed.insert(route.conn, (route, None));
+        self.dialed.insert(route.conn, Dialed { route, ended_at: None });
     }
 
     /// Records that a connection has ended for its client.
     pub fn on_ended(&mut self, conn: StreamId, now: Micros) {
-        if let Some((_, ended_at)) = self.dialed.get_mut(&conn) {
-            ended_at.get_or_insert(now);
+        if let Some(dialed) = self.dialed.get_mut(&conn) {
+            dialed.ended_at.get_or_insert(now);
         }
     }
 
     /// Records that the other side has closed a connection, instead of answering its handshake.
     pub fn on_unanswered(&mut self, route: Route, attempt: Attempt, now: Micros) {
-        self.unanswered.push((route, attempt, now));
+        self.unanswered.push(Unanswered {
+            route,
+            attempt,
+            closed_at: now,
+        });
     }
 
     /// Records that a connection has got a new session.
@@ -75,15 +91,21 @@ impl Admissions {
         sessions: &BTreeMap<Session, SessionRecord>,
         facts: Facts<'_>,
     ) -> Result<(), String> {
-        for (route, attempt, at) in &self.unanswered {
+        for Unanswered {
+            route,
+            attempt,
+            closed_at,
+        } in &self.unanswered
+        {
+            let at = *closed_at;
             let handshake = &attempt.handshake;
             let record = sessions.get(&handshake.session);
-            let may_be_ending = record.is_some_and(|record| record.lifetime.may_have_ended_at(*at, facts));
+            let may_be_ending = record.is_some_and(|record| record.lifetime.may_have_ended_at(at, facts));
             let has_reason =
-                may_be_ending || self.may_turn_away(*route, handshake, *at, facts) || is_contested(attempt, *at, facts);
+                may_be_ending || self.may_turn_away(*route, handshake, at, facts) || is_contested(attempt, at, facts);
             if !has_reason {
                 let Route { conn, client, .. } = route;
-                let at = ms(*at);
+                let at = ms(at);
                 return Err(format!(
                     "admission: a healthy server has turned c{} of n{client} away at {at}",
                     conn.0
@@ -115,7 +137,8 @@ impl Admissions {
             None => true,
         };
         let has_uncounted_sessions = rules.service.sessions.is_some() && rules.service.has_local_sessions;
-        let highest_percent = session_percents(0, from, at, facts).into_iter().max();
+        let local_sessions = 0;
+        let highest_percent = session_percents(local_sessions, from, at, facts).into_iter().max();
         let may_be_full =
             has_uncounted_sessions || highest_percent.is_some_and(|percent| percent >= SESSION_PERCENT_MAX);
         let is_new_session = handshake.session == 0;
@@ -128,8 +151,8 @@ impl Admissions {
             |ended_at: Micros| ended_at < from && facts.rules.plan.is_undisturbed(NodeSet::MAX, ended_at, ended_at);
 
         for limit in ConnectionLimit::all_for(route, facts.rules) {
-            let may_be_open = |(other, ended_at): &&(Route, Option<Micros>)| {
-                limit.counts(*other) && other.dialed_at <= at && !ended_at.is_some_and(has_left)
+            let may_be_open = |other: &&Dialed| {
+                limit.counts(other.route) && other.route.dialed_at <= at && !other.ended_at.is_some_and(has_left)
             };
             let open = self.dialed.values().filter(may_be_open).count();
             if open as u64 > limit.max {
@@ -184,8 +207,8 @@ fn healthy_since(route: Route, at: Micros, facts: Facts<'_>) -> Option<Micros> {
     (to <= now && is_steady && is_undisturbed).then_some(from)
 }
 
-/// Returns the share of the limit on sessions that each state from `from` to `to` uses with this many local sessions.
-/// Returns nothing without such a limit.
+/// Returns the number of sessions as a percentage of `ringkeeper.maxSessions`, for each state between the times `from`
+/// and `to`. Each count includes `local_sessions`. The result is empty if there is no limit.
 fn session_percents(local_sessions: usize, from: Micros, to: Micros, facts: Facts<'_>) -> Vec<u64> {
     let Some(limit) = facts.rules.service.sessions else {
         return Vec::new();

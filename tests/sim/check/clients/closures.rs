@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::overdue::WAITS_PER_TIMEOUT;
+use super::overdue::LEADERLESS_TIMEOUT_DIVISOR;
 use super::{Route, SessionRecord};
 use crate::check::history::Entry;
 use crate::check::roles::Role;
@@ -52,7 +52,7 @@ pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, fa
         };
         let may_have_lost_session = summary.may_be_overtaken(at, facts) || lifetime.may_have_ended_at(at, facts);
 
-        if !is_excused && !may_have_lost_session && !summary.has_met_late_write(at, facts) {
+        if !is_excused && !may_have_lost_session && !summary.may_be_hit_by_late_write(at, facts) {
             let check = if server.is_some() {
                 "kept connections"
             } else {
@@ -83,7 +83,7 @@ impl Summary {
 
     /// Returns whether the leader has refused a write of an earlier connection, while this one waited for a reply. Its
     /// member cannot tell that refusal from the reply to a request with the same xid.
-    fn has_met_late_write(&self, at: Micros, facts: Facts<'_>) -> bool {
+    fn may_be_hit_by_late_write(&self, at: Micros, facts: Facts<'_>) -> bool {
         let history = facts.history;
         let is_late_write = |entry: &Entry| entry.txn.is_late_write && entry.txn.stamp.session == self.session;
         let is_meanwhile = |entry: &&Entry| (self.route.dialed_at..=at).contains(&entry.proposal.at);
@@ -103,22 +103,35 @@ impl Summary {
             return false;
         }
 
-        // Only a learner that goes through a single election has to keep its connections.
-        let around = roles_around(roles.of(member), from, to);
+        self.may_close_in_election(member, from..to, margin, timeout, facts)
+    }
+
+    /// Returns whether the changes of role during `period` allow `member` to close the connection. Only a learner that
+    /// goes through a single, short election has to keep its connections.
+    fn may_close_in_election(
+        &self,
+        member: NodeId,
+        period: Range<Micros>,
+        margin: Micros,
+        timeout: Micros,
+        facts: Facts<'_>,
+    ) -> bool {
+        let Facts { rules, roles, .. } = facts;
+        let around = roles_around(roles.of(member), period.start, period.end);
         let Some(&[(_, before), (idle_at, Role::Idle), (resumed_at, after)]) = around else {
             return true;
         };
         let Role::Serving { epoch, leads: false } = before else {
             return true;
         };
-        let Some(next) = after.epoch() else {
+        let Some(next_epoch) = after.epoch() else {
             return true;
         };
 
         let waiting_since = self.waiting_since.unwrap_or(idle_at).min(idle_at);
         let waited = resumed_at + margin - waiting_since;
-        let is_direct = next == epoch + 1 && roles.leader_of(next) != roles.leader_of(epoch);
-        !is_direct || rules.is_dynamic || waited > timeout / WAITS_PER_TIMEOUT
+        let is_direct_succession = next_epoch == epoch + 1 && roles.leader_of(next_epoch) != roles.leader_of(epoch);
+        !is_direct_succession || rules.is_dynamic || waited > timeout / LEADERLESS_TIMEOUT_DIVISOR
     }
 }
 

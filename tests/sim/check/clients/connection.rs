@@ -51,21 +51,21 @@ pub struct Connection {
     sent_auths: usize,
     answered_auths: usize,
     /// The zxid of the last reply, or else of the handshake.
-    replied: Zxid,
+    reply_zxid: Zxid,
     watcher: Watcher,
-    /// From when the session was granted to when the last request was sent that the server has answered.
+    /// From the grant of the session until the client sent the newest request that has a reply.
     served: Range<Micros>,
     /// When the last frame of any kind arrived.
     received_at: Micros,
     /// When the client sent something after which the server must close the connection.
     closing_since: Option<Micros>,
-    /// When the last write was sent that has been executed.
-    write_sent_at: Micros,
+    /// When the client sent the newest write that the server has executed.
+    last_write_sent_at: Micros,
     /// When the last reply arrived.
     replied_at: Micros,
     /// The length of the long paths that the client has asked to watch.
     requested_watch_bytes: usize,
-    /// The length of those that the server has confirmed.
+    /// The length of the long paths whose watches the server has confirmed.
     confirmed_watch_bytes: usize,
 }
 
@@ -81,12 +81,12 @@ pub struct Pending {
     pub committed: Zxid,
     /// The latest epoch that had a leader at that time.
     pub epoch: u32,
-    /// That time.
+    /// When it was sent.
     pub sent_at: Micros,
-    /// Its place in the log of its session.
+    /// Its index in the request log of its session.
     index: usize,
     /// The number of auth packets that the connection had sent before it.
-    auths: usize,
+    auths_before: usize,
 }
 
 impl Connection {
@@ -108,11 +108,11 @@ impl Connection {
             pending: VecDeque::new(),
             sent_auths: 0,
             answered_auths: 0,
-            replied: seen,
+            reply_zxid: seen,
             served: facts.now..facts.now,
             received_at: facts.now,
             closing_since: None,
-            write_sent_at: 0,
+            last_write_sent_at: 0,
             replied_at: facts.now,
             requested_watch_bytes: 0,
             confirmed_watch_bytes: 0,
@@ -146,13 +146,14 @@ impl Connection {
         };
 
         let Facts { now, rules, .. } = facts;
-        let latest = self.replied_at + timeout * 2 / 3 + DIAL_TIME + 2 * rules.latency_max;
+        // A proxy may move a session only within two thirds of a timeout after the last reply.
+        let move_deadline = self.replied_at + timeout * 2 / 3 + DIAL_TIME + 2 * rules.latency_max;
         let is_silent = self.pending.is_empty() && self.answered_auths == self.sent_auths;
         // The handshake may have waited for a member that was not listening yet, or for a lost packet.
         let is_prompt = rules
             .plan
             .is_undisturbed(1 << proxy | 1 << member, self.replied_at, now);
-        if is_silent && now > latest && is_prompt && !rules.has_clock_drift() {
+        if is_silent && now > move_deadline && is_prompt && !rules.has_clock_drift() {
             return Err(format!(
                 "expiry: a proxy moves a session that has been silent since {}",
                 ms(self.replied_at)
@@ -194,6 +195,7 @@ impl Connection {
         let (xid, request) = decode_request(frame).ok_or_else(|| format!("harness: unknown request {frame:02x?}"))?;
         record.lifetime.on_sent(self.route, facts);
 
+        // The limit on the length of requests does not apply to Keeper's multiRead.
         let may_be_long = self.dialect != Dialect::ZooKeeper && matches!(request, Request::MultiRead(_));
         if frame.len() > facts.rules.service.request_len_max && !may_be_long {
             // The server must neither execute nor answer it.
@@ -201,7 +203,6 @@ impl Connection {
             return Ok(None);
         }
 
-        let mut closed = None;
         match &request {
             Request::Auth(user) => {
                 self.rights.add(*user);
@@ -210,11 +211,6 @@ impl Connection {
                 return Ok(None);
             }
             Request::Close | Request::Unknown(_) => self.expect_close(facts.now),
-            Request::Control(bytes) => {
-                if let Ok(ControlRequest::CloseSession { session, .. }) = proto::jute::decode(bytes) {
-                    closed = Some(session as Session);
-                }
-            }
             _ if request.reads_flags() => self.dialect = facts.rules.service.offered,
             _ => {}
         }
@@ -223,6 +219,13 @@ impl Connection {
         }
         self.requested_watch_bytes += long_watched_len(&request);
 
+        let closed_by_operator = session_closed_by(&request);
+        self.add_pending(xid, request, record, facts);
+        Ok(closed_by_operator)
+    }
+
+    /// Adds a request to the log of its session, and to the requests that wait for a reply.
+    fn add_pending(&mut self, xid: i32, request: Request, record: &mut SessionRecord, facts: Facts<'_>) {
         let request = Rc::new(request);
         let index = record.requests.push(Rc::clone(&request), self.rights.clone());
         self.pending.push_back(Pending {
@@ -233,9 +236,8 @@ impl Connection {
             committed: facts.history.last(),
             epoch: facts.roles.newest_epoch(),
             sent_at: facts.now,
-            auths: self.sent_auths,
+            auths_before: self.sent_auths,
         });
-        Ok(closed)
     }
 
     /// Checks a reply or a notification.
@@ -255,7 +257,7 @@ impl Connection {
                 let (kind, path) = decode_event(body).ok_or_else(|| format!("extra event: {body:02x?} is invalid"))?;
                 let zxid = header.zxid.try_into().ok();
                 let event = Event { zxid, kind, path };
-                let is_restoring = matches!(self.awaited(), Some(Request::SetWatches { .. }));
+                let is_restoring = matches!(self.oldest_pending(), Some(Request::SetWatches { .. }));
                 self.watcher.on_event(event, is_restoring, facts.history)
             }
             _ => {
@@ -286,7 +288,7 @@ impl Connection {
         let mut since = waiting_since.max(self.received_at);
 
         // An operator's request may wait for another member, which a fault has made unreachable.
-        let is_control = matches!(self.awaited(), Some(Request::Control(_)));
+        let is_control = matches!(self.oldest_pending(), Some(Request::Control(_)));
         let has_had_fault = || facts.rules.plan.faults.iter().any(|planned| planned.begin <= facts.now);
         if is_control && has_had_fault() {
             since += CONTROL_TIMEOUT;
@@ -294,7 +296,7 @@ impl Connection {
 
         if self.is_overdue(since, facts) {
             let Route { conn, client, .. } = self.route;
-            let awaited = self.awaited();
+            let awaited = self.oldest_pending();
             return Err(format!(
                 "progress: c{} of n{client} has waited since {} for {awaited:x?} or its end",
                 conn.0,
@@ -304,9 +306,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Returns when the last write was sent that has been executed.
-    pub fn write_sent_at(&self) -> Micros {
-        self.write_sent_at
+    /// Returns when the client sent the newest write that the server has executed.
+    pub fn last_write_sent_at(&self) -> Micros {
+        self.last_write_sent_at
     }
 
     /// Checks that it does not wait for a write, although its member has executed one that was sent at the time
@@ -345,7 +347,7 @@ impl Connection {
         let Some(healthy_since) = facts.healthy_since() else {
             return Ok(());
         };
-        if record.lifetime.was_opened() || !overdue::is_unbroken(self.route, facts) {
+        if record.lifetime.was_opened() || !overdue::is_direct_and_undisturbed(self.route, facts) {
             return Ok(());
         }
         let checked = record.lifetime.check_overdue(healthy_since, facts);
@@ -353,7 +355,7 @@ impl Connection {
     }
 
     /// Returns the oldest request without a reply.
-    fn awaited(&self) -> Option<&Request> {
+    fn oldest_pending(&self) -> Option<&Request> {
         self.pending.front().map(|pending| &*pending.request)
     }
 
@@ -365,9 +367,9 @@ impl Connection {
         }
 
         let is_late = |since: Micros| now > since + WAIT_MAX + 6 * rules.latency_max;
-        let is_unbroken = || rules.plan.is_undisturbed(self.route.nodes(), self.route.dialed_at, now);
+        let is_undisturbed = || rules.plan.is_undisturbed(self.route.nodes(), self.route.dialed_at, now);
         if self.is_read_only {
-            return is_late(since) && is_unbroken();
+            return is_late(since) && is_undisturbed();
         }
         if rules.has_lasting_faults && now < STEADY.end {
             return is_late(since.max(STEADY.start)) && self.has_steady_server(facts);
@@ -376,7 +378,7 @@ impl Connection {
         let Some(healthy_since) = facts.healthy_since() else {
             return false;
         };
-        is_late(since.max(healthy_since)) && is_unbroken()
+        is_late(since.max(healthy_since)) && is_undisturbed()
     }
 
     fn has_steady_server(&self, facts: Facts<'_>) -> bool {
@@ -399,7 +401,7 @@ impl Connection {
                 self.dialect
             ));
         };
-        if self.answered_auths < pending.auths {
+        if self.answered_auths < pending.auths_before {
             return Err("session order: an earlier auth packet has no reply".to_owned());
         }
         if let Request::Unknown(_) = *pending.request {
@@ -415,9 +417,9 @@ impl Connection {
 
         let zxid = header.zxid as Zxid;
         self.check_may_reply(pending, zxid, record, facts)?;
-        let is_ordered = self.check_results(pending, zxid, &results, record, facts)?;
+        let is_applied = self.check_results(pending, zxid, &results, record, facts)?;
         self.confirm_watch(&pending.request, facts.rules)?;
-        self.record_reply(pending, zxid, is_ordered, record, facts.now);
+        self.record_reply(pending, zxid, is_applied, record, facts.now);
         Ok(())
     }
 
@@ -429,8 +431,11 @@ impl Connection {
         record: &SessionRecord,
         facts: Facts<'_>,
     ) -> Result<(), String> {
-        if zxid < self.replied {
-            return Err(format!("going back: the session has already seen {:#x}", self.replied));
+        if zxid < self.reply_zxid {
+            return Err(format!(
+                "going back: the session has already seen {:#x}",
+                self.reply_zxid
+            ));
         }
         if record.lifetime.has_ended_by(zxid, facts.history) && *pending.request != Request::Close {
             return Err("sessions: the session has ended".to_owned());
@@ -461,7 +466,7 @@ impl Connection {
             pending,
             zxid,
             results,
-            previous: self.replied,
+            previous: self.reply_zxid,
             session: self.session,
             route: self.route,
         };
@@ -470,9 +475,9 @@ impl Connection {
             return Ok(false);
         }
 
-        let is_ordered = reply.check(record, facts)?;
+        let is_applied = reply.check(record, facts)?;
         self.watcher.on_reply(pending, zxid, &results[0], facts.history)?;
-        Ok(is_ordered)
+        Ok(is_applied)
     }
 
     /// Counts the watch of an answered request, and checks that the server enforces its limit.
@@ -492,20 +497,20 @@ impl Connection {
         Ok(())
     }
 
-    /// Records a valid reply. It `is_ordered` if the transaction at `zxid` carries out the request.
+    /// Records a valid reply. It `is_applied` if the transaction at `zxid` carries out the request.
     fn record_reply(
         &mut self,
         pending: &Pending,
         zxid: Zxid,
-        is_ordered: bool,
+        is_applied: bool,
         record: &mut SessionRecord,
         now: Micros,
     ) {
-        self.replied = zxid;
+        self.reply_zxid = zxid;
         self.replied_at = now;
         self.served.end = pending.sent_at;
-        if is_ordered {
-            self.write_sent_at = pending.sent_at;
+        if is_applied {
+            self.last_write_sent_at = pending.sent_at;
         }
 
         if *pending.request == Request::Close {
@@ -514,14 +519,23 @@ impl Connection {
         // A sync that a read-only server has refused says nothing about earlier writes.
         let is_refused_sync = self.is_read_only && pending.request.is_sync();
         if !is_refused_sync {
-            record.requests.on_answered(pending.index, zxid, is_ordered);
+            record.requests.on_answered(pending.index, zxid, is_applied);
         }
         record.lifetime.on_contact(Contact {
             sent_at: pending.sent_at,
             answered_at: now,
             server: self.route.server,
-            has_reached_leader: is_ordered,
+            has_reached_leader: is_applied,
         });
+    }
+}
+
+/// Returns the session that `request` closes, if it is an operator's request to do so.
+fn session_closed_by(request: &Request) -> Option<Session> {
+    let Request::Control(bytes) = request else { return None };
+    match proto::jute::decode(bytes) {
+        Ok(ControlRequest::CloseSession { session, .. }) => Some(session as Session),
+        _ => None,
     }
 }
 

@@ -24,11 +24,11 @@ const PROCESSING_TIME: Micros = 150 * MILLI;
 const TURN_TIME: Micros = 10 * MILLI;
 /// A member reports at most this many contacts per timeout, and drops the others.
 const REPORTS_PER_TIMEOUT: Micros = 64;
-/// The most contacts that a failing member can take with it, as a time.
+/// The longest time for which a failing member can answer requests without reporting them to the leader.
 const UNREPORTED_MAX: Micros = SECOND;
 /// A server's clock is off by at most a timeout divided by this.
 const CLOCK_ERROR_DIVISOR: Micros = 1000;
-/// The same in a run in which clocks drift.
+/// In a run in which clocks drift, a server's clock is off by at most a timeout divided by this.
 const DRIFT_ERROR_DIVISOR: Micros = 8;
 
 /// The times of one session.
@@ -45,13 +45,14 @@ pub struct Lifetime {
     /// When its client last sent anything.
     last_sent_at: Micros,
     contacts: Vec<Contact>,
-    /// When a leader proposed to open it, and to close it.
+    /// When a leader proposed to open it.
     opened_at: Option<Micros>,
+    /// When a leader first proposed to close it.
     closing_at: Option<Micros>,
     /// The committed transaction that has closed it.
-    ended: Option<Zxid>,
+    close_zxid: Option<Zxid>,
     /// Whether it is local, and was closed or has been silent for so long that it must have expired.
-    has_lapsed: bool,
+    has_ended_locally: bool,
     /// Whether a proxy may renew it, which a move does.
     is_proxied: bool,
     /// Whether its client or an operator has asked to close it, or its client has seen a lost write.
@@ -90,10 +91,11 @@ pub struct Contact {
 impl Lifetime {
     /// Records that the client sends something.
     pub fn on_sent(&mut self, route: Route, facts: Facts<'_>) {
+        // No transaction records the expiry of a local session, so it is inferred from the silence before this request.
         let is_local = !self.was_opened() && !self.contacts.is_empty();
         let is_overdue = |since| self.check_overdue(since, facts).is_err();
         if is_local && facts.healthy_since().is_some_and(is_overdue) {
-            self.has_lapsed = true;
+            self.has_ended_locally = true;
         }
         self.last_sent_at = facts.now;
         self.is_proxied |= route.server.is_none();
@@ -129,7 +131,7 @@ impl Lifetime {
 
     /// Records that its client's close has been answered.
     pub fn on_closed(&mut self) {
-        self.has_lapsed |= !self.was_opened();
+        self.has_ended_locally |= !self.was_opened();
     }
 
     /// Records that the session may be closed at any time.
@@ -157,7 +159,7 @@ impl Lifetime {
                 self.opened_at = Some(entry.proposal.at);
             }
             Change::CloseSession { is_requested } if was_open => {
-                self.ended = Some(entry.zxid());
+                self.close_zxid = Some(entry.zxid());
                 if !is_requested && !self.may_end_early {
                     let checked = self.check_early(entry, facts);
                     checked.map_err(|problem| format!("expiry: session {session:#x} {problem}"))?;
@@ -215,8 +217,8 @@ impl Lifetime {
 
     /// Returns whether the committed history up to `zxid` closes it, or it has ended without a transaction.
     pub fn has_ended_by(&self, zxid: Zxid, history: &History) -> bool {
-        let closes = |ended: Zxid| ended <= zxid && history.is_committed(ended);
-        self.has_lapsed || self.ended.is_some_and(closes)
+        let closes = |close_zxid: Zxid| close_zxid <= zxid && history.is_committed(close_zxid);
+        self.has_ended_locally || self.close_zxid.is_some_and(closes)
     }
 
     /// Returns whether it may have been ending at the time `at`.
@@ -286,12 +288,13 @@ impl Lifetime {
     /// A member that cannot report stops serving within [`UNREPORTED_MAX`]. So if it has answered a contact, it has
     /// reported those that were that much earlier, and such a report needs at most as long again.
     fn last_reported(&self, at: Micros, facts: Facts<'_>) -> Option<&Contact> {
-        let report_time = UNREPORTED_MAX + self.longest_timeout() / 20;
-        let is_proof = |contact: &&Contact| contact.answered_at + report_time <= at && !follows_pause(contact, facts);
-        let proof = self.contacts.iter().rfind(is_proof)?;
+        let report_delay = UNREPORTED_MAX + self.longest_timeout() / 20;
+        let implies_report =
+            |contact: &&Contact| contact.answered_at + report_delay <= at && !follows_pause(contact, facts);
+        let later_contact = self.contacts.iter().rfind(implies_report)?;
         self.contacts
             .iter()
-            .rfind(|contact| contact.sent_at + UNREPORTED_MAX <= proof.sent_at)
+            .rfind(|contact| contact.sent_at + UNREPORTED_MAX <= later_contact.sent_at)
     }
 
     /// Returns the shortest and the longest timeout that a leader may apply, if it has served since the time `since`.
@@ -364,11 +367,13 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
 fn follows_pause(contact: &Contact, facts: Facts<'_>) -> bool {
     let rules = facts.rules;
     let members = contact.server.map_or(rules.all_servers(), |member| 1 << member);
-    let is_other = |fault: &Fault| !matches!(fault, Fault::Pause { .. });
+    let is_no_pause = |fault: &Fault| !matches!(fault, Fault::Pause { .. });
     let Contact {
         sent_at, answered_at, ..
     } = *contact;
-    !rules.plan.is_undisturbed_but(is_other, members, sent_at, answered_at)
+    !rules
+        .plan
+        .is_undisturbed_but(is_no_pause, members, sent_at, answered_at)
 }
 
 /// Returns the time within which a healthy member reports a contact: the leader's next ping must arrive, and then the

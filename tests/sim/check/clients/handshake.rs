@@ -21,7 +21,7 @@ const PROMPT_ANSWER_TIME: Micros = 100 * MILLI;
 
 /// The shortest session timeout that a server grants.
 const TIMEOUT_TICKS_MIN: Micros = 2;
-/// The longest one.
+/// The longest session timeout that a server grants.
 const TIMEOUT_TICKS_MAX: Micros = 20;
 
 /// A handshake that has no answer yet.
@@ -74,32 +74,34 @@ impl Attempt {
     ) -> Result<Option<Connection>, String> {
         let response: ConnectResponse<'_> =
             decode(frame).map_err(|error| format!("sessions: invalid answer, {error}"))?;
-        let describe = |problem| format!("{problem}: {self:x?} gets {response:x?}");
+        let with_context = |problem| format!("{problem}: {self:x?} gets {response:x?}");
 
         let mut resumed = sessions
             .get_mut(&self.handshake.session)
             .filter(|record| record.password == Some(self.handshake.password));
+        // The attempt stays open if another member may still execute a copy of it.
         if let Some(record) = &mut resumed
             && !self.may_be_repeated(route, facts)
         {
             record.open_attempts.pop();
         }
         if response.session_id == 0 {
-            self.check_refusal(resumed.as_deref(), route, facts).map_err(describe)?;
+            self.check_refusal(resumed.as_deref(), route, facts)
+                .map_err(with_context)?;
             return Ok(None);
         }
 
         let is_password_right = resumed.is_some();
         let session = response.session_id as Session;
         let record = sessions.entry(session).or_default();
-        self.check_terms(&response, facts).map_err(describe)?;
+        self.check_negotiation(&response, facts).map_err(with_context)?;
         if self.handshake.session == 0 {
-            self.check_new(record, &response, facts).map_err(describe)?;
-            record.home = route.server;
+            self.check_new(record, &response, facts).map_err(with_context)?;
+            record.opened_by = route.server;
         } else {
             self.check_resumed(record, session, is_password_right, facts)
-                .map_err(describe)?;
-            check_resumed_if_local(record, &response, route, facts).map_err(describe)?;
+                .map_err(with_context)?;
+            check_resumed_if_local(record, &response, route, facts).map_err(with_context)?;
         }
         Ok(Some(self.grant(record, &response, route, facts)))
     }
@@ -139,7 +141,8 @@ impl Attempt {
         route.server.is_none() && is_slow && !rules.plan.is_undisturbed(rules.all_servers(), self.sent_at, now)
     }
 
-    fn check_terms(&self, response: &ConnectResponse<'_>, facts: Facts<'_>) -> Result<(), &'static str> {
+    /// Checks the timeout and the read-only flag of the answer against those of the handshake.
+    fn check_negotiation(&self, response: &ConnectResponse<'_>, facts: Facts<'_>) -> Result<(), &'static str> {
         if response.timeout_ms as Micros * MILLI != granted_timeout(&self.handshake, facts) {
             return Err("sessions: the timeout is not the nearest one within the limits");
         }
@@ -152,6 +155,7 @@ impl Attempt {
         Ok(())
     }
 
+    /// Checks that a new session has an unused id, and is committed unless it may be local.
     fn check_new(
         &self,
         record: &SessionRecord,
@@ -167,6 +171,7 @@ impl Attempt {
         Ok(())
     }
 
+    /// Checks that the client was entitled to resume `session`.
     fn check_resumed(
         &self,
         record: &SessionRecord,
@@ -252,7 +257,7 @@ fn check_resumed_if_local(
     if record.lifetime.was_opened() {
         return Ok(());
     }
-    if record.home != route.server {
+    if record.opened_by != route.server {
         return Err("sessions: another server resumes a local session");
     }
     if !may_be_local(response, facts) {

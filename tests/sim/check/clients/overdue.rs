@@ -22,7 +22,7 @@ const OVERTAKING_MAX: Micros = 200 * MILLI;
 /// The time in which a healthy ensemble closes the previous connection of a session, apart from the network's latency.
 const EVICTION_TIME: Micros = SECOND;
 /// A member without a leader keeps a connection for at most its session's timeout divided by this.
-pub const WAITS_PER_TIMEOUT: Micros = 4;
+pub const LEADERLESS_TIMEOUT_DIVISOR: Micros = 4;
 
 /// The connections that a client has left for another one, without closing them.
 #[derive(Default)]
@@ -88,8 +88,8 @@ impl Abandoned {
 /// If the server should have closed it.
 pub fn check_silent(route: Route, facts: Facts<'_>) -> Result<(), String> {
     // A server looks for such connections once in each timeout.
-    let patience = 2 * facts.rules.timing.handshake_timeout + CLOSE_TIME;
-    if is_late_while_healthy(route, route.dialed_at, patience, facts) {
+    let wait_max = 2 * facts.rules.timing.handshake_timeout + CLOSE_TIME;
+    if is_late_while_healthy(route, route.dialed_at, wait_max, facts) {
         return Err(format!(
             "eviction: c{} has had no handshake since {}",
             route.conn.0,
@@ -155,13 +155,13 @@ pub fn check_leaderless(route: Route, timeout: Micros, facts: Facts<'_>) -> Resu
     let Some(idle_since) = roles.idle_since(member) else {
         return Ok(());
     };
-    if !is_unbroken(route, facts) {
+    if !is_direct_and_undisturbed(route, facts) {
         return Ok(());
     }
 
-    // A clock can be slow by a tenth.
-    let patience = timeout / WAITS_PER_TIMEOUT * 9 / 8 + CLOSE_TIME + 4 * rules.latency_max;
-    if now > idle_since.max(route.dialed_at) + patience {
+    // A clock can be slow by a tenth, so the member gets an eighth more.
+    let wait_max = timeout / LEADERLESS_TIMEOUT_DIVISOR * 9 / 8 + CLOSE_TIME + 4 * rules.latency_max;
+    if now > idle_since.max(route.dialed_at) + wait_max {
         let conn = route.conn.0;
         return Err(format!(
             "eviction: n{member} keeps c{conn}, but has had no leader since {}",
@@ -171,17 +171,17 @@ pub fn check_leaderless(route: Route, timeout: Micros, facts: Facts<'_>) -> Resu
     Ok(())
 }
 
-/// Returns whether a connection is direct, and has felt no fault.
-pub fn is_unbroken(route: Route, facts: Facts<'_>) -> bool {
+/// Returns whether a connection bypasses the proxies, and no fault has affected it since it was dialed.
+pub fn is_direct_and_undisturbed(route: Route, facts: Facts<'_>) -> bool {
     let Facts { now, rules, .. } = facts;
     route.server.is_some() && rules.plan.is_undisturbed(route.nodes(), route.dialed_at, now)
 }
 
-/// Returns whether the ensemble has been healthy for longer than `patience` after the time `since`.
-fn is_late_while_healthy(route: Route, since: Micros, patience: Micros, facts: Facts<'_>) -> bool {
+/// Returns whether the ensemble has been healthy for longer than `wait_max` after the time `since`.
+fn is_late_while_healthy(route: Route, since: Micros, wait_max: Micros, facts: Facts<'_>) -> bool {
     let Some(healthy_since) = facts.healthy_since() else {
         return false;
     };
-    let deadline = since.max(healthy_since) + patience + 6 * facts.rules.latency_max;
-    facts.now > deadline && is_unbroken(route, facts)
+    let deadline = since.max(healthy_since) + wait_max + 6 * facts.rules.latency_max;
+    facts.now > deadline && is_direct_and_undisturbed(route, facts)
 }

@@ -3,7 +3,7 @@
 use support::wire::code::{BAD_ARGUMENTS, NO_AUTH, NOT_READ_ONLY, SYSTEM_ERROR};
 
 use super::connection::Pending;
-use super::writes::{Author, may_reconfigure};
+use super::writes::{WriteRequest, may_reconfigure};
 use super::{Route, SessionRecord};
 use crate::check::Facts;
 use crate::check::event::Change;
@@ -19,7 +19,7 @@ use crate::model::{CONFIG, Session, Zxid};
 const NEW_CONFIG_NO_QUORUM: i32 = -13;
 /// The error of a reconfig while another one is in progress.
 const RECONFIG_IN_PROGRESS: i32 = -14;
-/// The errors of a reconfig that depend on the state of the members. The first is that of an invalid list.
+/// The errors of a reconfig that depend on the state of the members. `BAD_ARGUMENTS` reports an invalid list.
 const RECONFIG_ERRORS: [i32; 3] = [BAD_ARGUMENTS, NEW_CONFIG_NO_QUORUM, RECONFIG_IN_PROGRESS];
 /// The error of a write whose session is closing.
 const SESSION_EXPIRED: i32 = -112;
@@ -63,6 +63,7 @@ impl Reply<'_> {
             return self.check_success(entry, facts);
         }
 
+        // These errors need no transaction.
         let is_refused = match self.results {
             // A server that cannot prepare its next segment for any reason rejects writes.
             [Err(SYSTEM_ERROR)] => facts.rules.may_fill_disk || facts.rules.plan.failed_disks(facts.now) != 0,
@@ -70,7 +71,7 @@ impl Reply<'_> {
             _ => false,
         };
         if !is_refused {
-            self.check_own(entry)?;
+            self.check_is_own_txn(entry)?;
             self.check_failure(entry, facts)?;
         }
         Ok(false)
@@ -97,7 +98,8 @@ impl Reply<'_> {
         self.check_read(&entry.state, facts)
     }
 
-    /// A sync reflects everything that was committed when it was sent, and a quorum has confirmed the leader since.
+    /// Checks that the reply to a sync reflects everything that was committed when it was sent, and that a quorum has
+    /// confirmed the leader since. Other requests pass.
     fn check_sync(self, facts: Facts<'_>) -> Result<(), String> {
         if !self.pending.request.is_sync() {
             return Ok(());
@@ -165,19 +167,19 @@ impl Reply<'_> {
             return Ok(false);
         }
 
-        self.check_own(entry)?;
-        let author = Author {
+        self.check_is_own_txn(entry)?;
+        let write = WriteRequest {
             request: &self.pending.request,
             caller: self.caller(facts),
         };
-        if let Some(prediction) = author.explain(entry, facts)? {
+        if let Some(prediction) = write.check_effect(entry, facts)? {
             self.compare(&prediction.results)?;
         }
         Ok(true)
     }
 
     /// Checks that `entry` is a new transaction of this session.
-    fn check_own(self, entry: &Entry) -> Result<(), String> {
+    fn check_is_own_txn(self, entry: &Entry) -> Result<(), String> {
         if entry.txn.stamp.session != self.session {
             Err(format!(
                 "lost write: the reply is {:x?}, but its zxid belongs to {:x?}",
@@ -192,6 +194,7 @@ impl Reply<'_> {
         }
     }
 
+    /// Checks that a failed write has no effect, and that the model allows its error.
     fn check_failure(self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
         if !matches!(entry.txn.change, Change::Nothing) {
             return Err(format!(
@@ -211,12 +214,12 @@ impl Reply<'_> {
 
     /// Checks that the model predicts the failure of a write to znodes, in any state that the leader may have applied.
     fn check_predicted_failure(self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
-        let author = Author {
+        let write = WriteRequest {
             request: &self.pending.request,
             caller: self.caller(facts),
         };
         let mut first_problem = None;
-        for prediction in author.predict(entry, facts) {
+        for prediction in write.predict(entry, facts) {
             let Err(problem) = self.compare(&prediction.results) else {
                 return Ok(());
             };
@@ -238,7 +241,7 @@ impl Reply<'_> {
         let after = prediction.state.memory();
 
         let member_bytes = rules.servers as u64 * MEMBER_BYTES;
-        let most_bytes = after.bytes + member_bytes + self.acl_bytes_max(edits, entry, history);
+        let counted_bytes_max = after.bytes + member_bytes + self.acl_bytes_max(edits, entry, history);
         let stores_acl = |edit: &Edit| special_acl(edit).is_some();
         let allowed_bytes = if edits.iter().any(|edit| stores_acl(edit) && is_ordinary_create(edit)) {
             limit_bytes
@@ -247,7 +250,7 @@ impl Reply<'_> {
         };
 
         let grows = after.bytes > before.bytes || edits.iter().any(stores_acl);
-        self.results.contains(&Err(SYSTEM_ERROR)) && grows && most_bytes > allowed_bytes
+        self.results.contains(&Err(SYSTEM_ERROR)) && grows && counted_bytes_max > allowed_bytes
     }
 
     /// Returns the most that the server may count for ACLs when it prepares `edits` as `entry`. It counts the ACLs of
@@ -271,7 +274,7 @@ impl Reply<'_> {
     /// Compares the results with the `predicted` ones, and describes the first that differs.
     fn compare(self, predicted: &[OpResult]) -> Result<(), String> {
         let may_lack_stat = self.route.server.is_none() && matches!(*self.pending.request, Request::Multi(_));
-        let is_right = |found: &OpResult, predicted: &OpResult| match (found, predicted) {
+        let is_match = |found: &OpResult, predicted: &OpResult| match (found, predicted) {
             // A proxy that has recovered the reply to a multi does not know which creates return their stat.
             (Ok(found), Ok(predicted)) if may_lack_stat && found.path.is_some() && found.stat.is_none() => {
                 found.path == predicted.path
@@ -279,11 +282,11 @@ impl Reply<'_> {
             _ => is_equivalent(found, predicted),
         };
         let pairs = self.results.iter().zip(predicted);
-        let right = pairs
-            .take_while(|(found, predicted)| is_right(found, predicted))
+        let matching = pairs
+            .take_while(|(found, predicted)| is_match(found, predicted))
             .count();
-        let found = self.results.get(right);
-        let predicted = predicted.get(right);
+        let found = self.results.get(matching);
+        let predicted = predicted.get(matching);
         if found.is_none() && predicted.is_none() {
             return Ok(());
         }
@@ -299,7 +302,7 @@ impl Reply<'_> {
             other => format!("{other:x?}"),
         };
         Err(format!(
-            "{check}: result {right} is {}, but the history implies {}",
+            "{check}: result {matching} is {}, but the history implies {}",
             show(found),
             show(predicted)
         ))

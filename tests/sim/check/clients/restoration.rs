@@ -16,28 +16,32 @@ use crate::model::{Path, Zxid};
 
 /// One setWatches request with its reply.
 pub struct Restoration<'a> {
-    /// The zxid that the client names, and that of the reply.
+    /// The zxid that the client names.
     after: Zxid,
+    /// The zxid of the reply.
     upto: Zxid,
     rights: &'a Rights,
     is_proxied: bool,
     history: &'a History,
-    /// The znodes that change in between.
+    /// The znodes that change from `after` to `upto`.
     changed: BTreeSet<&'a str>,
 }
 
 /// What becomes of a one-shot watch until the reply.
 #[derive(Debug, PartialEq)]
 enum Outcome {
+    /// The connection receives this event.
     Reported(Event),
+    /// The server keeps its event until the connection may read the znode.
     Withheld,
     /// An event that the connection may not see has ended it.
     Ended,
+    /// No event has fired it.
     Armed,
 }
 
 /// What the server has of a one-shot watch after the reply.
-struct Remains {
+struct Remainder {
     watch: Presence,
     withheld_event: Presence,
 }
@@ -91,16 +95,16 @@ impl<'a> Restoration<'a> {
             }
 
             let outcomes = self.outcomes(*kind, path);
-            let Some(remains) = self.remains(path, &outcomes, events) else {
+            let Some(remainder) = self.remainder(path, &outcomes, events) else {
                 return Err(format!(
                     "lost event: restoring the {kind:?} watch on {path} must report one of {outcomes:x?}"
                 ));
             };
-            watches.add(path.clone(), *kind, remains.watch);
-            if remains.withheld_event != Presence::Absent {
+            watches.add(path.clone(), *kind, remainder.watch);
+            if remainder.withheld_event != Presence::Absent {
                 withheld.0.push(WithheldEvent {
                     path: path.clone(),
-                    presence: remains.withheld_event,
+                    presence: remainder.withheld_event,
                     rights: self.rights.clone(),
                 });
             }
@@ -121,7 +125,7 @@ impl<'a> Restoration<'a> {
     }
 
     /// Returns what remains of a one-shot watch after the reply, or `None` if none of its `outcomes` fits the `events`.
-    fn remains(&self, path: &Path, outcomes: &[Outcome], events: &[Event]) -> Option<Remains> {
+    fn remainder(&self, path: &Path, outcomes: &[Outcome], events: &[Event]) -> Option<Remainder> {
         let mut may_be_reported = false;
         let mut silent = Vec::new();
         for outcome in outcomes {
@@ -159,7 +163,7 @@ impl<'a> Restoration<'a> {
             }
             withheld_event = withheld_event.min(Presence::Uncertain);
         }
-        Some(Remains { watch, withheld_event })
+        Some(Remainder { watch, withheld_event })
     }
 
     /// Returns how often persistent watches may report an event.
@@ -242,14 +246,15 @@ impl<'a> Restoration<'a> {
 }
 
 impl Withheld {
-    /// Returns whether `event` is one that a new identity releases, in a state from `seen` on.
+    /// Removes the withheld event that matches `event`. Returns whether there was one, and whether `rights` allow it in
+    /// any state from `seen` on.
     pub fn release(&mut self, event: &Event, rights: &Rights, seen: Zxid, history: &History) -> bool {
         let is_same = |withheld: &WithheldEvent| withheld.path == event.path && withheld.rights != *rights;
         let candidates = self.0.iter().enumerate().filter(|(_, withheld)| is_same(withheld));
-        let Some((place, _)) = candidates.max_by_key(|(_, withheld)| withheld.presence) else {
+        let Some((index, _)) = candidates.max_by_key(|(_, withheld)| withheld.presence) else {
             return false;
         };
-        self.0.remove(place);
+        self.0.remove(index);
         readability(&event.path, rights, seen, Zxid::MAX, history).any(|is_readable| is_readable)
     }
 

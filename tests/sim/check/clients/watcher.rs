@@ -51,15 +51,16 @@ pub struct WatchSet(BTreeMap<Path, [Presence; WatchKind::ALL.len()]>);
 /// Follows the watches of one connection through its replies and events.
 pub struct Watcher {
     watches: WatchSet,
-    /// The highest zxid that the connection has seen, and the events up to there that may still arrive.
+    /// The highest zxid that the connection has seen.
     seen: Zxid,
-    pending: VecDeque<Trigger>,
+    /// The events up to `seen` that may still arrive.
+    queued: VecDeque<Trigger>,
     /// The rights that the server certainly applies.
-    confirmed: Rights,
-    /// The rights after each auth packet, with the zxid after which the server may apply them.
-    gained: Vec<(Zxid, Rights)>,
+    confirmed_rights: Rights,
+    /// The initial rights and those after each auth packet, with the zxid after which the server may apply them.
+    rights_history: Vec<(Zxid, Rights)>,
     /// The events that have arrived before the reply to setWatches.
-    early: Vec<Event>,
+    restoration_events: Vec<Event>,
     withheld: Withheld,
     gaps: Vec<Gap>,
     is_proxied: bool,
@@ -120,10 +121,10 @@ impl Watcher {
         Watcher {
             watches: WatchSet::default(),
             seen,
-            pending: VecDeque::new(),
-            gained: vec![(0, rights.clone())],
-            confirmed: rights,
-            early: Vec::new(),
+            queued: VecDeque::new(),
+            rights_history: vec![(0, rights.clone())],
+            confirmed_rights: rights,
+            restoration_events: Vec::new(),
             withheld: Withheld::default(),
             gaps: Vec::new(),
             is_proxied,
@@ -132,7 +133,7 @@ impl Watcher {
 
     /// Records an auth packet, after which the connection has these rights.
     pub fn on_auth(&mut self, rights: Rights) {
-        self.gained.push((self.seen, rights));
+        self.rights_history.push((self.seen, rights));
     }
 
     /// Handles what a proxy does for the connection.
@@ -140,7 +141,7 @@ impl Watcher {
         match event {
             ProxyEvent::AuthForwarded(member) => {
                 // The first entry has the rights before any auth packet.
-                if let Some((after, _)) = self.gained.get_mut(1) {
+                if let Some((after, _)) = self.rights_history.get_mut(1) {
                     *after = history.applied_by(member).max(*after);
                 }
             }
@@ -154,18 +155,18 @@ impl Watcher {
         }
     }
 
-    /// Checks a notification. If the connection `is_restoring` watches, that waits for the reply.
+    /// Checks a notification. While the connection `is_restoring` watches, the check waits for the reply.
     ///
     /// # Errors
     /// If it is not the next one that the watches imply.
     pub fn on_event(&mut self, event: Event, is_restoring: bool, history: &History) -> Result<(), String> {
         if is_restoring {
-            self.early.push(event);
+            self.restoration_events.push(event);
             return Ok(());
         }
         let is_expected = match event.zxid {
-            Some(zxid) => self.on_trigger(zxid, &event, history)?,
-            None => self.on_missed(&event, history),
+            Some(zxid) => self.consume_triggered(zxid, &event, history)?,
+            None => self.consume_missed(&event, history),
         };
         if !is_expected {
             return Err(format!(
@@ -190,14 +191,14 @@ impl Watcher {
             return Err(format!("going back: an event has reflected {:#x}", self.seen));
         }
 
-        let gained = self.gained.iter().find(|(_, rights)| *rights == pending.rights);
+        let gained = self.rights_history.iter().find(|(_, rights)| *rights == pending.rights);
         let auth_after = gained.map_or(0, |(after, _)| history.last_upto(*after));
         self.withheld
             .check_released(&pending.rights, auth_after, zxid, history)?;
 
         self.advance(zxid, history);
-        self.skip(self.pending.len(), history)?;
-        self.confirmed = pending.rights.clone();
+        self.skip(self.queued.len(), history)?;
+        self.confirmed_rights = pending.rights.clone();
         self.update_watches(pending, zxid, result, history)
     }
 
@@ -211,7 +212,7 @@ impl Watcher {
     ) -> Result<(), String> {
         if let Request::SetWatches { after, watches } = &*pending.request {
             let restoration = Restoration::new(*after as Zxid, zxid, &pending.rights, self.is_proxied, history);
-            let events = std::mem::take(&mut self.early);
+            let events = std::mem::take(&mut self.restoration_events);
             return restoration.check(watches, &events, &mut self.watches, &mut self.withheld);
         }
         if let Some((kind, path)) = pending.request.watch_set(result) {
@@ -226,12 +227,12 @@ impl Watcher {
             Action::CheckWatches(selector) => self.check_presence(path, *selector, result)?,
             Action::RemoveWatches(selector) => {
                 self.check_presence(path, *selector, result)?;
-                let rest = if result.is_err() {
+                let remaining = if result.is_err() {
                     self.uncertain_if_proxied(Presence::Absent)
                 } else {
                     Presence::Absent
                 };
-                self.watches.weaken(path, selector.kinds(), rest);
+                self.watches.weaken(path, selector.kinds(), remaining);
             }
             // A filtered list sets its watch even if it may not read a child. A proxy cannot tell, and may forget it.
             Action::GetChildren { watch: true, .. } if result.is_err() => {
@@ -262,8 +263,8 @@ impl Watcher {
         }
     }
 
-    /// Returns whether an event with a zxid is expected.
-    fn on_trigger(&mut self, zxid: Zxid, event: &Event, history: &History) -> Result<bool, String> {
+    /// Takes an event with a zxid from the queue, and ends its one-shot watches. Returns whether it was expected.
+    fn consume_triggered(&mut self, zxid: Zxid, event: &Event, history: &History) -> Result<bool, String> {
         if !history.is_committed(zxid) {
             return Ok(false);
         }
@@ -272,29 +273,19 @@ impl Watcher {
         let is_same =
             |trigger: &Trigger| trigger.zxid == zxid && trigger.kind == event.kind && trigger.path == event.path;
         let is_cause = |trigger: &Trigger| is_same(trigger) && self.may_read(trigger);
-        let Some(place) = self.pending.iter().position(is_cause) else {
+        let Some(index) = self.queued.iter().position(is_cause) else {
             return Ok(false);
         };
-        self.pending.remove(place);
+        self.queued.remove(index);
 
         let is_unordered = matches!(history.entry(zxid).txn.change, Change::CloseSession { .. });
         let earlier = if is_unordered {
-            self.pending.partition_point(|trigger| trigger.zxid < zxid)
+            self.queued.partition_point(|trigger| trigger.zxid < zxid)
         } else {
-            place
+            index
         };
-        // A move in the middle of a transaction restores an uncertain watch, whose event then comes late.
-        let may_come_late = |trigger: &&Trigger| {
-            trigger.zxid == zxid && self.watches.firing(trigger.kind, &trigger.path) == Presence::Uncertain
-        };
-        let late: Vec<Trigger> = self.pending.range(..earlier).filter(may_come_late).cloned().collect();
-        if let Err(problem) = self.skip(earlier, history) {
+        if let Err(problem) = self.skip_before(zxid, earlier, history) {
             return Err(format!("{problem} before {event:x?}"));
-        }
-        if self.is_proxied {
-            for trigger in late.into_iter().rev() {
-                self.pending.push_front(trigger);
-            }
         }
 
         let is_watched = self.watches.firing(event.kind, &event.path) != Presence::Absent;
@@ -303,20 +294,38 @@ impl Watcher {
         Ok(is_watched)
     }
 
-    /// Returns whether an event without a zxid is expected: one that was withheld, or one of a gap.
-    fn on_missed(&mut self, event: &Event, history: &History) -> bool {
-        let (_, rights) = self.gained.last().expect("a connection starts with rights");
+    /// Drops the first `count` queued events, which an event of the transaction `zxid` has overtaken. Those that a
+    /// proxy may still deliver stay queued.
+    fn skip_before(&mut self, zxid: Zxid, count: usize, history: &History) -> Result<(), String> {
+        // A move in the middle of a transaction restores an uncertain watch, whose event then comes late.
+        let may_come_late = |trigger: &&Trigger| {
+            trigger.zxid == zxid && self.watches.firing(trigger.kind, &trigger.path) == Presence::Uncertain
+        };
+        let late: Vec<Trigger> = self.queued.range(..count).filter(may_come_late).cloned().collect();
+        self.skip(count, history)?;
+        if self.is_proxied {
+            for trigger in late.into_iter().rev() {
+                self.queued.push_front(trigger);
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the watches of an event without a zxid. Returns whether it was expected: withheld before, or part of a gap.
+    fn consume_missed(&mut self, event: &Event, history: &History) -> bool {
+        let (_, rights) = self.rights_history.last().expect("a connection starts with rights");
         let was_withheld = self.withheld.release(event, rights, self.seen, history);
         if !self.is_proxied {
             return was_withheld;
         }
 
         let kinds = event.kind.one_shots();
-        let mut changes = self.pending.iter().chain(history.triggers(self.seen, Zxid::MAX));
+        let mut changes = self.queued.iter().chain(history.triggers(self.seen, Zxid::MAX));
         // The proxy keeps a watch that an unreadable event has ended.
         let is_missed = |trigger: &Trigger| {
             let precedes_rewatch = self.gaps.iter().any(|gap| trigger.zxid <= gap.upto);
-            self.gap_of(trigger).is_some() || (precedes_rewatch && !self.confirmed.allow(&trigger.acl, acl::READ))
+            self.gap_of(trigger).is_some()
+                || (precedes_rewatch && !self.confirmed_rights.allow(&trigger.acl, acl::READ))
         };
         let is_explained = match self.watches.strongest(&event.path, kinds) {
             Presence::Absent => false,
@@ -326,40 +335,43 @@ impl Watcher {
 
         // A deletion is reported once for each list of setWatches that has the path.
         let may_be_other_watch = was_withheld || event.kind == EventKind::Deleted;
-        let rest = if may_be_other_watch {
+        let remaining = if may_be_other_watch {
             Presence::Uncertain
         } else {
             Presence::Absent
         };
-        self.watches.weaken(&event.path, kinds, rest);
+        self.watches.weaken(&event.path, kinds, remaining);
         was_withheld || is_explained
     }
 
     /// Queues the events up to `zxid`, which the connection has now seen.
     fn advance(&mut self, zxid: Zxid, history: &History) {
         if !self.watches.0.is_empty() {
-            self.pending.extend(history.triggers(self.seen, zxid).cloned());
+            self.queued.extend(history.triggers(self.seen, zxid).cloned());
         }
         self.seen = self.seen.max(zxid);
     }
 
-    /// Drops the first `count` pending events, none of which may be due.
+    /// Drops the first `count` queued events, none of which may be due.
     fn skip(&mut self, count: usize, history: &History) -> Result<(), String> {
         for _ in 0..count {
-            let trigger = self.pending.pop_front().expect("the caller has counted it");
+            let trigger = self.queued.pop_front().expect("the caller has counted it");
             let is_watched = self.watches.firing(trigger.kind, &trigger.path) == Presence::Certain;
-            if is_watched && self.confirmed.allow(&trigger.acl, acl::READ) && !self.may_be_hidden(&trigger, history) {
+            if is_watched
+                && self.confirmed_rights.allow(&trigger.acl, acl::READ)
+                && !self.may_be_hidden(&trigger, history)
+            {
                 return Err(format!("lost event: {trigger:x?} did not arrive"));
             }
-            let rest = self.uncertain_if_proxied(Presence::Absent);
-            self.watches.weaken(&trigger.path, trigger.kind.one_shots(), rest);
+            let remaining = self.uncertain_if_proxied(Presence::Absent);
+            self.watches.weaken(&trigger.path, trigger.kind.one_shots(), remaining);
         }
         Ok(())
     }
 
     /// Returns whether the connection may have had the right to read the znode when the event happened.
     fn may_read(&self, trigger: &Trigger) -> bool {
-        self.gained
+        self.rights_history
             .iter()
             .any(|(after, rights)| trigger.zxid > *after && rights.allow(&trigger.acl, acl::READ))
     }
@@ -370,7 +382,7 @@ impl Watcher {
             return false;
         };
         let hides = |entry: &Entry| match entry.state.get(&trigger.path) {
-            Some(znode) => !self.confirmed.allow(&znode.acl, acl::READ),
+            Some(znode) => !self.confirmed_rights.allow(&znode.acl, acl::READ),
             None => trigger.kind == EventKind::Created,
         };
         history.between(trigger.zxid - 1, gap.upto).any(hides)

@@ -20,20 +20,20 @@ use crate::model::{Session, Zxid};
 
 /// The requests of one session, in the order in which they were sent on all its connections.
 #[derive(Default)]
-pub struct RequestLog(Vec<Logged>);
+pub struct RequestLog(Vec<LoggedRequest>);
 
-struct Logged {
+struct LoggedRequest {
     request: Rc<Request>,
     rights: Rights,
     /// The zxid of its reply.
-    answered: Option<Zxid>,
+    reply_zxid: Option<Zxid>,
     /// Whether the transaction with that zxid carries it out.
     is_applied: bool,
 }
 
 /// A write with its sender.
 #[derive(Clone, Copy)]
-pub struct Author<'a> {
+pub struct WriteRequest<'a> {
     /// The write.
     pub request: &'a Request,
     /// Its sender.
@@ -41,12 +41,12 @@ pub struct Author<'a> {
 }
 
 impl RequestLog {
-    /// Adds a request, and returns its place.
+    /// Adds a request, and returns its index.
     pub fn push(&mut self, request: Rc<Request>, rights: Rights) -> usize {
-        self.0.push(Logged {
+        self.0.push(LoggedRequest {
             request,
             rights,
-            answered: None,
+            reply_zxid: None,
             is_applied: false,
         });
         self.0.len() - 1
@@ -54,7 +54,7 @@ impl RequestLog {
 
     /// Records the reply to a request.
     pub fn on_answered(&mut self, index: usize, zxid: Zxid, is_applied: bool) {
-        self.0[index].answered = Some(zxid);
+        self.0[index].reply_zxid = Some(zxid);
         self.0[index].is_applied = is_applied;
     }
 
@@ -67,17 +67,17 @@ impl RequestLog {
         Ok(())
     }
 
-    /// Returns the place of the request that `entry` carries out. It must be `next` or a later one.
+    /// Returns the index of the request that `entry` carries out. It must be `next` or a later one.
     fn find_cause(&self, next: usize, session: Session, entry: &Entry, facts: Facts<'_>) -> Result<usize, String> {
         let log = &self.0;
         let zxid = entry.zxid();
 
         // The cause is no later than the first request whose reply reflects the transaction.
-        let is_reflected = |index: &usize| log[*index].answered.is_some_and(|answered| answered >= zxid);
+        let is_reflected = |index: &usize| log[*index].reply_zxid.is_some_and(|reply_zxid| reply_zxid >= zxid);
         let end = (next..log.len()).find(is_reflected).unwrap_or(log.len());
         if let Some(logged) = log.get(end)
             && logged.is_applied
-            && logged.answered == Some(zxid)
+            && logged.reply_zxid == Some(zxid)
         {
             return Ok(end);
         }
@@ -103,10 +103,10 @@ impl RequestLog {
     }
 }
 
-impl Logged {
+impl LoggedRequest {
     /// Returns whether no earlier write may take effect after the reply to this request.
     fn is_barrier(&self) -> bool {
-        self.answered.is_some() && (self.is_applied || self.request.is_sync())
+        self.reply_zxid.is_some() && (self.is_applied || self.request.is_sync())
     }
 
     fn may_have_caused(&self, session: Session, entry: &Entry, facts: Facts<'_>) -> bool {
@@ -115,15 +115,15 @@ impl Logged {
             rights: &self.rights,
             limits: &facts.rules.service.limits,
         };
-        let author = Author {
+        let write = WriteRequest {
             request: &self.request,
             caller,
         };
-        self.answered.is_none() && self.request.is_write() && author.explain(entry, facts).is_ok()
+        self.reply_zxid.is_none() && self.request.is_write() && write.check_effect(entry, facts).is_ok()
     }
 }
 
-impl<'a> Author<'a> {
+impl<'a> WriteRequest<'a> {
     /// Predicts a write to znodes that is ordered as `entry`, once for each state that the leader may have applied by
     /// then.
     pub fn predict(self, entry: &'a Entry, facts: Facts<'a>) -> impl Iterator<Item = Prediction> {
@@ -139,8 +139,8 @@ impl<'a> Author<'a> {
     ///
     /// # Errors
     /// If it does something else.
-    pub fn explain(self, entry: &'a Entry, facts: Facts<'a>) -> Result<Option<Prediction>, String> {
-        let differs = |expected| {
+    pub fn check_effect(self, entry: &'a Entry, facts: Facts<'a>) -> Result<Option<Prediction>, String> {
+        let mismatch = |expected| {
             format!(
                 "effects: the history has {:x?}, but the model has {expected}",
                 entry.txn
@@ -157,7 +157,7 @@ impl<'a> Author<'a> {
                 if is_allowed && expected == **list {
                     Ok(None)
                 } else {
-                    Err(differs(format!("{expected:?} or no permission")))
+                    Err(mismatch(format!("{expected:?} or no permission")))
                 }
             }
             (Request::One(_) | Request::Multi(_), Change::Edits(edits)) => {
@@ -170,14 +170,14 @@ impl<'a> Author<'a> {
                 }
                 let first = self.predict(entry, facts).next();
                 let expected = first.map(|prediction| (prediction.results, prediction.edits));
-                Err(differs(format!("{expected:?}")))
+                Err(mismatch(format!("{expected:?}")))
             }
-            _ => Err(differs("another kind of transaction".to_owned())),
+            _ => Err(mismatch("another kind of transaction".to_owned())),
         }
     }
 }
 
-/// Returns whether a connection may change the member list. That takes rights for which no ACL is needed.
+/// Returns whether a connection may change the member list. Only one that bypasses all ACLs may do so.
 pub fn may_reconfigure(rights: &Rights) -> bool {
     let empty = Acl([].into());
     rights.allow(&empty, acl::WRITE)
@@ -209,8 +209,8 @@ pub fn check_all(sessions: &BTreeMap<Session, SessionRecord>, facts: Facts<'_>) 
         let Some(SessionRecord { requests, .. }) = sessions.get(&session) else {
             return Err(format!("sessions: no client has {session:#x}"));
         };
-        let mut answered = requests.0.iter().filter_map(|logged| logged.answered);
-        let has_seen_lost_write = answered.any(|zxid| !history.is_committed(zxid));
+        let mut reply_zxids = requests.0.iter().filter_map(|logged| logged.reply_zxid);
+        let has_seen_lost_write = reply_zxids.any(|zxid| !history.is_committed(zxid));
         if !has_seen_lost_write {
             requests.check(session, &entries, facts)?;
         }
