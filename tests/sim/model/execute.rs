@@ -11,7 +11,8 @@ use super::request::{ANY_VERSION, Action, Create, ListForm, Mode, Op, OpResult, 
 use super::state::{Edit, Stamp, State, Znode};
 use super::{CONFIG, Data, Path, Session, join, split};
 
-/// The predicted error of an operation that may report either of the two. It is no code of the protocol.
+/// The predicted error of an operation that may report either `NOT_EMPTY` or `NO_AUTH`. It is no code of the
+/// protocol.
 const NOT_EMPTY_OR_NO_AUTH: i32 = i32::MIN;
 
 /// The sender of a request, and the limits that apply to it.
@@ -271,6 +272,7 @@ impl Write<'_> {
     fn create_if_not_exists(&mut self, path: &Path, create: &Create) -> OpResult {
         match self.create(path, create) {
             Ok(_) | Err(NODE_EXISTS) => {}
+            // Among several operations, an existing znode needs no permission to create it.
             Err(NO_AUTH) if self.is_batched && self.state.get(path).is_some() => {}
             Err(code) => return Err(code),
         }
@@ -324,6 +326,8 @@ impl Write<'_> {
         Ok(())
     }
 
+    /// Deletes the subtree at `root`, unless it has more than `limit` znodes.
+    ///
     /// If a subtree is both too large and protected, the order of the server's visits decides which error it reports.
     /// [`is_equivalent`] accepts both.
     fn remove_recursive(&mut self, root: &Path, limit: u32) -> Result<(), i32> {
@@ -427,7 +431,7 @@ fn check_version(current: i32, expected: i32) -> Result<(), i32> {
     }
 }
 
-/// A trailing slash is the only flaw that the paths of simulated clients have.
+/// Rejects a trailing slash, which is the only flaw that the paths of simulated clients have.
 fn check_path(path: &str) -> Result<(), i32> {
     if path.len() > 1 && path.ends_with('/') {
         return Err(BAD_ARGUMENTS);

@@ -128,7 +128,7 @@ pub enum Dialect {
     ZooKeeper,
     /// Filtered lists, and Keeper's multiRead.
     Reads,
-    /// The three writes as well.
+    /// The reads, and also CheckNotExists, CreateIfNotExists and RemoveRecursive.
     All,
 }
 

@@ -51,9 +51,14 @@ pub fn decode_request(frame: &[u8]) -> Option<(i32, Request)> {
 }
 
 /// Decodes a string that is not null.
-pub(super) fn decode_path(reader: &mut Reader<'_>) -> Option<Path> {
-    let path = reader.string().ok()??;
-    Some(Path::from(&*path))
+pub(super) fn decode_string(reader: &mut Reader<'_>) -> Option<Path> {
+    let nullable = reader.string().ok()?;
+    nullable.map(|text| Path::from(&*text))
+}
+
+/// Decodes the length of a list that is not null.
+pub(super) fn decode_count(reader: &mut Reader<'_>) -> Option<usize> {
+    reader.count().ok().flatten()
 }
 
 /// Decodes a buffer, which may be null.
@@ -64,12 +69,12 @@ pub(super) fn decode_data(reader: &mut Reader<'_>) -> Option<Data> {
 
 /// Decodes an ACL of which no part is null.
 pub(super) fn decode_acl(reader: &mut Reader<'_>) -> Option<Acl> {
-    let count = reader.count().ok()??;
+    let count = decode_count(reader)?;
     let mut entries = Vec::new();
     for _ in 0..count {
         let perms = reader.i32().ok()?;
-        let scheme = reader.string().ok()??;
-        let id = reader.string().ok()??;
+        let scheme = decode_string(reader)?;
+        let id = decode_string(reader)?;
         entries.push(AclEntry::new(perms, &scheme, &id));
     }
     Some(Acl(entries.into()))
@@ -77,11 +82,11 @@ pub(super) fn decode_acl(reader: &mut Reader<'_>) -> Option<Acl> {
 
 fn decode_auth(reader: &mut Reader<'_>) -> Option<User> {
     let _auth_type = reader.i32().ok()?;
-    let scheme = reader.string().ok()??;
-    if scheme != "digest" {
+    let scheme = decode_string(reader)?;
+    if &*scheme != "digest" {
         return None;
     }
-    let credentials = reader.buffer().ok()??;
+    let credentials = reader.buffer().ok().flatten()?;
     User::with_credentials(credentials)
 }
 
@@ -102,16 +107,16 @@ fn decode_watches(lists: &[WatchKind], reader: &mut Reader<'_>) -> Option<Reques
     let after = reader.i64().ok()?;
     let mut watches = Vec::new();
     for kind in lists {
-        let count = reader.count().ok()??;
+        let count = decode_count(reader)?;
         for _ in 0..count {
-            watches.push((*kind, decode_path(reader)?));
+            watches.push((*kind, decode_string(reader)?));
         }
     }
     Some(Request::SetWatches { after, watches })
 }
 
 fn decode_op(opcode: i32, reader: &mut Reader<'_>) -> Option<Op> {
-    let path = decode_path(reader)?;
+    let path = decode_string(reader)?;
     let action = match opcode {
         opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
             Action::Create(decode_create(opcode, reader)?)

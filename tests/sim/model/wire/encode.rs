@@ -87,7 +87,7 @@ fn encode_multi(opcode: i32, ops: &[Op], writer: &mut Writer<'_>) {
     writer.raw(&MULTI_END);
 }
 
-/// Like the Java client, it uses setWatches2 only if there are persistent watches.
+/// Encodes a setWatches. Like the Java client, it uses setWatches2 only if there are persistent watches.
 fn encode_watches(after: i64, watches: &[(WatchKind, Path)], writer: &mut Writer<'_>) {
     let are_one_shots = watches.iter().all(|(kind, _)| kind.is_one_shot());
     let (opcode, lists): (i32, &[WatchKind]) = if are_one_shots {

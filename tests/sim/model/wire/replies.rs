@@ -4,7 +4,7 @@ use proto::jute::{Reader, Record as _};
 use proto::record::Stat;
 use support::wire::opcode;
 
-use super::decode::{decode_acl, decode_data, decode_path};
+use super::decode::{decode_acl, decode_count, decode_data, decode_string};
 use super::{MULTI_END, opcode_of};
 use crate::model::Path;
 use crate::model::request::{Action, Dialect, ListForm, Op, OpResult, Output, Request};
@@ -29,7 +29,7 @@ pub fn decode_event(body: &[u8]) -> Option<(EventKind, Path)> {
     let reader = &mut Reader::new(body);
     let kind = EventKind::from_wire(reader.i32().ok()?)?;
     let state = reader.i32().ok()?;
-    let path = decode_path(reader)?;
+    let path = decode_string(reader)?;
     let is_valid = state == CONNECTED && reader.rest().is_empty();
     is_valid.then_some((kind, path))
 }
@@ -96,14 +96,14 @@ fn decode_multi_result(op: &Op, form: ErrorForm, reader: &mut Reader<'_>) -> Opt
 fn decode_output(op: &Op, opcode: i32, reader: &mut Reader<'_>) -> Option<Output> {
     let mut output = Output::default();
     match &op.action {
-        Action::Create(_) | Action::CreateIfNotExists(_) | Action::Sync => output.path = Some(decode_path(reader)?),
+        Action::Create(_) | Action::CreateIfNotExists(_) | Action::Sync => output.path = Some(decode_string(reader)?),
         Action::GetData { .. } => output.data = Some(decode_data(reader)?),
         Action::GetAcl => output.acl = Some(decode_acl(reader)?),
         Action::CountDescendants | Action::AddWatch { .. } => output.count = Some(reader.i32().ok()?),
         Action::GetChildren { .. } | Action::GetEphemerals => {
-            let count = reader.count().ok()??;
+            let count = decode_count(reader)?;
             for _ in 0..count {
-                output.names.push(decode_path(reader)?);
+                output.names.push(decode_string(reader)?);
             }
             output.names.sort_unstable();
         }
@@ -126,11 +126,11 @@ fn decode_output(op: &Op, opcode: i32, reader: &mut Reader<'_>) -> Option<Output
 /// Returns the users of the scheme `digest`. The other identities depend on the route of the connection.
 fn decode_users(reader: &mut Reader<'_>) -> Option<Output> {
     let mut names = Vec::new();
-    let count = reader.count().ok()??;
+    let count = decode_count(reader)?;
     for _ in 0..count {
-        let scheme = reader.string().ok()??;
-        let name = decode_path(reader)?;
-        if scheme == "digest" {
+        let scheme = decode_string(reader)?;
+        let name = decode_string(reader)?;
+        if &*scheme == "digest" {
             names.push(name);
         }
     }
