@@ -9,6 +9,10 @@ use super::{Seed, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
 
+/// The length of names that fill a list quickly.
+const LONG_NAME_LEN: usize = 1000;
+/// The length of names with only one character before the sequence number.
+const SHORT_NAME_LEN: usize = 11;
 /// The value of `zk_writes_refused` at `ringkeeper.maxSessions`.
 const SESSION_LIMIT: i64 = 7;
 
@@ -40,16 +44,20 @@ fn create_list(session: &mut Session, path: &str, name_len: usize, kib: usize) {
 fn a_connection_that_leaks_watches_is_named_and_then_closed() {
     for_seeds(3, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.watchMemoryMb=1"]);
-        let mut modest = ensemble.session(leader);
+        let mut bystander = ensemble.session(leader);
         let mut leaking = ensemble.session(leader);
-        assert_eq!(modest.exists("/later", WATCH), Err(code::NO_NODE));
+        assert_eq!(bystander.exists("/later", WATCH), Err(code::NO_NODE));
 
         let name = "w".repeat(500);
-        let is_answered = |number: &usize| {
-            let exists = request::read(&format!("/{name}{number}"), WATCH);
-            leaking.try_call(opcode::EXISTS, &exists).is_ok()
-        };
-        let watches = (0..4000).take_while(is_answered).count();
+        let mut watches = 0;
+        while watches < 4000 {
+            let exists = request::read(&format!("/{name}{watches}"), WATCH);
+            if leaking.try_call(opcode::EXISTS, &exists).is_err() {
+                break;
+            }
+            watches += 1;
+        }
+        // The limit of 1 MiB holds at most 2100 such paths.
         assert!((1000..2100).contains(&watches), "{watches} watches were set");
         ensemble.assert_logged(leader, "the watches are near their memory limit");
         ensemble.assert_logged(leader, &format!("session=0x{:x}", leaking.id()));
@@ -62,8 +70,8 @@ fn a_connection_that_leaks_watches_is_named_and_then_closed() {
             .handshake(leader, &leaking.resume_handshake())
             .expect("the session is alive");
         resumed.create("/later", b"", PERSISTENT).expect("it is new");
-        modest.sync();
-        assert_eq!(modest.events.len(), 1);
+        bystander.sync();
+        assert_eq!(bystander.events.len(), 1);
     });
 }
 
@@ -72,24 +80,30 @@ fn an_address_that_leaks_sessions_gets_no_more_until_they_expire() {
     const LIMIT: usize = 400;
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.maxSessions=400"]);
-        let mut modest = ensemble.session(leader);
+        let mut bystander = ensemble.session(leader);
         let handshake = Handshake {
             timeout_ms: 20_000,
             ..Handshake::default()
         };
 
-        let is_opened = |_: &usize| ensemble.handshake(leader, &handshake).is_ok();
-        let opened = (0..2 * LIMIT).take_while(is_opened).count();
+        let mut opened = 0;
+        while opened < 2 * LIMIT {
+            if ensemble.handshake(leader, &handshake).is_err() {
+                break;
+            }
+            opened += 1;
+        }
         let expected = LIMIT - 1..=LIMIT * 11 / 10;
         assert!(expected.contains(&opened), "{opened} sessions were opened");
         assert_eq!(ensemble.metric(leader, "zk_writes_refused"), SESSION_LIMIT);
         ensemble.assert_logged(leader, "stop the client that leaks sessions");
 
-        modest = ensemble
-            .handshake(leader, &modest.resume_handshake())
+        bystander = ensemble
+            .handshake(leader, &bystander.resume_handshake())
             .expect("an old session can reconnect");
-        modest.set("/", b"", ANY_VERSION).expect("it serves");
+        bystander.set("/", b"", ANY_VERSION).expect("it serves");
 
+        // The leaked sessions expire within a tick after their timeout.
         ensemble.run_for(23 * SECOND);
         assert_eq!(ensemble.metric(leader, "zk_writes_refused"), 0);
         ensemble.session(leader).close();
@@ -126,7 +140,7 @@ fn a_list_that_exceeds_the_memory_of_connections_fails_with_its_cause() {
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.connectionMemoryMb=1"]);
         let mut session = ensemble.session(leader);
-        create_list(&mut session, "/wide", 1000, 1500);
+        create_list(&mut session, "/wide", LONG_NAME_LEN, 1500);
 
         assert_eq!(session.children("/wide", NO_WATCH), Err(code::MARSHALLING_ERROR));
         ensemble.assert_logged(leader, "its reply is too long");
@@ -139,9 +153,9 @@ fn a_connection_that_holds_the_memory_of_connections_is_closed() {
     const LISTS: usize = 40;
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.connectionMemoryMb=1"]);
-        let mut modest = ensemble.session(leader);
+        let mut bystander = ensemble.session(leader);
         let mut greedy = ensemble.session(leader);
-        create_list(&mut modest, "/wide", 1000, 100);
+        create_list(&mut bystander, "/wide", LONG_NAME_LEN, 100);
         let before = ensemble.status();
 
         // The second write makes all replies due at once.
@@ -158,7 +172,8 @@ fn a_connection_that_holds_the_memory_of_connections_is_closed() {
         let end = (0..LISTS + 2).find_map(|_| greedy.receive_reply().err());
         assert_eq!(end, Some(Received::Closed));
         assert_eq!(ensemble.metric(leader, "zk_connections_let_go"), 1);
-        assert_eq!(modest.children("/wide", NO_WATCH).map(|names| names.len()), Ok(96));
+        let names = bystander.children("/wide", NO_WATCH).expect("it still serves the list");
+        assert_eq!(names.len(), 96, "100 KiB are 12 batches of 8 names");
         assert_eq!(ensemble.status(), before);
     });
 }
@@ -173,7 +188,7 @@ fn many_long_reads_stay_sliced_while_their_data_is_overwritten() {
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.connectionMemoryMb=8"]);
         let mut writer = ensemble.session(leader);
-        create_list(&mut writer, "/wide", 11, 16);
+        create_list(&mut writer, "/wide", SHORT_NAME_LEN, 16);
         let paths: Vec<String> = (0..VALUES).map(|number| format!("/v{number}")).collect();
         for path in &paths {
             writer.create(path, &vec![1; VALUE_LEN], PERSISTENT).expect("it is new");

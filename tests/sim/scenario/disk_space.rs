@@ -16,21 +16,22 @@ use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
 
 /// Room for 32 segments.
-const VOLUME: u64 = 2 << 20;
+const VOLUME_BYTES: u64 = 2 << 20;
 const VALUE_LEN: usize = 10_000;
-/// So many values are a sixth of the volume.
+/// The number of values that fill a sixth of the volume.
 const ZNODES: usize = 34;
-/// So many writes are twice the volume.
+/// The number of writes whose log is twice the size of the volume.
 const WRITES: usize = 420;
 
-/// The values of `zk_writes_refused`.
+/// The value of `zk_writes_refused` when the disk is full.
 const DISK_FULL: i64 = 2;
+/// The value of `zk_writes_refused` when the disk is full and purging is disabled.
 const PURGING_OFF: i64 = 3;
 
 fn start(seed: Seed, voters: usize, lines: &[&str]) -> SimEnsemble {
     let mut ensemble = SimEnsemble::prepare(seed, voters, Settings::with(lines));
     for node in ensemble.all() {
-        ensemble.disk(node, |disk| disk.set_capacity(Some(VOLUME)));
+        ensemble.disk(node, |disk| disk.set_capacity(Some(VOLUME_BYTES)));
     }
     ensemble.restart(&ensemble.all());
     ensemble
@@ -48,7 +49,7 @@ fn leave_free(ensemble: &SimEnsemble, node: NodeId, free_bytes: u64) {
 }
 
 /// Overwrites `/v` until that is refused, at most [`WRITES`] times. Returns the number of acknowledged writes.
-fn overwrite(session: &mut Session) -> usize {
+fn overwrite_until_refused(session: &mut Session) -> usize {
     for written in 0..WRITES {
         if let Err(error) = session.set("/v", &[7; VALUE_LEN], ANY_VERSION) {
             assert_eq!(error, code::SYSTEM_ERROR, "only a full disk refuses it");
@@ -88,7 +89,7 @@ fn a_volume_of_six_times_the_data_refuses_no_write() {
             let mut session = session_with_data(&ensemble, 0, ZNODES);
             let before = ensemble.status();
 
-            assert_eq!(overwrite(&mut session), WRITES);
+            assert_eq!(overwrite_until_refused(&mut session), WRITES);
             assert_eq!(ensemble.status(), before);
 
             ensemble.kill(&ensemble.all());
@@ -103,7 +104,7 @@ fn a_server_that_starts_on_a_full_volume_frees_it() {
     for voters in [1, 3] {
         for_seeds(3, |seed| {
             let mut ensemble = SimEnsemble::start(seed, voters, Settings::default());
-            assert_eq!(overwrite(&mut session_with_data(&ensemble, 0, 1)), WRITES);
+            assert_eq!(overwrite_until_refused(&mut session_with_data(&ensemble, 0, 1)), WRITES);
 
             ensemble.kill(&ensemble.all());
             for node in ensemble.all() {
@@ -112,7 +113,7 @@ fn a_server_that_starts_on_a_full_volume_frees_it() {
             }
 
             ensemble.restart(&ensemble.all());
-            assert_eq!(overwrite(&mut ensemble.session(0)), WRITES);
+            assert_eq!(overwrite_until_refused(&mut ensemble.session(0)), WRITES);
             assert_version(&ensemble, 2 * WRITES);
         });
     }
@@ -125,7 +126,7 @@ fn without_purging_nothing_is_deleted_and_enabling_it_frees_the_volume() {
         let mut session = session_with_data(&server, 0, ZNODES);
         let segments: Vec<PathBuf> = server.files(0, "segment.");
 
-        let written = overwrite(&mut session);
+        let written = overwrite_until_refused(&mut session);
         server.run_for(3 * SECOND);
         assert!(written < WRITES);
         assert!(server.files(0, "segment.").starts_with(&segments));
@@ -133,10 +134,10 @@ fn without_purging_nothing_is_deleted_and_enabling_it_frees_the_volume() {
         server.assert_logged(0, "remove autopurge.purgeInterval=0");
 
         server.terminate(0);
-        server.set("autopurge.purgeInterval=1");
+        server.add_config_line("autopurge.purgeInterval=1");
         server.restart(&[0]);
         server.run_for(3 * SECOND);
-        assert_eq!(overwrite(&mut server.session(0)), WRITES);
+        assert_eq!(overwrite_until_refused(&mut server.session(0)), WRITES);
         assert_eq!(server.metric(0, "zk_writes_refused"), 0);
         assert_version(&server, written + WRITES);
     });
@@ -148,14 +149,19 @@ fn data_that_outgrows_its_volume_is_kept_and_a_larger_volume_resumes_writes() {
         let server = start(seed, 1, &[]);
         let mut session = session_with_data(&server, 0, 1);
 
-        let is_created = |_: &usize| session.create_many("/n", &[1; VALUE_LEN], 1);
-        let created = (0..WRITES).take_while(is_created).count();
+        let mut created = 0;
+        while created < WRITES {
+            if !session.create_many("/n", &[1; VALUE_LEN], 1) {
+                break;
+            }
+            created += 1;
+        }
         server.run_for(3 * SECOND);
         assert_eq!(server.metric(0, "zk_writes_refused"), DISK_FULL);
 
-        server.disk(0, |disk| disk.set_capacity(Some(6 * VOLUME)));
+        server.disk(0, |disk| disk.set_capacity(Some(6 * VOLUME_BYTES)));
         server.run_for(3 * SECOND);
-        assert_eq!(overwrite(&mut session), WRITES);
+        assert_eq!(overwrite_until_refused(&mut session), WRITES);
         let names = session.children("/", NO_WATCH).expect("the root exists");
         assert_eq!(names.len(), created + 2, "there are also /v and /zookeeper");
     });
@@ -168,18 +174,18 @@ fn a_follower_on_a_tight_volume_receives_a_snapshot() {
         let mut ensemble = start(seed, 3, &[]);
         let [leader, follower, _] = ensemble.roles();
         let mut session = session_with_data(&ensemble, leader, ZNODES);
-        assert_eq!(overwrite(&mut session), WRITES);
+        assert_eq!(overwrite_until_refused(&mut session), WRITES);
 
         ensemble.kill(&[follower]);
-        assert_eq!(overwrite(&mut session), WRITES);
+        assert_eq!(overwrite_until_refused(&mut session), WRITES);
         ensemble.restart(&[follower]);
         assert!(ensemble.status()[follower].snapshots_adopted > 0);
         assert_version(&ensemble, 2 * WRITES);
     });
 }
 
-/// Its only snapshot then has writes that the new leader lacks, so it cannot truncate its log, and needs the leader's
-/// state.
+/// The former leader's only snapshot then has writes that the new leader lacks. So it cannot truncate its log, and
+/// needs the new leader's state.
 #[test]
 fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
     for_seeds(3, |seed| {
@@ -204,7 +210,7 @@ fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
         ensemble.run_for(5 * SECOND);
         assert_eq!(ensemble.files(leader, "snapshot.").len(), 1);
 
-        ensemble.disk(leader, |disk| disk.set_capacity(Some(VOLUME)));
+        ensemble.disk(leader, |disk| disk.set_capacity(Some(VOLUME_BYTES)));
         ensemble.lift(isolation);
         assert_version(&ensemble, 1);
         assert!(ensemble.status()[leader].snapshots_adopted > 0);
@@ -217,23 +223,23 @@ fn a_volume_recovers_when_another_programs_file_is_gone() {
     for_seeds(SEEDS, |seed| {
         let server = start(seed, 1, &[]);
         let mut session = session_with_data(&server, 0, 2 * ZNODES);
-        assert_eq!(overwrite(&mut session), WRITES);
+        assert_eq!(overwrite_until_refused(&mut session), WRITES);
 
         // The other file is a little smaller than a snapshot.
         let other = Path::new("/data0/other");
         let text = "x".repeat(640 << 10);
         server.run_for(SECOND);
-        while server.disk(0, used_bytes) + text.len() as u64 > VOLUME {
+        while server.disk(0, used_bytes) + text.len() as u64 > VOLUME_BYTES {
             session.set("/v", &[7; VALUE_LEN], ANY_VERSION).expect("it serves");
             server.run_for(SECOND);
         }
         let written = server.disk(0, |disk| block_on(disk.write_text(other, &text)));
         written.expect("it fits");
-        assert!(overwrite(&mut session) < WRITES);
+        assert!(overwrite_until_refused(&mut session) < WRITES);
 
         server.disk(0, |disk| block_on(disk.remove(other))).expect("it exists");
         server.run_for(3 * SECOND);
-        assert_eq!(overwrite(&mut session), WRITES);
+        assert_eq!(overwrite_until_refused(&mut session), WRITES);
     });
 }
 
@@ -272,8 +278,8 @@ fn a_follower_catches_up_with_more_log_than_its_volume_holds() {
         let mut session = session_with_data(&ensemble, leader, 1);
 
         ensemble.kill(&[follower]);
-        ensemble.disk(follower, |disk| disk.set_capacity(Some(VOLUME / 2)));
-        assert_eq!(overwrite(&mut session), WRITES);
+        ensemble.disk(follower, |disk| disk.set_capacity(Some(VOLUME_BYTES / 2)));
+        assert_eq!(overwrite_until_refused(&mut session), WRITES);
         ensemble.restart(&[follower]);
         assert_version(&ensemble, WRITES);
         assert_eq!(ensemble.metric(follower, "zk_writes_refused"), 0);
@@ -296,7 +302,7 @@ fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk
             old.set("/v", &[7; VALUE_LEN], ANY_VERSION).expect("it serves");
         }
         ensemble.inject(Fault::FullDisk { node: leader });
-        assert!(overwrite(&mut old) < WRITES);
+        assert!(overwrite_until_refused(&mut old) < WRITES);
 
         let committed = ensemble.tree(leader, |tree| tree.last_zxid());
         let resume = Handshake {
@@ -318,8 +324,8 @@ fn a_proxy_cannot_take_back_a_session_that_was_resumed_while_the_disks_were_full
         let mut writer = session_with_data(&ensemble, leader, 1);
 
         let full = ensemble.inject(Fault::FullDisk { node: leader });
-        assert!(overwrite(&mut writer) < WRITES);
-        let (_, old) = abandoned.sync();
+        assert!(overwrite_until_refused(&mut writer) < WRITES);
+        let (_, old_zxid) = abandoned.sync();
         abandoned.moved_to(ensemble.connection(leader));
 
         ensemble.lift(full);
@@ -327,6 +333,6 @@ fn a_proxy_cannot_take_back_a_session_that_was_resumed_while_the_disks_were_full
         ensemble.wait_for("the end of the term", |servers| !servers[leader].leads);
         ensemble.restart(&[follower, other]);
         assert_eq!(ensemble.wait_for_agreement(), leader);
-        assert!(!abandoned.is_movable_to(ensemble.connection(follower), old));
+        assert!(!abandoned.is_movable_to(ensemble.connection(follower), old_zxid));
     });
 }

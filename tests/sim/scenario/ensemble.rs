@@ -19,7 +19,7 @@ use zab::config::EnsembleConfig;
 use super::Seed;
 use super::observer::{Observer, Status};
 use super::request::PERSISTENT;
-use super::stream::{LIMIT, Run, SimStream};
+use super::stream::{Run, SimStream, WAIT_MAX};
 use sim::check::members::set_of;
 use sim::ensemble::deployment::Deployment;
 use sim::ensemble::operator::Operator;
@@ -30,16 +30,19 @@ use sim::network::{NetworkQuality, NodeId};
 use sim::schedule::{MILLI, Micros, SECOND};
 use sim::world::{World, WorldConfig};
 
-/// The limits that have no default are those of the sample configuration.
+/// The lines in every `zoo.cfg`. The limits that have no default are those of ZooKeeper's sample configuration.
 const BASE_LINES: [&str; 4] = [
     "tickTime=2000",
     "initLimit=10",
     "syncLimit=5",
     "4lw.commands.whitelist=*",
 ];
-/// The times that those lines set.
+/// `syncLimit` ticks, as [`BASE_LINES`] sets them.
 pub const SYNC_LIMIT: Micros = 10 * SECOND;
+/// `initLimit` ticks, as [`BASE_LINES`] sets them.
 pub const INIT_LIMIT: Micros = 20 * SECOND;
+/// The shortest session timeout that the servers grant, which is two ticks.
+pub const SHORT_TIMEOUT_MS: i32 = 4000;
 /// The size of a log segment, unless requests are large.
 const SEGMENT_KIB: u32 = 64;
 /// With large requests, a segment has room for this many of the largest.
@@ -57,7 +60,7 @@ pub struct Settings<'a> {
     pub priorities: &'a [u8],
     /// The layout, unless the seed chooses it.
     pub layout: Option<&'static str>,
-    /// The number of servers after the voters that observe.
+    /// The number of observers, whose nodes follow those of the voters.
     pub observers: usize,
     /// The number of servers after the observers that are not members at first. Every server then restarts with its
     /// first list.
@@ -181,7 +184,7 @@ impl SimEnsemble {
     }
 
     /// Adds a line to the configuration, for the servers that start from now on.
-    pub fn set(&self, line: &str) {
+    pub fn add_config_line(&self, line: &str) {
         self.run.borrow_mut().world.setup_mut().deployment.set(line);
     }
 
@@ -213,7 +216,7 @@ impl SimEnsemble {
         self.run.borrow_mut().observer.checker = None;
     }
 
-    /// Also switches off the comparison of digests, for the servers that start from now on.
+    /// Switches the checks off, and also the comparison of digests for the servers that start from now on.
     pub fn allow_different_trees(&self) {
         self.allow_data_loss();
         self.run.borrow_mut().world.setup_mut().may_trees_differ = true;
@@ -282,9 +285,9 @@ impl SimEnsemble {
         self.partition([node], self.all_but(&[node]))
     }
 
-    /// Calls `look` with a server's files.
-    pub fn disk<T>(&self, node: NodeId, look: impl FnOnce(&MemDisk) -> T) -> T {
-        self.run.borrow_mut().world.with_files(node, look)
+    /// Calls `inspect` with a server's files.
+    pub fn disk<T>(&self, node: NodeId, inspect: impl FnOnce(&MemDisk) -> T) -> T {
+        self.run.borrow_mut().world.with_files(node, inspect)
     }
 
     /// Calls `change` with a server's files. The server may find them damaged afterwards.
@@ -325,11 +328,11 @@ impl SimEnsemble {
 
     /// Runs until the servers' status fulfils a condition, and returns how long that took.
     pub fn wait_for(&self, what: &str, condition: impl Fn(&[Status]) -> bool) -> Micros {
-        let began = self.now();
+        let started_at = self.now();
         let is_fulfilled = |run: &Run| condition(&run.observer.servers);
-        let is_reached = self.run.borrow_mut().until(LIMIT, is_fulfilled);
+        let is_reached = self.run.borrow_mut().until(WAIT_MAX, is_fulfilled);
         assert!(is_reached, "no {what}: {:#?}", self.status());
-        self.now() - began
+        self.now() - started_at
     }
 
     /// Waits until these servers serve.
@@ -368,11 +371,11 @@ impl SimEnsemble {
         self.run.borrow().observer.proposals
     }
 
-    /// Calls `look` with the tree of a running server.
-    pub fn tree<T>(&self, node: NodeId, look: impl FnOnce(&Tree) -> T) -> T {
+    /// Calls `inspect` with the tree of a running server.
+    pub fn tree<T>(&self, node: NodeId, inspect: impl FnOnce(&Tree) -> T) -> T {
         let run = self.run.borrow();
         let server = run.world.node(node).and_then(Process::server);
-        let result = server.and_then(|server| server.inspect(look));
+        let result = server.and_then(|server| server.inspect(inspect));
         result.expect("the server has a tree")
     }
 }
@@ -423,7 +426,7 @@ impl SimEnsemble {
     }
 
     /// Sends a four-letter command, and returns the response.
-    pub fn ask(&self, node: NodeId, command: &str) -> String {
+    pub fn four_letter(&self, node: NodeId, command: &str) -> String {
         let mut stream = self.stream(node, CLIENT_PORT);
         stream.write_all(command.as_bytes()).expect("a write cannot fail");
 
@@ -434,7 +437,7 @@ impl SimEnsemble {
 
     /// Returns a value of `mntr`.
     pub fn metric(&self, node: NodeId, name: &str) -> i64 {
-        value_of(&self.ask(node, "mntr"), name)
+        value_of(&self.four_letter(node, "mntr"), name)
     }
 
     /// Asserts that a server has logged `text`. The run must have been started [with its log](Seed::with_log).

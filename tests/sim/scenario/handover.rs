@@ -23,7 +23,7 @@ fn survives_a_lost_handover(missed: NodeId) {
         ensemble.slow_link(LEADER, missed, 20 * MILLI);
         ensemble.inject(Fault::Stop { node: LEADER });
         ensemble.wait_for("handover", |servers| !servers[LEADER].leads);
-        let began = ensemble.now();
+        let started_at = ensemble.now();
         ensemble.run_for(MILLI);
         ensemble.inject(Fault::Break {
             one: LEADER,
@@ -34,7 +34,7 @@ fn survives_a_lost_handover(missed: NodeId) {
         session
             .create("/after", b"", PERSISTENT)
             .expect("the connection stays open");
-        let took = ensemble.now() - began;
+        let took = ensemble.now() - started_at;
         // If the leader has already closed its end, no reset arrives. The member then waits for 500 ms of silence, and
         // for 200 ms before it joins a leader that no other member confirms.
         assert!(took < 800 * MILLI, "{took} µs");
@@ -42,7 +42,7 @@ fn survives_a_lost_handover(missed: NodeId) {
     });
 }
 
-/// Regression: that member could not join the successor, which had no other follower. Writes paused for seconds.
+/// Regression: the member could not join the successor, which had no other follower. Writes paused for seconds.
 #[test]
 fn a_member_that_misses_the_handover_joins_the_successor() {
     survives_a_lost_handover(OTHER);
@@ -74,10 +74,12 @@ fn a_successor_with_a_slow_disk_keeps_its_term() {
     });
 }
 
-/// Regression: it elected itself again after its log had ended, and ordered a fence. The check `shutdown` reports that.
+/// Regression: the voter elected itself again after its log had ended, and ordered a fence. The check `shutdown`
+/// reports that.
 #[test]
 fn a_single_voter_that_has_stopped_resumes_no_session() {
     for_seeds(SEEDS, |seed| {
+        // The resume arrives at each half millisecond of the shutdown.
         for step in 0..12 {
             let settings = Settings {
                 observers: 1,

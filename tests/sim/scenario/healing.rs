@@ -34,13 +34,13 @@ fn stopped_with_one_behind(seed: Seed, lines: &[&str]) -> SimEnsemble {
     ensemble
 }
 
-fn assert_all_have_kept(ensemble: &SimEnsemble) {
+fn assert_all_have_znode(ensemble: &SimEnsemble) {
     for node in ensemble.all() {
         assert!(ensemble.session(node).exists("/kept", NO_WATCH).is_ok());
     }
 }
 
-/// The loss used to look like an empty log, with which the member voted.
+/// Regression: the lost data looked like an empty log, with which the damaged member voted.
 fn forms_no_quorum_with_a_member_that_is_behind(damage: fn(&SimEnsemble, NodeId)) {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = stopped_with_one_behind(seed, &["readonlymode.enabled=true"]);
@@ -50,13 +50,13 @@ fn forms_no_quorum_with_a_member_that_is_behind(damage: fn(&SimEnsemble, NodeId)
             ensemble.run_for(INIT_LIMIT);
             assert!(ensemble.status().iter().all(|status| !status.is_serving));
             assert_eq!(ensemble.status()[0].damaged_starts, start);
-            let answer = ensemble.ask(0, "srvr");
+            let answer = ensemble.four_letter(0, "srvr");
             assert!(answer.contains("not currently serving"), "not even read-only");
             ensemble.kill(&[0, 2]);
         }
 
         ensemble.spawn(&[0, 1, 2]);
-        assert_all_have_kept(&ensemble);
+        assert_all_have_znode(&ensemble);
         assert_eq!(ensemble.metric(0, "zk_self_heal_count"), 1);
 
         ensemble.kill(&[0, 1]);
@@ -127,7 +127,7 @@ fn a_member_without_room_for_the_state_pauses_between_attempts() {
         let attempts = ensemble.status()[0].promises;
 
         ensemble.lift(full);
-        assert_all_have_kept(&ensemble);
+        assert_all_have_znode(&ensemble);
         assert!((3..=12).contains(&attempts), "{attempts} attempts");
         ensemble.assert_logged(0, "waits before it tries again");
     });
@@ -142,8 +142,8 @@ fn a_damaged_member_exits_if_the_others_are_no_quorum() {
         damage_log(&ensemble, 0);
 
         ensemble.spawn(&[0]);
-        let why = ensemble.wait_for_exit(0);
-        assert!(why.contains("ringkeeper repair "), "{why}");
+        let cause = ensemble.wait_for_exit(0);
+        assert!(cause.contains("ringkeeper repair "), "{cause}");
     });
 }
 
@@ -162,7 +162,7 @@ fn a_damaged_member_exits_if_it_has_never_joined_its_ensemble() {
             }
         });
         ensemble.spawn(&[0]);
-        let why = ensemble.wait_for_exit(0);
-        assert!(why.contains("/data0"), "{why}");
+        let cause = ensemble.wait_for_exit(0);
+        assert!(cause.contains("/data0"), "{cause}");
     });
 }

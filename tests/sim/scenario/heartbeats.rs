@@ -3,7 +3,7 @@
 use support::client::Handshake;
 use support::wire::opcode;
 
-use super::ensemble::{SYNC_LIMIT, Settings, SimEnsemble};
+use super::ensemble::{SHORT_TIMEOUT_MS, SYNC_LIMIT, Settings, SimEnsemble};
 use super::request::{ANY_VERSION, EPHEMERAL, NO_WATCH};
 use super::{SEEDS, for_seeds};
 use sim::network::NodeId;
@@ -11,6 +11,8 @@ use sim::schedule::{MILLI, Micros, SECOND};
 
 /// Four times `ringkeeper.suspectAfterMs`.
 const STALL: Micros = 2 * SECOND;
+/// A stall after which a member has closed the connections of sessions with [`SHORT_TIMEOUT_MS`].
+const EVICTING_STALL: Micros = 2500 * MILLI;
 
 fn separate_link() -> Settings<'static> {
     Settings {
@@ -28,7 +30,7 @@ fn separate_frontend() -> Settings<'static> {
 
 fn short_handshake() -> Handshake {
     Handshake {
-        timeout_ms: 4000,
+        timeout_ms: SHORT_TIMEOUT_MS,
         ..Handshake::default()
     }
 }
@@ -80,7 +82,7 @@ fn a_stalled_leader_that_is_cut_off_closes_its_connections() {
 
         ensemble.stall(leader, "replica");
         ensemble.isolate(leader);
-        ensemble.run_for(2500 * MILLI);
+        ensemble.run_for(EVICTING_STALL);
         let ping = session.try_call(opcode::PING, &[]);
         assert!(ping.is_err(), "the next leader may soon expire this session");
     });
@@ -113,7 +115,7 @@ fn a_stalled_member_does_not_queue_the_handshakes_that_it_refuses() {
         let [leader, follower, _] = ensemble.roles();
 
         let stall = ensemble.stall(follower, "replica");
-        ensemble.run_for(2500 * MILLI);
+        ensemble.run_for(EVICTING_STALL);
         assert!(ensemble.handshake(follower, &short_handshake()).is_err());
 
         ensemble.lift(stall);
@@ -128,19 +130,19 @@ fn a_member_whose_replica_is_stalled_closes_its_connections() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, separate_frontend());
         let [_, follower, _] = ensemble.roles();
-        let mut long = ensemble.session(follower);
-        let mut short = ensemble.session_with(follower, &short_handshake());
+        let mut long_session = ensemble.session(follower);
+        let mut short_session = ensemble.session_with(follower, &short_handshake());
 
         ensemble.stall(follower, "replica");
-        ensemble.run_for(2500 * MILLI);
-        let ping = short.try_call(opcode::PING, &[]);
+        ensemble.run_for(EVICTING_STALL);
+        let ping = short_session.try_call(opcode::PING, &[]);
         assert!(ping.is_err(), "the leader may soon expire this session");
 
         ensemble.run_for(SYNC_LIMIT - 3 * SECOND);
-        assert!(long.exists("/", NO_WATCH).is_ok());
+        assert!(long_session.exists("/", NO_WATCH).is_ok());
 
         ensemble.run_for(SECOND);
-        assert!(long.connection().closes());
+        assert!(long_session.connection().closes());
     });
 }
 
@@ -186,6 +188,7 @@ fn keeps_active_sessions(settings: Settings<'_>, role: &'static str) {
         let mut session = ensemble.session_with(follower, &short_handshake());
 
         let stall = ensemble.stall(leader, role);
+        // The client stays active for twice its timeout.
         for _ in 0..16 {
             assert!(session.exists("/", NO_WATCH).is_ok());
             ensemble.run_for(500 * MILLI);

@@ -5,7 +5,7 @@ use proto::record::{CONTROL_OP, ControlRequest};
 use support::client::Received;
 use support::wire::{Reader, Stat, Writer, code, multi, opcode};
 
-use super::ensemble::{Session, Settings, SimEnsemble};
+use super::ensemble::{SHORT_TIMEOUT_MS, Session, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT, WATCH, WatchMode};
 use super::{SEEDS, Seed, for_seeds};
 use sim::model::request::{Dialect, FLAGS_PATH};
@@ -55,7 +55,7 @@ impl Exchange {
 }
 
 /// Returns the settings of servers that accept requests of this size.
-fn accepting(request_len_max: usize) -> Settings<'static> {
+fn with_request_len_max(request_len_max: usize) -> Settings<'static> {
     Settings {
         request_len_max: Some(request_len_max),
         ..Settings::with(&LINES)
@@ -134,10 +134,14 @@ fn round(top: &str) -> [Exchange; 6] {
     ]
 }
 
+fn send(session: &mut Session, op: &Op) {
+    let (opcode, body) = op;
+    session.send(*opcode, body);
+}
+
 fn send_round(session: &mut Session, round: &[Exchange]) {
     for exchange in round {
-        let (op, body) = &exchange.request;
-        session.send(*op, body);
+        send(session, &exchange.request);
     }
 }
 
@@ -149,8 +153,8 @@ fn assert_round_answered(session: &mut Session, round: &[Exchange]) {
     }
 }
 
-/// Keeps requests in flight on both followers, from before `replace` until one of them leads.
-fn requests_survive(replace: impl Fn(&mut SimEnsemble, &mut Session, [NodeId; 3])) {
+/// Keeps requests in flight on both followers, from before `replace_leader` until one of them leads.
+fn requests_survive(replace_leader: impl Fn(&mut SimEnsemble, &mut Session, [NodeId; 3])) {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&LINES));
         let roles @ [leader, follower, other] = ensemble.roles();
@@ -169,7 +173,7 @@ fn requests_survive(replace: impl Fn(&mut SimEnsemble, &mut Session, [NodeId; 3]
                 // Each seed replaces the leader at another step of the first round.
                 let step = seed.number % SEEDS;
                 ensemble.run_for(step * MILLI / 4);
-                replace(&mut ensemble, &mut operator, roles);
+                replace_leader(&mut ensemble, &mut operator, roles);
             }
             for (session, round) in &mut clients {
                 assert_round_answered(session, round);
@@ -196,7 +200,7 @@ fn start_slow(seed: Seed, voters: usize) -> SimEnsemble {
     const UNIT_COST: Micros = 20;
     const SLICE_HALVINGS: u32 = 6;
 
-    let mut ensemble = SimEnsemble::prepare(seed, voters, accepting(128 << 10));
+    let mut ensemble = SimEnsemble::prepare(seed, voters, with_request_len_max(128 << 10));
     ensemble.set_pace(UNIT_COST, SLICE_HALVINGS);
     ensemble.restart(&ensemble.all());
     ensemble
@@ -218,9 +222,8 @@ fn populate(ensemble: &SimEnsemble, node: NodeId) -> Session {
 /// Requests the removal of `/t`, and a write that must follow it. Returns while the leader prepares the first.
 fn begin_removal(ensemble: &SimEnsemble, session: &mut Session) {
     let proposals = ensemble.proposals();
-    for (op, body) in [remove("/t"), check_missing("/t")] {
-        session.send(op, &body);
-    }
+    send(session, &remove("/t"));
+    send(session, &check_missing("/t"));
     ensemble.run_for(MIDWAY);
     assert_eq!(
         ensemble.proposals(),
@@ -260,7 +263,7 @@ fn is_removed(session: &mut Session) -> bool {
 #[test]
 fn every_recursive_watcher_gets_all_events_of_a_large_removal() {
     for_seeds(1, |seed| {
-        let ensemble = SimEnsemble::start(seed, 3, accepting(128 << 10));
+        let ensemble = SimEnsemble::start(seed, 3, with_request_len_max(128 << 10));
         let leader = ensemble.wait_for_agreement();
         let mut session = populate(&ensemble, leader);
 
@@ -268,11 +271,11 @@ fn every_recursive_watcher_gets_all_events_of_a_large_removal() {
         for watcher in &mut watchers {
             add_watch(watcher, "/t", WatchMode::Recursive);
         }
-        let mut of_parent = ensemble.session(leader);
-        let mut of_both = ensemble.session(leader);
-        add_watch(&mut of_parent, "/t/0", WatchMode::Persistent);
-        add_watch(&mut of_both, "/t/0", WatchMode::Persistent);
-        add_watch(&mut of_both, "/t", WatchMode::Recursive);
+        let mut persistent_watcher = ensemble.session(leader);
+        let mut double_watcher = ensemble.session(leader);
+        add_watch(&mut persistent_watcher, "/t/0", WatchMode::Persistent);
+        add_watch(&mut double_watcher, "/t/0", WatchMode::Persistent);
+        add_watch(&mut double_watcher, "/t", WatchMode::Recursive);
         let before = ensemble.status();
 
         let (op, body) = remove("/t");
@@ -280,15 +283,15 @@ fn every_recursive_watcher_gets_all_events_of_a_large_removal() {
         for watcher in &mut watchers {
             watcher.sync();
         }
-        of_parent.sync();
-        of_both.sync();
+        persistent_watcher.sync();
+        double_watcher.sync();
 
         let deletions = &watchers[0].events;
         assert_eq!(deletions.len(), 1 + DESCENDANTS);
         assert!(watchers.iter().all(|watcher| watcher.events == *deletions));
-        assert_eq!(of_parent.events.len(), FAN_OUT + 1);
-        assert!(of_parent.events.iter().all(|event| event.path == "/t/0"));
-        assert_eq!(of_both.events.len(), deletions.len() + FAN_OUT);
+        assert_eq!(persistent_watcher.events.len(), FAN_OUT + 1);
+        assert!(persistent_watcher.events.iter().all(|event| event.path == "/t/0"));
+        assert_eq!(double_watcher.events.len(), deletions.len() + FAN_OUT);
         assert_eq!(ensemble.status(), before);
     });
 }
@@ -344,8 +347,8 @@ fn a_session_expires_during_a_large_removal_of_its_ephemerals() {
         let ensemble = start_slow(seed, 3);
         let [leader, follower, _] = ensemble.roles();
         let mut session = populate(&ensemble, follower);
-        let mut probe = ensemble.session_with_timeout(leader, 4000);
-        let mut owner = ensemble.session_with_timeout(leader, 6000);
+        let mut probe = ensemble.session_with_timeout(leader, SHORT_TIMEOUT_MS);
+        let mut owner = ensemble.session_with_timeout(leader, SHORT_TIMEOUT_MS + (TICK / MILLI) as i32);
         for path in ["/t/0/owned", "/t/owned", "/owned"] {
             owner.create(path, b"", EPHEMERAL).expect("it is new");
         }
@@ -366,16 +369,16 @@ fn a_session_expires_during_a_large_removal_of_its_ephemerals() {
 
 #[test]
 fn a_large_removal_is_not_applied_after_its_session_has_resumed() {
-    // The session's old and new member are counted from the leader.
-    for (voters, from, to) in [(1, 0, 0), (3, 0, 1), (3, 1, 0), (3, 1, 2)] {
+    // The two offsets are those of the session's old and new member from the leader.
+    for (voters, old_offset, new_offset) in [(1, 0, 0), (3, 0, 1), (3, 1, 0), (3, 1, 2)] {
         for_seeds(1, |seed| {
             let ensemble = start_slow(seed, voters);
             let leader = ensemble.wait_for_agreement();
-            let mut old = populate(&ensemble, (leader + from) % voters);
+            let mut old = populate(&ensemble, (leader + old_offset) % voters);
             ensemble.run_for(100 * MILLI);
             begin_removal(&ensemble, &mut old);
 
-            let resumed = ensemble.handshake((leader + to) % voters, &old.resume_handshake());
+            let resumed = ensemble.handshake((leader + new_offset) % voters, &old.resume_handshake());
             let mut new = with_extensions(resumed.expect("it serves"));
             let was_removed = is_removed(&mut new);
             ensemble.run_for(SECOND);
@@ -393,9 +396,8 @@ fn a_removal_without_a_limit_continues_after_an_election() {
         let mut session = populate(&ensemble, follower);
         let proposals = ensemble.proposals();
 
-        for (op, body) in [remove_at_most("/t", NO_LIMIT), check_missing("/t")] {
-            session.send(op, &body);
-        }
+        send(&mut session, &remove_at_most("/t", NO_LIMIT));
+        send(&mut session, &check_missing("/t"));
         let deadline = ensemble.now() + SECOND;
         while ensemble.proposals() < proposals + 2 {
             assert!(ensemble.now() < deadline, "there is no second batch");
@@ -414,7 +416,7 @@ fn a_removal_without_a_limit_continues_after_an_election() {
 #[test]
 fn a_queued_multi_read_is_sliced_although_its_znode_was_missing_when_it_arrived() {
     for_seeds(SEEDS, |seed| {
-        let server = SimEnsemble::start(seed, 1, accepting(64 << 10));
+        let server = SimEnsemble::start(seed, 1, with_request_len_max(64 << 10));
         let mut session = with_extensions(server.session(0));
         let list = Writer::new().raw(&request::read("/a", NO_WATCH)).byte(ONLY_PERSISTENT);
         let lists = multi(vec![(FILTERED_LIST, list.done()); 200]);

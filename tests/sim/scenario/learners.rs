@@ -7,7 +7,7 @@ use sim::faults::Fault;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
 
-const NODES: usize = 60;
+const ZNODES: usize = 60;
 /// Together, the values exceed the socket buffers and the leader's window.
 static VALUE: [u8; 50_000] = [7; 50_000];
 /// The server after the three voters.
@@ -31,7 +31,7 @@ fn start(seed: Seed) -> (SimEnsemble, NodeId) {
 fn leave_behind(ensemble: &mut SimEnsemble, leader: NodeId, learner: NodeId) {
     let mut session = ensemble.session(leader);
     ensemble.kill(&[learner]);
-    for number in 0..NODES {
+    for number in 0..ZNODES {
         session
             .create(&format!("/n{number}"), &VALUE, PERSISTENT)
             .expect("it serves");
@@ -60,10 +60,10 @@ fn has_new_history(ensemble: &SimEnsemble, node: NodeId) -> bool {
     parts.any(|part| part == "history-1")
 }
 
-fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
+fn assert_has_all_znodes(ensemble: &SimEnsemble, node: NodeId) {
     ensemble.wait_until_serving(&[node]);
     ensemble.tree(node, |tree| {
-        for number in 0..NODES {
+        for number in 0..ZNODES {
             assert!(tree.get(&format!("/n{number}")).is_some());
         }
     });
@@ -86,18 +86,18 @@ fn a_learner_that_does_not_read_does_not_block_the_leader() {
 
         let pause = ensemble.pause(OBSERVER);
         let mut session = ensemble.session(leader);
-        let began = ensemble.now();
+        let started_at = ensemble.now();
         let value = &VALUE[..10_000];
         for _ in 0..50 {
             session
                 .set("/n0", value, ANY_VERSION)
                 .expect("the leader accepts writes");
         }
-        assert!(ensemble.now() - began < SECOND, "the writes have waited");
+        assert!(ensemble.now() - started_at < SECOND, "the writes have waited");
         assert_eq!(ensemble.status(), before);
 
         ensemble.lift(pause);
-        assert_has_all_nodes(&ensemble, OBSERVER);
+        assert_has_all_znodes(&ensemble, OBSERVER);
     });
 }
 
@@ -110,7 +110,7 @@ fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
         begin_transfer(&mut ensemble, OBSERVER, SEGMENT_KIB);
 
         ensemble.pause(leader);
-        assert_has_all_nodes(&ensemble, OBSERVER);
+        assert_has_all_znodes(&ensemble, OBSERVER);
     });
 }
 
@@ -127,7 +127,7 @@ fn a_follower_whose_leader_dies_during_a_snapshot_serves_again_within_two_second
         ensemble.kill(&[leader]);
         let took = ensemble.wait_until_serving(&[follower]);
         assert!(took < 2 * SECOND, "it took {took} us");
-        assert_has_all_nodes(&ensemble, follower);
+        assert_has_all_znodes(&ensemble, follower);
     });
 }
 
@@ -144,7 +144,7 @@ fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
         });
 
         for writes in 1.. {
-            assert!(writes <= 2 * NODES, "no snapshot has become due");
+            assert!(writes <= 2 * ZNODES, "no snapshot has become due");
             session.set("/n0", &VALUE, ANY_VERSION).expect("it serves");
             if is_writing_snapshot(&ensemble, leader) {
                 break;
@@ -155,7 +155,7 @@ fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
         let last_zxid = ensemble.tree(leader, |tree| tree.last_zxid().to_u64());
 
         ensemble.spawn(&[OBSERVER]);
-        assert_has_all_nodes(&ensemble, OBSERVER);
+        assert_has_all_znodes(&ensemble, OBSERVER);
         ensemble.lift(slow_disk);
         ensemble.run_for(2 * SECOND);
 

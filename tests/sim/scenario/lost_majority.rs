@@ -11,7 +11,7 @@ use super::{SEEDS, Seed, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{Micros, SECOND};
 
-const MARKER: &str = "/data0/initialize";
+const INITIALIZE_FILE: &str = "/data0/initialize";
 
 /// Returns three stopped members. The first has `/kept`, and the others have no data.
 fn with_two_wiped(seed: Seed) -> SimEnsemble {
@@ -27,7 +27,7 @@ fn with_two_wiped(seed: Seed) -> SimEnsemble {
 fn create_initialize_file(ensemble: &SimEnsemble, node: NodeId) {
     ensemble.disk(node, |disk| {
         block_on(disk.create_dir(Path::new("/data0"))).expect("the disk works");
-        block_on(disk.write_text(Path::new(MARKER), "")).expect("the disk works");
+        block_on(disk.write_text(Path::new(INITIALIZE_FILE), "")).expect("the disk works");
     });
 }
 
@@ -57,7 +57,7 @@ fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
         for node in 0..3 {
             assert!(ensemble.session(node).exists("/kept", NO_WATCH).is_ok());
         }
-        let has_marker = ensemble.disk(2, |disk| disk.exists(Path::new(MARKER)));
+        let has_marker = ensemble.disk(2, |disk| disk.exists(Path::new(INITIALIZE_FILE)));
         assert!(!has_marker, "the file must be used only once");
     });
 }
@@ -68,8 +68,8 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
         let mut ensemble = with_two_wiped(seed);
         ensemble.restart(&[1, 2]);
         ensemble.spawn(&[0]);
-        let why = ensemble.wait_for_exit(0);
-        assert!(why.contains("Joining it would discard the data"), "{why}");
+        let cause = ensemble.wait_for_exit(0);
+        assert!(cause.contains("Joining it would discard the data"), "{cause}");
         assert!(ensemble.find_in_log(0, "/kept").is_some());
     });
 }
@@ -119,12 +119,16 @@ fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost
         ensemble.create(0, "/kept", b"");
         ensemble.run_for(SECOND);
 
+        // The other two members advance by three epochs without member 0.
         for _ in 0..3 {
             ensemble.kill(&[0, 1, 2]);
             ensemble.restart(&[1, 2]);
         }
-        let mut lost = ensemble.session(1);
-        let seen = lost.set("/kept", b"lost", ANY_VERSION).expect("it serves").mzxid;
+        let mut lost_session = ensemble.session(1);
+        let lost_zxid = lost_session
+            .set("/kept", b"lost", ANY_VERSION)
+            .expect("it serves")
+            .mzxid;
 
         ensemble.allow_data_loss();
         ensemble.wipe(&[1, 2]);
@@ -135,14 +139,14 @@ fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost
         ensemble.spawn(&[1, 2]);
 
         for node in 0..3 {
-            let resumed = ensemble.session_with(node, &lost.resume_handshake());
+            let resumed = ensemble.session_with(node, &lost_session.resume_handshake());
             assert_eq!(resumed.granted.timeout_ms, 0, "it has expired");
         }
-        let next = ensemble
+        let new_zxid = ensemble
             .session(0)
             .set("/kept", b"new", ANY_VERSION)
             .expect("it serves")
             .mzxid;
-        assert!(next > seen, "{next:#x} after {seen:#x}");
+        assert!(new_zxid > lost_zxid, "{new_zxid:#x} after {lost_zxid:#x}");
     });
 }

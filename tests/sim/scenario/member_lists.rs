@@ -17,7 +17,7 @@ const ALLOWS_RECONFIG: &str = "reconfigEnabled=true";
 const SKIPS_ACL: &str = "skipACL=yes";
 const DYNAMIC: [&str; 2] = [ALLOWS_RECONFIG, SKIPS_ACL];
 const ALL: [NodeId; 5] = [0, 1, 2, 3, 4];
-const STORED_LIST: &str = "committed-members";
+const STORED_LIST_FILE: &str = "committed-members";
 
 /// Encodes a reconfig that adds or replaces the members with these lines.
 fn add_members(lines: &[String]) -> Vec<u8> {
@@ -54,7 +54,7 @@ fn role_changes(ensemble: &SimEnsemble) -> usize {
 }
 
 /// Starts three members, and adds two more. Each of those lists the first three and itself.
-fn grown(seed: Seed) -> SimEnsemble {
+fn start_grown_to_five(seed: Seed) -> SimEnsemble {
     let settings = Settings {
         joiners: 2,
         ..Settings::with(&DYNAMIC)
@@ -81,7 +81,7 @@ fn assert_no_leader(ensemble: &mut SimEnsemble, members: &[NodeId]) {
     assert_eq!(role_changes(ensemble), before, "a minority has served");
 }
 
-/// The leader used to accept both, and to compute the second list without the first change.
+/// The leader used to accept both changes, and to compute the second list without the first change.
 #[test]
 fn of_two_changes_that_arrive_together_the_second_is_refused() {
     const RECONFIG_IN_PROGRESS: i32 = -14;
@@ -109,7 +109,7 @@ fn of_two_changes_that_arrive_together_the_second_is_refused() {
 #[test]
 fn a_minority_with_stale_files_elects_no_leader() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = grown(seed);
+        let mut ensemble = start_grown_to_five(seed);
         let [leader, follower, third] = ensemble.roles();
         let minority = [leader, follower];
         let majority = [third, 3, 4];
@@ -146,7 +146,7 @@ fn a_minority_with_stale_files_elects_no_leader() {
 #[test]
 fn a_majority_with_stale_files_serves_within_five_seconds() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = grown(seed);
+        let mut ensemble = start_grown_to_five(seed);
 
         ensemble.kill(&ALL);
         ensemble.spawn(&[2, 3, 4]);
@@ -221,7 +221,7 @@ fn a_member_with_an_edited_list_adopts_none_that_is_older_than_the_one_it_replac
 #[test]
 fn a_list_that_a_later_epoch_follows_is_committed() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = grown(seed);
+        let mut ensemble = start_grown_to_five(seed);
         ensemble.kill(&ALL);
         ensemble.restart(&[2, 3, 4]);
         ensemble.session(2).close();
@@ -229,7 +229,7 @@ fn a_list_that_a_later_epoch_follows_is_committed() {
         ensemble.kill(&ALL);
 
         for node in [2, 3, 4] {
-            let stored = ensemble.files(node, STORED_LIST);
+            let stored = ensemble.files(node, STORED_LIST_FILE);
             ensemble.disk(node, |disk| disk.remove_unrecorded(&stored[0]));
         }
         ensemble.restart(&[2, 3, 4]);
@@ -239,7 +239,7 @@ fn a_list_that_a_later_epoch_follows_is_committed() {
 #[test]
 fn a_damaged_member_keeps_the_list_through_healing() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = grown(seed);
+        let mut ensemble = start_grown_to_five(seed);
         ensemble.kill(&ALL);
 
         ensemble.damage(0, |disk| assert!(!Damage::DeletedLog.apply(disk).is_empty()));
@@ -298,7 +298,7 @@ fn a_joiner_that_is_ahead_of_the_only_voter_does_not_prevent_an_election() {
     });
 }
 
-/// They may have committed the write, for all that the old voter knows.
+/// The old voter cannot rule out that the joiners have committed the write.
 #[test]
 fn joiners_that_are_ahead_and_form_a_quorum_are_not_truncated() {
     for_seeds(2, |seed| {

@@ -3,7 +3,7 @@
 use support::client::{Handshake, Received};
 use support::wire::code;
 
-use super::ensemble::{Settings, SimEnsemble};
+use super::ensemble::{SHORT_TIMEOUT_MS, Settings, SimEnsemble};
 use super::request::{ANY_VERSION, EPHEMERAL, NO_WATCH, WATCH};
 use super::{SEEDS, for_seeds};
 use sim::schedule::SECOND;
@@ -12,25 +12,27 @@ use sim::schedule::SECOND;
 fn an_isolated_member_serves_read_only_clients_until_it_has_a_leader() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["readonlymode.enabled=true"]));
-        let [_, alone, _] = ensemble.roles();
-        ensemble.create(alone, "/a", b"here");
+        let [_, isolated, _] = ensemble.roles();
+        ensemble.create(isolated, "/a", b"here");
 
-        let cut = ensemble.isolate(alone);
+        let cut = ensemble.isolate(isolated);
         ensemble.run_for(4 * SECOND);
-        assert_eq!(ensemble.ask(alone, "isro"), "ro");
-        let refusal = ensemble.handshake(alone, &Handshake::default()).err();
+        assert_eq!(ensemble.four_letter(isolated, "isro"), "ro");
+        let refusal = ensemble.handshake(isolated, &Handshake::default()).err();
         assert_eq!(refusal, Some(Received::Closed));
 
         let read_only = Handshake {
             read_only: Some(true),
             ..Handshake::default()
         };
-        let first = ensemble.handshake(alone, &read_only).expect("it accepts such clients");
+        let first = ensemble
+            .handshake(isolated, &read_only)
+            .expect("it accepts such clients");
         let resume = Handshake {
             read_only: Some(true),
             ..first.resume_handshake()
         };
-        let mut session = ensemble.handshake(alone, &resume).expect("it knows the session");
+        let mut session = ensemble.handshake(isolated, &resume).expect("it knows the session");
         assert_eq!(session.id(), first.id());
         assert_eq!(session.granted.read_only, Some(1));
 
@@ -38,14 +40,14 @@ fn an_isolated_member_serves_read_only_clients_until_it_has_a_leader() {
         assert_eq!(data, Some(b"here".to_vec()));
         assert_eq!(session.set("/a", b"", ANY_VERSION), Err(code::NOT_READ_ONLY));
         ensemble
-            .handshake(alone, &read_only)
+            .handshake(isolated, &read_only)
             .expect("it accepts such clients")
             .close();
 
         ensemble.lift(cut);
         assert!(session.connection().closes());
         ensemble.wait_for_agreement();
-        assert!(ensemble.session(alone).set("/a", b"", ANY_VERSION).is_ok());
+        assert!(ensemble.session(isolated).set("/a", b"", ANY_VERSION).is_ok());
     });
 }
 
@@ -57,7 +59,8 @@ fn a_local_session_stays_on_its_member_until_it_creates_an_ephemeral() {
         for (here, elsewhere) in [(0, 1), (1, 2), (2, 0)] {
             let mut session = ensemble.session(here);
             session.set("/", b"", ANY_VERSION).expect("a local session may write");
-            assert_eq!(ensemble.session_with(elsewhere, &session.resume_handshake()).id(), 0);
+            let granted_id = ensemble.session_with(elsewhere, &session.resume_handshake()).id();
+            assert_eq!(granted_id, 0, "another member reports the session as expired");
 
             session
                 .create("/ephemeral", b"", EPHEMERAL)
@@ -75,7 +78,7 @@ fn a_local_session_expires_and_cannot_own_an_ephemeral_without_upgrades() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["localSessionsEnabled=true"]));
         let [_, follower, _] = ensemble.roles();
-        let mut session = ensemble.session_with_timeout(follower, 4000);
+        let mut session = ensemble.session_with_timeout(follower, SHORT_TIMEOUT_MS);
 
         let created = session.create("/ephemeral", b"", EPHEMERAL);
         assert_eq!(created, Err(code::EPHEMERAL_ON_LOCAL_SESSION));
@@ -84,6 +87,10 @@ fn a_local_session_expires_and_cannot_own_an_ephemeral_without_upgrades() {
         assert!(session.connection().closes());
         let silence = ensemble.now() - last_heard;
         assert!((3 * SECOND..7 * SECOND).contains(&silence));
-        assert_eq!(ensemble.session_with(follower, &session.resume_handshake()).id(), 0);
+        assert_eq!(
+            ensemble.session_with(follower, &session.resume_handshake()).id(),
+            0,
+            "the session has expired"
+        );
     });
 }

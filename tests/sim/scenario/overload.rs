@@ -2,7 +2,7 @@
 
 use support::wire::{Writer, code, frame, multi, opcode};
 
-use super::ensemble::{Session, Settings, SimEnsemble};
+use super::ensemble::{SHORT_TIMEOUT_MS, Session, Settings, SimEnsemble};
 use super::request::{self, EPHEMERAL, PERSISTENT};
 use super::{Seed, for_seeds};
 use sim::ensemble::monitor::TURN_UNITS_MAX;
@@ -10,7 +10,7 @@ use sim::model::acl;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
 
-/// The value of `zk_max_turn_work` that shows that a test has caused much work at all.
+/// The least `zk_max_turn_work` that proves that a test has caused enough work.
 const LARGE_TURN_UNITS_MIN: i64 = 1024;
 
 fn start(seed: Seed, layout: Option<&'static str>) -> (SimEnsemble, NodeId) {
@@ -66,6 +66,7 @@ fn create_private(session: &mut Session, paths: &[String]) {
 /// Encodes a setWatches2 that watches this many missing znodes.
 fn watch_missing(count: usize) -> Vec<u8> {
     let exist_watches: Vec<String> = (0..count).map(|number| format!("/w{number}")).collect();
+    // The lists are those of data, exist, child, persistent and recursive watches.
     request::set_watches(&[&[], &exist_watches, &[], &[], &[]])
 }
 
@@ -86,7 +87,7 @@ fn sessions_that_expire_together_are_closed_in_slices() {
         let before = ensemble.status();
 
         for _ in 0..SESSIONS {
-            let mut session = ensemble.session_with_timeout(leader, 4000);
+            let mut session = ensemble.session_with_timeout(leader, SHORT_TIMEOUT_MS);
             create_ephemerals(&mut session, EPHEMERALS);
         }
         let ephemerals = ensemble.metric(leader, "zk_ephemerals_count");
@@ -136,16 +137,16 @@ fn clients_that_restore_their_watches_together_take_turns_with_the_heartbeats() 
 /// and the client's pings wait behind it.
 #[test]
 fn a_session_stays_alive_while_a_large_request_arrives_but_not_while_it_trickles() {
-    const PART: usize = 16 << 10;
+    const PART_LEN: usize = 16 << 10;
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, None);
-        let mut steady = ensemble.session_with_timeout(leader, 4000);
-        let mut trickling = ensemble.session_with_timeout(leader, 4000);
+        let mut steady = ensemble.session_with_timeout(leader, SHORT_TIMEOUT_MS);
+        let mut trickling = ensemble.session_with_timeout(leader, SHORT_TIMEOUT_MS);
         let xid = 1;
-        let body = request::set_data("/", Some(&[0; 3 * PART]));
+        let body = request::set_data("/", Some(&[0; 3 * PART_LEN]));
         let large = frame(&Writer::new().int(xid).int(opcode::SET_DATA).raw(&body).done());
 
-        for (part, few_bytes) in large.chunks(PART).zip(large.chunks(8)) {
+        for (part, few_bytes) in large.chunks(PART_LEN).zip(large.chunks(8)) {
             let are_both_alive = ensemble.metric(leader, "zk_global_sessions") == 2;
             if are_both_alive {
                 trickling.connection().send(few_bytes);
@@ -160,43 +161,43 @@ fn a_session_stays_alive_while_a_large_request_arrives_but_not_while_it_trickles
     });
 }
 
-/// These commands collected and formatted all their data in one turn.
+/// Regression: the four-letter commands collected and formatted all their data in one turn.
 #[test]
 fn monitoring_lists_many_ephemerals_and_watches_in_slices() {
     const CLIENTS: usize = 25;
-    const EACH: usize = 300;
-    const TOTAL: usize = CLIENTS * EACH;
+    const PER_CLIENT: usize = 300;
+    const TOTAL: usize = CLIENTS * PER_CLIENT;
     for layout in ["single", "replica=0/link=1/log=2/serve=3-5"] {
         for_seeds(1, |seed| {
             let (ensemble, leader) = start(seed, Some(layout));
             let mut sessions: Vec<Session> = (0..CLIENTS).map(|_| ensemble.session(leader)).collect();
-            let set_watches = watch_missing(EACH);
+            let set_watches = watch_missing(PER_CLIENT);
             for session in &mut sessions {
-                create_ephemerals(session, EACH);
+                create_ephemerals(session, PER_CLIENT);
                 session
                     .call(opcode::SET_WATCHES2, &set_watches)
                     .expect("the paths are valid");
             }
             ensemble.run_for(SECOND);
 
-            let by_session = ensemble.ask(leader, "wchc");
+            let by_session = ensemble.four_letter(leader, "wchc");
             assert_eq!(by_session.matches("0x").count(), CLIENTS);
             assert_eq!(by_session.matches("\t/w").count(), TOTAL);
 
-            let by_path = ensemble.ask(leader, "wchp");
-            assert_eq!(by_path.matches("/w").count(), EACH);
+            let by_path = ensemble.four_letter(leader, "wchp");
+            assert_eq!(by_path.matches("/w").count(), PER_CLIENT);
             assert_eq!(by_path.matches("\t0x").count(), TOTAL);
 
-            let leader_dump = ensemble.ask(leader, "dump");
+            let leader_dump = ensemble.four_letter(leader, "dump");
             assert_eq!(leader_dump.matches("\t0x").count(), CLIENTS);
             assert_eq!(leader_dump.matches("\t/").count(), TOTAL);
 
-            let follower_dump = ensemble.ask((leader + 1) % 3, "dump");
+            let follower_dump = ensemble.four_letter((leader + 1) % 3, "dump");
             assert_eq!(follower_dump.matches("ms\n").count(), CLIENTS);
             assert_eq!(follower_dump.matches("\t/").count(), TOTAL);
 
-            let totals = format!("{CLIENTS} connections watching {EACH} paths\nTotal watches:{TOTAL}\n");
-            assert_eq!(ensemble.ask(leader, "wchs"), totals);
+            let totals = format!("{CLIENTS} connections watching {PER_CLIENT} paths\nTotal watches:{TOTAL}\n");
+            assert_eq!(ensemble.four_letter(leader, "wchs"), totals);
             assert_short_turns(&ensemble, leader, TURN_UNITS_MAX as i64);
         });
     }
@@ -214,10 +215,10 @@ fn a_list_that_lacks_a_stalled_threads_data_is_marked_as_incomplete() {
         let _session = server.session(0);
 
         let stall = server.stall(0, "replica");
-        assert!(server.ask(0, "cons").contains("This output is incomplete"));
+        assert!(server.four_letter(0, "cons").contains("This output is incomplete"));
 
         server.lift(stall);
-        let output = server.ask(0, "cons");
+        let output = server.four_letter(0, "cons");
         assert!(output.contains("sid=0x"), "{output}");
         assert!(output.ends_with(")\n\n"), "{output}");
     });
@@ -250,10 +251,10 @@ fn clients_that_pipeline_beyond_the_limit_advance_together() {
             .map(|session| receive_zxids(session, WRITES))
             .collect();
 
-        let first_end = zxids_by_client.iter().map(|zxids| zxids[WRITES - 1]).min().unwrap();
+        let first_finish_zxid = zxids_by_client.iter().map(|zxids| zxids[WRITES - 1]).min().unwrap();
         let round_writes_max = TURN_WRITES_MAX * CLIENTS as i64;
         for zxids in &zxids_by_client {
-            let done = zxids.partition_point(|zxid| *zxid <= first_end);
+            let done = zxids.partition_point(|zxid| *zxid <= first_finish_zxid);
             assert!(done >= WRITES / 4, "only {done} writes when the first client was done");
 
             let longest_wait = zxids.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
@@ -272,10 +273,15 @@ fn withheld_events_are_sent_in_slices_when_the_client_authenticates() {
     const ZNODES: usize = 400;
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, None);
-        let log_in = Writer::new().int(0).string("digest").string("owner:secret").done();
+        let auth_type = 0;
+        let auth_packet = Writer::new()
+            .int(auth_type)
+            .string("digest")
+            .string("owner:secret")
+            .done();
         let mut owner = ensemble.session(leader);
         let mut session = ensemble.session(leader);
-        owner.call(opcode::AUTH, &log_in).expect("any digest is accepted");
+        owner.call(opcode::AUTH, &auth_packet).expect("any digest is accepted");
 
         for batch in 0..BATCHES {
             let paths: Vec<String> = (0..ZNODES).map(|number| format!("/{batch}-{number}")).collect();
@@ -291,7 +297,7 @@ fn withheld_events_are_sent_in_slices_when_the_client_authenticates() {
 
         let set = request::set_data("/", None);
         session.send(opcode::SET_DATA, &set);
-        session.send(opcode::AUTH, &log_in);
+        session.send(opcode::AUTH, &auth_packet);
         session.send(opcode::SET_DATA, &set);
 
         for events_before_reply in [0, 0, 3 * BATCHES * ZNODES] {

@@ -3,13 +3,14 @@
 use super::ensemble::{Settings, SimEnsemble};
 use super::request::PERSISTENT;
 use super::{SEEDS, Seed, for_seeds};
+use sim::check::members::set_of;
 use sim::faults::Fault;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
 
 /// The tie-breaker. It has the highest id, so it wins every tie.
 const FAR: NodeId = 2;
-const HANDOVERS: &str = "zk_priority_handover_count";
+const HANDOVER_METRIC: &str = "zk_priority_handover_count";
 
 /// Starts two near members, and one with priority 0 at a round trip of 40 ms. The first leader is a near one.
 fn with_tie_breaker(seed: Seed) -> SimEnsemble {
@@ -83,7 +84,7 @@ fn a_near_member_leads_within_15_s_of_a_kill_and_clients_stay_connected() {
                 .create(path, b"", PERSISTENT)
                 .expect("the connection stays open");
         }
-        assert_eq!(ensemble.metric(FAR, HANDOVERS), 1);
+        assert_eq!(ensemble.metric(FAR, HANDOVER_METRIC), 1);
         assert_eq!(ensemble.metric(FAR, "zk_leader_priority"), 0);
         assert_eq!(ensemble.metric(near, "zk_member_3_leader_priority"), 0);
     });
@@ -102,7 +103,7 @@ fn a_handover_to_one_member_does_not_delay_that_to_another() {
             assert!(took < 15 * SECOND, "{took} µs");
             ensemble.restart(&[leader]);
         }
-        assert_eq!(ensemble.metric(FAR, HANDOVERS), 2);
+        assert_eq!(ensemble.metric(FAR, HANDOVER_METRIC), 2);
     });
 }
 
@@ -123,13 +124,13 @@ fn a_preferred_member_that_is_killed_every_20_s_causes_few_handovers() {
 
         ensemble.wait_for("preferred leader", |servers| servers[0].leads);
         ensemble.run_for(SECOND);
-        let handovers = ensemble.metric(1, HANDOVERS) + ensemble.metric(2, HANDOVERS);
+        let handovers = ensemble.metric(1, HANDOVER_METRIC) + ensemble.metric(2, HANDOVER_METRIC);
         assert!((2..=8).contains(&handovers), "{handovers} handovers");
     });
 }
 
 /// Starts an ensemble whose preferred member 2 is a follower. It must remain one while `faults` last, and then lead.
-fn waits_for_the_end_of(faults: &[Fault]) {
+fn assert_no_handover_during(faults: &[Fault]) {
     for_seeds(2, |seed| {
         let settings = Settings {
             priorities: &[1, 1, 2],
@@ -153,14 +154,14 @@ fn waits_for_the_end_of(faults: &[Fault]) {
 
 #[test]
 fn a_preferred_member_with_a_stale_address_gets_no_handover() {
-    waits_for_the_end_of(&[0, 1].map(|node| Fault::StaleDns { node, target: 2 }));
+    assert_no_handover_during(&[0, 1].map(|node| Fault::StaleDns { node, target: 2 }));
 }
 
 /// Regression: the other follower was out of service for as long as the preferred member led.
 #[test]
 fn a_preferred_member_that_another_follower_cannot_reach_gets_no_handover() {
-    waits_for_the_end_of(&[Fault::Partition {
-        one: 1 << 0,
-        other: 1 << 2,
+    assert_no_handover_during(&[Fault::Partition {
+        one: set_of([0]),
+        other: set_of([2]),
     }]);
 }

@@ -9,8 +9,9 @@ use sim::schedule::SECOND;
 
 const ALLOWS_TTL: &str = "extendedTypesEnabled=true";
 const SWEEPS_EVERY_SECOND: &str = "-Dznode.container.checkIntervalMs=1000";
-/// The flags of a create.
+/// The create flag of a container.
 const CONTAINER: i32 = 4;
+/// The create flag of a TTL znode.
 const WITH_TTL: i32 = 5;
 
 fn create_ttl(session: &mut Session, path: &str, ttl_ms: i64) {
@@ -28,7 +29,7 @@ fn create_container(session: &mut Session, path: &str) {
         .expect("containers are always allowed");
 }
 
-fn top_level(session: &mut Session) -> String {
+fn root_children(session: &mut Session) -> String {
     session.children("/", NO_WATCH).expect("the root exists").join(" ")
 }
 
@@ -41,8 +42,8 @@ fn the_next_leader_deletes_emptied_containers_and_expired_ttl_nodes() {
         for path in ["/full", "/never-used", "/used"] {
             create_container(&mut session, path);
         }
-        for (path, ttl) in [("/long", 1_000_000), ("/parent", 3000), ("/short", 3000)] {
-            create_ttl(&mut session, path, ttl);
+        for (path, ttl_ms) in [("/long", 1_000_000), ("/parent", 3000), ("/short", 3000)] {
+            create_ttl(&mut session, path, ttl_ms);
         }
         for path in ["/full/child", "/parent/child", "/used/child"] {
             session.create(path, b"", PERSISTENT).expect("they may have children");
@@ -51,7 +52,7 @@ fn the_next_leader_deletes_emptied_containers_and_expired_ttl_nodes() {
         ensemble.kill(&[leader]);
         session.delete("/used/child", ANY_VERSION).expect("it exists");
         ensemble.run_for(8 * SECOND);
-        assert_eq!(top_level(&mut session), "full long never-used parent zookeeper");
+        assert_eq!(root_children(&mut session), "full long never-used parent zookeeper");
     });
 }
 
@@ -65,14 +66,14 @@ fn set_data_renews_a_ttl() {
         }
 
         ensemble.run_for(4 * SECOND);
-        assert_eq!(top_level(&mut session), "kept left zookeeper");
+        assert_eq!(root_children(&mut session), "kept left zookeeper");
 
         session.set("/kept", b"", ANY_VERSION).expect("it exists");
         ensemble.run_for(4 * SECOND);
-        assert_eq!(top_level(&mut session), "kept zookeeper");
+        assert_eq!(root_children(&mut session), "kept zookeeper");
 
         ensemble.run_for(4 * SECOND);
-        assert_eq!(top_level(&mut session), "zookeeper");
+        assert_eq!(root_children(&mut session), "zookeeper");
     });
 }
 
@@ -85,10 +86,10 @@ fn never_used_containers_are_deleted_if_configured() {
         create_container(&mut session, "/never-used");
 
         ensemble.run_for(4 * SECOND);
-        assert_eq!(top_level(&mut session), "never-used zookeeper");
+        assert_eq!(root_children(&mut session), "never-used zookeeper");
 
         ensemble.run_for(4 * SECOND);
-        assert_eq!(top_level(&mut session), "zookeeper");
+        assert_eq!(root_children(&mut session), "zookeeper");
     });
 }
 
@@ -114,7 +115,7 @@ fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
             }
 
             // With a stalled log, the writes are still uncommitted when the znodes are due.
-            let stall = stalls_log.then(|| server.stall(0, "log"));
+            let stall = if stalls_log { Some(server.stall(0, "log")) } else { None };
             session.send(opcode::SET_DATA, &request::set_data("/renewed", None));
             session.send(opcode::DELETE, &request::any_version("/replaced"));
             session.send(opcode::CREATE, &request::create("/replaced", None, PERSISTENT));
@@ -127,7 +128,7 @@ fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
                 assert_eq!(session.receive_reply().expect("it serves").err, code::OK);
             }
             server.run_for(SECOND / 10);
-            assert_eq!(top_level(&mut session), "renewed replaced zookeeper");
+            assert_eq!(root_children(&mut session), "renewed replaced zookeeper");
         });
     }
 }

@@ -12,21 +12,21 @@ use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};
 
 const SEEDS: u64 = 3;
-/// These fill one segment and part of the next.
-const NODES: usize = 30;
+/// This many znodes fill one segment and part of the next.
+const ZNODES: usize = 30;
 static VALUE: [u8; 3000] = [7; 3000];
 /// A znode in the closed segment, and one in the open segment.
-const IN_CLOSED: &str = "/node05";
-const IN_OPEN: &str = "/node28";
+const IN_CLOSED_SEGMENT: &str = "/node05";
+const IN_OPEN_SEGMENT: &str = "/node28";
 /// Purging is off, so that a restart meets the damaged files.
 const NO_PURGING: &str = "autopurge.purgeInterval=0";
-const EAGER: [&str; 2] = [NO_PURGING, "ringkeeper.scrub.pauseMs=100"];
+const FREQUENT_SCRUBBING: [&str; 2] = [NO_PURGING, "ringkeeper.scrub.pauseMs=100"];
 /// Enough time to find damage, and to write the snapshot that replaces it.
 const HEALING_TIME: Micros = 3 * SECOND;
 const DAMAGED_FILES: &str = "zk_scrub_damaged_files_count";
 
 fn fill(session: &mut Session) {
-    for number in 0..NODES {
+    for number in 0..ZNODES {
         let path = format!("/node{number:02}");
         session.create(&path, &VALUE, PERSISTENT).expect("it serves");
     }
@@ -49,9 +49,9 @@ fn damage_creation(ensemble: &SimEnsemble, node: NodeId, znode: &str) {
     ensemble.damage(node, |disk| overwrite(disk, &segment, offset));
 }
 
-fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
+fn assert_has_all_znodes(ensemble: &SimEnsemble, node: NodeId) {
     let mut session = ensemble.session(node);
-    for number in 0..NODES {
+    for number in 0..ZNODES {
         let path = format!("/node{number:02}");
         let (data, _) = session.get(&path, NO_WATCH).expect("the znode was acknowledged");
         let is_intact = data.is_some_and(|data| data == VALUE);
@@ -62,7 +62,7 @@ fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
 fn assert_survives_kill(server: &mut SimEnsemble) {
     server.kill(&[0]);
     server.restart(&[0]);
-    assert_has_all_nodes(server, 0);
+    assert_has_all_znodes(server, 0);
 }
 
 /// What happens to a log segment.
@@ -80,11 +80,11 @@ impl SegmentDamage {
 
     /// Damages the segment of a standalone server that has the creation of `znode`.
     fn apply(self, server: &SimEnsemble, znode: &str) {
-        const IN_HEADER: usize = 20;
+        const OFFSET_IN_HEADER: usize = 20;
         let (segment, in_record) = server.find_in_log(0, znode).expect("the znode is in the log");
         server.damage(0, |disk| match self {
             SegmentDamage::Record => overwrite(disk, &segment, in_record),
-            SegmentDamage::Header => overwrite(disk, &segment, IN_HEADER),
+            SegmentDamage::Header => overwrite(disk, &segment, OFFSET_IN_HEADER),
             SegmentDamage::Removed => disk.remove_unrecorded(&segment),
             SegmentDamage::Emptied => disk.corrupt(&segment, Vec::clear),
         });
@@ -93,10 +93,10 @@ impl SegmentDamage {
 
 #[test]
 fn a_standalone_server_restarts_with_all_data_after_a_segment_was_damaged() {
-    for znode in [IN_CLOSED, IN_OPEN] {
+    for znode in [IN_CLOSED_SEGMENT, IN_OPEN_SEGMENT] {
         for damage in SegmentDamage::ALL {
             for_seeds(SEEDS, |seed| {
-                let (mut server, mut session) = start_filled(seed, &EAGER);
+                let (mut server, mut session) = start_filled(seed, &FREQUENT_SCRUBBING);
 
                 damage.apply(&server, znode);
                 server.run_for(HEALING_TIME);
@@ -114,13 +114,14 @@ fn a_standalone_server_restarts_with_all_data_after_a_segment_was_damaged() {
 fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one() {
     for_seeds(SEEDS, |seed| {
         // With the log damaged, every restart depends on the snapshot. The session is closed, so that it cannot expire.
-        let (mut server, session) = start_filled(seed.with_log(), &EAGER);
+        let (mut server, session) = start_filled(seed.with_log(), &FREQUENT_SCRUBBING);
         session.close();
-        damage_creation(&server, 0, IN_CLOSED);
+        damage_creation(&server, 0, IN_CLOSED_SEGMENT);
         server.run_for(HEALING_TIME);
 
         let snapshots = server.files(0, "snapshot.");
-        server.damage(0, |disk| overwrite(disk, &snapshots[0], 30_000));
+        let offset_in_chunk = 30_000;
+        server.damage(0, |disk| overwrite(disk, &snapshots[0], offset_in_chunk));
         server.run_for(HEALING_TIME);
         assert_eq!(server.metric(0, DAMAGED_FILES), 2);
         assert_eq!(server.files(0, "snapshot."), snapshots);
@@ -156,8 +157,8 @@ fn a_purge_never_leaves_only_damaged_snapshots() {
             }
         });
 
-        server.set("snapCount=100000");
-        server.set("autopurge.purgeInterval=1");
+        server.add_config_line("snapCount=100000");
+        server.add_config_line("autopurge.purgeInterval=1");
         server.restart(&[0]);
         server.run_for(HEALING_TIME);
         server.assert_logged(0, "nothing is purged until the next snapshot");
@@ -168,19 +169,19 @@ fn a_purge_never_leaves_only_damaged_snapshots() {
 #[test]
 fn a_member_heals_without_a_leader_and_then_leads_a_follower_past_the_damage() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&EAGER));
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&FREQUENT_SCRUBBING));
         let [leader, damaged, lagging] = ensemble.roles();
         ensemble.kill(&[lagging]);
         fill(&mut ensemble.session(leader));
         ensemble.run_for(10 * MILLI);
         ensemble.kill(&[leader]);
 
-        damage_creation(&ensemble, damaged, IN_CLOSED);
+        damage_creation(&ensemble, damaged, IN_CLOSED_SEGMENT);
         ensemble.run_for(HEALING_TIME);
         ensemble.kill(&[damaged]);
 
         ensemble.restart(&[damaged, lagging]);
-        assert_has_all_nodes(&ensemble, lagging);
+        assert_has_all_znodes(&ensemble, lagging);
         assert_eq!(ensemble.status()[lagging].snapshots_adopted, 1);
         ensemble.run_for(HEALING_TIME);
         let damaged_files = ensemble.metric(lagging, DAMAGED_FILES);
@@ -195,7 +196,7 @@ fn healing_waits_until_the_damaged_segment_is_committed() {
         let layout = Some("replica+link+serve=0/log=1");
         let settings = Settings {
             layout,
-            ..Settings::with(&EAGER)
+            ..Settings::with(&FREQUENT_SCRUBBING)
         };
         let mut ensemble = SimEnsemble::start(seed, 3, settings);
         let [leader, first, second] = ensemble.roles();
@@ -208,7 +209,7 @@ fn healing_waits_until_the_damaged_segment_is_committed() {
         ensemble.run_for(40 * MILLI);
         assert!(ensemble.find_in_log(leader, "/uncommitted").is_some());
 
-        damage_creation(&ensemble, leader, IN_OPEN);
+        damage_creation(&ensemble, leader, IN_OPEN_SEGMENT);
         ensemble.run_for(HEALING_TIME);
         assert_eq!(ensemble.metric(leader, DAMAGED_FILES), 1);
         assert!(ensemble.files(leader, "snapshot.").is_empty());
@@ -220,6 +221,6 @@ fn healing_waits_until_the_damaged_segment_is_committed() {
         ensemble.kill(&[0, 1, 2]);
         // A member that found damage at its start could not form a quorum with only one other.
         ensemble.restart(&[leader, first]);
-        assert_has_all_nodes(&ensemble, leader);
+        assert_has_all_znodes(&ensemble, leader);
     });
 }

@@ -6,7 +6,7 @@ use support::client::{Handshake, Reply};
 use support::proxied::{Proxied, Watches};
 use support::wire::{code, opcode};
 
-use super::ensemble::{Settings, SimEnsemble};
+use super::ensemble::{SHORT_TIMEOUT_MS, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, NO_WATCH};
 use super::{SEEDS, for_seeds};
 use sim::ensemble::server::STOPPED;
@@ -15,8 +15,11 @@ use sim::faults::Fault;
 use sim::model::wire::NOTIFICATION_XID;
 use sim::schedule::{MILLI, SECOND};
 
-/// Asserts that `frames` are an event and a successful reply for each of the first writes, and for at least one.
-/// Returns the number of those writes.
+/// A session timeout that outlasts the pauses in these tests.
+const LONG_TIMEOUT_MS: i32 = 30_000;
+
+/// Asserts that `frames` hold an event and a successful reply for each write in a non-empty prefix of `write_xids`.
+/// Returns the length of that prefix.
 fn assert_recovered_in_order(frames: &[Reply], write_xids: &[i32]) -> usize {
     let expected: Vec<i32> = write_xids.iter().flat_map(|xid| [NOTIFICATION_XID, *xid]).collect();
     let found: Vec<i32> = frames.iter().map(|frame| frame.xid).collect();
@@ -38,7 +41,7 @@ fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_m
             persistent: &["/count"],
             ..Watches::default()
         };
-        let mut after = session.watch(watches);
+        let mut seen_zxid = session.watch(watches);
         let set = request::set_data("/count", None);
 
         let mut recovered = 0;
@@ -48,12 +51,14 @@ fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_m
             session.until(xids[0]);
 
             let mut moved = session.moved_to(ensemble.connection(member));
-            let frames = moved.resume(after, watches, &xids).expect("the member has the history");
+            let frames = moved
+                .resume(seen_zxid, watches, &xids)
+                .expect("the member has the history");
             recovered += assert_recovered_in_order(&frames, &xids);
 
             let (late, zxid) = moved.sync();
             assert_eq!(late, [], "a write of the old connection was applied after the resume");
-            after = zxid;
+            seen_zxid = zxid;
             session = moved;
         }
 
@@ -70,14 +75,14 @@ fn a_proxy_cannot_take_a_session_back_from_its_client() {
             let ensemble = SimEnsemble::start(seed, voters, Settings::default());
             ensemble.session(0).close();
             let mut abandoned = Proxied::open_on(ensemble.connection(0));
-            let (_, old) = abandoned.sync();
+            let (_, old_zxid) = abandoned.sync();
 
             let mut current = abandoned.moved_to(ensemble.connection(0));
-            assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
+            assert!(!abandoned.is_movable_to(ensemble.connection(0), old_zxid));
 
-            let new = current.call(opcode::SET_DATA, &request::set_data("/", None)).zxid;
-            assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
-            assert!(current.is_movable_to(ensemble.connection(0), new));
+            let new_zxid = current.call(opcode::SET_DATA, &request::set_data("/", None)).zxid;
+            assert!(!abandoned.is_movable_to(ensemble.connection(0), old_zxid));
+            assert!(current.is_movable_to(ensemble.connection(0), new_zxid));
         });
     }
 }
@@ -89,9 +94,10 @@ fn a_proxy_cannot_take_a_session_back_after_the_members_have_restarted() {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&["snapCount=20"]));
         let mut writer = ensemble.session(0);
         let mut abandoned = Proxied::open_on(ensemble.connection(0));
-        let (_, old) = abandoned.sync();
+        let (_, old_zxid) = abandoned.sync();
         abandoned.moved_to(ensemble.connection(0));
 
+        // These writes cause snapshots that cover the resume.
         for _ in 0..100 {
             writer.set("/", &[0; 1000], ANY_VERSION).expect("it serves");
         }
@@ -101,7 +107,7 @@ fn a_proxy_cannot_take_a_session_back_after_the_members_have_restarted() {
         ensemble.restart(&[0, 1, 2]);
         let [_, follower, _] = ensemble.roles();
         ensemble.run_for(10 * MILLI);
-        assert!(!abandoned.is_movable_to(ensemble.connection(follower), old));
+        assert!(!abandoned.is_movable_to(ensemble.connection(follower), old_zxid));
     });
 }
 
@@ -112,10 +118,11 @@ fn a_follower_knows_the_resumes_that_a_restarted_leader_has_forgotten() {
         assert_eq!(ensemble.wait_for_agreement(), 2);
         let idle = Proxied::open_on(ensemble.connection(0));
         let mut abandoned = Proxied::open_on(ensemble.connection(0));
-        let (_, old) = abandoned.sync();
+        let (_, old_zxid) = abandoned.sync();
         abandoned.moved_to(ensemble.connection(0));
 
         let mut writer = ensemble.session(0);
+        // These writes cause snapshots that cover the resume.
         for _ in 0..100 {
             writer.set("/", &[0; 1000], ANY_VERSION).expect("it serves");
         }
@@ -127,8 +134,8 @@ fn a_follower_knows_the_resumes_that_a_restarted_leader_has_forgotten() {
         assert_eq!(ensemble.wait_for_agreement(), 1);
 
         ensemble.run_for(10 * MILLI);
-        assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
-        assert!(idle.is_movable_to(ensemble.connection(0), old));
+        assert!(!abandoned.is_movable_to(ensemble.connection(0), old_zxid));
+        assert!(idle.is_movable_to(ensemble.connection(0), old_zxid));
     });
 }
 
@@ -141,9 +148,9 @@ fn a_renegotiated_timeout_outlasts_an_election() {
         let [leader, follower, other] = ensemble.roles();
         // One of these members becomes the leader.
         let sessions = [follower, other].map(|node| {
-            let first = ensemble.session_with_timeout(node, 4000);
+            let first = ensemble.session_with_timeout(node, SHORT_TIMEOUT_MS);
             let resume = Handshake {
-                timeout_ms: 30_000,
+                timeout_ms: LONG_TIMEOUT_MS,
                 ..first.resume_handshake()
             };
             ensemble.session_with(node, &resume)
@@ -163,12 +170,12 @@ fn a_followers_report_does_not_restore_an_earlier_timeout() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [_, follower, _] = ensemble.roles();
-        let mut first = ensemble.session_with_timeout(follower, 4000);
+        let mut first = ensemble.session_with_timeout(follower, SHORT_TIMEOUT_MS);
         ensemble.run_for(SECOND);
         first.exists("/", NO_WATCH).expect("the root exists");
 
         let resume = Handshake {
-            timeout_ms: 30_000,
+            timeout_ms: LONG_TIMEOUT_MS,
             ..first.resume_handshake()
         };
         let mut second = ensemble.handshake(follower, &resume).expect("the session is open");
@@ -227,10 +234,10 @@ fn another_protocol_on_the_client_port_is_refused_at_once() {
 
         for greeting in [&http[..], &tls, &negative_length, &empty_frame] {
             let mut stream = server.stream(0, CLIENT_PORT);
-            let began = server.now();
+            let started_at = server.now();
             stream.write_all(greeting).expect("a write cannot fail");
             stream.read_to_end(&mut Vec::new()).expect("it closes");
-            assert!(server.now() - began < 2 * SECOND, "{greeting:?}");
+            assert!(server.now() - started_at < 2 * SECOND, "{greeting:?}");
         }
         assert!(session.exists("/", NO_WATCH).is_ok());
     });
@@ -291,9 +298,9 @@ fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write(
             session.receive_reply().expect("it serves");
             let mut acknowledged = 1;
 
-            let began = server.now();
+            let started_at = server.now();
             server.terminate(0);
-            let took = server.now() - began;
+            let took = server.now() - started_at;
             assert!(took < SECOND, "it took {took} us");
 
             while session.receive_reply().is_ok() {
@@ -323,11 +330,11 @@ fn a_disk_that_fails_during_a_stop_ends_it_at_once() {
             server.run_for(MILLI);
         }
 
-        let began = server.now();
+        let started_at = server.now();
         server.inject(Fault::Stop { node: 0 });
         let cause = server.wait_for_exit(0);
         assert!(cause.contains("the state of the disk is unknown"), "{cause}");
-        let took = server.now() - began;
+        let took = server.now() - started_at;
         assert!(took < SECOND, "it took {took} us");
     });
 }

@@ -14,7 +14,7 @@ use sim::stream::StreamId;
 use sim::world::{Context, World};
 
 /// How long a script waits for anything. Only a hang reaches it.
-pub const LIMIT: Micros = 60 * SECOND;
+pub const WAIT_MAX: Micros = 60 * SECOND;
 
 /// The world of a scenario. Its last node carries the script's connections.
 pub struct Run {
@@ -29,18 +29,18 @@ impl Run {
     /// If a check fails.
     pub fn until(&mut self, time: Micros, is_reached: impl Fn(&Run) -> bool) -> bool {
         let end = self.world.now() + time;
-        // The first step only collects the reports of what the script has just done.
-        let mut limit = 0;
+        // The first step runs no event, and only collects the reports of what the script has just done.
+        let mut step_until = 0;
         loop {
-            let step = self.world.step(&mut self.observer, limit);
+            let step = self.world.step(&mut self.observer, step_until);
             let has_stepped = step.unwrap_or_else(|problem| panic!("{problem}"));
             if is_reached(self) {
                 return true;
             }
-            if !has_stepped && limit == end {
+            if !has_stepped && step_until == end {
                 return false;
             }
-            limit = end;
+            step_until = end;
         }
     }
 
@@ -74,8 +74,8 @@ impl SimStream {
     pub fn connect(run: &Rc<RefCell<Run>>, node: NodeId, port: u16) -> SimStream {
         let mut borrowed = run.borrow_mut();
         let conn = borrowed.act(|_, context| context.dial(node, port, SECOND));
-        let is_decided = |end: &Endpoint| end.has_opened || end.has_ended;
-        borrowed.until(LIMIT, |run| run.endpoint(conn).is_some_and(is_decided));
+        let is_decided = |endpoint: &Endpoint| endpoint.has_opened || endpoint.has_ended;
+        borrowed.until(WAIT_MAX, |run| run.endpoint(conn).is_some_and(is_decided));
         SimStream {
             run: Rc::clone(run),
             conn,
@@ -86,10 +86,10 @@ impl SimStream {
 impl Read for SimStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let run = &mut *self.run.borrow_mut();
-        let has_input = |end: &Endpoint| end.has_ended || !end.received.is_empty();
+        let has_input = |endpoint: &Endpoint| endpoint.has_ended || !endpoint.received.is_empty();
         let is_readable = |run: &Run| run.endpoint(self.conn).is_some_and(has_input);
         if !is_readable(run) {
-            run.until(LIMIT, is_readable);
+            run.until(WAIT_MAX, is_readable);
         }
         if !is_readable(run) {
             return Err(io::ErrorKind::TimedOut.into());

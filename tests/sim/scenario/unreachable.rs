@@ -21,11 +21,11 @@ fn a_successor_with_a_stale_address_is_replaced() {
         ensemble.create(2, "/before", b"");
         let leader = ensemble.wait_for_agreement();
 
-        let began = ensemble.now();
+        let started_at = ensemble.now();
         ensemble.terminate(leader);
         ensemble.spawn(&[leader]);
         assert_ne!(ensemble.wait_for_agreement(), 2);
-        let took = ensemble.now() - began;
+        let took = ensemble.now() - started_at;
         assert!(took < INIT_LIMIT / 3, "{took} µs");
     });
 }
@@ -34,7 +34,7 @@ fn a_successor_with_a_stale_address_is_replaced() {
 /// step of the election and of the new term. The remaining members are a bare quorum, so all of them must leave.
 #[test]
 fn a_leader_that_can_send_but_not_receive_is_replaced() {
-    const DEAF: usize = 3;
+    const DEAF_WINNER: usize = 3;
     for_seeds(2, |seed| {
         for step in 0..14 {
             let mut ensemble = SimEnsemble::start(seed, 5, Settings::default());
@@ -43,7 +43,7 @@ fn a_leader_that_can_send_but_not_receive_is_replaced() {
 
             // The leader hears member 1 earlier than the others, so that only that member may have completed a step.
             for (from, delay_ms) in [(0, 10), (1, 40), (2, 40)] {
-                ensemble.slow_link(from, DEAF, delay_ms * MILLI);
+                ensemble.slow_link(from, DEAF_WINNER, delay_ms * MILLI);
             }
 
             ensemble.kill(&[4]);
@@ -51,7 +51,7 @@ fn a_leader_that_can_send_but_not_receive_is_replaced() {
             let voters = [0, 1, 2];
             ensemble.inject(Fault::OneWay {
                 from: set_of(voters),
-                to: set_of([DEAF]),
+                to: set_of([DEAF_WINNER]),
             });
 
             let took = ensemble.wait_for_leader_among(&voters);
@@ -200,7 +200,7 @@ fn the_hub_of_a_star_leads() {
     });
 }
 
-/// Regression: as above, but the last member had connections to a quorum, one of them to a stopped process.
+/// Regression: member 3 heard no quorum, but stayed a candidate, because it counted its connection to a paused process.
 #[test]
 fn a_paused_voter_does_not_keep_a_member_a_candidate() {
     for_seeds(SEEDS, |seed| {
@@ -211,7 +211,8 @@ fn a_paused_voter_does_not_keep_a_member_a_candidate() {
     });
 }
 
-/// Regression: as above, but the stopped process had last reported that it was empty, before it joined.
+/// Regression: member 3 heard no quorum, but stayed a candidate, because it counted a paused process. That one had last
+/// reported that it was empty, before it joined.
 #[test]
 fn a_paused_voter_that_joined_late_does_not_keep_a_member_a_candidate() {
     for_seeds(SEEDS, |seed| {
@@ -226,7 +227,7 @@ fn a_paused_voter_that_joined_late_does_not_keep_a_member_a_candidate() {
     });
 }
 
-/// Regression: among five voters, it waited to hear another follower.
+/// Regression: among five voters, the member waited to hear another follower.
 #[test]
 fn a_member_that_reaches_only_the_leader_follows_it() {
     for_seeds(SEEDS, |seed| {
@@ -240,7 +241,7 @@ fn a_member_that_reaches_only_the_leader_follows_it() {
     });
 }
 
-/// Regression: it yielded, and took the leader's vote for one that lacked its latest writes.
+/// Regression: the member yielded, and took the leader's vote for one that lacked its latest writes.
 #[test]
 fn a_member_in_a_minority_follows_a_leader_that_it_reaches() {
     for_seeds(SEEDS, |seed| {

@@ -31,27 +31,28 @@ fn recipes_keep_their_guarantees_under_faults() {
 
 #[test]
 fn injected_bugs_are_detected() {
-    let blind = ClientBug::Session(InjectedClientBug::RepeatsBlindly);
+    let blind_retry = ClientBug::Session(InjectedClientBug::RepeatsBlindly);
     let wrong_watch = ClientBug::Session(InjectedClientBug::WatchesTheParent);
+    // Each case has the recipe, the injected bug, and a seed that is known to find it.
     let cases = [
-        (Recipe::Lock, blind, 60),
+        (Recipe::Lock, blind_retry, 60),
         (Recipe::Lock, wrong_watch, 3),
         (Recipe::Lock, ClientBug::NoFencing, 37),
-        (Recipe::Election, blind, 60),
+        (Recipe::Election, blind_retry, 60),
         (Recipe::Election, wrong_watch, 3),
-        (Recipe::Semaphore, blind, 5),
-        (Recipe::Counter, blind, 3),
-        (Recipe::Queue, blind, 2),
-        (Recipe::Topic, blind, 5),
+        (Recipe::Semaphore, blind_retry, 5),
+        (Recipe::Counter, blind_retry, 3),
+        (Recipe::Queue, blind_retry, 2),
+        (Recipe::Topic, blind_retry, 5),
         (Recipe::Topic, wrong_watch, 1),
         (Recipe::Barrier, wrong_watch, 1),
         (Recipe::Cache, ClientBug::TornRead, 7),
-        (Recipe::Candidate, blind, 3),
+        (Recipe::Candidate, blind_retry, 3),
     ];
 
     for (recipe, mistake, known_seed) in cases {
         // A request is repeated only if its reply is lost, which frequent elections make likely.
-        let profile = if mistake == blind {
+        let profile = if mistake == blind_retry {
             Profile::Elections
         } else {
             Profile::Partitions

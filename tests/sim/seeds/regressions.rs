@@ -57,7 +57,7 @@ fn a_write_waits_for_filtered_lists_of_a_znode_that_was_missing() {
     assert_passes(&KeeperTrial::new(Profile::Calm, None), [123]);
 }
 
-/// These and the following seeds failed because a check was wrong.
+/// These seeds failed because a check was wrong.
 #[test]
 fn a_client_may_pass_a_barrier_after_the_rest_of_its_group_has_gone() {
     assert_passes(&barrier(Profile::Disks), [51_100_750]);
@@ -82,7 +82,7 @@ fn a_member_that_has_stopped_begins_no_term() {
     assert_passes(&ensemble(Profile::Crashes), [320_761]);
 }
 
-/// It elected the second best candidate at once, again and again, and each new round restarted the others' final wait.
+/// The voter kept electing the second best candidate at once, and each new round restarted the others' final wait.
 #[test]
 fn a_voter_that_cannot_hear_the_best_candidate_causes_no_storm() {
     assert_passes(&ensemble(Profile::Members), [325_358]);
