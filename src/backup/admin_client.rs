@@ -51,6 +51,7 @@ pub struct AdminClient {
     host: String,
     /// The `Authorization` header.
     authorization: Option<HeaderValue>,
+    /// The connection of the last response, which is kept for reuse.
     sender: Option<Connection>,
 }
 
@@ -167,6 +168,16 @@ impl AdminClient {
             return sent.map_err(RequestError::OpenConnection);
         }
 
+        self.send_on_new_connection(request, body, time_limit).await
+    }
+
+    /// Connects to the client's own address, and sends a request. A failure is returned with its likely cause.
+    async fn send_on_new_connection(
+        &mut self,
+        request: Builder,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> Result<Response<Incoming>, RequestError> {
         let stream = self.connect().await?;
         let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
         let sent = match start_http(stream, host).await {

@@ -133,9 +133,9 @@ struct Connection<'t> {
 
 /// Reads one frame, and returns it without its length prefix.
 fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut len = [0; HEADER_LEN];
-    stream.read_exact(&mut len)?;
-    let len = u32::from_be_bytes(len) as usize;
+    let mut prefix = [0; HEADER_LEN];
+    stream.read_exact(&mut prefix)?;
+    let len = u32::from_be_bytes(prefix) as usize;
     if len > REQUEST_MAX {
         return Err(io::ErrorKind::InvalidData.into());
     }
@@ -157,6 +157,7 @@ fn send(stream: &mut TcpStream, encode: impl FnOnce(&mut Writer<'_>)) -> io::Res
 fn handshake(stream: &mut TcpStream) -> io::Result<()> {
     let frame = receive(stream)?;
     let request: ConnectRequest<'_> = decode(&frame).map_err(|_| io::ErrorKind::InvalidData)?;
+    // No state belongs to a session, so all clients can have the same id and password.
     let response = ConnectResponse {
         protocol_version: 0,
         timeout_ms: request.timeout_ms.max(1),
@@ -205,24 +206,30 @@ impl Connection<'_> {
 
     /// Writes the body of the reply to `request`, or returns the error code.
     fn answer(&mut self, request: &Request<'_>, writer: &mut Writer<'_>) -> Result<(), Code> {
+        if let Request::Auth(packet) = request
+            && packet.scheme.as_deref() == Some(SCHEME)
+            && packet.auth == Some(self.secret.as_bytes())
+        {
+            self.is_authenticated = true;
+        }
+        if !self.is_authenticated {
+            return Err(Code::AuthFailed);
+        }
+        self.read_tree(request, writer)
+    }
+
+    /// Answers a request of an authenticated client. The secret grants access to every znode, whatever its ACL.
+    fn read_tree(&self, request: &Request<'_>, writer: &mut Writer<'_>) -> Result<(), Code> {
         let schemes = Schemes {
             skip_acl: true,
             ..Schemes::default()
         };
         let superuser = [Identity::new("super", "")];
         let node = |path: &str| self.tree.readable(path, &superuser, &schemes);
+
         let op = request.op();
         match request {
-            Request::Auth(packet) => {
-                if packet.scheme.as_deref() == Some(SCHEME) && packet.auth == Some(self.secret.as_bytes()) {
-                    self.is_authenticated = true;
-                }
-                if !self.is_authenticated {
-                    return Err(Code::AuthFailed);
-                }
-            }
-            _ if !self.is_authenticated => return Err(Code::AuthFailed),
-            Request::Ping => {}
+            Request::Auth(_) | Request::Ping => {}
             Request::Sync(request) => writer.string(request.path.as_deref()),
             Request::Exists(request) => encode_stat(&node(&request.path)?.stat(), writer),
             Request::GetData(request) => {

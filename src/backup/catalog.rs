@@ -32,7 +32,9 @@ pub struct Catalog {
 pub struct TimelineFiles {
     pub dir: PathBuf,
     pub name: String,
+    /// When the timeline began, in ms since 1970.
     pub begun_ms: i64,
+    /// The timeline's entry in the manifest, if it has one.
     pub record: Option<TimelineRecord>,
     /// Snapshots and logs are both sorted oldest first.
     pub snapshots: Vec<BackupFile<SnapshotRecord>>,
@@ -72,13 +74,9 @@ impl Catalog {
     pub fn read_all(dir: &Path) -> Result<Catalog, DamagedFile> {
         let (manifest, mut manifest_problem) = match Manifest::read(dir) {
             Ok(manifest) => (manifest, None),
-            Err(error @ ManifestError::Damaged(_)) => (None, Some(error.to_string())),
-            // An unreadable sector must not prevent a restore by zxid.
-            Err(ManifestError::Io(error)) if error.kind() != io::ErrorKind::PermissionDenied => {
-                (None, Some(format!("the manifest cannot be read: {error}")))
-            }
-            Err(error) => return Err(DamagedFile::new(&dir.join(manifest::FILE), error)),
+            Err(error) => (None, Some(tolerate_manifest_error(dir, error)?)),
         };
+
         let on_disk = timelines(dir).map_err(|error| DamagedFile::io(dir, &error))?;
         let is_marked = || on_disk.iter().any(|known| known.dir.join(manifest::MARKER).exists());
         // The first run of a backup may have written the manifest and the marker since the manifest was read above.
@@ -131,6 +129,18 @@ impl Catalog {
 
     fn files(&self) -> BTreeSet<&PathBuf> {
         self.timelines.iter().flat_map(TimelineFiles::files).collect()
+    }
+}
+
+/// Returns the description of a manifest error if the backup can be read without the manifest, and fails otherwise.
+fn tolerate_manifest_error(dir: &Path, error: ManifestError) -> Result<String, DamagedFile> {
+    match error {
+        ManifestError::Damaged(_) => Ok(error.to_string()),
+        // An unreadable sector must not prevent a restore by zxid.
+        ManifestError::Io(error) if error.kind() != io::ErrorKind::PermissionDenied => {
+            Ok(format!("the manifest cannot be read: {error}"))
+        }
+        error => Err(DamagedFile::new(&dir.join(manifest::FILE), error)),
     }
 }
 

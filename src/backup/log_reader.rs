@@ -124,10 +124,7 @@ impl<'l> LogReader<'l> {
 
     /// Returns the next transaction of `log`, which is the current file, or `None` at its end.
     fn read_from(&mut self, log: &BackupFile<LogRecord>) -> Result<Option<Txn>, DamagedFile> {
-        let broken = |error| match error {
-            FileError::Io(error) => DamagedFile::io(&log.path, &error),
-            error => DamagedFile::new(&log.path, error),
-        };
+        let broken = |error| file_damage(&log.path, error);
         let file = match &mut self.file {
             Some(file) => file,
             None => match OpenLog::open(&log.path) {
@@ -156,40 +153,45 @@ impl<'l> LogReader<'l> {
             return Err(DamagedFile::new(&log.path, problem));
         }
         file.last = txn.zxid;
-        let end = file.entries.end();
-        let expected = self.last.to_u64().saturating_add(1);
-        let has_gap = txn.zxid.epoch() == self.last.epoch() && txn.zxid.to_u64() > expected;
-        if has_gap {
+
+        if has_gap(self.last, txn.zxid) {
             return Err(missing(self.listing, self.last, txn.zxid));
         }
         self.last = self.last.max(txn.zxid);
-        self.intact_len = end;
+        self.intact_len = file.entries.end();
         Ok(Some(txn))
     }
 
     /// Checks the end of a file of `len` bytes, whose last complete entry has the zxid `last` and ends at offset `end`.
     fn check_end(&mut self, log: &BackupFile<LogRecord>, end: u64, len: u64, last: Zxid) -> Result<(), DamagedFile> {
-        let broken = |problem: String| Err(DamagedFile::new(&log.path, problem));
-        let damaged = || broken(format!("it is damaged at byte {end} of {len}"));
-        match log.record {
-            Some(record) if len < record.len => broken(format!("it has {len} bytes instead of {}", record.len)),
-            Some(record) if end < record.len => damaged(),
-            Some(record) if last.to_u64() < record.last_zxid => {
-                let recorded = Zxid::from_u64(record.last_zxid);
-                broken(format!("it ends with {last} instead of {recorded}"))
+        let fail = |problem: String| Err(DamagedFile::new(&log.path, problem));
+        let fail_at_end = || fail(format!("it is damaged at byte {end} of {len}"));
+
+        if let Some(record) = log.record {
+            if len < record.len {
+                return fail(format!("it has {len} bytes instead of {}", record.len));
             }
-            _ if end == len => Ok(()),
-            record => {
-                let expected_len = match record {
-                    Some(_) => ExpectedLen::Known,
-                    None => ExpectedLen::Unknown,
-                };
-                let is_torn = is_torn_write(&log.path, end, len, expected_len)
-                    .map_err(|error| DamagedFile::io(&log.path, &error))?;
-                self.is_torn = is_torn && self.is_last_file();
-                if self.is_torn { Ok(()) } else { damaged() }
+            if end < record.len {
+                return fail_at_end();
+            }
+            let recorded = Zxid::from_u64(record.last_zxid);
+            if last < recorded {
+                return fail(format!("it ends with {last} instead of {recorded}"));
             }
         }
+        if end == len {
+            return Ok(());
+        }
+
+        // Bytes follow the last complete entry. Only a torn write in the last file may leave them.
+        let expected_len = match log.record {
+            Some(_) => ExpectedLen::Known,
+            None => ExpectedLen::Unknown,
+        };
+        let is_torn =
+            is_torn_write(&log.path, end, len, expected_len).map_err(|error| DamagedFile::io(&log.path, &error))?;
+        self.is_torn = is_torn && self.is_last_file();
+        if self.is_torn { Ok(()) } else { fail_at_end() }
     }
 
     fn is_last_file(&self) -> bool {
@@ -211,11 +213,24 @@ impl<'l> LogReader<'l> {
     }
 }
 
+/// Returns whether transactions are missing between `last` and `next`. Across epochs, zxids cannot show that.
+fn has_gap(last: Zxid, next: Zxid) -> bool {
+    next.epoch() == last.epoch() && next.to_u64() > last.to_u64().saturating_add(1)
+}
+
 /// Returns the error for a missing log that no manifest lists. It names the file that would start after `last`.
 pub fn missing(listing: &TimelineFiles, last: Zxid, next: Zxid) -> DamagedFile {
     let name = format!("{LOG}.{:x}", last.to_u64().saturating_add(1));
     let problem = format!("the log with the transactions between {last} and {next} is missing");
     DamagedFile::new(&listing.dir.join(VERSION_DIR).join(name), problem)
+}
+
+/// Converts an error from reading the log file at `path`.
+fn file_damage(path: &Path, error: FileError) -> DamagedFile {
+    match error {
+        FileError::Io(error) => DamagedFile::io(path, &error),
+        error => DamagedFile::new(path, error),
+    }
 }
 
 impl OpenLog {

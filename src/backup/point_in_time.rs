@@ -164,9 +164,10 @@ pub(super) fn locate(catalog: &Catalog, moment: PointInTime) -> Result<(&Timelin
 /// Returns the timeline that contains `zxid`, or the newest of several.
 fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles, FindError> {
     let first = |listing: &TimelineFiles| listing.snapshots.first().map_or(Zxid::MAX, |snapshot| snapshot.zxid);
-    // The timelines that end before `zxid`, as their end and index, and those that span it, newest first.
-    let mut earlier = Vec::new();
+    // The timelines that span `zxid`, newest first.
     let mut spanning = Vec::new();
+    // The end and the index of each timeline that ends before `zxid`.
+    let mut earlier = Vec::new();
     for (index, listing) in timelines.iter().enumerate().rev() {
         if first(listing) > zxid {
             continue;
@@ -183,6 +184,8 @@ fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles
         [only] => return Ok(only),
         [newest, ..] => return Ok(choose_timeline(&spanning, zxid).unwrap_or(newest)),
     }
+
+    // No timeline has the zxid, so it is before the backup, after it, or in a gap.
     match earlier.into_iter().max() {
         None => {
             let start = timelines.iter().map(first).min().unwrap_or_default();
@@ -286,6 +289,7 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
     let first_log = (0..listing.logs.len()).rfind(starts_in_time).unwrap_or(0);
 
     let mut reader = LogReader::at_file(listing, first_log);
+    // The latest state that is known to precede `time`, and the time of its transaction.
     let mut upto = (first.taken_ms() <= time).then_some(first.zxid);
     let mut known_until = None;
     while let Some(txn) = reader.next_txn().map_err(|broken| advised(broken, upto))? {
@@ -311,22 +315,30 @@ mod tests {
 
     #[test]
     fn a_point_in_time_parses_from_a_zxid_a_time_or_an_age() {
+        const DECEMBER_21_13_00_UTC_MS: i64 = 1_797_858_000_000;
+        const MINUTE_MS: i64 = 60_000;
+
         assert_eq!("newest".parse(), Ok(PointInTime::Newest));
         assert_eq!(
             "0x500000001".parse(),
             Ok(PointInTime::Zxid(Zxid::from_u64(0x5_0000_0001)))
         );
-        assert_eq!("2026-12-21T13:00Z".parse(), Ok(PointInTime::Time(1_797_858_000_000)));
+        assert_eq!(
+            "2026-12-21T13:00Z".parse(),
+            Ok(PointInTime::Time(DECEMBER_21_13_00_UTC_MS))
+        );
         assert_eq!(
             "2026-12-21T14:00:00+01:00".parse(),
-            Ok(PointInTime::Time(1_797_858_000_000))
+            Ok(PointInTime::Time(DECEMBER_21_13_00_UTC_MS))
         );
         assert!(matches!("2026-12-21 14:00".parse(), Ok(PointInTime::Time(_))));
+
         let Ok(PointInTime::Time(time)) = "90m".parse() else {
             panic!("90m should parse as a time")
         };
         let age = Timestamp::now().as_millisecond() - time;
-        assert!((5_400_000..5_460_000).contains(&age), "{age}");
+        assert_eq!(age / MINUTE_MS, 90, "{age}");
+
         for text in ["", "0xg", "yesterday", "-5m", "12"] {
             assert!(text.parse::<PointInTime>().is_err(), "{text:?}");
         }

@@ -34,6 +34,7 @@ pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     expired.unrecord(&mut manifest);
     // An interrupted prune leaves unlisted files, which the next run records and prunes again.
     let written = if manifest == catalog.manifest() {
+        // Only unrecorded files have expired.
         Ok(())
     } else {
         manifest.write(root)

@@ -36,11 +36,7 @@ pub struct BackupEnd {
 pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
     let mut catalog = Catalog::read_all(root).map_err(invalid)?;
     if let Err(broken) = catalog.check_manifest() {
-        // Copy instead of moving: without any manifest, a crash here could make the backup look as if it never had one.
-        if broken.path.exists() {
-            let copied = fs::copy(&broken.path, path_in_damaged_dir(root, &broken.path)?);
-            copied.map_err(|error| io::Error::other(format!("cannot set {} aside: {error}", broken.path.display())))?;
-        }
+        copy_manifest_aside(root, &broken.path)?;
         found.push(broken.with_note("A new manifest was written from the files that exist"));
     }
 
@@ -55,14 +51,26 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
         None => BackupEnd::default(),
     };
 
-    for (index, is_unrecorded) in unrecorded.into_iter().enumerate() {
-        let mut record = extended_record(&catalog.timelines[index], None)?;
-        if is_unrecorded {
-            record.history = history::classify(&catalog.timelines[index], &catalog.timelines[..index]);
-        }
-        catalog.timelines[index].record = Some(record);
-    }
+    update_records(&mut catalog.timelines, &unrecorded)?;
+    write_manifest(root, &catalog)?;
+    Ok(tip)
+}
 
+/// Brings each timeline's record up to date with its files. The history of a timeline is determined when it is first
+/// recorded, which is where `unrecorded` is true.
+fn update_records(timelines: &mut [TimelineFiles], unrecorded: &[bool]) -> io::Result<()> {
+    for (index, &is_unrecorded) in unrecorded.iter().enumerate() {
+        let mut record = extended_record(&timelines[index], None)?;
+        if is_unrecorded {
+            record.history = history::classify(&timelines[index], &timelines[..index]);
+        }
+        timelines[index].record = Some(record);
+    }
+    Ok(())
+}
+
+/// Writes the manifest of a repaired catalog, and marks its timelines as recorded.
+fn write_manifest(root: &Path, catalog: &Catalog) -> io::Result<()> {
     let mut manifest = catalog.manifest();
     // Only the newest timeline can still fetch lost transactions again.
     for record in manifest.0.values_mut().rev().skip(1) {
@@ -75,14 +83,25 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
     for listing in &catalog.timelines {
         mark_recorded(listing)?;
     }
-    Ok(tip)
+    Ok(())
+}
+
+/// Copies a damaged manifest to `damaged/`. It is not moved, because without any manifest, a crash could make the
+/// backup look as if it never had one.
+fn copy_manifest_aside(root: &Path, path: &Path) -> io::Result<()> {
+    if path.exists() {
+        let copied = fs::copy(path, path_in_damaged_dir(root, path)?);
+        copied.map_err(|error| io::Error::other(format!("cannot set {} aside: {error}", path.display())))?;
+    }
+    Ok(())
 }
 
 /// Repairs the newest timeline, and opens it for writing if it can be continued.
 fn open_newest(root: &Path, newest: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
     let snapshot_count = newest.snapshots.len();
     let mut tip = BackupEnd::default();
-    if repair_snapshots(root, newest, found)? {
+    let has_intact_snapshot = repair_snapshots(root, newest, found)?;
+    if has_intact_snapshot {
         repair_log(root, newest, found)?;
         tip.needs_snapshot = newest.snapshots.len() < snapshot_count;
         tip.timeline = Some(Timeline::open(&newest.dir)?);
@@ -275,7 +294,9 @@ fn lost_with(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathB
     let base_min = match snapshot_index {
         // Only this snapshot is lost: the log still connects the snapshots before and after it.
         Some(index @ 1..) => return Some(vec![snapshots[index].path.clone()]),
+        // The first snapshot is lost, so the timeline has to start with a later one.
         Some(0) => zxid.saturating_add(1),
+        // A log is lost, so the timeline has to start where the next log continues.
         None => {
             let next_log = listing.logs.iter().find(|log| log.zxid.to_u64() > zxid)?;
             next_log.zxid.to_u64() - 1
@@ -342,14 +363,16 @@ pub fn extended_record(listing: &TimelineFiles, open_log: Option<(&Path, LogReco
     }
     for log in &listing.logs {
         let len = fs::metadata(&log.path).map_or(0, |file| file.len());
-        let measured = match open_log {
-            Some((path, known)) if path == log.path => known,
-            _ if log.record.is_some_and(|record| len <= record.len) => continue,
-            _ => {
-                let recorded = log.record.map_or(0, |record| record.last_zxid);
-                let last_zxid = last_zxid(&log.path)?.max(recorded);
-                LogRecord { len, last_zxid }
-            }
+        let measured = if let Some((path, known)) = open_log
+            && path == log.path
+        {
+            known
+        } else if log.record.is_none_or(|record| len > record.len) {
+            let recorded = log.record.map_or(0, |record| record.last_zxid);
+            let last_zxid = last_zxid(&log.path)?.max(recorded);
+            LogRecord { len, last_zxid }
+        } else {
+            continue;
         };
         record.logs.insert(file_name(&log.path), measured);
     }

@@ -114,7 +114,9 @@ impl<'l> Replay<'l> {
     /// Applies a transaction, and compares the digests unless the tree is still fuzzy.
     fn apply(&mut self, txn: &Txn) -> Result<(), DamagedFile> {
         self.tree.apply(txn, &mut self.effects);
-        self.fuzzy_until = self.fuzzy_until.filter(|until| txn.zxid < *until);
+        if self.fuzzy_until.is_some_and(|until| txn.zxid >= until) {
+            self.fuzzy_until = None;
+        }
         let is_wrong = self.fuzzy_until.is_none() && self.effects.digest_mismatch().is_some();
         self.effects.clear();
         if is_wrong {
@@ -202,6 +204,7 @@ mod tests {
     #[test]
     fn an_ephemeral_node_of_a_fuzzy_snapshot_gets_a_session_that_can_expire() {
         const OPEN_ACL: i64 = -1;
+        // The snapshot started at zxid 5 and ended at 8. In between, a session that it lacks created a znode.
         let owner = 0x1234;
         let ephemeral = StatPersisted {
             czxid: 7,
@@ -212,6 +215,7 @@ mod tests {
         body.node("", None, OPEN_ACL, &StatPersisted::default());
         body.node("/lock", None, OPEN_ACL, &ephemeral);
         body.end();
+
         let mut file = SnapshotFile::begin(Vec::new()).unwrap();
         file.write(body.bytes()).unwrap();
         let dir = tempfile::tempdir().unwrap();

@@ -29,7 +29,7 @@ use crate::damage::DamagedFile;
 use crate::point_in_time::time_ago;
 use crate::prune::is_full;
 use crate::repair::{self, BackupEnd};
-use crate::source::{LogResponse, SourceError, SourceServer};
+use crate::source::{LogChunk, LogResponse, SourceError, SourceServer};
 use crate::store::BackupStore;
 use crate::timeline::{Timeline, TimelineEntry, entries, snapshots};
 
@@ -90,6 +90,7 @@ pub struct BackupRunner {
     is_matched: bool,
     /// Whether this process began the last timeline from a server without a log.
     is_snapshot_only: bool,
+    /// See [`allow_older`](BackupRunner::allow_older).
     allows_older: bool,
     /// The damage that [`take_damage`](BackupRunner::take_damage) has not returned yet.
     damage: Vec<DamagedFile>,
@@ -250,6 +251,7 @@ impl BackupRunner {
     /// Continues the last timeline. Returns `None` if there is none, or if the server works but cannot continue it.
     async fn resume(&mut self, index: usize, tip: &mut BackupEnd) -> Result<Option<BackupRound>, BackupRoundError> {
         let source = &mut self.sources[index];
+        // This is set again only if the round succeeds.
         let is_matched = std::mem::take(&mut self.is_matched);
         let Some(timeline) = &mut tip.timeline else {
             return Ok(None);
@@ -260,6 +262,7 @@ impl BackupRunner {
         if !(is_matched && source.is_connected()) {
             match can_continue(source, timeline).await {
                 Ok(true) => {}
+                // A server without a log has nothing to offer until the next snapshot is due.
                 Err(BackupRoundError::Source(SourceError::NoLog)) if self.is_snapshot_only && !is_due => {
                     return Ok(Some(BackupRound {
                         last: timeline.end(),
@@ -274,23 +277,8 @@ impl BackupRunner {
 
         let mut round = BackupRound::default();
         if is_due || tip.needs_snapshot {
-            match timeline.add_snapshot(async |file| snapshot(source, file).await).await {
-                Ok(zxid) => {
-                    round.snapshot = Some(zxid);
-                    tip.needs_snapshot = false;
-                }
-                Err(BackupRoundError::Io(error) | BackupRoundError::Source(SourceError::Target(error))) => {
-                    // There may still be enough space for the log. The connection may still carry the rest of the
-                    // snapshot, and a new one may lead to a different server.
-                    source.disconnect();
-                    if can_continue(source, timeline).await? {
-                        catch_up(source, timeline, &self.store).await?;
-                    }
-                    let message = format!("a snapshot cannot be stored: {error}");
-                    return Err(io::Error::new(error.kind(), message).into());
-                }
-                Err(error) => return Err(error),
-            }
+            round.snapshot = Some(add_snapshot(source, timeline, &self.store).await?);
+            tip.needs_snapshot = false;
         }
 
         match catch_up(source, timeline, &self.store).await {
@@ -339,28 +327,13 @@ impl BackupRunner {
         let timeline = tip.timeline.insert(timeline.moved(&dir));
         self.store.record(timeline, None)?;
         if let Some(name) = tip.unusable.take() {
-            let moved = self.store.set_aside(name.as_ref())?;
-            if let Some(dir) = moved.first() {
-                tracing::warn!("the damaged timeline was set aside as {}", dir.display());
-            }
+            set_aside_timeline(&self.store, &name)?;
         }
         tip.needs_snapshot = false;
 
-        let is_new_timeline = end.is_some();
-        let mut round = BackupRound {
-            snapshot: Some(timeline.snapshot()),
-            is_new_timeline,
-            ..BackupRound::default()
-        };
-        match catch_up(source, timeline, &self.store).await {
-            Ok(txns) => round.txns = txns,
-            Err(BackupRoundError::Source(SourceError::NoLog)) => round.has_no_log = true,
-            Err(error) => return Err(error),
-        }
-        Ok(BackupRound {
-            last: timeline.end(),
-            ..round
-        })
+        let mut round = fetch_first_log(source, timeline, &self.store).await?;
+        round.is_new_timeline = end.is_some();
+        Ok(round)
     }
 
     /// Prunes the backup if `keep` is set and the pause has passed. Returns the number of removed files and timelines.
@@ -378,6 +351,34 @@ impl BackupRunner {
     }
 }
 
+/// Sets aside a damaged timeline that a new one has replaced.
+fn set_aside_timeline(store: &BackupStore, name: &str) -> io::Result<()> {
+    let moved = store.set_aside(name.as_ref())?;
+    if let Some(dir) = moved.first() {
+        tracing::warn!("the damaged timeline was set aside as {}", dir.display());
+    }
+    Ok(())
+}
+
+/// Fetches the log of a timeline that has only its first snapshot, and returns the result of that round.
+async fn fetch_first_log(
+    source: &mut SourceServer,
+    timeline: &mut Timeline,
+    store: &BackupStore,
+) -> Result<BackupRound, BackupRoundError> {
+    let mut round = BackupRound {
+        snapshot: Some(timeline.snapshot()),
+        ..BackupRound::default()
+    };
+    match catch_up(source, timeline, store).await {
+        Ok(txns) => round.txns = txns,
+        Err(BackupRoundError::Source(SourceError::NoLog)) => round.has_no_log = true,
+        Err(error) => return Err(error),
+    }
+    round.last = timeline.end();
+    Ok(round)
+}
+
 /// Returns whether the timeline's last snapshot is at least `interval` old.
 fn is_snapshot_due(timeline: &Timeline, interval: Span) -> io::Result<bool> {
     let due = time_ago(interval).map(SystemTime::from);
@@ -387,8 +388,26 @@ fn is_snapshot_due(timeline: &Timeline, interval: Span) -> io::Result<bool> {
     }
 }
 
-async fn snapshot(source: &mut SourceServer, file: &mut File) -> Result<Zxid, BackupRoundError> {
-    Ok(source.snapshot(file).await?)
+/// Adds a snapshot to the timeline. If it cannot be stored, fetches the log before failing, because there may still be
+/// enough space for that.
+async fn add_snapshot(
+    source: &mut SourceServer,
+    timeline: &mut Timeline,
+    store: &BackupStore,
+) -> Result<Zxid, BackupRoundError> {
+    let fetch = async |file: &mut File| -> Result<Zxid, BackupRoundError> { Ok(source.snapshot(file).await?) };
+    let error = match timeline.add_snapshot(fetch).await {
+        Err(BackupRoundError::Io(error) | BackupRoundError::Source(SourceError::Target(error))) => error,
+        result => return result,
+    };
+
+    // The connection may still carry the rest of the snapshot, and a new one may lead to a different server.
+    source.disconnect();
+    if can_continue(source, timeline).await? {
+        catch_up(source, timeline, store).await?;
+    }
+    let message = format!("a snapshot cannot be stored: {error}");
+    Err(io::Error::new(error.kind(), message).into())
 }
 
 /// Returns whether a member whose last zxid is `last` has had no write since a restore. A restore skips epochs.
@@ -403,16 +422,7 @@ fn previous(zxid: Zxid) -> Zxid {
 /// Returns whether the server has the timeline's last transaction, byte for byte.
 async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<bool, BackupRoundError> {
     let after = timeline.last().map_or(timeline.snapshot(), |last| previous(last.zxid));
-    let mut polls = 0;
-    let chunk = loop {
-        let response = source.synced_log(after).await?;
-        let may_lag = response.synced_at_ms.is_none() && response.chunk.last < timeline.end();
-        if !may_lag || polls == CATCH_UP_POLLS_MAX {
-            break response.chunk;
-        }
-        sleep(CATCH_UP_POLL_INTERVAL).await;
-        polls += 1;
-    };
+    let chunk = log_when_caught_up(source, after, timeline.end()).await?;
 
     let mut first: Option<TimelineEntry> = None;
     let read = entries(&chunk.file[..], |entry| {
@@ -430,6 +440,20 @@ async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<
     }
 }
 
+/// Fetches the log after `after`. A server that cannot sync with its leader gets some time to reach `backup_end`.
+async fn log_when_caught_up(source: &mut SourceServer, after: Zxid, backup_end: Zxid) -> Result<LogChunk, SourceError> {
+    let mut polls = 0;
+    loop {
+        let response = source.synced_log(after).await?;
+        let may_lag = response.synced_at_ms.is_none() && response.chunk.last < backup_end;
+        if !may_lag || polls == CATCH_UP_POLLS_MAX {
+            return Ok(response.chunk);
+        }
+        sleep(CATCH_UP_POLL_INTERVAL).await;
+        polls += 1;
+    }
+}
+
 /// Fetches the log up to the leader's current end, and records it. Returns the number of transactions.
 ///
 /// A timeline's log starts with the last transaction of its first snapshot, so that [`can_continue`] has a transaction
@@ -440,13 +464,15 @@ async fn catch_up(
     store: &BackupStore,
 ) -> Result<u64, BackupRoundError> {
     let after = timeline.last().map_or(previous(timeline.snapshot()), |last| last.zxid);
+    let response = match source.synced_log(after).await {
+        // The server has purged the snapshot's own transaction, but may still have the later ones.
+        Err(SourceError::Gone) if timeline.last().is_none() => source.synced_log(timeline.snapshot()).await?,
+        response => response?,
+    };
     let LogResponse {
         mut chunk,
         synced_at_ms,
-    } = match source.synced_log(after).await {
-        Err(SourceError::Gone) if timeline.last().is_none() => source.synced_log(timeline.snapshot()).await?,
-        synced => synced?,
-    };
+    } = response;
 
     let target = chunk.last;
     let mut txns = 0;

@@ -214,17 +214,8 @@ impl SourceServer {
         };
 
         let zxid = last_zxid(&response)?;
-        let mut body = response.into_body();
-        loop {
-            let frame = timeout(RESPONSE_TIMEOUT, body.frame())
-                .await
-                .map_err(|elapsed| SourceError::Away(elapsed.to_string()))?;
-            let Some(frame) = frame else { return Ok(zxid) };
-            let frame = frame.map_err(|error| SourceError::Away(with_cause(&error)))?;
-            if let Some(bytes) = frame.data_ref() {
-                target.write_all(bytes).map_err(SourceError::Target)?;
-            }
-        }
+        copy_body(response.into_body(), target).await?;
+        Ok(zxid)
     }
 
     /// Fetches the transactions after `after`, as many as fit into one response.
@@ -276,6 +267,20 @@ impl SourceServer {
             ));
         }
         Ok(())
+    }
+}
+
+/// Streams the body of a response to `target`. The timeout applies to each frame, so the size is not limited.
+async fn copy_body(mut body: Incoming, target: &mut impl Write) -> Result<(), SourceError> {
+    loop {
+        let frame = timeout(RESPONSE_TIMEOUT, body.frame())
+            .await
+            .map_err(|elapsed| SourceError::Away(elapsed.to_string()))?;
+        let Some(frame) = frame else { return Ok(()) };
+        let frame = frame.map_err(|error| SourceError::Away(with_cause(&error)))?;
+        if let Some(bytes) = frame.data_ref() {
+            target.write_all(bytes).map_err(SourceError::Target)?;
+        }
     }
 }
 

@@ -111,15 +111,7 @@ impl BackupStore {
         };
         let timeline = timeline_of_file.unwrap_or(path);
         let name = file_name(timeline);
-        let prefix = timeline.parent().unwrap_or(timeline);
-        let is_in_backup = prefix == Path::new("") || prefix.canonicalize().ok() == Some(self.dir.canonicalize()?);
-        if !is_in_backup {
-            let path = path.display();
-            let dir = self.dir.display();
-            let text =
-                format!("{path} is not a timeline or file of {dir}: pass TIMELINE or TIMELINE/{VERSION_DIR}/FILE");
-            return Err(io::Error::other(text));
-        }
+        self.check_contains(timeline, path)?;
         let Some(index) = catalog.timelines.iter().position(|listing| listing.name == name) else {
             let text = format!("{} has no timeline {name:?}", self.dir.display());
             return Err(io::Error::other(text));
@@ -133,6 +125,18 @@ impl BackupStore {
         };
         catalog.manifest().write(&self.dir)?;
         Ok(moved)
+    }
+
+    /// Fails unless `timeline` is a bare name, or is directly in the backup directory. The error names `path`.
+    fn check_contains(&self, timeline: &Path, path: &Path) -> io::Result<()> {
+        let prefix = timeline.parent().unwrap_or(timeline);
+        if prefix == Path::new("") || prefix.canonicalize().ok() == Some(self.dir.canonicalize()?) {
+            return Ok(());
+        }
+        let path = path.display();
+        let dir = self.dir.display();
+        let text = format!("{path} is not a timeline or file of {dir}: pass TIMELINE or TIMELINE/{VERSION_DIR}/FILE");
+        Err(io::Error::other(text))
     }
 
     /// Returns the zxid of the newest state in the backup, or `None` if there is no timeline.
@@ -181,6 +185,7 @@ impl BackupStore {
             earlier.retain(|other| other.name < name);
             record.history = history::classify(&listing, &earlier);
         }
+        // A server has now confirmed where the backup ends, which also settles the earlier timelines.
         for record in manifest.0.values_mut() {
             record.is_unconfirmed = false;
         }

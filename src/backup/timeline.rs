@@ -346,7 +346,9 @@ fn open_tail(path: &Path) -> io::Result<Option<Tail>> {
     });
     let (end, _) = read.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
     let len = fs::metadata(path)?.len();
-    if !is_torn_write(path, end, len, ExpectedLen::Known)? && end > 0 {
+    let is_torn = is_torn_write(path, end, len, ExpectedLen::Known)?;
+    let has_header = end > 0;
+    if has_header && !is_torn {
         return Err(invalid_data(format!("{} is damaged at byte {end}", path.display())));
     }
 

@@ -102,6 +102,17 @@ fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<VerifyReport, Ve
         report.warnings.extend(warnings);
     }
 
+    check_manifest(catalog, &mut report);
+
+    if report.broken.is_empty() {
+        Ok(report)
+    } else {
+        Err(report)
+    }
+}
+
+/// Adds to `report` whether the manifest proves that the backup is complete.
+fn check_manifest(catalog: &Catalog, report: &mut VerifyReport) {
     if let Err(broken) = catalog.check_extent() {
         let broken = match report.proven.last() {
             Some(range) => broken.with_advice(&range.dir, Some(range.last)),
@@ -114,12 +125,6 @@ fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<VerifyReport, Ve
         report.broken.push(broken);
     } else if let Some(listing) = catalog.timelines.iter().rfind(|listing| listing.record.is_none()) {
         report.warnings.push(unrecorded(listing));
-    }
-
-    if report.broken.is_empty() {
-        Ok(report)
-    } else {
-        Err(report)
     }
 }
 
@@ -189,30 +194,12 @@ impl<'l> TimelineCheck<'l> {
                     continue;
                 }
             };
+            if index == 0 {
+                loaded.include_earlier_logs();
+            }
             match &mut range {
-                Some(range) if range.replay.tree.digest() != loaded.tree.digest() => {
-                    let problem = "it does not hold the tree that the log produces";
-                    self.fail(DamagedFile::new(&snapshot.path, problem));
-                }
-                Some(range) => {
-                    range.verified.snapshots += 1;
-                    range.verified.compared += 1;
-                }
-                None => {
-                    if index == 0 {
-                        loaded.include_earlier_logs();
-                    }
-                    let verified = VerifiedRange {
-                        dir: self.listing.dir.clone(),
-                        first: snapshot.zxid,
-                        snapshots: 1,
-                        ..VerifiedRange::default()
-                    };
-                    range = Some(OpenRange {
-                        replay: loaded,
-                        verified,
-                    });
-                }
+                Some(range) => self.compare_snapshot(range, &loaded),
+                None => range = Some(self.start_range(loaded)),
             }
         }
 
@@ -222,6 +209,28 @@ impl<'l> TimelineCheck<'l> {
         let complete_until = self.listing.record.as_ref().and_then(|record| record.complete_until_ms);
         self.end_range(range, complete_until);
         true
+    }
+
+    /// Starts a range at a snapshot that has just been loaded.
+    fn start_range(&self, replay: Replay<'l>) -> OpenRange<'l> {
+        let verified = VerifiedRange {
+            dir: self.listing.dir.clone(),
+            first: replay.reached,
+            snapshots: 1,
+            ..VerifiedRange::default()
+        };
+        OpenRange { replay, verified }
+    }
+
+    /// Checks that a later snapshot, `loaded`, holds the same tree as the replay that has reached it.
+    fn compare_snapshot(&mut self, range: &mut OpenRange<'l>, loaded: &Replay<'l>) {
+        if range.replay.tree.digest() == loaded.tree.digest() {
+            range.verified.snapshots += 1;
+            range.verified.compared += 1;
+        } else {
+            let problem = "it does not hold the tree that the log produces";
+            self.fail(DamagedFile::new(&loaded.snapshot, problem));
+        }
     }
 
     /// Extends a range to a snapshot's zxid, or to the end of the log. Closes the range if the log does not reach that

@@ -120,11 +120,13 @@ fn log_ticks(range: &Range<f64>) -> Vec<f64> {
     };
     let ticks = at(&[1.0, 2.0, 5.0]);
     match ticks.len() {
+        // The range is too narrow for round multiples, so use the ticks of a linear axis.
         0..3 => {
             let linear = RangedCoordf64::from(10_f64.powf(range.start)..10_f64.powf(range.end));
             linear.key_points(Y_TICKS).into_iter().map(f64::log10).collect()
         }
         3..10 => ticks,
+        // The range is so wide that one tick per decade is enough.
         _ => at(&[1.0]),
     }
 }
@@ -189,13 +191,14 @@ impl Chart<'_> {
         svg
     }
 
-    fn draw(self, scales: [Scale; 2], marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
+    /// Returns the x and y axes that fit all points and marks.
+    fn axes(&self, [x_scale, y_scale]: [Scale; 2], marks: &[Mark]) -> (Axis, Axis) {
         let points = self.lines.iter().flat_map(|(_, line)| line.iter());
         let x_values = points.clone().map(|(x, _)| *x).chain(marks.iter().map(|mark| mark.x));
         let x = range(x_values, self.from);
         let mut y = range(points.map(|(_, y)| *y), self.from);
         y.end += (y.end - y.start) * LABEL_HEADROOM_SHARE * label_count(marks) as f64;
-        let [x_scale, y_scale] = scales;
+
         let x_axis = Axis {
             coordinates: x.into(),
             scale: x_scale,
@@ -204,7 +207,11 @@ impl Chart<'_> {
             coordinates: y.into(),
             scale: y_scale,
         };
+        (x_axis, y_axis)
+    }
 
+    fn draw(self, scales: [Scale; 2], marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
+        let (x_axis, y_axis) = self.axes(scales, marks);
         let area = SVGBackend::with_string(svg, SIZE).into_drawing_area();
         area.fill(&WHITE)?;
         let mut chart = ChartBuilder::on(&area)
@@ -226,25 +233,38 @@ impl Chart<'_> {
 
         let has_names = self.lines.len() > 1;
         draw_marks(&mut chart, marks, has_names)?;
-        for ((name, line), colour) in self.lines.into_iter().zip(COLOURS.iter().cycle()) {
-            chart
-                .draw_series(LineSeries::new(line, colour.stroke_width(2)))?
-                .label(name)
-                .legend(|(x, y)| PathElement::new([(x, y), (x + 15, y)], colour.stroke_width(2)));
-        }
+        draw_lines(&mut chart, self.lines)?;
         if has_names {
-            chart
-                .configure_series_labels()
-                .position(SeriesLabelPosition::LowerRight)
-                .background_style(WHITE.mix(0.8))
-                .border_style(BLACK.mix(0.2))
-                .label_font(("sans-serif", 16))
-                .draw()?;
+            draw_legend(&mut chart)?;
         }
         drop(chart);
         area.present()?;
         Ok(())
     }
+}
+
+/// Draws each series in its own colour.
+fn draw_lines(chart: &mut Plot<'_, '_>, lines: Vec<Series<'_>>) -> Result<(), Box<dyn std::error::Error>> {
+    for ((name, line), colour) in lines.into_iter().zip(COLOURS.iter().cycle()) {
+        let style = colour.stroke_width(2);
+        chart
+            .draw_series(LineSeries::new(line, style))?
+            .label(name)
+            .legend(move |(x, y)| PathElement::new([(x, y), (x + 15, y)], style));
+    }
+    Ok(())
+}
+
+/// Draws the names of the series in the lower right corner.
+fn draw_legend<'p, 's: 'p>(chart: &mut Plot<'p, 's>) -> Result<(), Box<dyn std::error::Error>> {
+    chart
+        .configure_series_labels()
+        .position(SeriesLabelPosition::LowerRight)
+        .background_style(WHITE.mix(0.8))
+        .border_style(BLACK.mix(0.2))
+        .label_font(("sans-serif", 16))
+        .draw()?;
+    Ok(())
 }
 
 /// Returns the number of labels that are drawn.

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use output::duration;
 use serde::{Deserialize, Serialize};
 
+/// The problem of a command that is still running.
+const STILL_RUNNING: &str = "has not ended yet";
 /// How often a waiting thread checks whether the benchmark was stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -97,14 +99,14 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &Ato
     }
 
     // Standard output is reserved for the benchmark's results.
-    let started = Command::new("sh")
+    let spawn_result = Command::new("sh")
         .arg("-c")
         .arg(&fault.command)
         .stdin(Stdio::null())
         .stdout(io::stderr())
         .spawn();
-    let problem = match &started {
-        Ok(_) => "has not ended yet".to_owned(),
+    let problem = match &spawn_result {
+        Ok(_) => STILL_RUNNING.to_owned(),
         Err(error) => error.to_string(),
     };
     let step = FaultResult {
@@ -118,7 +120,7 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &Ato
         steps.len() - 1
     };
 
-    let Ok(mut child) = started else { return };
+    let Ok(mut child) = spawn_result else { return };
     let Ok(status) = child.wait() else { return };
     let problem = if status.success() {
         None
@@ -146,7 +148,7 @@ mod tests {
     fn commands_run_in_order_and_report_their_results() {
         let faults = ["0.1=exit 3", "0=true"].map(|fault| fault.parse().unwrap());
         let faults = Faults::begin(&faults, &Arc::default()).unwrap();
-        let has_ended = |step: &FaultResult| step.problem.as_deref() != Some("has not ended yet");
+        let has_ended = |step: &FaultResult| step.problem.as_deref() != Some(STILL_RUNNING);
         let steps = loop {
             let steps = faults.steps();
             if steps.len() == 2 && steps.iter().all(has_ended) {

@@ -178,7 +178,7 @@ impl Load {
         let steal = StealTimer::start();
         pool.start_recording(self.log.clone());
         let begin = Instant::now();
-        let cpu = thread_cpu();
+        let cpu_before = thread_cpu();
 
         let report_seconds = async {
             loop {
@@ -188,7 +188,7 @@ impl Load {
         };
         future::or(pool.load(pace, self.time), report_seconds).await?;
         let elapsed = begin.elapsed();
-        let cpu = thread_cpu() - cpu;
+        let cpu = thread_cpu() - cpu_before;
         let generator_share = cpu.as_secs_f64() / elapsed.as_secs_f64();
         Ok(pool.stop_recording(mix, pace, generator_share, steal.percent(), faults.steps()))
     }

@@ -34,12 +34,12 @@ pub struct Host {
 }
 
 impl Host {
-    /// Measures this host, and the disk of `directory` if given. `rest` is the benchmark's average time between
-    /// operations.
+    /// Measures this host, and the disk of `directory` if given. `interval` is the benchmark's average time
+    /// between operations.
     ///
     /// # Errors
     /// If a system call fails.
-    pub fn read(directory: Option<&Path>, rest: Duration) -> io::Result<Host> {
+    pub fn read(directory: Option<&Path>, interval: Duration) -> io::Result<Host> {
         let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let cpu = info
             .lines()
@@ -48,9 +48,9 @@ impl Host {
         let cpus = thread::available_parallelism()?.get();
         let load_average = load_average().unwrap_or_else(|_| "unknown".to_owned());
 
-        let round_trip_us = floor(probe::round_trip(rest)?);
+        let round_trip_us = floor(probe::round_trip(interval)?);
         let sync_us = match directory {
-            Some(directory) => Some(floor(probe::sync(directory, 1, rest)?)),
+            Some(directory) => Some(floor(probe::sync(directory, 1, interval)?)),
             None => None,
         };
         Ok(Host {
@@ -60,7 +60,7 @@ impl Host {
             load_average,
             round_trip_us,
             sync_us,
-            rest_us: rest.as_micros() as u64,
+            rest_us: interval.as_micros() as u64,
         })
     }
 

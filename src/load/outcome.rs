@@ -128,12 +128,12 @@ pub(super) mod tests {
     use super::*;
     use crate::count::record;
 
-    /// Returns the results of a single set operation.
+    /// Returns the results of a 2 s run with one set operation, in which the generator used `share` of a CPU.
     pub(in super::super) fn outcome(share: f64, latency_us: u64, lag_us: u64) -> MixResult {
         let begin = Instant::now();
         let at = |us| begin + Duration::from_micros(us);
         let mut count = LoadRecorder::begin(begin, None);
-        count.on_answer(Operation::Set, begin, 0, at(latency_us));
+        count.on_answer(Operation::Set, begin, crate::session::OK, at(latency_us));
         record(&mut count.lag, Duration::from_micros(lag_us));
         count.on_second(at(2_000_000));
         let sessions = vec![
@@ -156,8 +156,13 @@ pub(super) mod tests {
 
     #[test]
     fn a_saturated_generator_causes_a_warning() {
-        assert_eq!(outcome(0.5, 1_000, 20).generator_warning(), None);
-        assert!(outcome(0.9, 1_000, 20).generator_warning().unwrap().contains("90 %"));
-        assert!(outcome(0.5, 1_000, 600).generator_warning().unwrap().contains("late"));
+        let latency_us = 1_000;
+        let warning = |cpu_share, lag_us| outcome(cpu_share, latency_us, lag_us).generator_warning();
+        let small_lag_us = 20;
+        let large_lag_us = 600;
+
+        assert_eq!(warning(0.5, small_lag_us), None);
+        assert!(warning(0.9, small_lag_us).unwrap().contains("90 %"));
+        assert!(warning(0.5, large_lag_us).unwrap().contains("late"));
     }
 }

@@ -160,29 +160,37 @@ fn outage_list(name: &str, outages: &Outages) -> Markup {
 
 /// Draws latency by percentile. Each additional nine on the x axis has the same width.
 fn percentiles(operation: &str, runs: &[(&str, &Measurement)]) -> String {
-    let line = |stats: &OperationStats| -> Vec<(f64, f64)> {
-        let inner = stats
-            .curve_ns
-            .iter()
-            .filter(|(quantile, ns)| *quantile < 1.0 && *ns > 0);
-        inner
-            .map(|(quantile, ns)| (-(1.0 - quantile).log10(), millis(*ns).log10()))
-            .collect()
-    };
-    let lines = runs
-        .iter()
-        .filter_map(|(name, measurement)| Some((*name, line(measurement.operations.get(operation)?))));
+    let mut lines = Vec::new();
+    for (name, measurement) in runs {
+        if let Some(stats) = measurement.operations.get(operation) {
+            lines.push((*name, percentile_curve(stats)));
+        }
+    }
+
     let title = format!("{operation}: latency by percentile, ms");
     let nines = |nines: &f64| format!("{}%", rounded(&(100.0 - 100.0 / 10_f64.powf(*nines))));
     let y_label = |log: &f64| rounded(&10_f64.powf(*log));
     Chart {
         title: &title,
-        lines: lines.collect(),
+        lines,
         from: None,
         x_label: &nines,
         y_label: &y_label,
     }
     .svg_with([Scale::Nines, Scale::Log], Vec::new())
+}
+
+/// Returns the points of a percentile curve: the number of nines, and the logarithm of the latency in ms.
+fn percentile_curve(stats: &OperationStats) -> Vec<(f64, f64)> {
+    let mut points = Vec::new();
+    for &(quantile, latency_ns) in &stats.curve_ns {
+        // Neither the maximum nor a latency of zero has a finite logarithm.
+        if quantile < 1.0 && latency_ns > 0 {
+            let nines = -(1.0 - quantile).log10();
+            points.push((nines, millis(latency_ns).log10()));
+        }
+    }
+    points
 }
 
 /// Draws `value` for each second of each run, with marks for faults and lost connections.

@@ -48,6 +48,7 @@ impl SessionPool {
                 let locked = self.lock(session, &prefix, due).await;
                 if locked.is_err() {
                     // Remove our znode. Otherwise the next waiter would block until this session ends.
+                    // Retry until the session has reconnected. The caller's timeout bounds this.
                     while self.leave_queue(session, &prefix).await.is_err() {}
                 }
                 locked

@@ -172,6 +172,24 @@ fn ns(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// Returns one point per second. A short final interval would give a misleading rate, so it is dropped unless it is
+/// the only one.
+fn timeline(outcome: &MixResult) -> Vec<TimelinePoint> {
+    let mut points = Vec::new();
+    for second in &outcome.count.seconds {
+        if points.is_empty() || second.len >= INTERVAL_MIN {
+            points.push(TimelinePoint {
+                until_s: second.until.as_secs_f64(),
+                per_second: per_second(second.answers, second.len),
+                errors: second.errors,
+                p50_ns: ns(second.p50),
+                p99_ns: ns(second.p99),
+            });
+        }
+    }
+    points
+}
+
 impl From<&MixResult> for Measurement {
     fn from(outcome: &MixResult) -> Measurement {
         let elapsed = outcome.elapsed();
@@ -184,22 +202,12 @@ impl From<&MixResult> for Measurement {
             }
         }
 
-        // A short final interval would give a misleading rate, so drop it unless it is the only one.
-        let seconds = outcome.count.seconds.iter().enumerate();
-        let whole = seconds.filter(|(at, second)| *at == 0 || second.len >= INTERVAL_MIN);
-        let timeline = whole.map(|(_, second)| TimelinePoint {
-            until_s: second.until.as_secs_f64(),
-            per_second: per_second(second.answers, second.len),
-            errors: second.errors,
-            p50_ns: ns(second.p50),
-            p99_ns: ns(second.p99),
-        });
         Measurement {
             mix: outcome.mix.to_string(),
             pace: outcome.pace.to_string(),
             elapsed_s: elapsed.as_secs_f64(),
             operations,
-            seconds: timeline.collect(),
+            seconds: timeline(outcome),
             generator: GeneratorStats {
                 cpu_share: outcome.generator_share,
                 lag_ns: quantiles(&outcome.count.lag),
@@ -461,6 +469,7 @@ pub(super) mod tests {
     #[test]
     fn latencies_are_shown_as_multiples_of_the_baseline() {
         let mut report = report(2_000);
+        // The baseline of a write is 10 µs at p50 and 100 µs at p99.
         assert!(report.to_string().contains("   200.1    20.0\n"), "{report}");
         report.host.sync_us = None;
         assert!(!report.to_string().contains("200.1"), "{report}");

@@ -166,6 +166,7 @@ pub struct Session {
     /// Reusable buffers for a frame and for the actions of a step.
     frame: RefCell<Vec<u8>>,
     actions: RefCell<Vec<Action>>,
+    /// Whether the session has expired since it was last connected.
     has_expired: Cell<bool>,
     /// When the connection was lost, until [`Session::take_loss`] returns it.
     lost_at: Cell<Option<Instant>>,
@@ -210,7 +211,7 @@ impl Session {
     /// evenly spread.
     async fn establish(&self, inbox: &mut ReceiveBuffer) -> io::Result<()> {
         while self.next_server.borrow().is_some() || self.connection.borrow().is_some() {
-            if let StepEvent::Connected { .. } = self.step(inbox, |_, _, _| {}).await? {
+            if let StepEvent::Connected { .. } = self.step(inbox, ignore_completion).await? {
                 return Ok(());
             }
         }
@@ -230,7 +231,7 @@ impl Session {
         let (session, mut inbox) = Session::open(Rc::clone(servers), index, limit).await?;
         let receiving = async {
             loop {
-                session.step(&mut inbox, |_, _, _| {}).await?;
+                session.step(&mut inbox, ignore_completion).await?;
             }
         };
         let sending = async {
@@ -298,7 +299,7 @@ impl Session {
         self.outstanding
             .borrow_mut()
             .push_back((request_id, Recipient::Caller(sender)));
-        self.run_actions(&mut actions, Instant::now(), &mut |_, _, _| {});
+        self.run_actions(&mut actions, Instant::now(), &mut ignore_completion);
         async move { receiver.await.map_err(|_| Lost) }
     }
 
@@ -329,7 +330,7 @@ impl Session {
         let mut actions = Vec::new();
         self.core.borrow_mut().on_time(millis(now), &mut actions);
         if !actions.is_empty() {
-            self.run_actions(&mut actions, now, &mut |_, _, _| {});
+            self.run_actions(&mut actions, now, &mut ignore_completion);
             self.flush();
         }
     }
@@ -373,14 +374,7 @@ impl Session {
 
         let now = Instant::now();
         let mut actions = self.actions.take();
-        let problem = match received {
-            Ok(0) => Some(io::Error::other(
-                "the server closed the connection without replying; it may have reached its connection limit \
-                     for this address (maxClientCnxns)",
-            )),
-            Ok(_) => None,
-            Err(error) => Some(error),
-        };
+        let problem = read_error(received);
         if problem.is_some() {
             // Close it here, because the core emits no action for a connection that has not completed its handshake.
             self.disconnect();
@@ -422,6 +416,7 @@ impl Session {
         inbox: &mut ReceiveBuffer,
         on_complete: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
     ) -> io::Result<StepEvent> {
+        // The core's next timer ends either the backoff or the attempt to connect.
         let until = self.core.borrow().next_time().unwrap_or_else(|| millis(Instant::now()));
         let limit_ms = (until.to_i64() - millis(Instant::now()).to_i64()).max(1).unsigned_abs();
         let limit = Duration::from_millis(limit_ms);
@@ -484,7 +479,7 @@ impl Session {
                 }
                 Action::Become(State::Lost) => self.has_expired.set(true),
                 Action::Become(State::AuthFailed) => self.servers.is_auth_failed.set(true),
-                // A benchmark never accepts a read-only server, so there is nothing to probe.
+                // A benchmark never accepts a read-only server, so it does not probe for a writable one (`Look`).
                 Action::Become(State::Closed) | Action::Look(_) => {}
             }
         }
@@ -546,6 +541,21 @@ impl Session {
         if let Some(connection) = connection {
             let _ = connection.flush().await;
         }
+    }
+}
+
+/// The `on_complete` callback for calls that cannot complete a benchmark request.
+fn ignore_completion(_request: SentRequest, _code: Option<i32>, _now: Instant) {}
+
+/// Returns the error that ended a connection, given the result of a read. The end of the stream is an error too.
+fn read_error(received: io::Result<usize>) -> Option<io::Error> {
+    match received {
+        Ok(0) => Some(io::Error::other(
+            "the server closed the connection without replying; it may have reached its connection limit \
+             for this address (maxClientCnxns)",
+        )),
+        Ok(_) => None,
+        Err(error) => Some(error),
     }
 }
 

@@ -83,6 +83,7 @@ pub struct SessionPool {
     pub(super) notify_permit: Semaphore,
     recorder: RefCell<Option<LoadRecorder>>,
     failure: RefCell<Option<LoadError>>,
+    /// Whether the sessions are being closed, so that they must not reconnect.
     is_over: Cell<bool>,
     stop: Arc<AtomicBool>,
 }
@@ -153,12 +154,18 @@ impl SessionPool {
             stop: Arc::clone(&load.stop),
         });
 
+        let tasks = pool.spawn_tasks(inboxes);
+        Ok((pool, tasks))
+    }
+
+    /// Spawns one task per session, with its receive buffer, and one for the timers.
+    fn spawn_tasks(self: &Rc<SessionPool>, inboxes: Vec<ReceiveBuffer>) -> SessionTasks {
         let mut tasks = Vec::new();
         for (index, inbox) in inboxes.into_iter().enumerate() {
-            tasks.push(runtime::spawn(Rc::clone(&pool).serve(index, inbox)));
+            tasks.push(runtime::spawn(Rc::clone(self).serve(index, inbox)));
         }
-        tasks.push(runtime::spawn(Rc::clone(&pool).keep_alive()));
-        Ok((pool, SessionTasks(tasks)))
+        tasks.push(runtime::spawn(Rc::clone(self).keep_alive()));
+        SessionTasks(tasks)
     }
 
     /// Receives a session's replies, and reconnects when its connection is lost.
@@ -181,11 +188,9 @@ impl SessionPool {
             if let Some(now) = succeeded_at {
                 health.update(|health| health.on_success(now));
             }
-            if let Some(lost_at) = session.take_loss()
-                && index < self.active_count
-                && let Some(recorder) = &mut *self.recorder.borrow_mut()
-            {
-                recorder.on_disconnect(lost_at);
+            let lost_at = session.take_loss();
+            if let Some(lost_at) = lost_at {
+                self.record_disconnect(index, lost_at);
             }
             if let Ok(StepEvent::Connected { has_expired }) = change {
                 health.update(|health| health.on_reconnect(has_expired));
@@ -230,6 +235,15 @@ impl SessionPool {
     fn on_lost(&self, operation: Operation) {
         if let Some(recorder) = &mut *self.recorder.borrow_mut() {
             recorder.on_lost(operation);
+        }
+    }
+
+    /// Records a lost connection, unless the session `index` is an idle one.
+    fn record_disconnect(&self, index: usize, lost_at: Instant) {
+        if index < self.active_count
+            && let Some(recorder) = &mut *self.recorder.borrow_mut()
+        {
+            recorder.on_disconnect(lost_at);
         }
     }
 

@@ -452,12 +452,15 @@ mod tests {
         for invalid in ["", "get=", "get=-1", "get=0", "put=1", "get=1:set=1", "get=70000"] {
             assert!(invalid.parse::<Mix>().is_err(), "{invalid}");
         }
+
         assert_eq!("set;get=1,set=1;get".parse::<Mixes>().unwrap().0.len(), 3);
         assert!("set;;get".parse::<Mixes>().is_err());
+
         assert_eq!("100=9,10..2000=1".parse::<ValueLengths>().unwrap().max(), 2000);
         for invalid in ["", "-1", "10..5", "1000001", "1..2..3"] {
             assert!(invalid.parse::<ValueLengths>().is_err(), "{invalid}");
         }
+
         assert_eq!("zipf=1.5".parse(), Ok(KeyDistribution::Zipf(1.5)));
         for invalid in ["", "zipf=", "zipf=-1", "zipf=6", "zipf=nan", "uniform=1"] {
             assert!(invalid.parse::<KeyDistribution>().is_err(), "{invalid}");
@@ -480,6 +483,8 @@ mod tests {
             bytes += task.value_len;
             time += generator.gap(Pace::Random(1_000.0)).unwrap();
         }
+
+        // Three quarters of the requests are gets, and 100,000 requests at 1,000 per second take 100 s.
         assert!((74_000..76_000).contains(&gets), "{gets}");
         assert!(
             (2_400_000..2_600_000).contains(&bytes),

@@ -60,6 +60,7 @@ fn a_torn_write_is_truncated_and_the_log_continues() {
     begin(&dir).append(&chunk(0..6)).unwrap();
     let (_, path) = logs(&dir.join(VERSION_DIR)).unwrap().remove(0);
     let whole = fs::read(&path).unwrap();
+    // Cut within the last entry, within the first one, at the end of the 16-byte header, and within the header.
     for len in [whole.len() - 1, whole.len() - 20, 17, 16, 3, 0] {
         fs::write(&path, &whole[..len]).unwrap();
         let mut timeline = Timeline::open(&dir).unwrap();

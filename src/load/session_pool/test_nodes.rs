@@ -4,7 +4,7 @@ use proto::record::{GetChildrenResponse, Request, SyncRequest};
 
 use super::{SessionPool, VALUE_OFFSETS, with_timeout};
 use crate::plan::LoadError;
-use crate::session::{NO_NODE, OK, record};
+use crate::session::{Lost, NO_NODE, OK, RawReply, record};
 use crate::template::{PERSISTENT, children, create, delete, node_path};
 use crate::workload::{Operation, Task};
 
@@ -12,6 +12,9 @@ use crate::workload::{Operation, Task};
 const FILL_WINDOW: usize = 256;
 /// The maximum number of value bytes in flight over all sessions.
 const FILL_BYTES: usize = 16 << 20;
+
+/// The longest value of requests that carry none.
+const NO_VALUES: usize = 0;
 
 impl SessionPool {
     /// Creates the benchmark's parent znode and the znodes below it.
@@ -27,7 +30,7 @@ impl SessionPool {
             code => return Err(LoadError::Refused(code)),
         }
         for path in [self.locks(), self.watched()] {
-            self.request_all(0, [create(path, &[], PERSISTENT)]).await?;
+            self.request_all(NO_VALUES, [create(path, &[], PERSISTENT)]).await?;
         }
 
         let value_len_max = self.values.len() - VALUE_OFFSETS;
@@ -59,9 +62,9 @@ impl SessionPool {
             let reply = with_timeout(session.request(&children(&parent))).await?;
             let names = record::<GetChildrenResponse<'_>>(&reply)?.children;
             let deletes = names.iter().map(|name| delete(format!("{parent}/{name}")));
-            self.request_all(0, deletes).await?;
+            self.request_all(NO_VALUES, deletes).await?;
         }
-        self.request_all(0, [delete(self.parent.clone())]).await
+        self.request_all(NO_VALUES, [delete(self.parent.clone())]).await
     }
 
     /// Sends all requests in pipelined batches. `value_len_max` is the length of the longest value.
@@ -87,17 +90,19 @@ impl SessionPool {
                 session.flush();
             }
 
-            let all_succeeded = async {
-                for reply in replies {
-                    match reply.await?.code {
-                        // An ephemeral znode is already gone if its session has expired.
-                        OK | NO_NODE => {}
-                        code => return Err(LoadError::Refused(code)),
-                    }
-                }
-                Ok(())
-            };
-            with_timeout(all_succeeded).await?;
+            with_timeout(expect_success(replies)).await?;
         }
     }
+}
+
+/// Waits for all replies, and fails at the first error.
+async fn expect_success(replies: Vec<impl Future<Output = Result<RawReply, Lost>>>) -> Result<(), LoadError> {
+    for reply in replies {
+        match reply.await?.code {
+            // An ephemeral znode is already gone if its session has expired.
+            OK | NO_NODE => {}
+            code => return Err(LoadError::Refused(code)),
+        }
+    }
+    Ok(())
 }
