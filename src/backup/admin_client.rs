@@ -52,7 +52,7 @@ pub struct AdminClient {
     /// The `Authorization` header.
     authorization: Option<HeaderValue>,
     /// The connection of the last response, which is kept for reuse.
-    sender: Option<Connection>,
+    connection: Option<Connection>,
 }
 
 impl AdminClient {
@@ -63,7 +63,7 @@ impl AdminClient {
             locator: None,
             host: address.to_owned(),
             authorization: None,
-            sender: None,
+            connection: None,
         }
     }
 
@@ -78,21 +78,23 @@ impl AdminClient {
 
     /// Sets the `Authorization` header: a scheme, a space and the credentials.
     #[must_use]
-    pub fn with_authorization(self, proof: HeaderValue) -> AdminClient {
+    pub fn with_authorization(self, authorization: HeaderValue) -> AdminClient {
         AdminClient {
-            authorization: Some(proof),
+            authorization: Some(authorization),
             ..self
         }
     }
 
     /// Returns whether the connection of the last response is still open.
     pub fn is_connected(&self) -> bool {
-        self.sender.as_ref().is_some_and(|sender| !sender.is_closed())
+        self.connection
+            .as_ref()
+            .is_some_and(|connection| !connection.is_closed())
     }
 
     /// Closes the connection. The next request opens a new one.
     pub fn disconnect(&mut self) {
-        self.sender = None;
+        self.connection = None;
     }
 
     /// Returns the host and port, or the name of a server that is located.
@@ -158,13 +160,13 @@ impl AdminClient {
         body: Bytes,
         time_limit: Duration,
     ) -> Result<Response<Incoming>, RequestError> {
-        let connection = match self.sender.take() {
-            Some(sender) if sender.is_closed() => return Err(RequestError::Closed),
-            Some(sender) => Some(sender),
+        let connection = match self.connection.take() {
+            Some(connection) if connection.is_closed() => return Err(RequestError::Closed),
+            Some(connection) => Some(connection),
             None => self.open_located().await?,
         };
-        if let Some(sender) = connection {
-            let sent = self.send_on(sender, request, body, time_limit).await;
+        if let Some(connection) = connection {
+            let sent = self.send_on(connection, request, body, time_limit).await;
             return sent.map_err(RequestError::OpenConnection);
         }
 
@@ -181,7 +183,7 @@ impl AdminClient {
         let stream = self.connect().await?;
         let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
         let sent = match start_http(stream, host).await {
-            Ok(sender) => self.send_on(sender, request, body, time_limit).await,
+            Ok(connection) => self.send_on(connection, request, body, time_limit).await,
             Err(error) => Err(error),
         };
         match sent {
@@ -194,20 +196,20 @@ impl AdminClient {
         }
     }
 
-    /// Sends a request on `sender`, which is kept for the next request if this one succeeds.
+    /// Sends a request on `connection`, which is kept for the next request if this one succeeds.
     async fn send_on(
         &mut self,
-        mut sender: Connection,
+        mut connection: Connection,
         request: Builder,
         body: Bytes,
         time_limit: Duration,
     ) -> Result<Response<Incoming>, ConnectionError> {
         let mut request = request.header(HOST, &self.host);
-        if let Some(proof) = &self.authorization {
-            request = request.header(AUTHORIZATION, proof);
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
         }
-        let response = timeout(time_limit, sender.send(request, body)).await??;
-        self.sender = Some(sender);
+        let response = timeout(time_limit, connection.send(request, body)).await??;
+        self.connection = Some(connection);
         Ok(response)
     }
 
@@ -237,7 +239,7 @@ impl AdminClient {
         };
 
         let cause = match timeout(CONNECT_TIMEOUT, self.open_verified(&location)).await {
-            Ok(Ok(sender)) => return Ok(Some(sender)),
+            Ok(Ok(connection)) => return Ok(Some(connection)),
             Ok(Err(error)) => error,
             Err(elapsed) => elapsed.into(),
         };
@@ -258,12 +260,12 @@ impl AdminClient {
         self.host = stream.peer_addr().map_err(ConnectionError::Socket)?.to_string();
 
         let exchange = async {
-            let mut sender = start_http(stream, &location.host).await?;
+            let mut connection = start_http(stream, &location.host).await?;
             let request = Request::get("/live").header(HOST, &self.host);
-            let response = sender.send(request, Bytes::new()).await?;
-            Ok((sender, response))
+            let response = connection.send(request, Bytes::new()).await?;
+            Ok((connection, response))
         };
-        let (sender, response) = match exchange.await {
+        let (connection, response) = match exchange.await {
             Ok(exchanged) => exchanged,
             Err(error) => return Err(explain(&address.to_string(), error).await),
         };
@@ -273,7 +275,7 @@ impl AdminClient {
             return Err(ConnectionError::OtherServer);
         }
         read_in_time(response).await?;
-        Ok(sender)
+        Ok(connection)
     }
 }
 

@@ -21,7 +21,7 @@ impl BackupStore {
 
 #[doc(hidden)]
 impl AdminClient {
-    pub fn known_by(self, proof: HeaderValue) -> AdminClient {
-        self.with_authorization(proof)
+    pub fn known_by(self, authorization: HeaderValue) -> AdminClient {
+        self.with_authorization(authorization)
     }
 }

@@ -80,13 +80,13 @@ impl BackupBrowser {
     ///
     /// # Errors
     /// See [`BrowseError`].
-    pub fn open(&self, backups: &Path, moment: PointInTime) -> Result<SocketAddr, BrowseError> {
+    pub fn open(&self, backups: &Path, point: PointInTime) -> Result<SocketAddr, BrowseError> {
         let owners = OwnerRules {
             extended_types: true,
             ..OwnerRules::default()
         };
         let options = TreeOptions { owners, digest: true };
-        let state = state::load(backups, moment, options).map_err(BrowseError::Find)?;
+        let state = state::load(backups, point, options).map_err(BrowseError::Find)?;
         for warning in &state.warnings {
             tracing::warn!("{warning}");
         }

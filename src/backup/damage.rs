@@ -58,6 +58,6 @@ pub(super) fn restore_command(timeline: &Path, zxid: Zxid) -> String {
 }
 
 /// Converts damage to an I/O error of the kind `InvalidData`.
-pub(super) fn invalid(broken: DamagedFile) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, broken)
+pub(super) fn invalid(damage: DamagedFile) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, damage)
 }

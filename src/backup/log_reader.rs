@@ -124,7 +124,7 @@ impl<'l> LogReader<'l> {
 
     /// Returns the next transaction of `log`, which is the current file, or `None` at its end.
     fn read_from(&mut self, log: &BackupFile<LogRecord>) -> Result<Option<Txn>, DamagedFile> {
-        let broken = |error| file_damage(&log.path, error);
+        let damage = |error| file_damage(&log.path, error);
         let file = match &mut self.file {
             Some(file) => file,
             None => match OpenLog::open(&log.path) {
@@ -133,18 +133,18 @@ impl<'l> LogReader<'l> {
                     self.is_torn = true;
                     return Ok(None);
                 }
-                Err(error) => return Err(broken(error)),
+                Err(error) => return Err(damage(error)),
             },
         };
 
-        let Some(bytes) = file.entries.next_entry().map_err(broken)? else {
+        let Some(bytes) = file.entries.next_entry().map_err(damage)? else {
             let end = file.entries.end();
             let len = file.len;
             let last = file.last;
             self.check_end(log, end, len, last)?;
             return Ok(None);
         };
-        let txn = txn::decode(bytes, None).map_err(|error| broken(error.into()))?;
+        let txn = txn::decode(bytes, None).map_err(|error| damage(error.into()))?;
 
         // Files may overlap up to `base`.
         let last_returned = if self.last > self.base { self.last } else { Zxid::ZERO };

@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 
 use crate::catalog::{BackupFile, Catalog, TimelineFiles, read_consistently};
-use crate::damage::{DamagedFile, restore_command};
+use crate::first_damage::{DamagedFile, restore_command};
 use crate::log_reader::{LogReader, end_of};
 
 /// Selects a state of a backup.
@@ -72,15 +72,15 @@ pub fn time_ago(age: Span) -> Option<Timestamp> {
 
 /// Formats a time in the local time zone.
 pub fn format_time(time_ms: i64) -> String {
-    formatted(time_ms, "%Y-%m-%d %H:%M:%S %Z")
+    format_local(time_ms, "%Y-%m-%d %H:%M:%S %Z")
 }
 
 /// Formats a time with milliseconds, in a form that parses as a [`PointInTime`].
 fn format_time_exact(time_ms: i64) -> String {
-    formatted(time_ms, "%Y-%m-%dT%H:%M:%S%.3f%:z")
+    format_local(time_ms, "%Y-%m-%dT%H:%M:%S%.3f%:z")
 }
 
-fn formatted(time_ms: i64, format: &str) -> String {
+fn format_local(time_ms: i64, format: &str) -> String {
     match Timestamp::from_millisecond(time_ms) {
         Ok(time) => time.to_zoned(TimeZone::system()).strftime(format).to_string(),
         Err(_) => format!("{time_ms} ms"),
@@ -127,14 +127,14 @@ pub enum FindError {
 ///
 /// # Errors
 /// See [`FindError`].
-pub fn find(backups: &Path, moment: PointInTime) -> Result<StateLocation, FindError> {
+pub fn find(backups: &Path, point: PointInTime) -> Result<StateLocation, FindError> {
     read_consistently(backups, |catalog| {
-        let (listing, upto) = locate(catalog, moment)?;
+        let (listing, upto) = locate(catalog, point)?;
         let upto = upto.min(end_of(listing));
-        if !matches!(moment, PointInTime::Zxid(_)) {
+        if !matches!(point, PointInTime::Zxid(_)) {
             catalog
                 .check_extent()
-                .map_err(|broken| broken.with_advice(&listing.dir, Some(upto)))?;
+                .map_err(|damage| damage.with_advice(&listing.dir, Some(upto)))?;
         }
         let last = catalog.timelines.iter().map(end_of).max().unwrap_or(upto);
         Ok(StateLocation {
@@ -147,14 +147,14 @@ pub fn find(backups: &Path, moment: PointInTime) -> Result<StateLocation, FindEr
 
 /// Returns the timeline that contains a point in time, and the last transaction to apply. That is [`Zxid::MAX`] for the
 /// newest state.
-pub(super) fn locate(catalog: &Catalog, moment: PointInTime) -> Result<(&TimelineFiles, Zxid), FindError> {
+pub(super) fn locate(catalog: &Catalog, point: PointInTime) -> Result<(&TimelineFiles, Zxid), FindError> {
     let Some(newest) = catalog.timelines.last() else {
         catalog
             .check_manifest()
-            .map_err(|broken| broken.with_advice(&catalog.dir, None))?;
+            .map_err(|damage| damage.with_advice(&catalog.dir, None))?;
         return Err(FindError::Nothing(catalog.dir.clone()));
     };
-    match moment {
+    match point {
         PointInTime::Newest => Ok((newest, Zxid::MAX)),
         PointInTime::Zxid(zxid) => Ok((locate_zxid(&catalog.timelines, zxid)?, zxid)),
         PointInTime::Time(time) => locate_time(&catalog.timelines, time),
@@ -232,7 +232,7 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
     // Also try the neighboring timelines: names are rounded to seconds and come from another clock, and a first
     // snapshot can be older than its timeline.
     let candidates = [begun.checked_sub(1), begun.checked_sub(2), Some(begun)];
-    let mut damage = None;
+    let mut first_damage = None;
     for index in candidates.into_iter().flatten() {
         let Some(listing) = timelines.get(index) else {
             continue;
@@ -240,11 +240,11 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
         match state_at(listing, time) {
             Ok(Some(upto)) => return Ok((listing, upto)),
             Ok(None) => {}
-            Err(broken) => _ = damage.get_or_insert(broken),
+            Err(damage) => _ = first_damage.get_or_insert(damage),
         }
     }
-    if let Some(broken) = damage {
-        return Err(broken.into());
+    if let Some(damage) = first_damage {
+        return Err(damage.into());
     }
 
     // No timeline covers the time: it is either in a gap, or before the first one.
@@ -259,7 +259,7 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
 }
 
 /// Returns the error for a point after the end of the timeline at `index`.
-fn uncovered(timelines: &[TimelineFiles], index: usize, moment: &str) -> FindError {
+fn uncovered(timelines: &[TimelineFiles], index: usize, point: &str) -> FindError {
     let listing = &timelines[index];
     let end = end_of(listing);
     let place = match timelines.get(index + 1) {
@@ -270,7 +270,7 @@ fn uncovered(timelines: &[TimelineFiles], index: usize, moment: &str) -> FindErr
         .map(|time| format!(", current at {}", format_time_exact(time)))
         .unwrap_or_default();
     FindError::Uncovered(format!(
-        "{moment} is {place}. The last state before it is {end}{until}. To use that state, name its zxid: {}",
+        "{point} is {place}. The last state before it is {end}{until}. To use that state, name its zxid: {}",
         restore_command(&listing.dir, end)
     ))
 }
@@ -282,8 +282,8 @@ fn complete_until(listing: &TimelineFiles) -> Option<i64> {
 
 /// Returns the last transaction at or before `time`, or `None` if the timeline does not prove that it is the last one.
 fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedFile> {
-    let advised = |broken: DamagedFile, intact| broken.with_advice(&listing.dir, intact);
-    let first = listing.first_snapshot().map_err(|broken| advised(broken, None))?;
+    let advised = |damage: DamagedFile, intact| damage.with_advice(&listing.dir, intact);
+    let first = listing.first_snapshot().map_err(|damage| advised(damage, None))?;
     let starts_in_time =
         |&index: &usize| matches!(LogReader::at_file(listing, index).next_txn(), Ok(Some(txn)) if txn.time <= time);
     let first_log = (0..listing.logs.len()).rfind(starts_in_time).unwrap_or(0);
@@ -292,7 +292,7 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
     // The latest state that is known to precede `time`, and the time of its transaction.
     let mut upto = (first.taken_ms() <= time).then_some(first.zxid);
     let mut known_until = None;
-    while let Some(txn) = reader.next_txn().map_err(|broken| advised(broken, upto))? {
+    while let Some(txn) = reader.next_txn().map_err(|damage| advised(damage, upto))? {
         // Clocks can be set back. Stop at the first transaction after `time`, even if later ones have earlier
         // timestamps.
         if txn.time > time {

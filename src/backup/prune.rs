@@ -28,7 +28,7 @@ pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     if expired.timelines.is_empty() && expired.files.is_empty() {
         return Ok(Vec::new());
     }
-    check_last_state(newest).map_err(|broken| invalid(broken.with_note("No older files were removed")))?;
+    check_last_state(newest).map_err(|damage| invalid(damage.with_note("No older files were removed")))?;
 
     let mut manifest = catalog.manifest();
     expired.unrecord(&mut manifest);

@@ -35,9 +35,9 @@ pub struct BackupEnd {
 /// Opens a backup for writing. Any damage is added to `found`, even if a later step fails.
 pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
     let mut catalog = Catalog::read_all(root).map_err(invalid)?;
-    if let Err(broken) = catalog.check_manifest() {
-        copy_manifest_aside(root, &broken.path)?;
-        found.push(broken.with_note("A new manifest was written from the files that exist"));
+    if let Err(damage) = catalog.check_manifest() {
+        copy_manifest_aside(root, &damage.path)?;
+        found.push(damage.with_note("A new manifest was written from the files that exist"));
     }
 
     // Repairing can give a timeline a record, so note first which ones have none.
@@ -46,14 +46,14 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
         .iter()
         .map(|listing| listing.record.is_none())
         .collect();
-    let tip = match catalog.timelines.last_mut() {
+    let backup_end = match catalog.timelines.last_mut() {
         Some(newest) => open_newest(root, newest, found)?,
         None => BackupEnd::default(),
     };
 
     update_records(&mut catalog.timelines, &unrecorded)?;
     write_manifest(root, &catalog)?;
-    Ok(tip)
+    Ok(backup_end)
 }
 
 /// Brings each timeline's record up to date with its files. The history of a timeline is determined when it is first
@@ -99,17 +99,17 @@ fn copy_manifest_aside(root: &Path, path: &Path) -> io::Result<()> {
 /// Repairs the newest timeline, and opens it for writing if it can be continued.
 fn open_newest(root: &Path, newest: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
     let snapshot_count = newest.snapshots.len();
-    let mut tip = BackupEnd::default();
+    let mut backup_end = BackupEnd::default();
     let has_intact_snapshot = repair_snapshots(root, newest, found)?;
     if has_intact_snapshot {
         repair_log(root, newest, found)?;
-        tip.needs_snapshot = newest.snapshots.len() < snapshot_count;
-        tip.timeline = Some(Timeline::open(&newest.dir)?);
+        backup_end.needs_snapshot = newest.snapshots.len() < snapshot_count;
+        backup_end.timeline = Some(Timeline::open(&newest.dir)?);
         *newest = TimelineFiles::read(&newest.dir, newest.record.take()).map_err(invalid)?;
     } else if newest.dir.exists() {
-        tip.unusable = Some(newest.name.clone());
+        backup_end.unusable = Some(newest.name.clone());
     }
-    Ok(tip)
+    Ok(backup_end)
 }
 
 /// Checks the files that a restore of the timeline's last state reads, without building the tree.
@@ -120,22 +120,22 @@ pub fn check_last_state(listing: &TimelineFiles) -> Result<(), DamagedFile> {
 }
 
 /// Sets aside the damaged snapshots after the newest intact one. Returns false, and moves nothing, if none is intact.
-fn repair_snapshots(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<bool> {
+fn repair_snapshots(root: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<bool> {
     let mut damaged = Vec::new();
     let intact = newest_intact_snapshot(listing, &mut damaged);
     // A file that cannot be opened may be intact.
-    for broken in &damaged {
-        check_access(&broken.path)?;
+    for damage in &damaged {
+        check_access(&damage.path)?;
     }
 
     let Some(intact) = intact else {
-        for broken in damaged {
-            found.push(broken.with_note("The timeline cannot be continued"));
+        for damage in damaged {
+            found.push(damage.with_note("The timeline cannot be continued"));
         }
         return Ok(false);
     };
-    for broken in damaged {
-        found.push(set_aside(backups, listing, broken)?);
+    for damage in damaged {
+        found.push(set_aside(root, listing, damage)?);
     }
     listing.snapshots.truncate(intact + 1);
     Ok(true)
@@ -143,28 +143,28 @@ fn repair_snapshots(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec
 
 /// Returns the index of the newest intact snapshot, and adds the damage of all later ones to `damaged`.
 fn newest_intact_snapshot(listing: &TimelineFiles, damaged: &mut Vec<DamagedFile>) -> Option<usize> {
-    if let Err(broken) = listing.first_snapshot() {
-        damaged.push(broken);
+    if let Err(damage) = listing.first_snapshot() {
+        damaged.push(damage);
         return None;
     }
     for (index, snapshot) in listing.snapshots.iter().enumerate().rev() {
         match snapshot.check() {
             Ok(()) => return Some(index),
-            Err(broken) => damaged.push(broken),
+            Err(damage) => damaged.push(damage),
         }
     }
     None
 }
 
 /// Reads the log after the last snapshot, and truncates it at the first damage.
-fn repair_log(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<()> {
+fn repair_log(root: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<()> {
     let mut reader = LogReader::after(listing, listing.last_snapshot());
     let result = reader.finish();
     let LogPosition { index, intact_len } = reader.position();
     let is_torn = reader.is_torn;
     let first_lost = reader.last().to_u64().saturating_add(1);
     match result {
-        Err(broken) if index < listing.logs.len() => {
+        Err(damage) if index < listing.logs.len() => {
             check_access(&listing.logs[index].path)?;
             // The end of an unrecorded timeline is unknown, but the timeline must not look complete without the damaged
             // part.
@@ -172,7 +172,7 @@ fn repair_log(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<Damag
                 last_zxid: first_lost,
                 ..TimelineRecord::default()
             });
-            found.push(truncate_log_at(backups, listing, index, intact_len, broken)?);
+            found.push(truncate_log_at(root, listing, index, intact_len, damage)?);
         }
         // The log was set aside by an earlier run.
         Err(_) => {}
@@ -180,7 +180,7 @@ fn repair_log(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<Damag
         // timeline removes the incomplete entry.
         Ok(()) if is_torn && listing.record.is_none() => {
             let path = &listing.logs.last().expect("a log was torn").path;
-            let copy = path_in_damaged_dir(backups, path)?;
+            let copy = path_in_damaged_dir(root, path)?;
             fs::copy(path, &copy)?;
             tracing::warn!(
                 "{} ends with an incomplete transaction. A copy is kept as {}",
@@ -203,11 +203,11 @@ fn check_access(path: &Path) -> io::Result<()> {
 
 /// Sets aside the log at `index` and all later ones, then replaces it with a copy of its first `intact_len` bytes.
 fn truncate_log_at(
-    backups: &Path,
+    root: &Path,
     listing: &mut TimelineFiles,
     index: usize,
     intact_len: u64,
-    broken: DamagedFile,
+    damage: DamagedFile,
 ) -> io::Result<DamagedFile> {
     let path = listing.logs[index].path.clone();
     let copy = listing.dir.join(VERSION_DIR).join(RECEIVING);
@@ -217,30 +217,30 @@ fn truncate_log_at(
         file.sync_all()?;
     }
     for later in listing.logs.split_off(index + 1).iter().rev() {
-        set_aside_and_unrecord(backups, listing, &later.path)?;
+        set_aside_and_unrecord(root, listing, &later.path)?;
     }
-    let moved = set_aside(backups, listing, DamagedFile::new(&path, &broken.problem))?;
+    let moved = set_aside(root, listing, DamagedFile::new(&path, &damage.problem))?;
     if intact_len > 0 {
         fs::rename(copy, &path)?;
         private::sync_dir(&listing.dir.join(VERSION_DIR))?;
     }
     Ok(DamagedFile {
-        path: broken.path,
+        path: damage.path,
         ..moved
     })
 }
 
-/// Sets aside the file named in `broken`. Returns the error with the file's new path appended.
-fn set_aside(backups: &Path, listing: &mut TimelineFiles, broken: DamagedFile) -> io::Result<DamagedFile> {
-    match set_aside_and_unrecord(backups, listing, &broken.path)? {
-        Some(moved) => Ok(broken.with_note(&format!("The file {} was set aside", moved.display()))),
-        None => Ok(broken),
+/// Sets aside the file named in `damage`. Returns the error with the file's new path appended.
+fn set_aside(root: &Path, listing: &mut TimelineFiles, damage: DamagedFile) -> io::Result<DamagedFile> {
+    match set_aside_and_unrecord(root, listing, &damage.path)? {
+        Some(moved) => Ok(damage.with_note(&format!("The file {} was set aside", moved.display()))),
+        None => Ok(damage),
     }
 }
 
 /// Sets aside a damaged file of a timeline whose later states are intact, along with the older files that are useless
 /// without it.
-pub fn give_up_file(backups: &Path, listing: &mut TimelineFiles, name: &str) -> io::Result<Vec<PathBuf>> {
+pub fn give_up_file(root: &Path, listing: &mut TimelineFiles, name: &str) -> io::Result<Vec<PathBuf>> {
     let is_known = listing.files().any(|path| file_name(path) == name) || is_missing_log(listing, name);
     let Some(zxid) = manifest::zxid_of(name).filter(|_| is_known) else {
         let dir = listing.dir.display();
@@ -249,14 +249,14 @@ pub fn give_up_file(backups: &Path, listing: &mut TimelineFiles, name: &str) -> 
         )));
     };
     let needed = "the last state of the timeline needs that file: run `ringkeeper backup`, or name the whole timeline";
-    let files = lost_with(listing, name, zxid).ok_or_else(|| io::Error::other(needed))?;
+    let files = dependent_files(listing, name, zxid).ok_or_else(|| io::Error::other(needed))?;
     if !is_last_state_intact_without(listing, &files)? {
         return Err(io::Error::other(needed));
     }
 
     let mut moved = Vec::new();
     for path in &files {
-        if let Some(target) = set_aside_and_unrecord(backups, listing, path)? {
+        if let Some(target) = set_aside_and_unrecord(root, listing, path)? {
             moved.push(target);
         }
     }
@@ -265,13 +265,13 @@ pub fn give_up_file(backups: &Path, listing: &mut TimelineFiles, name: &str) -> 
 
 /// Returns whether the timeline's last state can be restored without `files`.
 fn is_last_state_intact_without(listing: &TimelineFiles, files: &[PathBuf]) -> io::Result<bool> {
-    let mut rest = TimelineFiles::read(&listing.dir, listing.record.clone()).map_err(invalid)?;
-    rest.snapshots.retain(|snapshot| !files.contains(&snapshot.path));
-    rest.logs.retain(|log| !files.contains(&log.path));
-    let Some(base) = rest.snapshots.iter().rfind(|snapshot| snapshot.check().is_ok()) else {
+    let mut remaining = TimelineFiles::read(&listing.dir, listing.record.clone()).map_err(invalid)?;
+    remaining.snapshots.retain(|snapshot| !files.contains(&snapshot.path));
+    remaining.logs.retain(|log| !files.contains(&log.path));
+    let Some(base) = remaining.snapshots.iter().rfind(|snapshot| snapshot.check().is_ok()) else {
         return Ok(false);
     };
-    let mut reader = LogReader::after(&rest, base.zxid);
+    let mut reader = LogReader::after(&remaining, base.zxid);
     Ok(reader.finish().is_ok() && reader.last() >= end_of(listing))
 }
 
@@ -287,7 +287,7 @@ fn is_missing_log(listing: &TimelineFiles, name: &str) -> bool {
 }
 
 /// Returns a file and the older files that are useless without it, or `None` if no snapshot follows them.
-fn lost_with(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
+fn dependent_files(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
     let snapshots = &listing.snapshots;
     let snapshot_index = snapshots.iter().position(|snapshot| file_name(&snapshot.path) == name);
     // The lowest zxid of a snapshot with which the timeline can start instead.
@@ -313,20 +313,20 @@ fn lost_with(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathB
 }
 
 /// Moves a file aside and removes it from the record.
-fn set_aside_and_unrecord(backups: &Path, listing: &mut TimelineFiles, path: &Path) -> io::Result<Option<PathBuf>> {
+fn set_aside_and_unrecord(root: &Path, listing: &mut TimelineFiles, path: &Path) -> io::Result<Option<PathBuf>> {
     if let Some(record) = &mut listing.record {
         record.snapshots.remove(&file_name(path));
         record.logs.remove(&file_name(path));
     }
-    move_aside(backups, path)
+    move_aside(root, path)
 }
 
 /// Moves a file or timeline to `damaged/`. Returns its new path, or `None` if it does not exist.
-pub fn move_aside(backups: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
+pub fn move_aside(root: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
     if !path.try_exists()? {
         return Ok(None);
     }
-    let target = path_in_damaged_dir(backups, path)?;
+    let target = path_in_damaged_dir(root, path)?;
     fs::rename(path, &target)?;
     for changed in [&target, path] {
         if let Some(dir) = changed.parent() {
@@ -338,12 +338,12 @@ pub fn move_aside(backups: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
 
 /// Returns an unused path in `damaged/`. A timeline keeps its name, so that intact states can still be restored from
 /// it.
-fn path_in_damaged_dir(backups: &Path, path: &Path) -> io::Result<PathBuf> {
-    let dir = backups.join(DAMAGED);
+fn path_in_damaged_dir(root: &Path, path: &Path) -> io::Result<PathBuf> {
+    let dir = root.join(DAMAGED);
     private::create_dir(&dir)?;
-    private::sync_dir(backups)?;
+    private::sync_dir(root)?;
 
-    let relative = path.strip_prefix(backups).unwrap_or(path);
+    let relative = path.strip_prefix(root).unwrap_or(path);
     let name = relative.to_string_lossy().replace(&format!("/{VERSION_DIR}/"), "-");
     let mut target = dir.join(&name);
     let mut number = 0;

@@ -117,9 +117,9 @@ impl<'l> Replay<'l> {
         if self.fuzzy_until.is_some_and(|until| txn.zxid >= until) {
             self.fuzzy_until = None;
         }
-        let is_wrong = self.fuzzy_until.is_none() && self.effects.digest_mismatch().is_some();
+        let has_digest_mismatch = self.fuzzy_until.is_none() && self.effects.digest_mismatch().is_some();
         self.effects.clear();
-        if is_wrong {
+        if has_digest_mismatch {
             let problem = format!(
                 "after transaction {} the tree does not have the digest that the server recorded. Either an earlier \
                  log is missing, or the server's tree was inconsistent (`ringkeeper import {} zoo.cfg` skips this \

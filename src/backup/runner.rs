@@ -50,11 +50,11 @@ pub enum BackupRoundError {
     #[error("cannot write the backup: {0}")]
     Io(#[from] io::Error),
     /// All servers failed. Holds the address and the error of each.
-    #[error("no server can be backed up: {}", list(.0))]
+    #[error("no server can be backed up: {}", format_failures(.0))]
     AllSources(Vec<(String, SourceError)>),
 }
 
-fn list(failures: &[(String, SourceError)]) -> String {
+fn format_failures(failures: &[(String, SourceError)]) -> String {
     let lines: Vec<_> = failures
         .iter()
         .map(|(address, error)| format!("{address}: {error}"))
@@ -85,9 +85,9 @@ pub struct BackupRunner {
     sources: Vec<SourceServer>,
     store: BackupStore,
     /// `None` if the directory has to be checked before it is written to.
-    tip: Option<BackupEnd>,
+    backup_end: Option<BackupEnd>,
     /// Whether the first source is known to continue the timeline. Valid only while its connection stays open.
-    is_matched: bool,
+    is_source_verified: bool,
     /// Whether this process began the last timeline from a server without a log.
     is_snapshot_only: bool,
     /// See [`allow_older`](BackupRunner::allow_older).
@@ -107,8 +107,8 @@ impl BackupRunner {
         let mut runner = BackupRunner {
             sources: Vec::new(),
             store,
-            tip: None,
-            is_matched: false,
+            backup_end: None,
+            is_source_verified: false,
             is_snapshot_only: false,
             allows_older: false,
             damage: Vec::new(),
@@ -177,35 +177,35 @@ impl BackupRunner {
 
     /// Fetches what is new. Checks the directory first, unless its end is known and unchanged.
     async fn check_and_fetch(&mut self) -> Result<BackupRound, BackupRoundError> {
-        let mut tip = match self.tip.take() {
-            Some(tip) if tip.timeline.as_ref().is_none_or(Timeline::is_in_place) => tip,
+        let mut backup_end = match self.backup_end.take() {
+            Some(backup_end) if backup_end.timeline.as_ref().is_none_or(Timeline::is_in_place) => backup_end,
             _ => {
-                self.is_matched = false;
+                self.is_source_verified = false;
                 repair::open(self.store.dir(), &mut self.damage)?
             }
         };
-        let round = self.fetch(&mut tip).await;
+        let round = self.fetch(&mut backup_end).await;
         if !matches!(round, Err(BackupRoundError::Io(_))) {
-            self.tip = Some(tip);
+            self.backup_end = Some(backup_end);
         }
         round
     }
 
     /// Tries to continue the timeline from every server before it begins a new one, because a new timeline leaves a
     /// gap.
-    async fn fetch(&mut self, tip: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
+    async fn fetch(&mut self, backup_end: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
         let mut failures = Vec::new();
         let mut working = Vec::new();
         for index in 0..self.sources.len() {
-            match self.resume(index, tip).await {
-                Ok(Some(round)) => return Ok(self.keep_using(index, round, &failures)),
+            match self.resume(index, backup_end).await {
+                Ok(Some(round)) => return Ok(self.prefer_source(index, round, &failures)),
                 Ok(None) => working.push(index),
                 Err(error) => failures.push(self.drop_source(index, error)?),
             }
         }
         for index in working {
-            match self.begin(index, tip).await {
-                Ok(round) => return Ok(self.keep_using(index, round, &failures)),
+            match self.begin(index, backup_end).await {
+                Ok(round) => return Ok(self.prefer_source(index, round, &failures)),
                 Err(error) => failures.push(self.drop_source(index, error)?),
             }
         }
@@ -217,7 +217,7 @@ impl BackupRunner {
     }
 
     /// Makes the server of a successful round the first choice.
-    fn keep_using(&mut self, index: usize, round: BackupRound, failures: &[(String, SourceError)]) -> BackupRound {
+    fn prefer_source(&mut self, index: usize, round: BackupRound, failures: &[(String, SourceError)]) -> BackupRound {
         if index > 0 {
             for (address, error) in failures {
                 tracing::warn!("cannot use {address}: {error}");
@@ -228,7 +228,7 @@ impl BackupRunner {
         for unused in &mut self.sources[1..] {
             unused.disconnect();
         }
-        self.is_matched = !round.has_no_log;
+        self.is_source_verified = !round.has_no_log;
         self.is_snapshot_only = round.has_no_log;
         round
     }
@@ -249,17 +249,21 @@ impl BackupRunner {
     }
 
     /// Continues the last timeline. Returns `None` if there is none, or if the server works but cannot continue it.
-    async fn resume(&mut self, index: usize, tip: &mut BackupEnd) -> Result<Option<BackupRound>, BackupRoundError> {
+    async fn resume(
+        &mut self,
+        index: usize,
+        backup_end: &mut BackupEnd,
+    ) -> Result<Option<BackupRound>, BackupRoundError> {
         let source = &mut self.sources[index];
         // This is set again only if the round succeeds.
-        let is_matched = std::mem::take(&mut self.is_matched);
-        let Some(timeline) = &mut tip.timeline else {
+        let is_source_verified = std::mem::take(&mut self.is_source_verified);
+        let Some(timeline) = &mut backup_end.timeline else {
             return Ok(None);
         };
         let is_due = is_snapshot_due(timeline, self.snapshot_every)?;
 
         // A new connection may lead to a different server, so check again.
-        if !(is_matched && source.is_connected()) {
+        if !(is_source_verified && source.is_connected()) {
             match can_continue(source, timeline).await {
                 Ok(true) => {}
                 // A server without a log has nothing to offer until the next snapshot is due.
@@ -276,9 +280,9 @@ impl BackupRunner {
         }
 
         let mut round = BackupRound::default();
-        if is_due || tip.needs_snapshot {
+        if is_due || backup_end.needs_snapshot {
             round.snapshot = Some(add_snapshot(source, timeline, &self.store).await?);
-            tip.needs_snapshot = false;
+            backup_end.needs_snapshot = false;
         }
 
         match catch_up(source, timeline, &self.store).await {
@@ -293,7 +297,7 @@ impl BackupRunner {
     }
 
     /// Begins a new timeline.
-    async fn begin(&mut self, index: usize, tip: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
+    async fn begin(&mut self, index: usize, backup_end: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
         let source = &mut self.sources[index];
         let received = self.store.clear_receiving()?;
         let end = self.store.end()?;
@@ -324,12 +328,12 @@ impl BackupRunner {
         };
         let timeline = Timeline::begin(&received, fetch).await?;
         let dir = self.store.rename_received(&received)?;
-        let timeline = tip.timeline.insert(timeline.moved(&dir));
+        let timeline = backup_end.timeline.insert(timeline.moved(&dir));
         self.store.record(timeline, None)?;
-        if let Some(name) = tip.unusable.take() {
+        if let Some(name) = backup_end.unusable.take() {
             set_aside_timeline(&self.store, &name)?;
         }
-        tip.needs_snapshot = false;
+        backup_end.needs_snapshot = false;
 
         let mut round = fetch_first_log(source, timeline, &self.store).await?;
         round.is_new_timeline = end.is_some();

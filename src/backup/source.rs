@@ -130,22 +130,22 @@ pub struct SourceServer {
 }
 
 impl SourceServer {
-    /// Creates a source for the admin port at `address`. `proof` is the Authorization header: a scheme, a space and the
+    /// Creates a source for the admin port at `address`. `authorization` is the Authorization header: a scheme, a space and the
     /// credentials.
     ///
     /// # Errors
-    /// `proof` is not a valid header value.
-    pub fn new(address: &str, proof: &str) -> Result<SourceServer, SourceError> {
-        SourceServer::with_client(AdminClient::new(address), proof)
+    /// `authorization` is not a valid header value.
+    pub fn new(address: &str, authorization: &str) -> Result<SourceServer, SourceError> {
+        SourceServer::with_client(AdminClient::new(address), authorization)
     }
 
     /// Like [`new`](Self::new), for the server of `client`.
     ///
     /// # Errors
-    /// `proof` is not a valid header value.
-    pub fn with_client(client: AdminClient, proof: &str) -> Result<SourceServer, SourceError> {
+    /// `authorization` is not a valid header value.
+    pub fn with_client(client: AdminClient, authorization: &str) -> Result<SourceServer, SourceError> {
         let invalid = |_| SourceError::Denied("the credentials contain a control character".to_owned());
-        let authorization = HeaderValue::from_bytes(proof.as_bytes()).map_err(invalid)?;
+        let authorization = HeaderValue::from_bytes(authorization.as_bytes()).map_err(invalid)?;
         Ok(SourceServer {
             client: client.with_authorization(authorization),
             backup_id: 0,

@@ -21,26 +21,26 @@ use crate::replay::Replay;
 ///
 /// # Errors
 /// The backup does not cover that point, or a file that is needed for it is missing or damaged.
-pub fn load(backups: &Path, moment: PointInTime, options: TreeOptions) -> Result<ImportedState, FindError> {
-    read_consistently(backups, |catalog| load_from(catalog, moment, options))
+pub fn load(backups: &Path, point: PointInTime, options: TreeOptions) -> Result<ImportedState, FindError> {
+    read_consistently(backups, |catalog| load_from(catalog, point, options))
 }
 
-fn load_from(catalog: &Catalog, moment: PointInTime, options: TreeOptions) -> Result<ImportedState, FindError> {
-    let (listing, upto) = locate(catalog, moment)?;
+fn load_from(catalog: &Catalog, point: PointInTime, options: TreeOptions) -> Result<ImportedState, FindError> {
+    let (listing, upto) = locate(catalog, point)?;
     let mut warnings = Vec::new();
     let mut replay = newest_snapshot(listing, upto, options, &mut warnings)?;
-    replay_to(&mut replay, catalog, listing, moment, upto)?;
+    replay_to(&mut replay, catalog, listing, point, upto)?;
 
     warnings.extend(replay.warnings());
-    if moment == PointInTime::Newest && listing.record.is_none() {
-        warnings.push(unrecorded(listing));
+    if point == PointInTime::Newest && listing.record.is_none() {
+        warnings.push(unrecorded_warning(listing));
     }
-    if !matches!(moment, PointInTime::Zxid(_))
+    if !matches!(point, PointInTime::Zxid(_))
         && let Some(warning) = unrelated_history_warning(catalog, listing)
     {
         warnings.push(warning);
     }
-    if moment == PointInTime::Newest
+    if point == PointInTime::Newest
         && let Some(warning) = longer_timeline_warning(catalog, replay.reached)
     {
         warnings.push(warning);
@@ -60,24 +60,24 @@ fn load_from(catalog: &Catalog, moment: PointInTime, options: TreeOptions) -> Re
     })
 }
 
-/// Replays the log of `listing` up to `upto`, and fails unless the result is the state that `moment` names.
+/// Replays the log of `listing` up to `upto`, and fails unless the result is the state that `point` names.
 fn replay_to(
     replay: &mut Replay<'_>,
     catalog: &Catalog,
     listing: &TimelineFiles,
-    moment: PointInTime,
+    point: PointInTime,
     upto: Zxid,
 ) -> Result<(), FindError> {
     let advanced = replay.advance(upto);
     let last = replay.reached;
-    let advised = |broken: DamagedFile| broken.with_advice(&listing.dir, Some(last));
+    let advised = |damage: DamagedFile| damage.with_advice(&listing.dir, Some(last));
     let is_reached = advanced.map_err(advised)?;
     if !is_reached && last < upto.min(listing.last_snapshot()) {
         let problem = format!("its log ends with {last}, before the requested state");
         return Err(advised(DamagedFile::new(&listing.dir, problem)).into());
     }
 
-    match moment {
+    match point {
         // A zxid with counter 0 marks the start of an epoch, and has no transaction.
         PointInTime::Zxid(_) if last != upto && upto.counter() != 0 => {
             let command = restore_command(&listing.dir, last);
@@ -141,33 +141,33 @@ fn newest_snapshot<'l>(
 ) -> Result<Replay<'l>, DamagedFile> {
     let first = listing
         .first_snapshot()
-        .map_err(|broken| broken.with_advice(&listing.dir, None))?;
+        .map_err(|damage| damage.with_advice(&listing.dir, None))?;
     let mut damaged: Option<(Zxid, DamagedFile)> = None;
     for snapshot in listing.snapshots.iter().rev().filter(|snapshot| snapshot.zxid <= upto) {
         let mut replay = match Replay::load(listing, snapshot, options) {
             Ok(replay) => replay,
-            Err(broken) => {
-                damaged.get_or_insert((snapshot.zxid, broken));
+            Err(damage) => {
+                damaged.get_or_insert((snapshot.zxid, damage));
                 continue;
             }
         };
-        if let Some((zxid, broken)) = damaged {
+        if let Some((zxid, damage)) = damaged {
             if !matches!(replay.advance(zxid), Ok(true)) {
-                return Err(broken.with_advice(&listing.dir, Some(replay.reached)));
+                return Err(damage.with_advice(&listing.dir, Some(replay.reached)));
             }
-            warnings.push(format!("{broken}. An earlier snapshot and the log were used instead"));
+            warnings.push(format!("{damage}. An earlier snapshot and the log were used instead"));
         }
         return Ok(replay);
     }
-    let broken = match damaged {
-        Some((_, broken)) => broken,
+    let damage = match damaged {
+        Some((_, damage)) => damage,
         None => DamagedFile::new(&first.path, "it is newer than the requested state"),
     };
-    Err(broken.with_advice(&listing.dir, None))
+    Err(damage.with_advice(&listing.dir, None))
 }
 
 /// Returns the warning for a timeline that the manifest does not list.
-pub(super) fn unrecorded(listing: &TimelineFiles) -> String {
+pub(super) fn unrecorded_warning(listing: &TimelineFiles) -> String {
     format!(
         "{} is not in a manifest, so files missing at its end cannot be detected. The next `ringkeeper backup` \
          records it",

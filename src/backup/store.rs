@@ -103,7 +103,7 @@ impl BackupStore {
         let mut catalog = self.catalog()?;
         catalog
             .check_manifest()
-            .map_err(|broken| invalid(broken.with_note("Run `ringkeeper backup` first")))?;
+            .map_err(|damage| invalid(damage.with_note("Run `ringkeeper backup` first")))?;
 
         let timeline_of_file = match path.parent() {
             Some(parent) if parent.ends_with(VERSION_DIR) => parent.parent(),

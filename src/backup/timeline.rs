@@ -295,7 +295,7 @@ impl Timeline {
     /// Starts a new log file with `entries`, which go from the transaction `first` to `last`.
     fn start_log(&mut self, first: Zxid, header: &[u8], entries: &[u8], last: TimelineEntry) -> io::Result<()> {
         let path = self.dir.join(format!("{LOG}.{:x}", first.to_u64()));
-        let tail = begin_tail(&path, header, entries, last);
+        let tail = create_tail(&path, header, entries, last);
         if tail.is_err() {
             // A file without a transaction would be removed by the next `open` anyway.
             let _ = fs::remove_file(&path);
@@ -324,7 +324,7 @@ impl Tail {
 }
 
 /// Creates a log file with its header and first entries, and syncs it.
-fn begin_tail(path: &Path, header: &[u8], bytes: &[u8], last: TimelineEntry) -> io::Result<Tail> {
+fn create_tail(path: &Path, header: &[u8], bytes: &[u8], last: TimelineEntry) -> io::Result<Tail> {
     let mut file = private::create_file(path)?;
     file.write_all(header)?;
     file.write_all(bytes)?;
@@ -390,17 +390,17 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     let mut magic = [0; 2];
     File::open(path)?.read_exact(&mut magic)?;
     // ZooKeeper sends a snapshot compressed if it stores it that way.
-    let ending = match &magic {
+    let suffix = match &magic {
         b"ZK" => "",
         &GZIP_MAGIC => ".gz",
         _ => ".snappy",
     };
-    let name = dir.join(format!("{SNAPSHOT}.{:x}{ending}", zxid.to_u64()));
+    let name = dir.join(format!("{SNAPSHOT}.{:x}{suffix}", zxid.to_u64()));
     verify_snapshot(path, &name).map_err(damaged)?;
     // Nothing has changed since the last snapshot. The manifest has that file's checksum, so keep the file and only
     // update its modification time.
-    if let Some((_, same)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
-        let file = OpenOptions::new().write(true).open(same)?;
+    if let Some((_, existing)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
+        let file = OpenOptions::new().write(true).open(existing)?;
         file.set_modified(SystemTime::now())?;
         return fs::remove_file(path);
     }

@@ -14,7 +14,7 @@ use crate::catalog::{Catalog, TimelineFiles, read_consistently};
 pub use crate::damage::DamagedFile;
 use crate::log_reader;
 use crate::replay::Replay;
-use crate::state::unrecorded;
+use crate::state::unrecorded_warning;
 
 /// A range of states that can be restored: a whole timeline, or a part of one between damaged files.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -40,15 +40,15 @@ pub struct VerifiedRange {
 /// The outcome for a whole backup.
 #[derive(Default)]
 struct VerifyReport {
-    proven: Vec<VerifiedRange>,
+    ranges: Vec<VerifiedRange>,
     warnings: Vec<String>,
-    broken: Vec<DamagedFile>,
+    damage: Vec<DamagedFile>,
 }
 
 impl From<DamagedFile> for VerifyReport {
-    fn from(broken: DamagedFile) -> VerifyReport {
+    fn from(damage: DamagedFile) -> VerifyReport {
         VerifyReport {
-            broken: vec![broken],
+            damage: vec![damage],
             ..VerifyReport::default()
         }
     }
@@ -67,12 +67,12 @@ pub fn verify(
     for warning in &report.warnings {
         tracing::warn!("{warning}");
     }
-    for range in report.proven {
+    for range in report.ranges {
         on_range(range);
     }
-    let last = report.broken.pop();
-    for broken in &report.broken {
-        tracing::error!("{broken}");
+    let last = report.damage.pop();
+    for damage in &report.damage {
+        tracing::error!("{damage}");
     }
     last.map_or(Ok(()), Err)
 }
@@ -88,23 +88,23 @@ fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<VerifyReport, Ve
         };
         let is_end_intact = check.run();
         let VerifyReport {
-            proven,
+            ranges,
             warnings,
-            broken,
+            damage,
         } = check.report;
-        let intact = proven.last().map(|proven| proven.last);
-        for file in broken {
+        let intact = ranges.last().map(|ranges| ranges.last);
+        for file in damage {
             report
-                .broken
+                .damage
                 .push(advise(file, catalog, listing, intact, is_end_intact));
         }
-        report.proven.extend(proven);
+        report.ranges.extend(ranges);
         report.warnings.extend(warnings);
     }
 
     check_manifest(catalog, &mut report);
 
-    if report.broken.is_empty() {
+    if report.damage.is_empty() {
         Ok(report)
     } else {
         Err(report)
@@ -113,24 +113,24 @@ fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<VerifyReport, Ve
 
 /// Adds to `report` whether the manifest proves that the backup is complete.
 fn check_manifest(catalog: &Catalog, report: &mut VerifyReport) {
-    if let Err(broken) = catalog.check_extent() {
-        let broken = match report.proven.last() {
-            Some(range) => broken.with_advice(&range.dir, Some(range.last)),
-            None => broken.with_advice(&catalog.dir, None),
+    if let Err(damage) = catalog.check_extent() {
+        let damage = match report.ranges.last() {
+            Some(range) => damage.with_advice(&range.dir, Some(range.last)),
+            None => damage.with_advice(&catalog.dir, None),
         };
-        let broken = broken.with_note("A successful `ringkeeper backup` repairs the manifest");
-        report.broken.push(broken);
+        let damage = damage.with_note("A successful `ringkeeper backup` repairs the manifest");
+        report.damage.push(damage);
     } else if catalog.timelines.is_empty() {
-        let broken = DamagedFile::new(&catalog.dir, "there is no backup here");
-        report.broken.push(broken);
+        let damage = DamagedFile::new(&catalog.dir, "there is no backup here");
+        report.damage.push(damage);
     } else if let Some(listing) = catalog.timelines.iter().rfind(|listing| listing.record.is_none()) {
-        report.warnings.push(unrecorded(listing));
+        report.warnings.push(unrecorded_warning(listing));
     }
 }
 
 /// Appends recovery advice to an error. `intact` is the last state of the timeline that passed the check.
 fn advise(
-    broken: DamagedFile,
+    damage: DamagedFile,
     catalog: &Catalog,
     listing: &TimelineFiles,
     intact: Option<Zxid>,
@@ -147,9 +147,9 @@ fn advise(
         let advice = format!(
             "The last state of this timeline is intact. Replace it from another copy of the backup, or give up the \
              states that need this file: {}",
-            set_aside(&broken.path)
+            set_aside(&damage.path)
         );
-        return broken.with_note(&advice);
+        return damage.with_note(&advice);
     }
     let is_newest = catalog
         .timelines
@@ -160,7 +160,7 @@ fn advise(
     } else {
         format!("To give up this timeline, run {}", set_aside(Path::new(&listing.name)))
     };
-    broken.with_advice(&listing.dir, intact).with_note(&advice)
+    damage.with_advice(&listing.dir, intact).with_note(&advice)
 }
 
 /// A range that is still being extended, and the replay that has reached its end.
@@ -179,8 +179,8 @@ struct TimelineCheck<'l> {
 impl<'l> TimelineCheck<'l> {
     /// Returns whether the last state of the timeline can be restored.
     fn run(&mut self) -> bool {
-        if let Err(broken) = self.listing.first_snapshot() {
-            self.fail(broken);
+        if let Err(damage) = self.listing.first_snapshot() {
+            self.fail(damage);
             return false;
         }
 
@@ -189,8 +189,8 @@ impl<'l> TimelineCheck<'l> {
             range = range.and_then(|range| self.advance(range, snapshot.zxid));
             let mut loaded = match Replay::load(self.listing, snapshot, self.options) {
                 Ok(loaded) => loaded,
-                Err(broken) => {
-                    self.fail(broken);
+                Err(damage) => {
+                    self.fail(damage);
                     continue;
                 }
             };
@@ -242,7 +242,7 @@ impl<'l> TimelineCheck<'l> {
             // lost log.
             Ok(_) if self.listing.record.is_some() || self.listing.logs.is_empty() => {}
             Ok(_) => self.fail(log_reader::missing(self.listing, range.replay.reached, upto)),
-            Err(broken) => self.fail(broken),
+            Err(damage) => self.fail(damage),
         }
         self.end_range(range, None);
         None
@@ -252,7 +252,7 @@ impl<'l> TimelineCheck<'l> {
     fn end_range(&mut self, range: OpenRange<'_>, complete_until: Option<i64>) {
         let OpenRange { replay, verified } = range;
         self.report.warnings.extend(replay.warnings());
-        self.report.proven.push(VerifiedRange {
+        self.report.ranges.push(VerifiedRange {
             last: replay.reached,
             last_time: replay.last_time.max(complete_until),
             txns: replay.txns,
@@ -263,9 +263,9 @@ impl<'l> TimelineCheck<'l> {
     }
 
     /// Records damage, once per file: a log that spans a snapshot is read twice.
-    fn fail(&mut self, broken: DamagedFile) {
-        if self.report.broken.iter().all(|known| known.path != broken.path) {
-            self.report.broken.push(broken);
+    fn fail(&mut self, damage: DamagedFile) {
+        if self.report.damage.iter().all(|known| known.path != damage.path) {
+            self.report.damage.push(damage);
         }
     }
 }

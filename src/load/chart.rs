@@ -35,7 +35,7 @@ const MARGIN_MIN: f64 = 1e-3;
 const LABEL_HEADROOM_SHARE: f64 = 0.1;
 
 /// Points beyond this magnitude are dropped. No real run has them, but an input file might.
-const LARGEST: f64 = 1e15;
+const MAGNITUDE_MAX: f64 = 1e15;
 
 /// The number of marks whose labels fit above the lines, one below the other. With more, no label is drawn.
 const LABELS_MAX: usize = 3;
@@ -161,11 +161,11 @@ pub(super) fn rounded(value: &f64) -> String {
 }
 
 /// Returns the range of the values plus a margin, so that it is never empty.
-fn range(values: impl Iterator<Item = f64> + Clone, least: Option<f64>) -> Range<f64> {
-    let least = least.unwrap_or_else(|| values.clone().fold(f64::INFINITY, f64::min));
-    let most = values.fold(least, f64::max);
-    let margin = ((most - least) * MARGIN_SHARE).max(MARGIN_MIN);
-    least..most + margin
+fn range(values: impl Iterator<Item = f64> + Clone, min: Option<f64>) -> Range<f64> {
+    let min = min.unwrap_or_else(|| values.clone().fold(f64::INFINITY, f64::min));
+    let max = values.fold(min, f64::max);
+    let margin = ((max - min) * MARGIN_SHARE).max(MARGIN_MIN);
+    min..max + margin
 }
 
 impl Chart<'_> {
@@ -179,10 +179,10 @@ impl Chart<'_> {
 
     /// Renders the chart with marks, and with these scales for x and y.
     pub(super) fn svg_with(mut self, scales: [Scale; 2], mut marks: Vec<Mark>) -> String {
-        marks.retain(|mark| mark.x.abs() < LARGEST);
+        marks.retain(|mark| mark.x.abs() < MAGNITUDE_MAX);
         let mut svg = String::new();
         for (_, line) in &mut self.lines {
-            line.retain(|(x, y)| x.abs() < LARGEST && y.abs() < LARGEST);
+            line.retain(|(x, y)| x.abs() < MAGNITUDE_MAX && y.abs() < MAGNITUDE_MAX);
         }
         if self.lines.iter().any(|(_, line)| !line.is_empty()) {
             self.draw(scales, &marks, &mut svg)
@@ -231,10 +231,10 @@ impl Chart<'_> {
             .label_style(LABEL_FONT)
             .draw()?;
 
-        let has_names = self.lines.len() > 1;
-        draw_marks(&mut chart, marks, has_names)?;
+        let has_legend = self.lines.len() > 1;
+        draw_marks(&mut chart, marks, has_legend)?;
         draw_lines(&mut chart, self.lines)?;
-        if has_names {
+        if has_legend {
             draw_legend(&mut chart)?;
         }
         drop(chart);
@@ -274,12 +274,12 @@ fn label_count(marks: &[Mark]) -> usize {
 }
 
 /// Draws each mark in the colour of its series. In a chart of one series, marks have a contrasting colour.
-fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_names: bool) -> Result<(), Box<dyn std::error::Error>> {
+fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_legend: bool) -> Result<(), Box<dyn std::error::Error>> {
     let x = chart.x_range();
     let y = chart.y_range();
     let mut rows = 0..label_count(marks) as i32;
     for mark in marks {
-        let colour = if has_names {
+        let colour = if has_legend {
             COLOURS[mark.series % COLOURS.len()]
         } else {
             CONTRAST_COLOUR

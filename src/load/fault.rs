@@ -139,8 +139,8 @@ mod tests {
         let fault: Fault = "2.5=a=1 b".parse().unwrap();
         assert_eq!(fault.at, Duration::from_millis(2_500));
         assert_eq!(fault.command, "a=1 b");
-        for wrong in ["", "kill", "x=kill", "-1=kill", "1= ", "1e99=kill"] {
-            assert!(wrong.parse::<Fault>().is_err(), "{wrong}");
+        for invalid in ["", "kill", "x=kill", "-1=kill", "1= ", "1e99=kill"] {
+            assert!(invalid.parse::<Fault>().is_err(), "{invalid}");
         }
     }
 

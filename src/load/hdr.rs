@@ -19,7 +19,7 @@ const NS_PER_MS: f64 = 1e6;
 
 /// The maximum number of entries queued for the writer, at about 180 KB each. If one is dropped, `finish` returns an
 /// error.
-const WAITING_MAX: usize = 512;
+const QUEUE_LEN_MAX: usize = 512;
 
 /// An entry to write to the log.
 enum Entry {
@@ -36,7 +36,7 @@ enum Entry {
 #[derive(Debug)]
 pub struct HdrLog {
     sender: SyncSender<Entry>,
-    has_gap: AtomicBool,
+    has_dropped_entries: AtomicBool,
     thread: JoinHandle<io::Result<()>>,
 }
 
@@ -47,25 +47,25 @@ impl HdrLog {
     /// If the file cannot be created.
     pub fn create(path: &Path) -> io::Result<HdrLog> {
         let file = File::create(path)?;
-        let (sender, receiver) = sync_channel(WAITING_MAX);
+        let (sender, receiver) = sync_channel(QUEUE_LEN_MAX);
         let thread = thread::Builder::new()
             .name("hdr log".to_owned())
             .spawn(move || write(file, &receiver))?;
         Ok(HdrLog {
             sender,
-            has_gap: AtomicBool::new(false),
+            has_dropped_entries: AtomicBool::new(false),
             thread,
         })
     }
 
     /// Adds a comment that describes the following intervals.
     pub fn comment(&self, text: String) {
-        self.put(Entry::Comment(text));
+        self.enqueue(Entry::Comment(text));
     }
 
     /// Adds an operation's latencies, in ns, for the interval that starts at `begin`.
     pub fn add(&self, tag: &'static str, begin: Instant, len: Duration, latencies: &Histogram<u64>) {
-        self.put(Entry::Interval {
+        self.enqueue(Entry::Interval {
             tag,
             begin,
             len,
@@ -73,10 +73,10 @@ impl HdrLog {
         });
     }
 
-    fn put(&self, entry: Entry) {
+    fn enqueue(&self, entry: Entry) {
         // If the writer has failed, `finish` reports its error.
         if let Err(TrySendError::Full(_)) = self.sender.try_send(entry) {
-            self.has_gap.store(true, Ordering::Relaxed);
+            self.has_dropped_entries.store(true, Ordering::Relaxed);
         }
     }
 
@@ -87,7 +87,7 @@ impl HdrLog {
     pub fn finish(self) -> io::Result<()> {
         drop(self.sender);
         self.thread.join().expect("the writer thread does not panic")?;
-        if self.has_gap.into_inner() {
+        if self.has_dropped_entries.into_inner() {
             Err(io::Error::other(
                 "the disk was too slow, so some intervals are missing from the log",
             ))

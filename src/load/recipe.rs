@@ -30,7 +30,12 @@ impl SessionPool {
     }
 
     /// Runs an operation that needs several requests, and records it.
-    pub(super) async fn run_steps(self: &Rc<SessionPool>, index: usize, task: Task, due: Instant) -> Result<(), Lost> {
+    pub(super) async fn run_recipe_requests(
+        self: &Rc<SessionPool>,
+        index: usize,
+        task: Task,
+        due: Instant,
+    ) -> Result<(), Lost> {
         let number = self.recipes_started.get();
         self.recipes_started.set(number.wrapping_add(1));
         let session = &self.sessions[index].session;

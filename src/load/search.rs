@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 /// The search ends when the failing rate is within this factor of the passing rate.
-const CLOSE_ENOUGH: f64 = 1.05;
+const TOLERANCE_FACTOR: f64 = 1.05;
 /// The lowest and highest rates that are tried, per second.
 const RATES: RangeInclusive<f64> = 1.0..=1e7;
 
@@ -31,7 +31,7 @@ impl RateSearch {
     /// Returns the next rate to try, or `None` if the search has finished.
     pub fn rate(&self) -> Option<f64> {
         if let (Some(passing), Some(failing)) = (self.passing, self.failing)
-            && failing <= passing * CLOSE_ENOUGH
+            && failing <= passing * TOLERANCE_FACTOR
         {
             return None;
         }
@@ -68,7 +68,7 @@ mod tests {
             }
             let found = search.passing.unwrap_or(0.0);
             assert!(found <= limit, "{found} exceeds {limit}");
-            assert!(limit <= found * CLOSE_ENOUGH, "{found} is far below {limit}");
+            assert!(limit <= found * TOLERANCE_FACTOR, "{found} is far below {limit}");
             assert!(tries <= 16, "{tries} tries for {limit}");
         }
     }

@@ -47,7 +47,7 @@ const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// The backoff after an attempt on every server has failed. It is short, because downtime is being measured.
 const BACKOFF_MS: i64 = 10;
 /// The origin of all sessions' clocks.
-static BEGINNING: LazyLock<Instant> = LazyLock::new(Instant::now);
+static CLOCK_ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// The servers of a benchmark, and the settings for connecting to them.
 pub struct LoadTargets {
@@ -104,7 +104,7 @@ impl LoadTargets {
 
 /// Converts an instant to the time of the sessions' cores.
 fn millis(now: Instant) -> Millis {
-    let elapsed = now.saturating_duration_since(*BEGINNING);
+    let elapsed = now.saturating_duration_since(*CLOCK_ORIGIN);
     Millis::new(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
 }
 
@@ -249,7 +249,7 @@ impl Session {
     }
 
     /// Returns the scheduled time of the oldest outstanding request, if it is a benchmark request.
-    pub fn waits_since(&self) -> Option<Instant> {
+    pub fn oldest_due_time(&self) -> Option<Instant> {
         match self.outstanding.borrow().front() {
             Some((_, Recipient::Load(sent))) => Some(sent.due),
             _ => None,
@@ -278,9 +278,9 @@ impl Session {
         let frame = &mut *self.frame.borrow_mut();
         frame.clear();
         template.append(frame, sent.task.node, value);
-        let (request_id, is_served) = self.core.borrow_mut().submit_frame(frame, millis(sent.due));
+        let (request_id, is_connected) = self.core.borrow_mut().submit_frame(frame, millis(sent.due));
         match &*self.connection.borrow() {
-            Some(connection) if is_served => connection.outbox().raw(frame),
+            Some(connection) if is_connected => connection.outbox().raw(frame),
             _ => self.unsent_bytes.update(|bytes| bytes + frame.len()),
         }
         self.outstanding
@@ -366,8 +366,8 @@ impl Session {
             return self.connect(inbox, &mut on_complete).await;
         };
         let received = connection.receive(inbox).await;
-        let is_ours = |ours: &Rc<Connection>| Rc::ptr_eq(ours, &connection);
-        if !self.connection.borrow().as_ref().is_some_and(is_ours) {
+        let is_current = |current: &Rc<Connection>| Rc::ptr_eq(current, &connection);
+        if !self.connection.borrow().as_ref().is_some_and(is_current) {
             // The connection was abandoned while we waited.
             return Ok(StepEvent::None);
         }

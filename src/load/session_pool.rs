@@ -35,11 +35,11 @@ use crate::template::Template;
 use crate::workload::{Mix, Operation, Pace, Task, TaskGenerator};
 
 /// How many sessions are opened concurrently.
-const OPENED_AT_ONCE: usize = 32;
+const OPEN_BATCH_LEN: usize = 32;
 /// The size of a receive buffer. It holds many replies, even with large values.
 const RECEIVE_BYTES: usize = 256 << 10;
 /// How often to check whether all requests have completed.
-const SETTLE_INTERVAL: Duration = Duration::from_millis(1);
+const COMPLETION_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How often a closed loop checks for a failure.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How many times per session timeout the sessions' ping and silence timers are checked.
@@ -84,7 +84,7 @@ pub struct SessionPool {
     recorder: RefCell<Option<LoadRecorder>>,
     failure: RefCell<Option<LoadError>>,
     /// Whether the sessions are being closed, so that they must not reconnect.
-    is_over: Cell<bool>,
+    is_closing: Cell<bool>,
     stop: Arc<AtomicBool>,
 }
 
@@ -96,7 +96,7 @@ async fn open_sessions(
     let mut sessions = Vec::new();
     let mut inboxes = Vec::new();
     while sessions.len() < count {
-        let batch = (sessions.len()..count).take(OPENED_AT_ONCE);
+        let batch = (sessions.len()..count).take(OPEN_BATCH_LEN);
         let open = |index| runtime::spawn(Session::open(Rc::clone(servers), index, RESPONSE_TIMEOUT));
         let tasks: Vec<_> = batch.map(open).collect();
         for task in tasks {
@@ -150,7 +150,7 @@ impl SessionPool {
             notify_permit: Semaphore::new(1),
             recorder: RefCell::default(),
             failure: RefCell::default(),
-            is_over: Cell::new(false),
+            is_closing: Cell::new(false),
             stop: Arc::clone(&load.stop),
         });
 
@@ -198,7 +198,7 @@ impl SessionPool {
             if self.servers.is_auth_failed.get() {
                 self.fail(LoadError::AuthFailed);
             }
-            if change.is_err() && self.is_over.get() {
+            if change.is_err() && self.is_closing.get() {
                 return;
             }
             self.refill(index, completed);
@@ -210,7 +210,7 @@ impl SessionPool {
         loop {
             let timeouts = self.sessions.iter().map(|pooled| pooled.session.timeout());
             let timeout = timeouts.min().unwrap_or_default();
-            sleep((timeout / CHECKS_PER_TIMEOUT).max(SETTLE_INTERVAL)).await;
+            sleep((timeout / CHECKS_PER_TIMEOUT).max(COMPLETION_POLL_INTERVAL)).await;
             let now = Instant::now();
             for pooled in &self.sessions {
                 pooled.session.on_time(now);
@@ -264,7 +264,7 @@ impl SessionPool {
         let session = &self.sessions[index].session;
         if session.is_full() || self.recipes_running.get() >= RECIPES_MAX {
             self.fail(LoadError::Behind);
-        } else if is_silent(session, due) {
+        } else if has_timed_out(session, due) {
             self.fail(LoadError::Silent);
         } else if let Some(template) = &self.templates[task.operation as usize] {
             session.push(template, self.value(task), SentRequest { due, task });
@@ -276,7 +276,7 @@ impl SessionPool {
 
     /// Runs an operation that needs several requests.
     async fn run_recipe(self: Rc<SessionPool>, index: usize, task: Task, due: Instant) {
-        match with_timeout(self.run_steps(index, task, due)).await {
+        match with_timeout(self.run_recipe_requests(index, task, due)).await {
             Ok(()) => {}
             Err(LoadError::Silent) => self.fail(LoadError::Silent),
             Err(_) => self.on_lost(task.operation),
@@ -333,7 +333,7 @@ impl SessionPool {
             Pace::Outstanding(window) => self.run_closed_loop(window, end).await?,
             Pace::Random(_) | Pace::Even(_) => self.run_open_loop(pace, begin, end).await?,
         }
-        self.settle().await
+        self.wait_for_completion().await
     }
 
     /// Keeps `window` operations outstanding on each active session until `end`.
@@ -380,14 +380,14 @@ impl SessionPool {
     }
 
     /// Waits until all operations have completed.
-    async fn settle(&self) -> Result<(), LoadError> {
+    async fn wait_for_completion(&self) -> Result<(), LoadError> {
         while self.recipes_running.get() > 0 || self.active_sessions().any(|session| session.outstanding() > 0) {
             self.check()?;
-            let mut due_times = self.active_sessions().filter_map(|session| session.waits_since());
+            let mut due_times = self.active_sessions().filter_map(|session| session.oldest_due_time());
             if due_times.any(|due| due.elapsed() > RESPONSE_TIMEOUT) {
                 return Err(LoadError::Silent);
             }
-            sleep(SETTLE_INTERVAL).await;
+            sleep(COMPLETION_POLL_INTERVAL).await;
         }
         self.check()
     }
@@ -445,7 +445,7 @@ impl SessionPool {
 
     /// Closes the sessions.
     pub async fn end(&self) {
-        self.is_over.set(true);
+        self.is_closing.set(true);
         for pooled in &self.sessions {
             pooled.session.close().await;
         }
@@ -453,9 +453,9 @@ impl SessionPool {
 }
 
 /// Returns whether the oldest request of `session` has waited longer than `RESPONSE_TIMEOUT` at `now`.
-fn is_silent(session: &Session, now: Instant) -> bool {
+fn has_timed_out(session: &Session, now: Instant) -> bool {
     session
-        .waits_since()
+        .oldest_due_time()
         .is_some_and(|since| now.saturating_duration_since(since) > RESPONSE_TIMEOUT)
 }
 

@@ -199,8 +199,8 @@ impl FromStr for ValueLengths {
 
     fn from_str(text: &str) -> Result<ValueLengths, WorkloadError> {
         let range = |text: &str| {
-            let (least, most) = text.split_once("..").unwrap_or((text, text));
-            let range = least.parse::<u32>().ok()?..=most.parse::<u32>().ok()?;
+            let (min, max) = text.split_once("..").unwrap_or((text, text));
+            let range = min.parse::<u32>().ok()?..=max.parse::<u32>().ok()?;
             (!range.is_empty() && *range.end() <= VALUE_LEN_MAX).then_some(range)
         };
         parse_weighted(text, range).map(ValueLengths).ok_or_else(|| WorkloadError {
@@ -298,7 +298,7 @@ pub struct TaskGenerator {
     popularity: Option<Zipf<f64>>,
     nodes: u32,
     /// The number of the next znode to create.
-    next_new: u32,
+    next_created: u32,
     /// The created znodes that still exist, oldest first.
     created: VecDeque<u32>,
 }
@@ -340,7 +340,7 @@ impl TaskGenerator {
                 KeyDistribution::Zipf(exponent) => Some(zipf(exponent)),
             },
             nodes,
-            next_new: nodes,
+            next_created: nodes,
             created: VecDeque::new(),
         }
     }
@@ -382,8 +382,8 @@ impl TaskGenerator {
     }
 
     fn create(&mut self, operation: Operation) -> Task {
-        let node = self.next_new;
-        self.next_new += 1;
+        let node = self.next_created;
+        self.next_created += 1;
         Task {
             operation,
             node,
