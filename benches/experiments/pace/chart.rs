@@ -41,7 +41,7 @@ pub fn svg(results: &[Results]) -> Option<String> {
 <text x="10" y="22" font-size="17" font-weight="bold">Write latency by load (lower is better)</text>
 <rect x="590" y="10" width="14" height="14" fill="{ours}"/><text x="610" y="22">Ringkeeper</text>
 <rect x="712" y="10" width="14" height="14" fill="{theirs}"/><text x="732" y="22">ZooKeeper 3.9.5</text>
-<text x="10" y="{footer_y}" font-size="13">Every write is synced. All servers and clients share result machine.</text>
+<text x="10" y="{footer_y}" font-size="13">Every write is synced. All servers and clients share one machine.</text>
 "#
     );
     for (at, (members, rows)) in sizes.into_iter().enumerate() {
