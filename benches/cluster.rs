@@ -228,6 +228,7 @@ impl Profile {
 }
 
 fn main() -> ExitCode {
+    // The experiments run this binary again as a server or a helper. The first argument selects that role.
     let mut arguments = env::args().skip(1);
     let command = arguments.next();
     let operand = arguments.next();
@@ -280,12 +281,7 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
     let pace_setup = setup(arguments, Profile::Pace);
     let setup = setup(arguments, Profile::General);
     allow_descriptors(setup.idle as u64 + SPARE_DESCRIPTORS)?;
-    let host = Host::read(Some(&setup.base), Duration::ZERO)?;
-    println!("{host}");
-    if arguments.bench {
-        let stall_ms = probe::stall_time(&setup.base)?.as_millis();
-        println!("\nLongest stall during one second with busy CPUs and a busy disk: {stall_ms} ms");
-    }
+    let host = measure_host(arguments, &setup.base)?;
 
     let programs = select_programs(arguments, Profile::General)?;
     let pace_programs = select_programs(arguments, Profile::Pace)?;
@@ -304,15 +300,9 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
 
         let report = compare(experiment, members, &programs, &setup)?;
         println!("\n{heading}\n\n{report}");
-        for (curve, svg) in report.charts() {
-            let name = curve.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-            write_chart(arguments, &format!("{name}.svg"), &svg)?;
-        }
+        write_curves(arguments, &report)?;
         for (page, program) in pages.iter_mut().zip(&programs) {
-            for mut measurement in report.middle_rounds(program.name()) {
-                measurement.mix = format!("{heading}: {}", measurement.mix);
-                page.push(measurement);
-            }
+            page.extend(page_measurements(&report, program, &heading));
         }
     }
 
@@ -321,6 +311,35 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
         fs::write(path, render_page(&host, &programs, pages))?;
     }
     Ok(())
+}
+
+/// Measures and prints the baseline of this host, with the disk of `directory`.
+fn measure_host(arguments: &Arguments, directory: &Path) -> io::Result<Host> {
+    let host = Host::read(Some(directory), Duration::ZERO)?;
+    println!("{host}");
+    if arguments.bench {
+        let stall_ms = probe::stall_time(directory)?.as_millis();
+        println!("\nLongest stall during one second with busy CPUs and a busy disk: {stall_ms} ms");
+    }
+    Ok(host)
+}
+
+/// Writes each curve of a report as a chart, in a file that is named after the curve.
+fn write_curves(arguments: &Arguments, report: &Report) -> io::Result<()> {
+    for (curve, svg) in report.charts() {
+        let name = curve.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        write_chart(arguments, &format!("{name}.svg"), &svg)?;
+    }
+    Ok(())
+}
+
+/// Returns a program's median rounds for the HTML page, with `heading` in front of their titles.
+fn page_measurements(report: &Report, program: &Program, heading: &str) -> Vec<Measurement> {
+    let mut measurements = report.middle_rounds(program.name());
+    for measurement in &mut measurements {
+        measurement.mix = format!("{heading}: {}", measurement.mix);
+    }
+    measurements
 }
 
 /// Returns each selected experiment with each ensemble size that suits it.
@@ -437,23 +456,8 @@ fn select_programs(arguments: &Arguments, profile: Profile) -> io::Result<Vec<Pr
         Profile::General => &[Ringkeeper, Zookeeper, Zookeeper38, Etcd],
         Profile::Pace => &[Uring, Epoll, Glommio, Zookeeper],
     };
-    let program = |name: &ProgramName| match name {
-        Ringkeeper => Program::Ringkeeper(binary.clone()),
-        Uring => Program::Driver(binary.clone(), "uring"),
-        Epoll => Program::Driver(binary.clone(), "epoll"),
-        Glommio => Program::Driver(binary.clone(), "glommio"),
-        ProgramName::Buffered => Program::Strategy(binary.clone(), "buffered"),
-        ProgramName::Blocking => Program::Strategy(binary.clone(), "blocking"),
-        ProgramName::KeeperOff => Program::Extensions(binary.clone(), "off"),
-        ProgramName::KeeperReads => Program::Extensions(binary.clone(), "reads"),
-        ProgramName::KeeperAll => Program::Extensions(binary.clone(), "all"),
-        Zookeeper => Program::ZooKeeper395,
-        Zookeeper38 => Program::ZooKeeper380,
-        Etcd => Program::Etcd,
-        ProgramName::Echo => Program::Echo,
-    };
 
-    let mut programs: Vec<_> = names.iter().map(program).collect();
+    let mut programs: Vec<_> = names.iter().map(|name| named_program(*name, &binary)).collect();
     if profile == Profile::Pace {
         programs.retain(|program| *program != Program::Etcd);
     }
@@ -466,6 +470,26 @@ fn select_programs(arguments: &Arguments, profile: Profile) -> io::Result<Vec<Pr
         programs.push(Program::Baseline(absolute(baseline)?));
     }
     Ok(programs)
+}
+
+/// Returns the program with this name. All variants of Ringkeeper run `binary`.
+fn named_program(name: ProgramName, binary: &Path) -> Program {
+    let binary = binary.to_owned();
+    match name {
+        Ringkeeper => Program::Ringkeeper(binary),
+        Uring => Program::Driver(binary, "uring"),
+        Epoll => Program::Driver(binary, "epoll"),
+        Glommio => Program::Driver(binary, "glommio"),
+        ProgramName::Buffered => Program::Strategy(binary, "buffered"),
+        ProgramName::Blocking => Program::Strategy(binary, "blocking"),
+        ProgramName::KeeperOff => Program::Extensions(binary, "off"),
+        ProgramName::KeeperReads => Program::Extensions(binary, "reads"),
+        ProgramName::KeeperAll => Program::Extensions(binary, "all"),
+        Zookeeper => Program::ZooKeeper395,
+        Zookeeper38 => Program::ZooKeeper380,
+        Etcd => Program::Etcd,
+        ProgramName::Echo => Program::Echo,
+    }
 }
 
 /// Returns the absolute path of `binary`. Cargo runs benchmarks in their package's directory, so a relative path may

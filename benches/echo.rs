@@ -38,6 +38,14 @@ pub fn run(address: SocketAddr) -> io::Result<()> {
     served.map_err(|error| io::Error::other(error.to_string()))?
 }
 
+/// Queues the response to a handshake.
+fn grant_session(connection: &Connection) {
+    let mut outbox = connection.outbox();
+    let mut frame = outbox.frame();
+    SESSION.encode(&mut frame.writer());
+    frame.finish();
+}
+
 /// Grants the client a session, and then sends the fixed reply for each request.
 async fn answer(connection: Connection, pool: Rc<Pool>) {
     let mut inbox = ReceiveBuffer::new(&pool);
@@ -51,10 +59,7 @@ async fn answer(connection: Connection, pool: Rc<Pool>) {
         while let Ok(Some(frame)) = inbox.next_frame(LEN_MAX_DEFAULT) {
             if !has_session {
                 has_session = true;
-                let mut response = connection.outbox();
-                let mut frame = response.frame();
-                SESSION.encode(&mut frame.writer());
-                frame.finish();
+                grant_session(&connection);
                 continue;
             }
             let Ok(RequestHeader { xid, .. }) = RequestHeader::decode(&mut Reader::new(frame.bytes())) else {

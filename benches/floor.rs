@@ -195,6 +195,8 @@ fn serve(listener: &TcpListener, mut leader: Leader) -> io::Result<()> {
                 }
             }
         }
+
+        // Replies leave only after the writes of their batch are durable.
         if !batch.is_empty() {
             leader.commit(&batch)?;
         }
@@ -245,23 +247,10 @@ impl Client {
         let mut rest = &self.received[..self.received_len];
         while let Split::Frame { body_len } = split(rest, RECEIVE_LEN - HEADER_LEN).ok()? {
             let frame = rest.split_off(..HEADER_LEN + body_len)?;
-            let mut request = Reader::new(&frame[HEADER_LEN..]);
-            let mut reply = Writer::new(&mut self.replies);
-            let start = reply.position();
-            reply.i32(0); // The length, which is patched below.
-            if let Some(session_id) = self.new_session.take() {
-                encode_handshake(session_id, &ConnectRequest::decode(&mut request).ok()?, &mut reply);
-            } else {
-                let RequestHeader { xid, op } = RequestHeader::decode(&mut request).ok()?;
-                let op = OpCode::from_wire(op)?;
-                encode_reply(xid, op, &mut reply);
-                if op.is_write() {
-                    batch.extend_from_slice(frame);
-                }
-            }
-            let body_len = reply.position() - start - HEADER_LEN;
-            reply.patch_i32(start, i32::try_from(body_len).ok()?);
+            queue_reply(frame, self.new_session.take(), &mut self.replies, batch)?;
         }
+
+        // Keep the start of an incomplete frame for the next read.
         let rest_len = rest.len();
         self.received
             .copy_within(self.received_len - rest_len..self.received_len, 0);
@@ -274,6 +263,30 @@ impl Client {
         self.replies.clear();
         Ok(())
     }
+}
+
+/// Adds the reply to `frame` to `replies`, and the frame to `batch` if it is a write. If `new_session` is set, the
+/// frame is the handshake that receives that id. Returns `None` if the frame is invalid.
+fn queue_reply(frame: &[u8], new_session: Option<i64>, replies: &mut Vec<u8>, batch: &mut Vec<u8>) -> Option<()> {
+    let mut request = Reader::new(&frame[HEADER_LEN..]);
+    let mut reply = Writer::new(replies);
+    let start = reply.position();
+    reply.i32(0); // The length, which is patched below.
+
+    if let Some(session_id) = new_session {
+        encode_handshake(session_id, &ConnectRequest::decode(&mut request).ok()?, &mut reply);
+    } else {
+        let RequestHeader { xid, op } = RequestHeader::decode(&mut request).ok()?;
+        let op = OpCode::from_wire(op)?;
+        encode_reply(xid, op, &mut reply);
+        if op.is_write() {
+            batch.extend_from_slice(frame);
+        }
+    }
+
+    let body_len = reply.position() - start - HEADER_LEN;
+    reply.patch_i32(start, i32::try_from(body_len).ok()?);
+    Some(())
 }
 
 fn encode_handshake(session_id: i64, request: &ConnectRequest<'_>, out: &mut Writer<'_>) {

@@ -103,6 +103,7 @@ fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
         }
     }
     busy_threads.join();
+
     println!(
         "\n{situation:?}, {batch} records per batch, {} rounds of {}, us:",
         size.rounds, size.iterations
@@ -112,16 +113,21 @@ fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
         "strategy", "min", "median", "max", "p99"
     );
     for (strategy_rounds, (name, ..)) in rounds.iter().zip(STRATEGIES) {
-        let mut medians: Vec<u64> = strategy_rounds.iter().map(|round| quantile(round, 50)).collect();
-        medians.sort_unstable();
-        let all: Vec<u64> = strategy_rounds.concat();
-        let micros = |nanos: u64| nanos as f64 / 1000.0;
-        let min = micros(medians[0]);
-        let median = micros(quantile(&medians, 50));
-        let max = micros(medians[medians.len() - 1]);
-        let p99 = micros(quantile(&all, 99));
-        println!("{name:>14} {min:9.1} {median:9.1} {max:9.1} {p99:9.1}");
+        print_row(name, strategy_rounds);
     }
+}
+
+/// Prints the results of one strategy. Each round has the time of each iteration, in nanoseconds.
+fn print_row(name: &str, rounds: &[Vec<u64>]) {
+    let mut medians: Vec<u64> = rounds.iter().map(|round| quantile(round, 50)).collect();
+    medians.sort_unstable();
+
+    let micros = |nanos: u64| nanos as f64 / 1000.0;
+    let min = micros(medians[0]);
+    let median = micros(quantile(&medians, 50));
+    let max = micros(medians[medians.len() - 1]);
+    let p99 = micros(quantile(&rounds.concat(), 99));
+    println!("{name:>14} {min:9.1} {median:9.1} {max:9.1} {p99:9.1}");
 }
 
 /// Runs one round on a new log. Returns the time of each iteration after the warm-up, in nanoseconds.
@@ -163,6 +169,7 @@ async fn open(dir: &Path, strategy: Strategy, segment_len: u64) -> Log<OsDisk> {
     options.record_len_max = 64 * 1024;
     options.strategy = strategy;
     let options = options.with_segment_len(segment_len);
+    // The log is new, so the callbacks have no records to replay.
     let opened = Log::open(OsDisk::new(), options, 0, |_, _| Ok(()), |_, _| ()).await;
     opened.expect("a log to append to").0
 }

@@ -14,6 +14,11 @@ use tree::watch::Watches;
 
 /// The wall-clock time of every transaction.
 const TIME: i64 = 1_700_000_000_000;
+/// The hash seeds. They are fixed, so that runs are comparable.
+const TREE_SEED: u64 = 7;
+const WATCHES_SEED: u64 = 9;
+const ANY_VERSION: i32 = -1;
+/// The ACL entry that grants all permissions to all clients.
 const OPEN: AclEntry<'static> = AclEntry {
     perms: 31,
     scheme: Some("world"),
@@ -39,8 +44,8 @@ impl Machine {
     /// Creates a machine with an empty tree.
     pub fn new() -> Self {
         Self {
-            tree: Tree::new(7, TreeOptions::default()),
-            watches: Watches::new(9),
+            tree: Tree::new(TREE_SEED, TreeOptions::default()),
+            watches: Watches::new(WATCHES_SEED),
             notifications: 0,
             prep: Prep::new(),
             settings: PrepSettings::default(),
@@ -93,7 +98,7 @@ impl Machine {
         self.run(&Request::SetData {
             path: Some(path),
             data: Some(data),
-            version: -1,
+            version: ANY_VERSION,
         });
     }
 
@@ -101,7 +106,7 @@ impl Machine {
     pub fn delete(&mut self, path: &str) {
         self.run(&Request::Delete {
             path: Some(path),
-            version: -1,
+            version: ANY_VERSION,
         });
     }
 

@@ -121,11 +121,7 @@ impl Server {
 
         let mut members = Vec::new();
         for (sid, address) in (1..).zip(addresses) {
-            let directory = TempDir::with_prefix_in("ringkeeper-bench-", base)?;
-            let data = directory.path().join("data");
-            fs::create_dir(&data)?;
-            fs::write(data.join("myid"), format!("{sid}\n"))?;
-            fs::write(directory.path().join("zoo.cfg"), config(&directory, address, &lines))?;
+            let directory = create_directory(base, sid, address, &lines)?;
             let mut member = Self {
                 program: program.clone(),
                 directory,
@@ -315,6 +311,16 @@ impl Server {
     pub fn process_id(&self) -> u32 {
         self.child.as_ref().expect("the server is running").id()
     }
+}
+
+/// Creates the directory of the member `sid` under `base`, with its myid and its zoo.cfg.
+fn create_directory(base: &Path, sid: usize, address: SocketAddr, lines: &str) -> io::Result<TempDir> {
+    let directory = TempDir::with_prefix_in("ringkeeper-bench-", base)?;
+    let data = directory.path().join("data");
+    fs::create_dir(&data)?;
+    fs::write(data.join("myid"), format!("{sid}\n"))?;
+    fs::write(directory.path().join("zoo.cfg"), config(&directory, address, lines))?;
+    Ok(directory)
 }
 
 /// Returns the command that runs the ZooKeeper in the folder `jars`. The caller adds the zoo.cfg.

@@ -69,6 +69,7 @@ fn main() {
         let number = |text: &str| text.parse().expect("the parent process passes valid numbers");
         return one_size(number(count), number(copies), number(rate_steps));
     }
+
     let is_full = arguments.iter().any(|argument| argument == "--bench");
     let sizes = if is_full { FULL } else { SMALL };
     let filter = arguments.iter().find(|argument| !argument.starts_with('-'));
@@ -247,29 +248,35 @@ fn million_children(count: u32) {
         &longest,
     );
 
-    let (listing, total) = machine.tree.listing_begin("/crowd").expect("it was made");
-    let mut names = 0;
-    let mut whole = Duration::ZERO;
-    let mut longest = LongestSteps::default();
-    let mut has_more = true;
-    while has_more {
-        let step = timed(|| {
-            has_more = machine
-                .tree
-                .listing_step(listing, LISTING_STEP, |name| names += black_box(name).len().min(1));
-        });
-        longest.record(step);
-        whole += step;
-    }
-    assert_eq!(names, total);
-    row("listing them in steps of 512: longest, us", &longest);
-    row("listing them in steps of 512: all together, us", &us(whole));
+    list_children(&mut machine, "/crowd");
+
     let mut longest = LongestSteps::default();
     for number in 0..count {
         let path = child(number);
         longest.record(timed(|| machine.delete(&path)));
     }
     row("delete of each: longest, us", &longest);
+}
+
+/// Lists the children of `parent` in steps, as the server does, and prints the longest steps and their total.
+fn list_children(machine: &mut Machine, parent: &str) {
+    let (listing, total) = machine.tree.listing_begin(parent).expect("the parent exists");
+    let mut names = 0;
+    // This adds 1 for each name, but keeps the compiler from skipping the names.
+    let mut count_name = |name: &str| names += black_box(name).len().min(1);
+
+    let mut whole = Duration::ZERO;
+    let mut longest = LongestSteps::default();
+    let mut has_more = true;
+    while has_more {
+        let step = timed(|| has_more = machine.tree.listing_step(listing, LISTING_STEP, &mut count_name));
+        longest.record(step);
+        whole += step;
+    }
+
+    assert_eq!(names, total);
+    row("listing them in steps of 512: longest, us", &longest);
+    row("listing them in steps of 512: all together, us", &us(whole));
 }
 
 fn many_watchers(count: u32) {
@@ -285,14 +292,17 @@ fn many_watchers(count: u32) {
         &format!("{count} watchers of one node, adding each: longest, us"),
         &longest,
     );
+
     let change = timed(|| machine.set("/watched", &DATA));
     row("a change notifies them all: us", &us(change));
     assert_eq!(machine.notifications, u64::from(count));
+
     for watcher in 0..count {
         machine.watches.add(WatcherId(watcher), "/watched", Watch::Persistent);
     }
     let change = timed(|| machine.set("/watched", &DATA));
     row("a change notifies as many persistent watchers: us", &us(change));
+
     let mut longest = LongestSteps::default();
     for watcher in 0..count {
         longest.record(timed(|| machine.watches.remove_watcher(WatcherId(watcher))));

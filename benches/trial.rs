@@ -65,11 +65,19 @@ pub fn failed_requests(outcome: &MixResult) -> u64 {
 }
 
 impl Trial<'_> {
-    /// Starts new servers and waits until they serve. `lines` are added to their zoo.cfg.
+    /// Starts new servers with the default configuration, and waits until they serve.
     ///
     /// # Errors
     /// Fails if a server does not start serving in time.
-    pub fn start(&self, lines: &str) -> io::Result<Vec<Server>> {
+    pub fn start(&self) -> io::Result<Vec<Server>> {
+        self.start_with("")
+    }
+
+    /// Like [`start`](Self::start), but adds `lines` to each zoo.cfg.
+    ///
+    /// # Errors
+    /// Fails if a server does not start serving in time.
+    pub fn start_with(&self, lines: &str) -> io::Result<Vec<Server>> {
         Server::start_members(self.program, &self.setup.base, self.members, lines)
     }
 
@@ -122,7 +130,7 @@ impl Trial<'_> {
         self.report.add_measurement(self.program, measurement);
     }
 
-    /// Runs a load, and returns the results of each mix. is called at the start of each phase.
+    /// Runs a load, and returns the results of each mix.
     ///
     /// # Errors
     /// Fails if the load produces no result.
@@ -186,7 +194,7 @@ impl Trial<'_> {
         let phases = phases.take().into_iter().collect::<io::Result<Vec<_>>>()?;
         let measured = phases[PHASES_BEFORE_MEASURING..]
             .chunks_exact(2)
-            .map(|ends| ends[1] - ends[0]);
+            .map(|start_and_end| start_and_end[1] - start_and_end[0]);
         Ok(outcomes.into_iter().zip(measured).collect())
     }
 }

@@ -22,7 +22,7 @@ const SESSIONS_FACTOR: usize = 8;
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start("")?;
+    let servers = trial.start()?;
     overload(trial, &servers)?;
     writer_beside_readers(trial, &servers)?;
     without_pipelining(trial, &servers)

@@ -39,7 +39,7 @@ const MEASURING: usize = PHASES_BEFORE_MEASURING + 1;
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start("")?;
+    let servers = trial.start()?;
     for mix in ["get", "set"] {
         let costs = costs(trial, &servers, mix)?;
         trial.add(&format!("{mix}: context switches"), costs.context_switches);

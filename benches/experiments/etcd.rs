@@ -91,24 +91,9 @@ fn start(trial: &Trial<'_>) -> io::Result<(Vec<Member>, String)> {
     }
 
     let mut members = Vec::new();
-    for (index, Urls { clients, peers }) in urls.iter().enumerate() {
-        let directory = TempDir::with_prefix_in("ringkeeper-bench-", &trial.setup.base)?;
-        let mut command = Command::new("etcd");
-        command
-            .args(["--name", &format!("m{index}"), "--log-level", "error", "--data-dir"])
-            .arg(directory.path());
-        command.args(["--listen-client-urls", clients, "--advertise-client-urls", clients]);
-        command.args(["--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers]);
-        command.args(["--initial-cluster", &cluster.join(",")]);
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()?;
-        members.push(Member {
-            child,
-            _directory: directory,
-        });
+    let cluster = cluster.join(",");
+    for (index, member_urls) in urls.iter().enumerate() {
+        members.push(spawn_member(trial, index, member_urls, &cluster)?);
     }
 
     let endpoints: Vec<&str> = urls
@@ -116,6 +101,26 @@ fn start(trial: &Trial<'_>) -> io::Result<(Vec<Member>, String)> {
         .map(|member| member.clients.trim_start_matches("http://"))
         .collect();
     Ok((members, endpoints.join(",")))
+}
+
+/// Starts the member `index` in a new directory. `cluster` lists the names and peer URLs of all members.
+fn spawn_member(trial: &Trial<'_>, index: usize, urls: &Urls, cluster: &str) -> io::Result<Member> {
+    let Urls { clients, peers } = urls;
+    let directory = TempDir::with_prefix_in("ringkeeper-bench-", &trial.setup.base)?;
+    let child = Command::new("etcd")
+        .args(["--name", &format!("m{index}"), "--log-level", "error", "--data-dir"])
+        .arg(directory.path())
+        .args(["--listen-client-urls", clients, "--advertise-client-urls", clients])
+        .args(["--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers])
+        .args(["--initial-cluster", cluster])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()?;
+    Ok(Member {
+        child,
+        _directory: directory,
+    })
 }
 
 /// The results of etcd's load generator.

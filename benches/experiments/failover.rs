@@ -53,7 +53,7 @@ pub(super) fn find(members: &[Server], role: &str) -> io::Result<usize> {
 }
 
 fn measure_all_clients(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start("")?;
+    let servers = trial.start()?;
     let leader = find(&servers, "leader")?;
     let kill = Fault {
         at: trial.setup.time / 2,
@@ -83,7 +83,7 @@ fn longest_session_gap(outcome: &MixResult) -> Duration {
 }
 
 fn measure_clients_of_survivors(trial: &mut Trial<'_>) -> io::Result<()> {
-    let mut members = trial.start("")?;
+    let mut members = trial.start()?;
     for kill in 0..KILLS {
         let mut leader = members.swap_remove(find(&members, "leader")?);
         // After the first kill, only the restarted member is cold.
@@ -127,16 +127,19 @@ fn run_through_kill(load: &Load, leader: &mut Server, survivors: &[Server]) -> i
             outcomes.map_err(|error| io::Error::other(error.to_string()))
         });
         // If the load fails before its measurement, the channel closes. The load's error is reported first.
-        let replaced = started.recv().map_err(io::Error::other).and_then(|()| {
-            thread::sleep(MARGIN);
-            leader.kill();
-            wait_for_leader(survivors)
-        });
+        let election = match started.recv() {
+            Ok(()) => {
+                thread::sleep(MARGIN);
+                leader.kill();
+                wait_for_leader(survivors)
+            }
+            Err(error) => Err(io::Error::other(error)),
+        };
         load.stop.store(true, Ordering::Relaxed);
         let mut outcomes = loading
             .join()
             .expect("the thread returns errors instead of panicking")?;
-        replaced?;
+        election?;
         Ok(outcomes.remove(0))
     })
 }

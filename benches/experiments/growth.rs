@@ -68,7 +68,7 @@ fn grow(
     size: usize,
     change: impl FnOnce(Load) -> Load,
 ) -> io::Result<()> {
-    let servers = trial.start("")?;
+    let servers = trial.start()?;
     let mut load = change(trial.load(&servers, "get;set"));
     // There is no need to delete the znodes, because the server is discarded.
     load.keep = true;

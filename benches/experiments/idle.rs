@@ -18,17 +18,15 @@ use crate::trial::{MAX, P50, P99, Trial, millis};
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start("")?;
-    let load = |trial: &Trial<'_>, idle, mixes| {
-        let load = trial.load(&servers, mixes);
-        Load {
-            sessions: 1,
-            idle,
-            pace: Pace::Outstanding(1),
-            nodes: 1,
-            ..load
-        }
+    let servers = trial.start()?;
+    let load = |trial: &Trial<'_>, idle, mixes| Load {
+        sessions: 1,
+        idle,
+        pace: Pace::Outstanding(1),
+        nodes: 1,
+        ..trial.load(&servers, mixes)
     };
+
     let idle = trial.setup.idle;
     let alone = trial.run(&load(trial, 0, "get"))?;
     trial.add_latencies("get without idle sessions", &alone[0], &[P99]);
@@ -50,8 +48,13 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         trial.add_latencies(&name, &outcomes[0], &[P50, MAX]);
     }
 
+    measure_bare_fan_out(trial)
+}
+
+/// Measures the baseline of a notification: a loop that only writes to many sockets.
+fn measure_bare_fan_out(trial: &mut Trial<'_>) -> io::Result<()> {
     // Each socket pair needs two descriptors.
-    let sockets = idle / 2;
+    let sockets = trial.setup.idle / 2;
     let floor = probe::fan_out(sockets)?;
     let row = format!("{sockets} sockets written to by a bare loop: p50 ms");
     trial.add(&row, millis(floor.p50));

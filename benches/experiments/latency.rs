@@ -30,7 +30,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     if *trial.program == Program::Etcd {
         return etcd::latency(trial);
     }
-    let servers = trial.start("")?;
+    let servers = trial.start()?;
     let warm_up = Load {
         time: Duration::from_millis(1),
         ..trial.load(&servers, "set;get;create;get=3,set=1")

@@ -38,7 +38,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 
     let generator_threads = cpus.len().div_ceil(CPUS_PER_GENERATOR);
     for Layout { name, lines } in layouts {
-        let servers = trial.start(&lines)?;
+        let servers = trial.start_with(&lines)?;
         for mix in ["get", "set"] {
             let load = || Load {
                 warm_up: trial.setup.time / 4,

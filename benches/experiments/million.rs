@@ -25,7 +25,7 @@ const SNAPSHOT_SETS: f64 = 105_000.0;
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let mut servers = trial.start("")?;
+    let mut servers = trial.start()?;
     let nodes = trial.setup.million;
     let fill = Load {
         nodes,
@@ -37,31 +37,44 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     trial.add("RSS after filling, MiB", mebibytes(servers[0].resident_bytes()?));
     thread::sleep(REST.min(trial.setup.warm_up * 4));
 
+    measure_sets(trial, &servers)?;
+    measure_restart(trial, &mut servers)
+}
+
+/// Measures sets at a steady rate: first briefly, and then for long enough that a snapshot begins.
+fn measure_sets(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
     let steady = Load {
         sessions: 16,
         pace: Pace::Random(SETS_PER_SECOND),
-        ..trial.load(&servers, "set")
+        ..trial.load(servers, "set")
     };
-    let until_snapshot = Duration::from_secs_f64(SNAPSHOT_SETS.min(f64::from(nodes)) / SETS_PER_SECOND);
+    let snapshot_sets = SNAPSHOT_SETS.min(f64::from(trial.setup.million));
+    let until_snapshot = Duration::from_secs_f64(snapshot_sets / SETS_PER_SECOND);
+
     for (name, time) in [
         ("set without a snapshot", trial.setup.time),
         ("set during a snapshot", until_snapshot),
     ] {
-        let before = snapshots(&servers)?;
+        let before = snapshots(servers)?;
         let load = Load {
             time,
             warm_up: trial.setup.warm_up / 10,
             ..steady.clone()
         };
         let outcome = trial.run(&load)?.remove(0);
-        let mut begun = snapshots(&servers)?;
+
+        let mut begun = snapshots(servers)?;
         begun.retain(|snapshot| !before.contains(snapshot));
-        let begun_count = u32::try_from(begun.len()).expect("few");
+        let begun_count = u32::try_from(begun.len()).expect("a server has few snapshots");
         trial.add(&format!("{name}: snapshots begun"), f64::from(begun_count));
         trial.add_latencies(name, &outcome, ALL);
     }
+    Ok(())
+}
 
-    for server in &mut servers {
+/// Stops the servers. A standalone server is then restarted, to measure its start time and its memory use.
+fn measure_restart(trial: &mut Trial<'_>, servers: &mut [Server]) -> io::Result<()> {
+    for server in servers.iter_mut() {
         server.stop()?;
     }
     if servers.len() > 1 {

@@ -38,7 +38,7 @@ struct Route {
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start("")?;
+    let servers = trial.start()?;
     let server = servers[0].address();
     let listen = free_address();
     let binary = match trial.program {

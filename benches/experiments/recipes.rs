@@ -32,7 +32,7 @@ const JAVA_HEAP_MIB: u32 = 256;
 /// # Errors
 /// Returns I/O errors and errors from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start("")?;
+    let servers = trial.start()?;
     let classes = peers::compile_java("CuratorRecipes.java");
     let mut java = peers::java(JAVA_HEAP_MIB, Some(&classes));
     java.arg("CuratorRecipes");

@@ -29,7 +29,7 @@ const QUANTILES: &[Quantile] = &[P50, P99, MAX];
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let mut members = trial.start("")?;
+    let mut members = trial.start()?;
     let nodes = trial.setup.million;
     let fill = Load {
         nodes,
@@ -50,22 +50,19 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let quiet = trial.run(&probe)?.remove(0);
     trial.add_latencies("others' set, all members up", &quiet, QUANTILES);
 
-    for name in ["behind", "wiped"] {
-        absent.stop()?;
-        if name == "wiped" {
-            absent.wipe()?;
-        } else {
-            // Each znode is created and deleted, which makes two transactions.
-            let missed_writes = Load {
-                nodes: nodes / 2,
-                time: Duration::from_millis(1),
-                ..trial.load(&members, "set")
-            };
-            trial.run(&missed_writes)?;
-        }
-        measure_restart(trial, name, &mut absent, &probe)?;
-    }
-    Ok(())
+    absent.stop()?;
+    // Each znode is created and deleted, which makes two transactions.
+    let missed_writes = Load {
+        nodes: nodes / 2,
+        time: Duration::from_millis(1),
+        ..trial.load(&members, "set")
+    };
+    trial.run(&missed_writes)?;
+    measure_restart(trial, "behind", &mut absent, &probe)?;
+
+    absent.stop()?;
+    absent.wipe()?;
+    measure_restart(trial, "wiped", &mut absent, &probe)
 }
 
 /// Restarts the member `absent`, and runs `probe` on the others until it has caught up.

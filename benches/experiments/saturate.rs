@@ -20,7 +20,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     if *trial.program == Program::Etcd {
         return etcd::saturate(trial);
     }
-    let servers = trial.start("")?;
+    let servers = trial.start()?;
     let process_ids: Vec<u32> = servers.iter().map(Server::process_id).collect();
     let small = trial.load(&servers, "get;set;get=3,set=1");
     // The servers are discarded, and deleting the new znodes would take longer than creating them.

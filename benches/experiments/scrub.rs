@@ -16,6 +16,7 @@ use load::plan::Load;
 use load::workload::Pace;
 use support::client::Session;
 use support::four_letter;
+use support::wire::{ANY_VERSION, create_mode};
 
 use crate::server::{LIMIT, Server};
 use crate::trial::{P50, P99, Quantile, Trial};
@@ -64,7 +65,7 @@ fn measure(trial: &mut Trial<'_>, scrubber: Scrubber) -> io::Result<MixResult> {
         Scrubber::On => ("scrubber on", 1),
         Scrubber::Off => ("scrubber off", 0),
     };
-    let servers = trial.start(&format!("ringkeeper.scrub.pauseMs={pause_ms}\n"))?;
+    let servers = trial.start_with(&format!("ringkeeper.scrub.pauseMs={pause_ms}\n"))?;
     fill_segment(&servers[0])?;
     if scrubber == Scrubber::On {
         wait_until_scrubbing(&servers)?;
@@ -109,9 +110,9 @@ fn fill_segment(server: &Server) -> io::Result<()> {
     let mut session = Session::open(server.address());
     let value = vec![7; FILL_LEN];
     let refused = |code| io::Error::other(format!("cannot fill a log segment: error {code:?}"));
-    session.create("/fill", b"", 0).map_err(refused)?;
+    session.create("/fill", b"", create_mode::PERSISTENT).map_err(refused)?;
     for _ in 0..FILL_COUNT {
-        session.set("/fill", &value, -1).map_err(refused)?;
+        session.set("/fill", &value, ANY_VERSION).map_err(refused)?;
     }
     session.close();
     Ok(())

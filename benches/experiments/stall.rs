@@ -26,7 +26,7 @@ const RATE: f64 = 1_000.0;
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start("")?;
+    let servers = trial.start()?;
     let load = |trial: &Trial<'_>, mixes| Load {
         sessions: 1,
         nodes: 1,

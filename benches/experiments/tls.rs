@@ -43,7 +43,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         stores.collect::<String>()
     );
 
-    let mut servers = trial.start(&lines)?;
+    let mut servers = trial.start_with(&lines)?;
     let mut address = servers[0].address();
     address.set_port(port);
     let secure = via_tls(&authority, address)?;
@@ -65,6 +65,7 @@ fn via_tls(authority: &Authority, address: SocketAddr) -> io::Result<impl Fn(Loa
         trusted: read("ca.pem")?.trusted,
     };
     let rules = TlsRules {
+        // TLS 1.2 and TLS 1.3.
         versions: [true, true],
         ciphers: Vec::new(),
         client_auth: ClientAuth::None,

@@ -119,7 +119,8 @@ impl SmallDisk {
     /// # Panics
     /// If the mount is not permitted.
     pub fn mount(directory: &Path, len_mib: u64) -> Self {
-        Self::hold(FileSystem::Tmpfs, directory, Path::new(""), len_mib)
+        let no_image = Path::new("");
+        Self::hold(FileSystem::Tmpfs, directory, no_image, len_mib)
     }
 
     /// Creates a file system of `len_mib` MiB in the new file `image`, and mounts it at the existing `directory`.
@@ -141,6 +142,7 @@ impl SmallDisk {
         Self::hold(system, directory, image, len_mib)
     }
 
+    /// Mounts the file system in a new mount namespace, which lives as long as the disk.
     fn hold(system: FileSystem, directory: &Path, image: &Path, len_mib: u64) -> Self {
         let len_mib = len_mib.to_string();
         let arguments = [directory.as_os_str(), image.as_os_str(), OsStr::new(&len_mib)];

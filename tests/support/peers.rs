@@ -153,14 +153,7 @@ pub fn compile_java(source: &str) -> PathBuf {
     command.args(["-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]);
     command.arg("-cp").arg(class_path(None));
 
-    let contents = fs::read(&file).expect("the source is in the checkout");
-    let mut hasher = DefaultHasher::new();
-    contents.hash(&mut hasher);
-    command.get_args().collect::<Vec<_>>().hash(&mut hasher);
-    // `tests/setup` empties `classes` when the JDK or a jar changes.
-    let classes = directory()
-        .join("classes")
-        .join(format!("{source}-{:x}", hasher.finish()));
+    let classes = class_cache(source, &command);
     fs::create_dir_all(&classes).expect("the cache is writable");
 
     // The lock on this file lets one test compile at a time. The file is empty until that has succeeded.
@@ -177,6 +170,18 @@ pub fn compile_java(source: &str) -> PathBuf {
         mark.write_all(b"compiled\n").expect("the cache is writable");
     }
     classes
+}
+
+/// Returns the directory for the classes of `source`. Its name depends on the file's contents and on the arguments of
+/// `javac`. `tests/setup` empties the cache when the JDK or a jar changes.
+fn class_cache(source: &str, javac: &Command) -> PathBuf {
+    let contents = fs::read(sources().join(source)).expect("the source is in the checkout");
+    let mut hasher = DefaultHasher::new();
+    contents.hash(&mut hasher);
+    javac.get_args().collect::<Vec<_>>().hash(&mut hasher);
+    directory()
+        .join("classes")
+        .join(format!("{source}-{:x}", hasher.finish()))
 }
 
 /// Compiles a C source file from `clients/` against the multi-threaded C client, and returns the program's path.

@@ -58,7 +58,8 @@ impl Proxied {
 impl<S: Read + Write> Proxied<S> {
     /// Opens a new session on a connection that has not sent anything yet.
     pub fn open_on(connection: Connection<S>) -> Self {
-        Self::attach(connection, &Handshake::default(), 0)
+        let last_xid = 0;
+        Self::attach(connection, &Handshake::default(), last_xid)
     }
 
     /// Attaches the session to a new connection and syncs, as the proxy does. The xids continue.

@@ -290,11 +290,9 @@ impl WriterState {
     fn write(&self, index: usize) {
         let path = format!("/client{index}");
         let mut member = index % self.addresses.len();
-        let mut session = None;
-        while session.is_none() && !self.is_ending.load(Ordering::Relaxed) {
-            session = self.connect(member, None);
-        }
-        let Some(mut session) = session else { return };
+        let Some(mut session) = self.open_session(member) else {
+            return;
+        };
         session
             .create(&path, b"", create_mode::PERSISTENT)
             .expect("the znode does not exist in a new ensemble");
@@ -314,6 +312,16 @@ impl WriterState {
             }
         }
         session.close();
+    }
+
+    /// Retries until `member` grants a new session. Returns `None` if the run ends first.
+    fn open_session(&self, member: usize) -> Option<Session> {
+        while !self.is_ending.load(Ordering::Relaxed) {
+            if let Some(session) = self.connect(member, None) {
+                return Some(session);
+            }
+        }
+        None
     }
 
     fn record_write(&self, index: usize) {

@@ -13,15 +13,21 @@ use crate::wire::{self, PASSWORD_LEN};
 /// The zxids, session ids and timestamps that have been matched between the two servers so far.
 #[derive(Debug, Default)]
 pub struct Mapping {
-    /// The zxids of the right server by those of the left one, and the reverse.
+    /// The right server's zxid for each zxid of the left server.
     zxids: BTreeMap<i64, i64>,
+    /// The inverse of `zxids`.
     zxids_back: BTreeMap<i64, i64>,
-    /// The same for session ids.
+    /// The right server's session id for each session id of the left server.
     sessions: HashMap<i64, i64>,
+    /// The inverse of `sessions`.
     sessions_back: HashMap<i64, i64>,
     /// For each server, the timestamps by zxid.
     times: [BTreeMap<i64, i64>; 2],
 }
+
+/// The indexes of the two servers in `Mapping::times`.
+const LEFT: usize = 0;
+const RIGHT: usize = 1;
 
 /// Zxid values that mean the same on every server: 0 (no transaction yet) and -1 (not from a transaction).
 const FIXED_ZXIDS: [i64; 2] = [0, -1];
@@ -70,8 +76,8 @@ impl Mapping {
             (Value::Zxid(left), Value::Zxid(right)) => self.zxid(place, *left, *right),
             (Value::Session(left), Value::Session(right)) => self.session(place, *left, *right),
             (Value::Time(left_ms, left_zxid), Value::Time(right_ms, right_zxid)) => {
-                self.time(0, place, *left_ms, *left_zxid)?;
-                self.time(1, place, *right_ms, *right_zxid)
+                self.time(LEFT, place, *left_ms, *left_zxid)?;
+                self.time(RIGHT, place, *right_ms, *right_zxid)
             }
             (Value::Password(left, left_session), Value::Password(right, right_session)) => {
                 check_password(place, left, *left_session)?;
@@ -158,7 +164,7 @@ impl Mapping {
         let next = times.range(zxid + 1..).next();
         let is_in_order =
             previous.is_none_or(|(_, previous)| *previous <= ms) && next.is_none_or(|(_, next)| ms <= *next);
-        // Exactly the znodes that no transaction has written have no time.
+        // The time is 0 if and only if the zxid is 0, which means that no transaction has written the znode.
         let is_set_with_zxid = (zxid == 0) == (ms == 0);
         if known == ms && is_in_order && is_set_with_zxid {
             return Ok(());

@@ -99,6 +99,7 @@ impl Generator {
     }
 
     fn first_connect(&mut self, slot: usize) -> Step {
+        // A slot has no session yet that it could resume.
         let mut hello = self.hello();
         hello.session = SessionChoice::New;
         hello.password = Password::Right;
@@ -303,6 +304,7 @@ impl Generator {
     }
 
     fn corruption(&mut self) -> Corruption {
+        // Of 1,000 requests, 955 stay intact.
         match self.random.weighted(&[955, 18, 9, 18]) {
             0 => Corruption::No,
             1 => Corruption::Truncate(1 + self.random.below(30)),

@@ -113,13 +113,11 @@ impl Player {
 
     fn connect(&mut self, slot: usize, hello: &HandshakeSpec, requests: &[Request], frames: &mut Vec<Frame>) {
         let handshake = self.handshake(slot, hello);
-        let mut old = self.slots[slot].connection.take();
         // ZooKeeper loses track of a session's new connection if it notices the old one closing only afterwards.
-        if !hello.leave_old_open
-            && let Some(old) = old.take()
-        {
-            old.hang_up();
+        if !hello.leave_old_open {
+            self.slots[slot].hang_up();
         }
+        let old = self.slots[slot].connection.take();
 
         let Ok(mut connection) = Connection::try_open(self.address) else {
             // The server is down. The other server should not be, so this is reported as a divergence.
@@ -138,14 +136,8 @@ impl Player {
             return;
         }
 
-        let client = &mut self.slots[slot];
-        if client.session != granted.session_id {
-            client.last_zxid = 0;
-        }
-        client.session = granted.session_id;
-        client.password = granted.password;
-        client.connection = Some(connection);
-        client.receive(requests, frames);
+        self.slots[slot].attach(connection, granted);
+        self.slots[slot].receive(requests, frames);
 
         // The server closes the old connection of a session that has moved.
         if let Some(mut old) = old
@@ -216,6 +208,16 @@ impl Player {
 }
 
 impl Slot {
+    /// Takes over a connection on which the server has granted a session.
+    fn attach(&mut self, connection: Connection, granted: ConnectResponse) {
+        if self.session != granted.session_id {
+            self.last_zxid = 0;
+        }
+        self.session = granted.session_id;
+        self.password = granted.password;
+        self.connection = Some(connection);
+    }
+
     /// Returns whether both servers must send `frame` for `requests`.
     ///
     /// ZooKeeper 3.9.5 answers setWatches with events for znodes that the client may not read (CVE-2026-59739).
@@ -229,6 +231,7 @@ impl Slot {
             return true;
         }
 
+        // The event reports a change that happened before the watch was set again.
         let has_set_watches = requests
             .iter()
             .any(|request| matches!(request.op, Op::SetWatches { .. }));

@@ -140,7 +140,8 @@ impl ServerPair {
     /// Adds one step to the plan, runs it on both servers, and returns ZooKeeper's outcome.
     fn play(&mut self, step: Step) -> Result<Outcome, Box<Divergence>> {
         self.sent.steps.push(step.clone());
-        self.exchange(&step, "")
+        let no_context = "";
+        self.exchange(&step, no_context)
     }
 
     /// Runs `step` on both servers, and returns ZooKeeper's outcome. A divergence is described after `context`.

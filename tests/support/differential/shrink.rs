@@ -100,6 +100,7 @@ impl Shrinker<'_> {
 fn without_request(steps: &[Step], step: usize, request: usize) -> Option<Vec<Step>> {
     let mut steps = steps.to_vec();
     let step = steps.get_mut(step)?;
+    // A handshake is a step even without requests.
     let requests_min = if matches!(step, Step::Connect { .. }) { 0 } else { 1 };
     let requests = step.requests_mut()?;
     if request >= requests.len() || requests.len() <= requests_min {

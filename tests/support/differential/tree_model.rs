@@ -37,7 +37,7 @@ impl TreeModel {
 
     /// Picks a znode that should exist. The root is rarely picked.
     pub fn existing(&self, random: &mut Random) -> String {
-        // The root is the first path.
+        // The root sorts first, so starting at index 1 leaves it out.
         let skips_root = self.0.len() > 1 && random.chance(95);
         let first = if skips_root { 1 } else { 0 };
         let index = first + random.below(self.0.len() - first);

@@ -27,7 +27,7 @@ const REBUILD_END: &str = "Learner received NEWLEADER message";
 /// The log message with which a member tells its commit thread to stop, and that thread's last message.
 const COMMITS_STOPPING: &str = "CommitProcessor - Shutting down";
 const COMMITS_STOPPED: &str = "CommitProcessor exited loop";
-/// A message of the same logger, which every serving member has logged if the two above can appear.
+/// The commit thread's first message. It proves that the log includes that thread's logger.
 const COMMITS_STARTED: &str = "CommitProcessor - Configuring";
 /// The log message that marks a new term.
 const ELECTED: &str = "LEADER ELECTION TOOK";

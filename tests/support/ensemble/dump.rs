@@ -83,6 +83,22 @@ impl Dump {
 
     /// Describes how `self` differs from `other`, one line per difference. Returns `None` if they are equal.
     pub fn difference(&self, other: &Self) -> Option<String> {
+        let mut lines = self.node_differences(other);
+        lines.extend(self.ephemeral_differences(other));
+
+        let count = lines.len();
+        if count == 0 {
+            return None;
+        }
+        if count > LINES_MAX {
+            lines.truncate(LINES_MAX);
+            lines.push(format!("... {count} lines in total"));
+        }
+        Some(lines.join("\n"))
+    }
+
+    /// Returns one line for each znode that differs, or that only one dump has.
+    fn node_differences(&self, other: &Self) -> Vec<String> {
         let mut lines = Vec::new();
         let paths: BTreeSet<&String> = self.nodes.keys().chain(other.nodes.keys()).collect();
         for path in paths {
@@ -98,7 +114,12 @@ impl Dump {
                 (None, None) => unreachable!("the path is from one of the dumps"),
             }
         }
+        lines
+    }
 
+    /// Returns one line for each session whose ephemeral znodes differ.
+    fn ephemeral_differences(&self, other: &Self) -> Vec<String> {
+        let mut lines = Vec::new();
         let owners: BTreeSet<&i64> = self.ephemerals.keys().chain(other.ephemerals.keys()).collect();
         for owner in owners {
             let left = self.ephemerals.get(owner);
@@ -107,16 +128,7 @@ impl Dump {
                 lines.push(format!("ephemerals of {owner:#x}: {left:?} / {right:?}"));
             }
         }
-
-        let count = lines.len();
-        if count == 0 {
-            return None;
-        }
-        if count > LINES_MAX {
-            lines.truncate(LINES_MAX);
-            lines.push(format!("... {count} lines in total"));
-        }
-        Some(lines.join("\n"))
+        lines
     }
 }
 

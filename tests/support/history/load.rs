@@ -151,6 +151,7 @@ fn connect_to_any(addresses: &[SocketAddr], first: usize, old: Option<&Session>)
     let mut member = first;
     loop {
         let outcome = Session::handshake_within(addresses[member], &handshake, REPLY_TIMEOUT);
+        // An expired session is an answer for the caller, but a refused new session is tried again.
         if let Ok(session) = outcome
             && (old.is_some() || session.id() != 0)
         {

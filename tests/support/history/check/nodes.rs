@@ -103,12 +103,21 @@ pub fn end_is_explained(index: &HistoryIndex<'_>) -> Vec<String> {
         }
     }
 
+    check_deletes_are_final(index, &mut found);
+    found
+}
+
+/// Checks that no znode in the final state is older than an acknowledged delete of its path.
+fn check_deletes_are_final(index: &HistoryIndex<'_>, found: &mut Vec<String>) {
+    // A delete without a reply has the bound `i64::MAX`, so this leaves it out.
+    const ACKNOWLEDGED_MAX: i64 = i64::MAX - 1;
+
     for path in index.removals.keys() {
         let Some(node) = index.end.nodes.get(*path) else {
             continue;
         };
         let czxid = node.stat.czxid;
-        if let Some(removed) = index.removed_upto(path, i64::MAX - 1)
+        if let Some(removed) = index.removed_upto(path, ACKNOWLEDGED_MAX)
             && czxid <= removed
         {
             found.push(format!(
@@ -116,7 +125,6 @@ pub fn end_is_explained(index: &HistoryIndex<'_>) -> Vec<String> {
             ));
         }
     }
-    found
 }
 
 /// Returns every observation of a znode that holds data written by the load.
@@ -191,6 +199,7 @@ fn add_version<'a>(versions: &mut Versions<'a>, observation: Observation<'a>, fo
             ));
             return;
         }
+        // Keep the write's own reply, which shows that the version was acknowledged.
         if known.write.is_some() {
             return;
         }
@@ -202,12 +211,13 @@ fn add_version<'a>(versions: &mut Versions<'a>, observation: Observation<'a>, fo
 fn check_zxid_order(incarnations: &Incarnations<'_>, found: &mut Vec<String>) {
     let mut previous: Option<(&str, i64)> = None;
     for (&(path, czxid), versions) in incarnations {
-        if let Some((previous_path, last)) = previous
+        if let Some((previous_path, previous_mzxid)) = previous
             && previous_path == path
-            && last >= czxid
+            && previous_mzxid >= czxid
         {
             found.push(format!(
-                "an earlier incarnation of {path} was written at {last:#x}, after it was recreated at {czxid:#x}"
+                "an earlier incarnation of {path} was written at {previous_mzxid:#x}, after it was recreated at \
+                 {czxid:#x}"
             ));
         }
 

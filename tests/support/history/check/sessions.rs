@@ -128,24 +128,8 @@ pub fn ephemerals_match_sessions(index: &HistoryIndex<'_>) -> Vec<String> {
     }
 
     for call in history.calls.iter().filter(|call| call.is_done()) {
-        let Some(path) = call.request.ephemeral_path() else {
-            continue;
-        };
-        if call
-            .nodes()
-            .iter()
-            .any(|(_, stat)| stat.ephemeral_owner != call.session)
-        {
-            found.push(format!("an ephemeral znode has the wrong owner: {call:?}"));
-        }
-
         let is_open = history.alive.contains(&call.session) && !maybe_closed.contains(&call.session);
-        let must_exist = is_open && !index.removals.contains_key(path);
-        if must_exist && !index.end.nodes.contains_key(path) {
-            found.push(format!(
-                "the session is still open, but its ephemeral {path} is missing: {call:?}"
-            ));
-        }
+        check_ephemeral(index, call, is_open, &mut found);
     }
 
     for (owner, paths) in index.end.owned() {
@@ -156,6 +140,24 @@ pub fn ephemerals_match_sessions(index: &HistoryIndex<'_>) -> Vec<String> {
         }
     }
     found
+}
+
+/// If `call` created an ephemeral znode, checks its owner, and that it still exists if the session `is_open`.
+fn check_ephemeral(index: &HistoryIndex<'_>, call: &Call, is_open: bool, found: &mut Vec<String>) {
+    let Some(path) = call.request.ephemeral_path() else {
+        return;
+    };
+    let mut owners = call.nodes().iter().map(|(_, stat)| stat.ephemeral_owner);
+    if owners.any(|owner| owner != call.session) {
+        found.push(format!("an ephemeral znode has the wrong owner: {call:?}"));
+    }
+
+    let must_exist = is_open && !index.removals.contains_key(path);
+    if must_exist && !index.end.nodes.contains_key(path) {
+        found.push(format!(
+            "the session is still open, but its ephemeral {path} is missing: {call:?}"
+        ));
+    }
 }
 
 /// Returns the sessions that sent a close request whose outcome `has_outcome` accepts.

@@ -261,7 +261,8 @@ fn open(address: SocketAddr, handshake: &Handshake) -> Option<Session> {
 /// Opens a session that is authenticated with [`SUPER_LOGIN`].
 fn open_as_super_user(address: SocketAddr) -> Option<Session> {
     let mut session = open(address, &Handshake::default())?;
-    let auth = Writer::new().int(0).string("digest").string(SUPER_LOGIN).done();
+    let auth_type = 0;
+    let auth = Writer::new().int(auth_type).string("digest").string(SUPER_LOGIN).done();
     session.try_call(opcode::AUTH, &auth).ok()?;
     Some(session)
 }

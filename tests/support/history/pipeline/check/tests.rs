@@ -1,4 +1,6 @@
 //! Each rule rejects an exchange that breaks it, and accepts a similar one that does not.
+//!
+//! The number after a request is the version in its reply. The number after a violation is the index of its request.
 
 use super::Violation::{BadReply, MissedWatch, ReplyFromTheFuture, ReplyOutOfOrder, StaleReply, Unanswered};
 use super::*;
