@@ -67,7 +67,7 @@ fn main() {
         && command == ONE_SIZE
     {
         let number = |text: &str| text.parse().expect("the parent process passes valid numbers");
-        return one_size(number(count), number(copies), number(rate_steps));
+        return measure_size(number(count), number(copies), number(rate_steps));
     }
 
     let is_full = arguments.iter().any(|argument| argument == "--bench");
@@ -79,7 +79,7 @@ fn main() {
         criterion.final_summary();
     }
     if !benches::list_tests(["table"]) && filter.is_none_or(|filter| filter == "table") {
-        by_size(&sizes);
+        measure_sizes(&sizes);
         println!("\n| extreme case | value |\n|---|---|");
         million_children(sizes.children);
         many_watchers(sizes.watchers);
@@ -91,7 +91,7 @@ fn path(number: u32) -> String {
 }
 
 /// Builds a tree of `count` leaves, with `FANOUT` leaves per parent.
-fn grow(count: u32, longest: &mut LongestSteps) -> Machine {
+fn build_tree(count: u32, longest: &mut LongestSteps) -> Machine {
     let mut machine = Machine::new();
     machine.create("/bench", &[]);
     for number in 0..count {
@@ -120,7 +120,7 @@ impl LongestSteps {
 
 impl fmt::Display for LongestSteps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.map(us).join(", "))
+        f.write_str(&self.0.map(format_micros).join(", "))
     }
 }
 
@@ -142,7 +142,7 @@ fn timed_each(paths: &[String], mut step: impl FnMut(&str)) -> Duration {
 
 /// Runs the Criterion benchmarks in a tree of `count` leaves.
 fn steps(criterion: &mut Criterion, count: u32) {
-    let mut machine = grow(count, &mut LongestSteps::default());
+    let mut machine = build_tree(count, &mut LongestSteps::default());
     let mut numbers = (0..count).cycle().step_by(STRIDE as usize);
     let mut next_path = move || path(numbers.next().expect("a cycle does not end"));
     let mut group = criterion.benchmark_group("prep_and_apply");
@@ -170,7 +170,7 @@ fn steps(criterion: &mut Criterion, count: u32) {
 }
 
 /// Measures each size in its own process. Memory freed by one tree would hide what the next one uses.
-fn by_size(sizes: &Sizes) {
+fn measure_sizes(sizes: &Sizes) {
     println!(
         "\n| znodes | B each excluding path and value | excluding name and value | get/s | set/s | create/s | \
              delete/s | longest steps, us |"
@@ -190,10 +190,10 @@ fn by_size(sizes: &Sizes) {
 }
 
 /// Builds `copies` trees of `count` leaves, and prints their row of the table.
-fn one_size(count: u32, copies: u32, rate_steps: u32) {
+fn measure_size(count: u32, copies: u32, rate_steps: u32) {
     let before = resident_bytes();
     let mut longest = LongestSteps::default();
-    let mut machines: Vec<Machine> = (0..copies).map(|_| grow(count, &mut longest)).collect();
+    let mut machines: Vec<Machine> = (0..copies).map(|_| build_tree(count, &mut longest)).collect();
     let resident = (resident_bytes() - before) as f64 / f64::from(count) / f64::from(copies);
     // One znode in a thousand is a parent. The parents' memory is included, and their paths are not subtracted.
     let name = "n00000000".len();
@@ -212,11 +212,11 @@ fn one_size(count: u32, copies: u32, rate_steps: u32) {
 /// Returns the gets, sets, creates and deletes per second in a tree of `count` leaves.
 fn rates(machine: &mut Machine, count: u32, steps: u32) -> [f64; 4] {
     let times = count.min(steps);
-    let next_path = |turn: u32| {
-        let number = u64::from(turn) * u64::from(STRIDE) % u64::from(count);
+    let next_path = |index: u32| {
+        let number = u64::from(index) * u64::from(STRIDE) % u64::from(count);
         path(u32::try_from(number).expect("below the count"))
     };
-    let new = |turn: u32| format!("/bench/p00000/x{turn:08}");
+    let new = |index: u32| format!("/bench/p00000/x{index:08}");
     let paths: Vec<String> = (0..times).map(next_path).collect();
     let new_paths: Vec<String> = (0..times).map(new).collect();
 
@@ -231,7 +231,7 @@ fn rates(machine: &mut Machine, count: u32, steps: u32) -> [f64; 4] {
         creates += timed_each(&new_paths, |path| machine.create(path, &DATA));
         deletes += timed_each(&new_paths, |path| machine.delete(path));
     }
-    [gets, sets, creates, deletes].map(|took| f64::from(rounds * times) / took.as_secs_f64())
+    [gets, sets, creates, deletes].map(|elapsed| f64::from(rounds * times) / elapsed.as_secs_f64())
 }
 
 fn million_children(count: u32) {
@@ -243,7 +243,7 @@ fn million_children(count: u32) {
         let path = child(number);
         longest.record(timed(|| machine.create(&path, &DATA)));
     }
-    row(
+    print_row(
         &format!("{count} children of one parent, create of each: longest, us"),
         &longest,
     );
@@ -255,7 +255,7 @@ fn million_children(count: u32) {
         let path = child(number);
         longest.record(timed(|| machine.delete(&path)));
     }
-    row("delete of each: longest, us", &longest);
+    print_row("delete of each: longest, us", &longest);
 }
 
 /// Lists the children of `parent` in steps, as the server does, and prints the longest steps and their total.
@@ -275,8 +275,8 @@ fn list_children(machine: &mut Machine, parent: &str) {
     }
 
     assert_eq!(names, total);
-    row("listing them in steps of 512: longest, us", &longest);
-    row("listing them in steps of 512: all together, us", &us(whole));
+    print_row("listing them in steps of 512: longest, us", &longest);
+    print_row("listing them in steps of 512: all together, us", &format_micros(whole));
 }
 
 fn many_watchers(count: u32) {
@@ -288,34 +288,37 @@ fn many_watchers(count: u32) {
             machine.watches.add(WatcherId(watcher), "/watched", Watch::Data);
         }));
     }
-    row(
+    print_row(
         &format!("{count} watchers of one node, adding each: longest, us"),
         &longest,
     );
 
     let change = timed(|| machine.set("/watched", &DATA));
-    row("a change notifies them all: us", &us(change));
+    print_row("a change notifies them all: us", &format_micros(change));
     assert_eq!(machine.notifications, u64::from(count));
 
     for watcher in 0..count {
         machine.watches.add(WatcherId(watcher), "/watched", Watch::Persistent);
     }
     let change = timed(|| machine.set("/watched", &DATA));
-    row("a change notifies as many persistent watchers: us", &us(change));
+    print_row(
+        "a change notifies as many persistent watchers: us",
+        &format_micros(change),
+    );
 
     let mut longest = LongestSteps::default();
     for watcher in 0..count {
         longest.record(timed(|| machine.watches.remove_watcher(WatcherId(watcher))));
     }
-    row("removing each: longest, us", &longest);
+    print_row("removing each: longest, us", &longest);
     assert!(machine.watches.is_empty());
 }
 
-fn row(name: &str, value: &dyn fmt::Display) {
+fn print_row(name: &str, value: &dyn fmt::Display) {
     println!("| {name} | {value} |");
 }
 
-fn us(time: Duration) -> String {
+fn format_micros(time: Duration) -> String {
     format!("{:.0}", time.as_nanos() as f64 / 1e3)
 }
 

@@ -77,21 +77,25 @@ fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<Costs> 
         keep: true,
         ..trial.load(servers, mix)
     };
-    let (outcome, switches) = counted(trial, &load(), || switches(server))?;
+    let (outcome, context_switches) = measure_increase(trial, &load(), || context_switches(server))?;
     let system_calls = events(trial, &load(), servers, SYSTEM_CALL)?;
     let allocations = match Probe::set(server) {
         Some(probe) => events(trial, &load(), servers, &probe.event())?,
         None => None,
     };
     Ok(Costs {
-        context_switches: switches / answers(&outcome),
+        context_switches: context_switches / answers(&outcome),
         system_calls,
         allocations,
     })
 }
 
 /// Runs a load and returns how much `count` grew between the first measured request and the last.
-fn counted(trial: &Trial<'_>, load: &Load, count: impl Fn() -> io::Result<f64>) -> io::Result<(MixResult, f64)> {
+fn measure_increase(
+    trial: &Trial<'_>,
+    load: &Load,
+    count: impl Fn() -> io::Result<f64>,
+) -> io::Result<(MixResult, f64)> {
     let phase = Cell::new(0);
     let before = OnceCell::new();
     let outcomes = trial.run_observed(load, &|| {
@@ -111,7 +115,7 @@ fn answers(outcome: &MixResult) -> f64 {
 }
 
 /// Returns the total context switches of the server's threads.
-fn switches(server: &Server) -> io::Result<f64> {
+fn context_switches(server: &Server) -> io::Result<f64> {
     let mut count = 0.0;
     for task in fs::read_dir(format!("/proc/{}/task", server.process_id()))? {
         let status = fs::read_to_string(task?.path().join("status"))?;
@@ -218,15 +222,15 @@ fn perf_probe(arguments: &[&str]) -> bool {
 /// `valgrind`.
 fn instructions(operation: &str, steps: u32) -> io::Result<Option<f64>> {
     let program = std::env::current_exe()?;
-    let collected = |count: u32| collected(&program, operation, count);
-    let (Some(once), Some(twice)) = (collected(steps)?, collected(steps * 2)?) else {
+    let count_with_valgrind = |count: u32| count_with_valgrind(&program, operation, count);
+    let (Some(once), Some(twice)) = (count_with_valgrind(steps)?, count_with_valgrind(steps * 2)?) else {
         return Ok(None);
     };
     Ok(Some((twice - once) / f64::from(steps)))
 }
 
 /// Runs `count` steps under valgrind, and returns the instructions of the whole process.
-fn collected(program: &Path, operation: &str, count: u32) -> io::Result<Option<f64>> {
+fn count_with_valgrind(program: &Path, operation: &str, count: u32) -> io::Result<Option<f64>> {
     let mut command = Command::new("valgrind");
     command
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])

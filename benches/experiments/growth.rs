@@ -18,7 +18,7 @@ use crate::trial::{Trial, millis};
 /// concurrent requests.
 const WINDOW: Pace = Pace::Outstanding(1);
 /// Values longer than this use fewer znodes, because they would otherwise take gigabytes.
-const LONG: u32 = 10_000;
+const LONG_VALUE_LEN: u32 = 10_000;
 const WARM_UP_MIN: Duration = Duration::from_millis(100);
 
 /// Runs one round for one program.
@@ -48,9 +48,13 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 
     for len in [10, 100, 1_000, 10_000, 100_000, 1_000_000] {
         let values = len.to_string().parse().expect("a length");
-        let nodes = if len > LONG { 100 } else { 1_000 };
+        let nodes = if len > LONG_VALUE_LEN { 100 } else { 1_000 };
         // Long values get one outstanding request per session, to limit the bytes in flight.
-        let pace = Pace::Outstanding(if len > LONG { 1 } else { trial.setup.outstanding });
+        let pace = Pace::Outstanding(if len > LONG_VALUE_LEN {
+            1
+        } else {
+            trial.setup.outstanding
+        });
         grow(trial, "bytes", len as usize, |load| Load {
             values,
             nodes,

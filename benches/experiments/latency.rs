@@ -20,7 +20,7 @@ const SESSIONS: usize = 16;
 const MIXED_SESSIONS: usize = 32;
 const MIXED_RATE: f64 = 30_000.0;
 /// The pause in which servers finish the background work that a load has caused: snapshots and new log segments.
-const REST: Duration = Duration::from_secs(10);
+const SETTLE_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs one round for one program.
 ///
@@ -36,7 +36,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         ..trial.load(&servers, "set;get;create;get=3,set=1")
     };
     trial.run(&warm_up)?;
-    thread::sleep(REST.min(trial.setup.warm_up));
+    thread::sleep(SETTLE_PAUSE.min(trial.setup.warm_up));
     let rate = trial.setup.rate;
     let loads = [
         ("one client", 1, Pace::Outstanding(1), "set;get"),

@@ -16,7 +16,7 @@ use crate::trial::{ALL, Trial};
 /// Sets per second while a snapshot is due.
 const SETS_PER_SECOND: f64 = 5_000.0;
 /// The pause in which servers write the snapshots that filling the tree has triggered.
-const REST: Duration = Duration::from_secs(20);
+const SETTLE_PAUSE: Duration = Duration::from_secs(20);
 /// The number of sets after which a snapshot has begun. ZooKeeper's default snapCount is 100,000.
 const SNAPSHOT_SETS: f64 = 105_000.0;
 
@@ -35,7 +35,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     };
     trial.run(&fill)?;
     trial.add("RSS after filling, MiB", mebibytes(servers[0].resident_bytes()?));
-    thread::sleep(REST.min(trial.setup.warm_up * 4));
+    thread::sleep(SETTLE_PAUSE.min(trial.setup.warm_up * 4));
 
     measure_sets(trial, &servers)?;
     measure_restart(trial, &mut servers)

@@ -29,9 +29,9 @@ const SESSIONS: usize = 32;
 /// The znodes of each load. They are few, because every short measurement creates its own.
 const NODES: u32 = 100;
 /// Each measurement follows an unrecorded load that lasts for the measurement time divided by this.
-const SETTLE_PART: u32 = 5;
+const WARM_UP_DIVISOR: u32 = 5;
 /// The pause in which servers finish the snapshots and log segments that the warm-up has caused.
-const REST: Duration = Duration::from_secs(3);
+const SETTLE_PAUSE: Duration = Duration::from_secs(3);
 
 /// Runs all rounds for the floor and `programs`.
 ///
@@ -40,15 +40,15 @@ const REST: Duration = Duration::from_secs(3);
 pub fn run(programs: &[Program], members: usize, setup: &Setup) -> io::Result<Results> {
     let programs = iter::once(&Program::Floor).chain(programs);
     let running = programs
-        .map(|program| Running::start(program, members, setup))
+        .map(|program| Deployment::start(program, members, setup))
         .collect::<io::Result<Vec<_>>>()?;
-    for entrant in &running {
-        entrant.warm_up()?;
+    for deployment in &running {
+        deployment.warm_up()?;
     }
-    thread::sleep(REST.min(setup.warm_up));
+    thread::sleep(SETTLE_PAUSE.min(setup.warm_up));
     let mut rows: Vec<_> = running
         .iter()
-        .map(|entrant| Row::new(entrant.program.clone()))
+        .map(|deployment| Row::new(deployment.program.clone()))
         .collect();
     for round in 0..setup.rounds as usize {
         eprintln!("Pace, {members} members, round {}", round + 1);
@@ -60,8 +60,8 @@ pub fn run(programs: &[Program], members: usize, setup: &Setup) -> io::Result<Re
         }
     }
 
-    for (row, entrant) in rows.iter_mut().zip(&running) {
-        row.system_calls = entrant.system_calls()?;
+    for (row, deployment) in rows.iter_mut().zip(&running) {
+        row.system_calls = deployment.system_calls()?;
     }
     Ok(Results { members, rows })
 }
@@ -78,13 +78,13 @@ fn order(round: usize, count: usize) -> Vec<usize> {
 }
 
 /// A program whose servers run for the whole experiment.
-struct Running<'r> {
+struct Deployment<'r> {
     program: &'r Program,
     setup: &'r Setup,
     servers: Vec<Server>,
 }
 
-impl<'r> Running<'r> {
+impl<'r> Deployment<'r> {
     fn start(program: &'r Program, members: usize, setup: &'r Setup) -> io::Result<Self> {
         Ok(Self {
             program,
@@ -162,7 +162,7 @@ impl<'r> Running<'r> {
             sessions: shape.sessions,
             pace: shape.pace,
             time,
-            warm_up: time / SETTLE_PART,
+            warm_up: time / WARM_UP_DIVISOR,
             nodes: NODES,
             // The floor cannot list the znodes in order to delete them.
             keep: true,

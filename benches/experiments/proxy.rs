@@ -74,12 +74,12 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         if mix == MIX {
             routes.push(pipelining);
         }
-        for route in in_turn(routes, trial.round) {
+        for route in rotated(routes, trial.round) {
             throughput(trial, &servers, route, mix)?;
         }
     }
 
-    for route in in_turn(vec![direct, haproxy, default], trial.round) {
+    for route in rotated(vec![direct, haproxy, default], trial.round) {
         latency(trial, &servers, route)?;
     }
     let round_trip = probe::round_trip(Duration::ZERO)?;
@@ -110,7 +110,7 @@ fn start_proxy(name: &'static str, binary: &Path, server: SocketAddr, options: &
 }
 
 /// Rotates the routes, so that a different one is first in each round.
-fn in_turn(mut routes: Vec<Route>, round: usize) -> Vec<Route> {
+fn rotated(mut routes: Vec<Route>, round: usize) -> Vec<Route> {
     let first = round % routes.len();
     routes.rotate_left(first);
     routes

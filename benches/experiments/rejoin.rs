@@ -73,20 +73,20 @@ fn measure_restart(trial: &mut Trial<'_>, name: &str, absent: &mut Server, probe
         stop: Arc::clone(&stop),
         ..probe.clone()
     };
-    let (outcomes, took) = thread::scope(|scope| {
+    let (outcomes, elapsed) = thread::scope(|scope| {
         let restarting = scope.spawn(|| {
-            let took = absent.restart();
+            let elapsed = absent.restart();
             stop.store(true, Ordering::Relaxed);
-            took
+            elapsed
         });
         let outcomes = trial.run(&probe);
-        let took = restarting
+        let elapsed = restarting
             .join()
             .expect("the thread returns errors instead of panicking");
-        (outcomes, took)
+        (outcomes, elapsed)
     });
 
-    trial.add(&format!("{name}: time to catch up, s"), took?.as_secs_f64());
+    trial.add(&format!("{name}: time to catch up, s"), elapsed?.as_secs_f64());
     if let Some(outcome) = outcomes?.first() {
         trial.add_latencies(&format!("others' set, {name}"), outcome, QUANTILES);
     }

@@ -85,11 +85,11 @@ fn measure(trial: &mut Trial<'_>, scrubber: Scrubber) -> io::Result<MixResult> {
     let after = bytes_read(&servers)?;
     let (began, before) = before.into_inner();
     let growths = after.iter().zip(before?).map(|(after, before)| after - before);
-    let least_kib = growths.fold(f64::INFINITY, f64::min) / 1024.0;
+    let slowest_kib = growths.fold(f64::INFINITY, f64::min) / 1024.0;
     trial.add_latencies(name, &outcome, QUANTILES);
     trial.add(
         &format!("{name}: KiB/s read"),
-        least_kib / began.elapsed().as_secs_f64(),
+        slowest_kib / began.elapsed().as_secs_f64(),
     );
     Ok(outcome)
 }

@@ -135,14 +135,14 @@ fn measure_idle_sessions(
 
     server.stop()?;
     server.restart()?;
-    let took = wait(&|| sessions(server.address()) >= idle, &has_ended)?;
+    let elapsed = wait(&|| sessions(server.address()) >= idle, &has_ended)?;
     stop.store(true, Relaxed);
     generator.join().expect("it does not panic")?;
 
     #[expect(clippy::cast_precision_loss, reason = "sessions are thousands")]
     trial.add(&format!("RSS per idle session, {port}: KiB"), held_kib / idle as f64);
     let row = format!("{idle} sessions back after a restart, {port}: s");
-    trial.add(&row, took.as_secs_f64());
+    trial.add(&row, elapsed.as_secs_f64());
     server.stop()
 }
 
@@ -170,10 +170,10 @@ fn sessions(address: SocketAddr) -> usize {
 
 /// Waits until the condition holds and returns the time taken. Fails if the generator stops or the timeout expires
 /// first.
-fn wait(condition: &dyn Fn() -> bool, has_given_up: &dyn Fn() -> bool) -> io::Result<Duration> {
+fn wait(condition: &dyn Fn() -> bool, has_generator_ended: &dyn Fn() -> bool) -> io::Result<Duration> {
     let begun = Instant::now();
     while !condition() {
-        if has_given_up() || begun.elapsed() > HANDSHAKES_TIMEOUT {
+        if has_generator_ended() || begun.elapsed() > HANDSHAKES_TIMEOUT {
             return Err(io::Error::other("not all idle sessions connected"));
         }
         thread::sleep(Duration::from_millis(50));

@@ -157,17 +157,17 @@ pub fn compile_java(source: &str) -> PathBuf {
     fs::create_dir_all(&classes).expect("the cache is writable");
 
     // The lock on this file lets one test compile at a time. The file is empty until that has succeeded.
-    let mut mark = File::options()
+    let mut marker = File::options()
         .create(true)
         .append(true)
         .open(classes.join("mark"))
         .expect("the cache is writable");
-    mark.lock().expect("the file system supports locks");
-    let is_compiled = mark.metadata().expect("the file is open").len() > 0;
+    marker.lock().expect("the file system supports locks");
+    let is_compiled = marker.metadata().expect("the file is open").len() > 0;
     if !is_compiled {
         command.arg("-d").arg(&classes).arg(file);
         command::run(&mut command, JAVAC_LIMIT).expect_success("javac");
-        mark.write_all(b"compiled\n").expect("the cache is writable");
+        marker.write_all(b"compiled\n").expect("the cache is writable");
     }
     classes
 }

@@ -155,11 +155,11 @@ impl<S: Read + Write> Proxied<S> {
             }
         }
 
-        let lasting = [
+        let persistent = [
             (PERSISTENT_WATCH, watches.persistent),
             (RECURSIVE_WATCH, watches.recursive),
         ];
-        for (mode, paths) in lasting {
+        for (mode, paths) in persistent {
             for path in paths {
                 self.call(opcode::ADD_WATCH, &Writer::new().string(path).int(mode).done());
             }

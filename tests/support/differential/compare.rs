@@ -16,11 +16,11 @@ pub struct Mapping {
     /// The right server's zxid for each zxid of the left server.
     zxids: BTreeMap<i64, i64>,
     /// The inverse of `zxids`.
-    zxids_back: BTreeMap<i64, i64>,
+    zxids_inverse: BTreeMap<i64, i64>,
     /// The right server's session id for each session id of the left server.
     sessions: HashMap<i64, i64>,
     /// The inverse of `sessions`.
-    sessions_back: HashMap<i64, i64>,
+    sessions_inverse: HashMap<i64, i64>,
     /// For each server, the timestamps by zxid.
     times: [BTreeMap<i64, i64>; 2],
 }
@@ -60,8 +60,8 @@ impl Mapping {
                 self.zxid("event.zxid", left.zxid, right.zxid)
             }
             (Frame::Reply(left), Frame::Reply(right)) => {
-                same("xid", &left.xid, &right.xid)?;
-                same("err", &left.err, &right.err)?;
+                check_equal("xid", &left.xid, &right.xid)?;
+                check_equal("err", &left.err, &right.err)?;
                 self.value("reply", &left.body, &right.body)?;
                 self.zxid("reply.zxid", left.zxid, right.zxid)
             }
@@ -70,59 +70,59 @@ impl Mapping {
         }
     }
 
-    /// Compares two values. `place` names them in the description of a difference.
-    fn value(&mut self, place: &str, left: &Value, right: &Value) -> Result<(), String> {
+    /// Compares two values. `field_path` names them in the description of a difference.
+    fn value(&mut self, field_path: &str, left: &Value, right: &Value) -> Result<(), String> {
         match (left, right) {
-            (Value::Zxid(left), Value::Zxid(right)) => self.zxid(place, *left, *right),
-            (Value::Session(left), Value::Session(right)) => self.session(place, *left, *right),
+            (Value::Zxid(left), Value::Zxid(right)) => self.zxid(field_path, *left, *right),
+            (Value::Session(left), Value::Session(right)) => self.session(field_path, *left, *right),
             (Value::Time(left_ms, left_zxid), Value::Time(right_ms, right_zxid)) => {
-                self.time(LEFT, place, *left_ms, *left_zxid)?;
-                self.time(RIGHT, place, *right_ms, *right_zxid)
+                self.time(LEFT, field_path, *left_ms, *left_zxid)?;
+                self.time(RIGHT, field_path, *right_ms, *right_zxid)
             }
             (Value::Password(left, left_session), Value::Password(right, right_session)) => {
-                check_password(place, left, *left_session)?;
-                check_password(place, right, *right_session)
+                check_password(field_path, left, *left_session)?;
+                check_password(field_path, right, *right_session)
             }
             (Value::List(left), Value::List(right)) | (Value::Set(left), Value::Set(right)) => {
-                self.elements(place, left, right)
+                self.elements(field_path, left, right)
             }
-            (Value::Record(left), Value::Record(right)) => self.fields(place, left, right),
-            _ => same(place, left, right),
+            (Value::Record(left), Value::Record(right)) => self.fields(field_path, left, right),
+            _ => check_equal(field_path, left, right),
         }
     }
 
-    fn elements(&mut self, place: &str, left: &[Value], right: &[Value]) -> Result<(), String> {
-        same(&format!("{place}.length"), &left.len(), &right.len())?;
+    fn elements(&mut self, field_path: &str, left: &[Value], right: &[Value]) -> Result<(), String> {
+        check_equal(&format!("{field_path}.length"), &left.len(), &right.len())?;
         for (index, (left, right)) in left.iter().zip(right).enumerate() {
-            self.value(&format!("{place}[{index}]"), left, right)?;
+            self.value(&format!("{field_path}[{index}]"), left, right)?;
         }
         Ok(())
     }
 
-    fn fields(&mut self, place: &str, left: &[Field], right: &[Field]) -> Result<(), String> {
+    fn fields(&mut self, field_path: &str, left: &[Field], right: &[Field]) -> Result<(), String> {
         let names = |record: &[Field]| record.iter().map(|(name, _)| *name).collect::<Vec<_>>();
-        same(&format!("{place}: fields"), &names(left), &names(right))?;
+        check_equal(&format!("{field_path}: fields"), &names(left), &names(right))?;
         for ((name, left), (_, right)) in left.iter().zip(right) {
-            self.value(&format!("{place}.{name}"), left, right)?;
+            self.value(&format!("{field_path}.{name}"), left, right)?;
         }
         Ok(())
     }
 
-    fn zxid(&mut self, place: &str, left: i64, right: i64) -> Result<(), String> {
+    fn zxid(&mut self, field_path: &str, left: i64, right: i64) -> Result<(), String> {
         if FIXED_ZXIDS.contains(&left) || FIXED_ZXIDS.contains(&right) {
-            return same(place, &left, &right);
+            return check_equal(field_path, &left, &right);
         }
         if let Some(known) = self.zxids.get(&left) {
             if *known == right {
                 return Ok(());
             }
             return Err(format!(
-                "{place}: zxid {left:#x} was mapped to {known:#x}, but now corresponds to {right:#x}"
+                "{field_path}: zxid {left:#x} was mapped to {known:#x}, but now corresponds to {right:#x}"
             ));
         }
-        if let Some(known) = self.zxids_back.get(&right) {
+        if let Some(known) = self.zxids_inverse.get(&right) {
             return Err(format!(
-                "{place}: zxid {right:#x} was mapped to {known:#x}, but now corresponds to {left:#x}"
+                "{field_path}: zxid {right:#x} was mapped to {known:#x}, but now corresponds to {left:#x}"
             ));
         }
 
@@ -132,31 +132,31 @@ impl Mapping {
         let is_before_next = next.is_none_or(|(_, next)| right < *next);
         if !is_after_previous || !is_before_next {
             return Err(format!(
-                "{place}: zxids {left:#x} and {right:#x} are ordered differently on the two servers"
+                "{field_path}: zxids {left:#x} and {right:#x} are ordered differently on the two servers"
             ));
         }
 
         self.zxids.insert(left, right);
-        self.zxids_back.insert(right, left);
+        self.zxids_inverse.insert(right, left);
         Ok(())
     }
 
-    fn session(&mut self, place: &str, left: i64, right: i64) -> Result<(), String> {
+    fn session(&mut self, field_path: &str, left: i64, right: i64) -> Result<(), String> {
         if left == 0 || right == 0 {
-            return same(place, &left, &right);
+            return check_equal(field_path, &left, &right);
         }
         let mapped_right = *self.sessions.entry(left).or_insert(right);
-        let mapped_left = *self.sessions_back.entry(right).or_insert(left);
+        let mapped_left = *self.sessions_inverse.entry(right).or_insert(left);
         if mapped_right == right && mapped_left == left {
             return Ok(());
         }
         Err(format!(
-            "{place}: session mismatch: {left:#x} was mapped to {mapped_right:#x}, and {right:#x} to {mapped_left:#x}"
+            "{field_path}: session mismatch: {left:#x} was mapped to {mapped_right:#x}, and {right:#x} to {mapped_left:#x}"
         ))
     }
 
     /// Checks on one server that a transaction has one timestamp, and that timestamps do not decrease.
-    fn time(&mut self, side: usize, place: &str, ms: i64, zxid: i64) -> Result<(), String> {
+    fn time(&mut self, side: usize, field_path: &str, ms: i64, zxid: i64) -> Result<(), String> {
         let times = &mut self.times[side];
         let known = *times.entry(zxid).or_insert(ms);
 
@@ -170,7 +170,7 @@ impl Mapping {
             return Ok(());
         }
         Err(format!(
-            "{place}: server {side}: time {ms} of zxid {zxid:#x} conflicts with the times seen so far (recorded: \
+            "{field_path}: server {side}: time {ms} of zxid {zxid:#x} conflicts with the times seen so far (recorded: \
              {known})"
         ))
     }
@@ -193,19 +193,23 @@ fn are_events_of_one_txn(left: &Frame, right: &Frame) -> bool {
 }
 
 /// Checks that `password` is derived from the session id. A refused session, whose id is 0, has a password of zeros.
-fn check_password(place: &str, password: &[u8], session: i64) -> Result<(), String> {
+fn check_password(field_path: &str, password: &[u8], session: i64) -> Result<(), String> {
     let expected = if session == 0 {
         [0; PASSWORD_LEN]
     } else {
         wire::session_password(session)
     };
-    same(&format!("{place} of {session:#x}"), &expected.as_slice(), &password)
+    check_equal(
+        &format!("{field_path} of {session:#x}"),
+        &expected.as_slice(),
+        &password,
+    )
 }
 
-fn same<T: PartialEq + Debug>(place: &str, left: &T, right: &T) -> Result<(), String> {
+fn check_equal<T: PartialEq + Debug>(field_path: &str, left: &T, right: &T) -> Result<(), String> {
     if left == right {
         Ok(())
     } else {
-        Err(format!("{place}: {left:?} vs {right:?}"))
+        Err(format!("{field_path}: {left:?} vs {right:?}"))
     }
 }

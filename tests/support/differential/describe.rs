@@ -51,7 +51,7 @@ fn requests_text(requests: &[Request]) -> String {
 
 fn request_text(request: &Request) -> String {
     let xid = request.xid;
-    let op = readable(&request.op);
+    let op = debug_with_text(&request.op);
     match &request.corruption {
         Corruption::No => format!("[{xid}] {op}"),
         corruption => format!("[{xid}] {op} {corruption:?}"),
@@ -60,14 +60,14 @@ fn request_text(request: &Request) -> String {
 
 fn frame_text(frame: &Frame) -> String {
     match frame {
-        Frame::Event(event) => readable(event),
-        Frame::Reply(reply) => readable(reply),
-        other => readable(other),
+        Frame::Event(event) => debug_with_text(event),
+        Frame::Reply(reply) => debug_with_text(reply),
+        other => debug_with_text(other),
     }
 }
 
 /// Formats a value as `Debug` does, but prints bytes as text instead of lists of numbers.
-fn readable(value: &impl Debug) -> String {
+fn debug_with_text(value: &impl Debug) -> String {
     let debug = format!("{value:?}");
     let mut text = String::new();
     let mut rest = debug.as_str();

@@ -128,7 +128,7 @@ impl Generator {
             StepKind::RawBytes => self.raw(slot),
             StepKind::Close => Step::Requests {
                 slot,
-                requests: self.closing(),
+                requests: self.batch_with_close(),
             },
             StepKind::Quota => Step::Requests {
                 slot,
@@ -177,9 +177,9 @@ impl Generator {
     }
 
     /// Returns a batch that ends with closeSession.
-    fn closing(&mut self) -> Vec<Request> {
+    fn batch_with_close(&mut self) -> Vec<Request> {
         let mut batch = self.batch_or_none();
-        batch.push(self.plain(Op::CloseSession));
+        batch.push(self.intact_request(Op::CloseSession));
         self.model.close_session(self.slot);
         batch
     }
@@ -195,12 +195,12 @@ impl Generator {
                 opcode: opcode::MULTI,
                 ops,
             };
-            return vec![self.plain(multi)];
+            return vec![self.intact_request(multi)];
         }
         if ops.is_empty() {
-            return vec![self.plain(Op::Ping)];
+            return vec![self.intact_request(Op::Ping)];
         }
-        ops.into_iter().map(|op| self.plain(op)).collect()
+        ops.into_iter().map(|op| self.intact_request(op)).collect()
     }
 
     /// Picks a znode, and returns the creates of its quota nodes and their parents. There are none for the root.
@@ -278,7 +278,7 @@ impl Generator {
     }
 
     /// Returns an uncorrupted request.
-    fn plain(&mut self, op: Op) -> Request {
+    fn intact_request(&mut self, op: Op) -> Request {
         Request {
             xid: self.next_xid(),
             op,

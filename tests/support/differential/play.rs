@@ -18,7 +18,7 @@ pub const SLOTS: usize = 3;
 /// The xid of fence requests. Other requests use smaller xids.
 const FENCE_XID: i32 = 0x7f00_0000;
 /// Far above any zxid that a test reaches.
-const TOO_HIGH: i64 = 0x7fff_ffff_ffff;
+const TOO_HIGH_ZXID: i64 = 0x7fff_ffff_ffff;
 
 /// The zxid of an event that setWatches reports.
 const MISSED_ZXID: i64 = -1;
@@ -169,7 +169,7 @@ impl Player {
         let last_zxid_seen = match hello.last_zxid {
             LastZxid::Zero => 0,
             LastZxid::Seen => client.last_zxid,
-            LastZxid::TooHigh => TOO_HIGH,
+            LastZxid::TooHigh => TOO_HIGH_ZXID,
         };
         Handshake {
             protocol_version: hello.protocol_version,

@@ -54,7 +54,7 @@ const RESERVED: [&str; 11] = [
 ];
 
 /// Invalid paths, each invalid for a different reason.
-const BAD: [&[u8]; 22] = [
+const INVALID_PATHS: [&[u8]; 22] = [
     b"",
     b"nopath",
     b"a/b",
@@ -89,7 +89,7 @@ pub fn path(random: &mut Random) -> Path {
         0 => bytes(random.pick(&PATHS)),
         1 => bytes(random.pick(&SEQUENTIAL)),
         2 => bytes(random.pick(&RESERVED)),
-        3 => Some(random.pick(&BAD).to_vec()),
+        3 => Some(random.pick(&INVALID_PATHS).to_vec()),
         _ => None,
     }
 }
@@ -176,11 +176,15 @@ pub fn open_acl() -> AclList {
 
 /// Picks an ACL list, usually the open one.
 pub fn acl(random: &mut Random) -> AclList {
-    if random.chance(84) { open_acl() } else { odd_acl(random) }
+    if random.chance(84) {
+        open_acl()
+    } else {
+        unusual_acl(random)
+    }
 }
 
 /// Picks a restrictive or invalid ACL list.
-pub fn odd_acl(random: &mut Random) -> AclList {
+pub fn unusual_acl(random: &mut Random) -> AclList {
     match random.weighted(&[24, 30, 10, 30, 3, 3]) {
         0 => Some(vec![world(READ_PERMISSION)]),
         1 => Some(vec![entry(ALL_PERMISSIONS, "auth", "")]),

@@ -198,9 +198,9 @@ impl SeenZxids {
         Self(replies)
     }
 
-    /// Returns the highest zxid in the replies that arrived before `moment`.
-    fn before(&self, moment: Duration) -> i64 {
-        let count = self.0.partition_point(|(returned, _)| *returned < moment);
+    /// Returns the highest zxid in the replies that arrived before `time`.
+    fn before(&self, time: Duration) -> i64 {
+        let count = self.0.partition_point(|(returned, _)| *returned < time);
         self.0[..count].last().map_or(0, |(_, highest)| *highest)
     }
 }

@@ -25,7 +25,7 @@ const STOPPED_FOR: Duration = Duration::from_secs(5);
 pub fn short(run: &Run) {
     // Make the leader keep every transaction in memory, so that it has all that a killed follower lacks.
     let mut ensemble = run.start(Settings::new().line("commitLogCount", 1_000_000));
-    each_leads(&mut ensemble, run, Guarantees::STRICT, |ensemble, load, follower| {
+    with_each_leader(&mut ensemble, run, Guarantees::STRICT, |ensemble, load, follower| {
         kill_briefly(ensemble, load, follower);
         wipe(ensemble, load, follower);
     });
@@ -35,13 +35,13 @@ pub fn short(run: &Run) {
 pub fn long(run: &Run) {
     let settings = Settings::new().line("snapCount", 300).line("commitLogCount", 500);
     let mut ensemble = run.start(settings);
-    each_leads(&mut ensemble, run, Guarantees::STRICT, kill_for_long);
+    with_each_leader(&mut ensemble, run, Guarantees::STRICT, kill_for_long);
 }
 
 /// Stops a follower until the others consider it failed, and resumes it. Then does the same to the leader.
 pub fn stopped(run: &Run) {
     let mut ensemble = run.start(Settings::new());
-    each_leads(&mut ensemble, run, Guarantees::default(), |ensemble, load, follower| {
+    with_each_leader(&mut ensemble, run, Guarantees::default(), |ensemble, load, follower| {
         let step = StepTimer::begin("a stopped follower");
         stop_for_long(ensemble, load, follower);
         drop(step);
@@ -104,7 +104,12 @@ fn stop_for_long(ensemble: &mut Ensemble, load: &Load, index: usize) {
 
 /// Makes each voter the leader in turn, starts a new load, and calls `fault` on the next member (a follower or
 /// observer).
-fn each_leads(ensemble: &mut Ensemble, run: &Run, guarantees: Guarantees, fault: impl Fn(&mut Ensemble, &Load, usize)) {
+fn with_each_leader(
+    ensemble: &mut Ensemble,
+    run: &Run,
+    guarantees: Guarantees,
+    fault: impl Fn(&mut Ensemble, &Load, usize),
+) {
     for leader in 0..ensemble.voters() {
         println!("  member {leader} leads");
         let step = StepTimer::begin("elect the chosen leader");

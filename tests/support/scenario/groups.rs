@@ -26,19 +26,19 @@ pub fn run(run: &Run) {
 
     let step = StepTimer::begin("the last two are a quorum");
     let first_group: Vec<usize> = (0..voters - 2).collect();
-    without(&mut ensemble, &first_group, keeps_serving);
+    while_killed(&mut ensemble, &first_group, keeps_serving);
     drop(step);
 
     let step = StepTimer::begin("one group is not a quorum");
     let last_two = [voters - 2, voters - 1];
-    without(&mut ensemble, &last_two, |ensemble| {
+    while_killed(&mut ensemble, &last_two, |ensemble| {
         ensemble.wait_until("end of service", no_member_serves);
     });
     drop(step);
 
     let step = StepTimer::begin("the first member alone carries its group");
     let all_but_first_and_last: Vec<usize> = (1..voters - 1).collect();
-    without(&mut ensemble, &all_but_first_and_last, keeps_serving);
+    while_killed(&mut ensemble, &all_but_first_and_last, keeps_serving);
     drop(step);
 
     conclude(&mut ensemble, load, Guarantees::STRICT);
@@ -62,7 +62,7 @@ fn no_member_serves(ensemble: &Ensemble) -> bool {
 }
 
 /// Kills `members`, runs `check`, and restarts them.
-fn without(ensemble: &mut Ensemble, members: &[usize], check: impl FnOnce(&mut Ensemble)) {
+fn while_killed(ensemble: &mut Ensemble, members: &[usize], check: impl FnOnce(&mut Ensemble)) {
     ensemble.kill_each(members);
     check(ensemble);
     ensemble.spawn_each(members);

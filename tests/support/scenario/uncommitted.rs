@@ -21,7 +21,7 @@ use crate::wire::{create_mode, opcode, record};
 /// The number of writes before the old leader rejoins, and after it.
 const WRITES: usize = 50;
 /// How long the client waits for a reply that cannot arrive.
-const NO_ANSWER: Duration = Duration::from_millis(200);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The followers are killed before they read the proposal, so only the leader has the write. Each voter is the leader
 /// twice: once it rejoins an ensemble that has had no writes since, and once an ensemble that has.
@@ -42,7 +42,7 @@ fn lose_a_write(ensemble: &mut Ensemble, run: &Run, leader: usize, has_writes_be
     drop(step);
 
     let path = format!("/unseen-{leader}-{has_writes_between}");
-    log_alone(ensemble, leader, &path);
+    log_on_leader_only(ensemble, leader, &path);
     // The others are killed while stopped, so the proposal in their socket buffers is lost.
     let others = ensemble.all_except(leader);
     ensemble.crash_and_restart(&others);
@@ -69,7 +69,7 @@ pub fn undecided(run: &Run) {
         println!("  member {leader} leads");
         ensemble.make_leader(leader);
         let path = format!("/undecided-{leader}");
-        log_alone(&mut ensemble, leader, &path);
+        log_on_leader_only(&mut ensemble, leader, &path);
 
         for index in ensemble.all_except(leader) {
             ensemble.cont(index);
@@ -77,8 +77,8 @@ pub fn undecided(run: &Run) {
         ensemble.wait_for_leader();
         rejoin_under_load(&mut ensemble, run, leader);
 
-        let is_there = ensemble.check_equal().nodes.contains_key(&path);
-        println!("  {path} is {}", if is_there { "everywhere" } else { "nowhere" });
+        let exists = ensemble.check_equal().nodes.contains_key(&path);
+        println!("  {path} is {}", if exists { "everywhere" } else { "nowhere" });
     }
 }
 
@@ -98,9 +98,9 @@ fn settings() -> Settings {
 }
 
 /// Stops all other members, makes the leader log a create, and kills it. The others remain stopped.
-fn log_alone(ensemble: &mut Ensemble, leader: usize, path: &str) {
+fn log_on_leader_only(ensemble: &mut Ensemble, leader: usize, path: &str) {
     let mut client = ensemble.session(leader);
-    client.connection().set_limit(NO_ANSWER);
+    client.connection().set_limit(REPLY_TIMEOUT);
     for index in ensemble.all_except(leader) {
         ensemble.stop(index);
     }

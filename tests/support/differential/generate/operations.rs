@@ -142,7 +142,7 @@ impl Generator {
     }
 
     /// Returns the path and the watch flag of a read, and remembers the watch.
-    fn watchable(&mut self) -> (Path, u8) {
+    fn read_arguments(&mut self) -> (Path, u8) {
         let path = self.path();
         let watch = pool::watch(&mut self.random);
         if watch != 0 {
@@ -270,7 +270,7 @@ impl Generator {
         let acl = if self.random.chance(60) {
             pool::acl(&mut self.random)
         } else {
-            pool::odd_acl(&mut self.random)
+            pool::unusual_acl(&mut self.random)
         };
         let current = self.model.acl_version(&text_of(&path));
         let version = pool::version(&mut self.random, current);
@@ -284,17 +284,17 @@ impl Generator {
     }
 
     fn exists(&mut self) -> Op {
-        let (path, watch) = self.watchable();
+        let (path, watch) = self.read_arguments();
         Op::Exists { path, watch }
     }
 
     fn get_data(&mut self) -> Op {
-        let (path, watch) = self.watchable();
+        let (path, watch) = self.read_arguments();
         Op::GetData { path, watch }
     }
 
     fn get_children(&mut self) -> Op {
-        let (path, watch) = self.watchable();
+        let (path, watch) = self.read_arguments();
         let opcode = self.random.pick(&[opcode::GET_CHILDREN, opcode::GET_CHILDREN2]);
         Op::GetChildren { opcode, path, watch }
     }
@@ -434,15 +434,15 @@ impl Generator {
     fn reconfig(&mut self) -> Op {
         const SERVER: &str = "server.1=127.0.0.1:2888:3888:participant;2181";
         Op::Reconfig {
-            joining: self.sometimes(50, SERVER),
-            leaving: self.sometimes(30, "1"),
-            members: self.sometimes(30, SERVER),
+            joining: self.text_or_null(50, SERVER),
+            leaving: self.text_or_null(30, "1"),
+            members: self.text_or_null(30, SERVER),
             config: self.random.pick(&[-1, 0, 5]),
         }
     }
 
     /// Returns `text` with a probability of `percent` percent, and otherwise null.
-    fn sometimes(&mut self, percent: usize, text: &str) -> Option<String> {
+    fn text_or_null(&mut self, percent: usize, text: &str) -> Option<String> {
         self.random.chance(percent).then(|| text.to_owned())
     }
 }

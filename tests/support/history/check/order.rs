@@ -31,11 +31,11 @@ pub fn real_time(index: &HistoryIndex<'_>) -> Vec<String> {
 
 /// Checks that no two writes share a zxid.
 pub fn one_txn_one_zxid(index: &HistoryIndex<'_>) -> Vec<String> {
-    let mut taken = BTreeMap::new();
+    let mut writes_by_zxid = BTreeMap::new();
     let mut found = Vec::new();
     for call in &index.history.calls {
         let Some(txn) = call.txn() else { continue };
-        if let Some(other) = taken.insert(txn, call) {
+        if let Some(other) = writes_by_zxid.insert(txn, call) {
             found.push(format!("zxid {txn:#x} was assigned twice: {other:?} and {call:?}"));
         }
     }
