@@ -476,18 +476,18 @@ fn select_programs(arguments: &Arguments, profile: Profile) -> io::Result<Vec<Pr
 fn named_program(name: ProgramName, binary: &Path) -> Program {
     let binary = binary.to_owned();
     match name {
-        Ringkeeper => Program::Ringkeeper(binary),
-        Uring => Program::Driver(binary, "uring"),
-        Epoll => Program::Driver(binary, "epoll"),
-        Glommio => Program::Driver(binary, "glommio"),
+        ProgramName::Ringkeeper => Program::Ringkeeper(binary),
+        ProgramName::Uring => Program::Driver(binary, "uring"),
+        ProgramName::Epoll => Program::Driver(binary, "epoll"),
+        ProgramName::Glommio => Program::Driver(binary, "glommio"),
         ProgramName::Buffered => Program::Strategy(binary, "buffered"),
         ProgramName::Blocking => Program::Strategy(binary, "blocking"),
         ProgramName::KeeperOff => Program::Extensions(binary, "off"),
         ProgramName::KeeperReads => Program::Extensions(binary, "reads"),
         ProgramName::KeeperAll => Program::Extensions(binary, "all"),
-        Zookeeper => Program::ZooKeeper395,
-        Zookeeper38 => Program::ZooKeeper380,
-        Etcd => Program::Etcd,
+        ProgramName::Zookeeper => Program::ZooKeeper395,
+        ProgramName::Zookeeper38 => Program::ZooKeeper380,
+        ProgramName::Etcd => Program::Etcd,
         ProgramName::Echo => Program::Echo,
     }
 }

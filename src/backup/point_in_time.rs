@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 
 use crate::catalog::{BackupFile, Catalog, TimelineFiles, read_consistently};
-use crate::first_damage::{DamagedFile, restore_command};
+use crate::damage::{DamagedFile, restore_command};
 use crate::log_reader::{LogReader, end_of};
 
 /// Selects a state of a backup.

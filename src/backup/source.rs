@@ -130,8 +130,8 @@ pub struct SourceServer {
 }
 
 impl SourceServer {
-    /// Creates a source for the admin port at `address`. `authorization` is the Authorization header: a scheme, a space and the
-    /// credentials.
+    /// Creates a source for the admin port at `address`. `authorization` is the Authorization header: a scheme, a
+    /// space and the credentials.
     ///
     /// # Errors
     /// `authorization` is not a valid header value.

@@ -92,7 +92,7 @@ fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<VerifyReport, Ve
             warnings,
             damage,
         } = check.report;
-        let intact = ranges.last().map(|ranges| ranges.last);
+        let intact = ranges.last().map(|range| range.last);
         for file in damage {
             report
                 .damage

@@ -151,7 +151,8 @@ impl Mapping {
             return Ok(());
         }
         Err(format!(
-            "{field_path}: session mismatch: {left:#x} was mapped to {mapped_right:#x}, and {right:#x} to {mapped_left:#x}"
+            "{field_path}: session mismatch: {left:#x} was mapped to {mapped_right:#x}, and {right:#x} to \
+             {mapped_left:#x}"
         ))
     }
 
