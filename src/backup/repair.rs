@@ -35,13 +35,9 @@ pub struct BackupEnd {
 /// Opens a backup for writing. Any damage is added to `found`, even if a later step fails.
 pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
     let mut catalog = Catalog::read_all(root).map_err(invalid)?;
-    if let Err(broken) = catalog.check_manifest() {
-        // Copy instead of moving: without any manifest, a crash here could make the backup look as if it never had one.
-        if broken.path.exists() {
-            let copied = fs::copy(&broken.path, path_in_damaged_dir(root, &broken.path)?);
-            copied.map_err(|error| io::Error::other(format!("cannot set {} aside: {error}", broken.path.display())))?;
-        }
-        found.push(broken.with_note("A new manifest was written from the files that exist"));
+    if let Err(damage) = catalog.check_manifest() {
+        copy_manifest_aside(root, &damage.path)?;
+        found.push(damage.with_note("A new manifest was written from the files that exist"));
     }
 
     // Repairing can give a timeline a record, so note first which ones have none.
@@ -50,19 +46,31 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
         .iter()
         .map(|listing| listing.record.is_none())
         .collect();
-    let tip = match catalog.timelines.last_mut() {
+    let backup_end = match catalog.timelines.last_mut() {
         Some(newest) => open_newest(root, newest, found)?,
         None => BackupEnd::default(),
     };
 
-    for (index, is_unrecorded) in unrecorded.into_iter().enumerate() {
-        let mut record = extended_record(&catalog.timelines[index], None)?;
-        if is_unrecorded {
-            record.history = history::classify(&catalog.timelines[index], &catalog.timelines[..index]);
-        }
-        catalog.timelines[index].record = Some(record);
-    }
+    update_records(&mut catalog.timelines, &unrecorded)?;
+    write_manifest(root, &catalog)?;
+    Ok(backup_end)
+}
 
+/// Brings each timeline's record up to date with its files. The history of a timeline is determined when it is first
+/// recorded, which is where `unrecorded` is true.
+fn update_records(timelines: &mut [TimelineFiles], unrecorded: &[bool]) -> io::Result<()> {
+    for (index, &is_unrecorded) in unrecorded.iter().enumerate() {
+        let mut record = extended_record(&timelines[index], None)?;
+        if is_unrecorded {
+            record.history = history::classify(&timelines[index], &timelines[..index]);
+        }
+        timelines[index].record = Some(record);
+    }
+    Ok(())
+}
+
+/// Writes the manifest of a repaired catalog, and marks its timelines as recorded.
+fn write_manifest(root: &Path, catalog: &Catalog) -> io::Result<()> {
     let mut manifest = catalog.manifest();
     // Only the newest timeline can still fetch lost transactions again.
     for record in manifest.0.values_mut().rev().skip(1) {
@@ -75,22 +83,33 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
     for listing in &catalog.timelines {
         mark_recorded(listing)?;
     }
-    Ok(tip)
+    Ok(())
+}
+
+/// Copies a damaged manifest to `damaged/`. It is not moved, because without any manifest, a crash could make the
+/// backup look as if it never had one.
+fn copy_manifest_aside(root: &Path, path: &Path) -> io::Result<()> {
+    if path.exists() {
+        let copied = fs::copy(path, path_in_damaged_dir(root, path)?);
+        copied.map_err(|error| io::Error::other(format!("cannot set {} aside: {error}", path.display())))?;
+    }
+    Ok(())
 }
 
 /// Repairs the newest timeline, and opens it for writing if it can be continued.
 fn open_newest(root: &Path, newest: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
     let snapshot_count = newest.snapshots.len();
-    let mut tip = BackupEnd::default();
-    if repair_snapshots(root, newest, found)? {
+    let mut backup_end = BackupEnd::default();
+    let has_intact_snapshot = repair_snapshots(root, newest, found)?;
+    if has_intact_snapshot {
         repair_log(root, newest, found)?;
-        tip.needs_snapshot = newest.snapshots.len() < snapshot_count;
-        tip.timeline = Some(Timeline::open(&newest.dir)?);
+        backup_end.needs_snapshot = newest.snapshots.len() < snapshot_count;
+        backup_end.timeline = Some(Timeline::open(&newest.dir)?);
         *newest = TimelineFiles::read(&newest.dir, newest.record.take()).map_err(invalid)?;
     } else if newest.dir.exists() {
-        tip.unusable = Some(newest.name.clone());
+        backup_end.unusable = Some(newest.name.clone());
     }
-    Ok(tip)
+    Ok(backup_end)
 }
 
 /// Checks the files that a restore of the timeline's last state reads, without building the tree.
@@ -101,22 +120,22 @@ pub fn check_last_state(listing: &TimelineFiles) -> Result<(), DamagedFile> {
 }
 
 /// Sets aside the damaged snapshots after the newest intact one. Returns false, and moves nothing, if none is intact.
-fn repair_snapshots(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<bool> {
+fn repair_snapshots(root: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<bool> {
     let mut damaged = Vec::new();
     let intact = newest_intact_snapshot(listing, &mut damaged);
     // A file that cannot be opened may be intact.
-    for broken in &damaged {
-        check_access(&broken.path)?;
+    for damage in &damaged {
+        check_access(&damage.path)?;
     }
 
     let Some(intact) = intact else {
-        for broken in damaged {
-            found.push(broken.with_note("The timeline cannot be continued"));
+        for damage in damaged {
+            found.push(damage.with_note("The timeline cannot be continued"));
         }
         return Ok(false);
     };
-    for broken in damaged {
-        found.push(set_aside(backups, listing, broken)?);
+    for damage in damaged {
+        found.push(set_aside(root, listing, damage)?);
     }
     listing.snapshots.truncate(intact + 1);
     Ok(true)
@@ -124,28 +143,28 @@ fn repair_snapshots(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec
 
 /// Returns the index of the newest intact snapshot, and adds the damage of all later ones to `damaged`.
 fn newest_intact_snapshot(listing: &TimelineFiles, damaged: &mut Vec<DamagedFile>) -> Option<usize> {
-    if let Err(broken) = listing.first_snapshot() {
-        damaged.push(broken);
+    if let Err(damage) = listing.first_snapshot() {
+        damaged.push(damage);
         return None;
     }
     for (index, snapshot) in listing.snapshots.iter().enumerate().rev() {
         match snapshot.check() {
             Ok(()) => return Some(index),
-            Err(broken) => damaged.push(broken),
+            Err(damage) => damaged.push(damage),
         }
     }
     None
 }
 
 /// Reads the log after the last snapshot, and truncates it at the first damage.
-fn repair_log(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<()> {
+fn repair_log(root: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<()> {
     let mut reader = LogReader::after(listing, listing.last_snapshot());
     let result = reader.finish();
     let LogPosition { index, intact_len } = reader.position();
     let is_torn = reader.is_torn;
     let first_lost = reader.last().to_u64().saturating_add(1);
     match result {
-        Err(broken) if index < listing.logs.len() => {
+        Err(damage) if index < listing.logs.len() => {
             check_access(&listing.logs[index].path)?;
             // The end of an unrecorded timeline is unknown, but the timeline must not look complete without the damaged
             // part.
@@ -153,7 +172,7 @@ fn repair_log(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<Damag
                 last_zxid: first_lost,
                 ..TimelineRecord::default()
             });
-            found.push(truncate_log_at(backups, listing, index, intact_len, broken)?);
+            found.push(truncate_log_at(root, listing, index, intact_len, damage)?);
         }
         // The log was set aside by an earlier run.
         Err(_) => {}
@@ -161,7 +180,7 @@ fn repair_log(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<Damag
         // timeline removes the incomplete entry.
         Ok(()) if is_torn && listing.record.is_none() => {
             let path = &listing.logs.last().expect("a log was torn").path;
-            let copy = path_in_damaged_dir(backups, path)?;
+            let copy = path_in_damaged_dir(root, path)?;
             fs::copy(path, &copy)?;
             tracing::warn!(
                 "{} ends with an incomplete transaction. A copy is kept as {}",
@@ -184,11 +203,11 @@ fn check_access(path: &Path) -> io::Result<()> {
 
 /// Sets aside the log at `index` and all later ones, then replaces it with a copy of its first `intact_len` bytes.
 fn truncate_log_at(
-    backups: &Path,
+    root: &Path,
     listing: &mut TimelineFiles,
     index: usize,
     intact_len: u64,
-    broken: DamagedFile,
+    damage: DamagedFile,
 ) -> io::Result<DamagedFile> {
     let path = listing.logs[index].path.clone();
     let copy = listing.dir.join(VERSION_DIR).join(RECEIVING);
@@ -198,30 +217,30 @@ fn truncate_log_at(
         file.sync_all()?;
     }
     for later in listing.logs.split_off(index + 1).iter().rev() {
-        set_aside_and_unrecord(backups, listing, &later.path)?;
+        set_aside_and_unrecord(root, listing, &later.path)?;
     }
-    let moved = set_aside(backups, listing, DamagedFile::new(&path, &broken.problem))?;
+    let moved = set_aside(root, listing, DamagedFile::new(&path, &damage.problem))?;
     if intact_len > 0 {
         fs::rename(copy, &path)?;
         private::sync_dir(&listing.dir.join(VERSION_DIR))?;
     }
     Ok(DamagedFile {
-        path: broken.path,
+        path: damage.path,
         ..moved
     })
 }
 
-/// Sets aside the file named in `broken`. Returns the error with the file's new path appended.
-fn set_aside(backups: &Path, listing: &mut TimelineFiles, broken: DamagedFile) -> io::Result<DamagedFile> {
-    match set_aside_and_unrecord(backups, listing, &broken.path)? {
-        Some(moved) => Ok(broken.with_note(&format!("The file {} was set aside", moved.display()))),
-        None => Ok(broken),
+/// Sets aside the file named in `damage`. Returns the error with the file's new path appended.
+fn set_aside(root: &Path, listing: &mut TimelineFiles, damage: DamagedFile) -> io::Result<DamagedFile> {
+    match set_aside_and_unrecord(root, listing, &damage.path)? {
+        Some(moved) => Ok(damage.with_note(&format!("The file {} was set aside", moved.display()))),
+        None => Ok(damage),
     }
 }
 
 /// Sets aside a damaged file of a timeline whose later states are intact, along with the older files that are useless
 /// without it.
-pub fn give_up_file(backups: &Path, listing: &mut TimelineFiles, name: &str) -> io::Result<Vec<PathBuf>> {
+pub fn give_up_file(root: &Path, listing: &mut TimelineFiles, name: &str) -> io::Result<Vec<PathBuf>> {
     let is_known = listing.files().any(|path| file_name(path) == name) || is_missing_log(listing, name);
     let Some(zxid) = manifest::zxid_of(name).filter(|_| is_known) else {
         let dir = listing.dir.display();
@@ -230,14 +249,14 @@ pub fn give_up_file(backups: &Path, listing: &mut TimelineFiles, name: &str) -> 
         )));
     };
     let needed = "the last state of the timeline needs that file: run `ringkeeper backup`, or name the whole timeline";
-    let files = lost_with(listing, name, zxid).ok_or_else(|| io::Error::other(needed))?;
+    let files = dependent_files(listing, name, zxid).ok_or_else(|| io::Error::other(needed))?;
     if !is_last_state_intact_without(listing, &files)? {
         return Err(io::Error::other(needed));
     }
 
     let mut moved = Vec::new();
     for path in &files {
-        if let Some(target) = set_aside_and_unrecord(backups, listing, path)? {
+        if let Some(target) = set_aside_and_unrecord(root, listing, path)? {
             moved.push(target);
         }
     }
@@ -246,13 +265,13 @@ pub fn give_up_file(backups: &Path, listing: &mut TimelineFiles, name: &str) -> 
 
 /// Returns whether the timeline's last state can be restored without `files`.
 fn is_last_state_intact_without(listing: &TimelineFiles, files: &[PathBuf]) -> io::Result<bool> {
-    let mut rest = TimelineFiles::read(&listing.dir, listing.record.clone()).map_err(invalid)?;
-    rest.snapshots.retain(|snapshot| !files.contains(&snapshot.path));
-    rest.logs.retain(|log| !files.contains(&log.path));
-    let Some(base) = rest.snapshots.iter().rfind(|snapshot| snapshot.check().is_ok()) else {
+    let mut remaining = TimelineFiles::read(&listing.dir, listing.record.clone()).map_err(invalid)?;
+    remaining.snapshots.retain(|snapshot| !files.contains(&snapshot.path));
+    remaining.logs.retain(|log| !files.contains(&log.path));
+    let Some(base) = remaining.snapshots.iter().rfind(|snapshot| snapshot.check().is_ok()) else {
         return Ok(false);
     };
-    let mut reader = LogReader::after(&rest, base.zxid);
+    let mut reader = LogReader::after(&remaining, base.zxid);
     Ok(reader.finish().is_ok() && reader.last() >= end_of(listing))
 }
 
@@ -268,14 +287,16 @@ fn is_missing_log(listing: &TimelineFiles, name: &str) -> bool {
 }
 
 /// Returns a file and the older files that are useless without it, or `None` if no snapshot follows them.
-fn lost_with(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
+fn dependent_files(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
     let snapshots = &listing.snapshots;
     let snapshot_index = snapshots.iter().position(|snapshot| file_name(&snapshot.path) == name);
     // The lowest zxid of a snapshot with which the timeline can start instead.
     let base_min = match snapshot_index {
         // Only this snapshot is lost: the log still connects the snapshots before and after it.
         Some(index @ 1..) => return Some(vec![snapshots[index].path.clone()]),
+        // The first snapshot is lost, so the timeline has to start with a later one.
         Some(0) => zxid.saturating_add(1),
+        // A log is lost, so the timeline has to start where the next log continues.
         None => {
             let next_log = listing.logs.iter().find(|log| log.zxid.to_u64() > zxid)?;
             next_log.zxid.to_u64() - 1
@@ -292,20 +313,20 @@ fn lost_with(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathB
 }
 
 /// Moves a file aside and removes it from the record.
-fn set_aside_and_unrecord(backups: &Path, listing: &mut TimelineFiles, path: &Path) -> io::Result<Option<PathBuf>> {
+fn set_aside_and_unrecord(root: &Path, listing: &mut TimelineFiles, path: &Path) -> io::Result<Option<PathBuf>> {
     if let Some(record) = &mut listing.record {
         record.snapshots.remove(&file_name(path));
         record.logs.remove(&file_name(path));
     }
-    move_aside(backups, path)
+    move_aside(root, path)
 }
 
 /// Moves a file or timeline to `damaged/`. Returns its new path, or `None` if it does not exist.
-pub fn move_aside(backups: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
+pub fn move_aside(root: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
     if !path.try_exists()? {
         return Ok(None);
     }
-    let target = path_in_damaged_dir(backups, path)?;
+    let target = path_in_damaged_dir(root, path)?;
     fs::rename(path, &target)?;
     for changed in [&target, path] {
         if let Some(dir) = changed.parent() {
@@ -317,12 +338,12 @@ pub fn move_aside(backups: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
 
 /// Returns an unused path in `damaged/`. A timeline keeps its name, so that intact states can still be restored from
 /// it.
-fn path_in_damaged_dir(backups: &Path, path: &Path) -> io::Result<PathBuf> {
-    let dir = backups.join(DAMAGED);
+fn path_in_damaged_dir(root: &Path, path: &Path) -> io::Result<PathBuf> {
+    let dir = root.join(DAMAGED);
     private::create_dir(&dir)?;
-    private::sync_dir(backups)?;
+    private::sync_dir(root)?;
 
-    let relative = path.strip_prefix(backups).unwrap_or(path);
+    let relative = path.strip_prefix(root).unwrap_or(path);
     let name = relative.to_string_lossy().replace(&format!("/{VERSION_DIR}/"), "-");
     let mut target = dir.join(&name);
     let mut number = 0;
@@ -342,14 +363,16 @@ pub fn extended_record(listing: &TimelineFiles, open_log: Option<(&Path, LogReco
     }
     for log in &listing.logs {
         let len = fs::metadata(&log.path).map_or(0, |file| file.len());
-        let measured = match open_log {
-            Some((path, known)) if path == log.path => known,
-            _ if log.record.is_some_and(|record| len <= record.len) => continue,
-            _ => {
-                let recorded = log.record.map_or(0, |record| record.last_zxid);
-                let last_zxid = last_zxid(&log.path)?.max(recorded);
-                LogRecord { len, last_zxid }
-            }
+        let measured = if let Some((path, known)) = open_log
+            && path == log.path
+        {
+            known
+        } else if log.record.is_none_or(|record| len > record.len) {
+            let recorded = log.record.map_or(0, |record| record.last_zxid);
+            let last_zxid = last_zxid(&log.path)?.max(recorded);
+            LogRecord { len, last_zxid }
+        } else {
+            continue;
         };
         record.logs.insert(file_name(&log.path), measured);
     }

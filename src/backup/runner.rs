@@ -29,7 +29,7 @@ use crate::damage::DamagedFile;
 use crate::point_in_time::time_ago;
 use crate::prune::is_full;
 use crate::repair::{self, BackupEnd};
-use crate::source::{LogResponse, SourceError, SourceServer};
+use crate::source::{LogChunk, LogResponse, SourceError, SourceServer};
 use crate::store::BackupStore;
 use crate::timeline::{Timeline, TimelineEntry, entries, snapshots};
 
@@ -50,11 +50,11 @@ pub enum BackupRoundError {
     #[error("cannot write the backup: {0}")]
     Io(#[from] io::Error),
     /// All servers failed. Holds the address and the error of each.
-    #[error("no server can be backed up: {}", list(.0))]
+    #[error("no server can be backed up: {}", format_failures(.0))]
     AllSources(Vec<(String, SourceError)>),
 }
 
-fn list(failures: &[(String, SourceError)]) -> String {
+fn format_failures(failures: &[(String, SourceError)]) -> String {
     let lines: Vec<_> = failures
         .iter()
         .map(|(address, error)| format!("{address}: {error}"))
@@ -85,11 +85,12 @@ pub struct BackupRunner {
     sources: Vec<SourceServer>,
     store: BackupStore,
     /// `None` if the directory has to be checked before it is written to.
-    tip: Option<BackupEnd>,
+    backup_end: Option<BackupEnd>,
     /// Whether the first source is known to continue the timeline. Valid only while its connection stays open.
-    is_matched: bool,
+    is_source_verified: bool,
     /// Whether this process began the last timeline from a server without a log.
     is_snapshot_only: bool,
+    /// See [`allow_older`](BackupRunner::allow_older).
     allows_older: bool,
     /// The damage that [`take_damage`](BackupRunner::take_damage) has not returned yet.
     damage: Vec<DamagedFile>,
@@ -106,8 +107,8 @@ impl BackupRunner {
         let mut runner = BackupRunner {
             sources: Vec::new(),
             store,
-            tip: None,
-            is_matched: false,
+            backup_end: None,
+            is_source_verified: false,
             is_snapshot_only: false,
             allows_older: false,
             damage: Vec::new(),
@@ -176,35 +177,35 @@ impl BackupRunner {
 
     /// Fetches what is new. Checks the directory first, unless its end is known and unchanged.
     async fn check_and_fetch(&mut self) -> Result<BackupRound, BackupRoundError> {
-        let mut tip = match self.tip.take() {
-            Some(tip) if tip.timeline.as_ref().is_none_or(Timeline::is_in_place) => tip,
+        let mut backup_end = match self.backup_end.take() {
+            Some(backup_end) if backup_end.timeline.as_ref().is_none_or(Timeline::is_in_place) => backup_end,
             _ => {
-                self.is_matched = false;
+                self.is_source_verified = false;
                 repair::open(self.store.dir(), &mut self.damage)?
             }
         };
-        let round = self.fetch(&mut tip).await;
+        let round = self.fetch(&mut backup_end).await;
         if !matches!(round, Err(BackupRoundError::Io(_))) {
-            self.tip = Some(tip);
+            self.backup_end = Some(backup_end);
         }
         round
     }
 
     /// Tries to continue the timeline from every server before it begins a new one, because a new timeline leaves a
     /// gap.
-    async fn fetch(&mut self, tip: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
+    async fn fetch(&mut self, backup_end: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
         let mut failures = Vec::new();
         let mut working = Vec::new();
         for index in 0..self.sources.len() {
-            match self.resume(index, tip).await {
-                Ok(Some(round)) => return Ok(self.keep_using(index, round, &failures)),
+            match self.resume(index, backup_end).await {
+                Ok(Some(round)) => return Ok(self.prefer_source(index, round, &failures)),
                 Ok(None) => working.push(index),
                 Err(error) => failures.push(self.drop_source(index, error)?),
             }
         }
         for index in working {
-            match self.begin(index, tip).await {
-                Ok(round) => return Ok(self.keep_using(index, round, &failures)),
+            match self.begin(index, backup_end).await {
+                Ok(round) => return Ok(self.prefer_source(index, round, &failures)),
                 Err(error) => failures.push(self.drop_source(index, error)?),
             }
         }
@@ -216,7 +217,7 @@ impl BackupRunner {
     }
 
     /// Makes the server of a successful round the first choice.
-    fn keep_using(&mut self, index: usize, round: BackupRound, failures: &[(String, SourceError)]) -> BackupRound {
+    fn prefer_source(&mut self, index: usize, round: BackupRound, failures: &[(String, SourceError)]) -> BackupRound {
         if index > 0 {
             for (address, error) in failures {
                 tracing::warn!("cannot use {address}: {error}");
@@ -227,7 +228,7 @@ impl BackupRunner {
         for unused in &mut self.sources[1..] {
             unused.disconnect();
         }
-        self.is_matched = !round.has_no_log;
+        self.is_source_verified = !round.has_no_log;
         self.is_snapshot_only = round.has_no_log;
         round
     }
@@ -248,18 +249,24 @@ impl BackupRunner {
     }
 
     /// Continues the last timeline. Returns `None` if there is none, or if the server works but cannot continue it.
-    async fn resume(&mut self, index: usize, tip: &mut BackupEnd) -> Result<Option<BackupRound>, BackupRoundError> {
+    async fn resume(
+        &mut self,
+        index: usize,
+        backup_end: &mut BackupEnd,
+    ) -> Result<Option<BackupRound>, BackupRoundError> {
         let source = &mut self.sources[index];
-        let is_matched = std::mem::take(&mut self.is_matched);
-        let Some(timeline) = &mut tip.timeline else {
+        // This is set again only if the round succeeds.
+        let is_source_verified = std::mem::take(&mut self.is_source_verified);
+        let Some(timeline) = &mut backup_end.timeline else {
             return Ok(None);
         };
         let is_due = is_snapshot_due(timeline, self.snapshot_every)?;
 
         // A new connection may lead to a different server, so check again.
-        if !(is_matched && source.is_connected()) {
+        if !(is_source_verified && source.is_connected()) {
             match can_continue(source, timeline).await {
                 Ok(true) => {}
+                // A server without a log has nothing to offer until the next snapshot is due.
                 Err(BackupRoundError::Source(SourceError::NoLog)) if self.is_snapshot_only && !is_due => {
                     return Ok(Some(BackupRound {
                         last: timeline.end(),
@@ -273,24 +280,9 @@ impl BackupRunner {
         }
 
         let mut round = BackupRound::default();
-        if is_due || tip.needs_snapshot {
-            match timeline.add_snapshot(async |file| snapshot(source, file).await).await {
-                Ok(zxid) => {
-                    round.snapshot = Some(zxid);
-                    tip.needs_snapshot = false;
-                }
-                Err(BackupRoundError::Io(error) | BackupRoundError::Source(SourceError::Target(error))) => {
-                    // There may still be enough space for the log. The connection may still carry the rest of the
-                    // snapshot, and a new one may lead to a different server.
-                    source.disconnect();
-                    if can_continue(source, timeline).await? {
-                        catch_up(source, timeline, &self.store).await?;
-                    }
-                    let message = format!("a snapshot cannot be stored: {error}");
-                    return Err(io::Error::new(error.kind(), message).into());
-                }
-                Err(error) => return Err(error),
-            }
+        if is_due || backup_end.needs_snapshot {
+            round.snapshot = Some(add_snapshot(source, timeline, &self.store).await?);
+            backup_end.needs_snapshot = false;
         }
 
         match catch_up(source, timeline, &self.store).await {
@@ -305,7 +297,7 @@ impl BackupRunner {
     }
 
     /// Begins a new timeline.
-    async fn begin(&mut self, index: usize, tip: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
+    async fn begin(&mut self, index: usize, backup_end: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
         let source = &mut self.sources[index];
         let received = self.store.clear_receiving()?;
         let end = self.store.end()?;
@@ -336,31 +328,16 @@ impl BackupRunner {
         };
         let timeline = Timeline::begin(&received, fetch).await?;
         let dir = self.store.rename_received(&received)?;
-        let timeline = tip.timeline.insert(timeline.moved(&dir));
+        let timeline = backup_end.timeline.insert(timeline.moved(&dir));
         self.store.record(timeline, None)?;
-        if let Some(name) = tip.unusable.take() {
-            let moved = self.store.set_aside(name.as_ref())?;
-            if let Some(dir) = moved.first() {
-                tracing::warn!("the damaged timeline was set aside as {}", dir.display());
-            }
+        if let Some(name) = backup_end.unusable.take() {
+            set_aside_timeline(&self.store, &name)?;
         }
-        tip.needs_snapshot = false;
+        backup_end.needs_snapshot = false;
 
-        let is_new_timeline = end.is_some();
-        let mut round = BackupRound {
-            snapshot: Some(timeline.snapshot()),
-            is_new_timeline,
-            ..BackupRound::default()
-        };
-        match catch_up(source, timeline, &self.store).await {
-            Ok(txns) => round.txns = txns,
-            Err(BackupRoundError::Source(SourceError::NoLog)) => round.has_no_log = true,
-            Err(error) => return Err(error),
-        }
-        Ok(BackupRound {
-            last: timeline.end(),
-            ..round
-        })
+        let mut round = fetch_first_log(source, timeline, &self.store).await?;
+        round.is_new_timeline = end.is_some();
+        Ok(round)
     }
 
     /// Prunes the backup if `keep` is set and the pause has passed. Returns the number of removed files and timelines.
@@ -378,6 +355,34 @@ impl BackupRunner {
     }
 }
 
+/// Sets aside a damaged timeline that a new one has replaced.
+fn set_aside_timeline(store: &BackupStore, name: &str) -> io::Result<()> {
+    let moved = store.set_aside(name.as_ref())?;
+    if let Some(dir) = moved.first() {
+        tracing::warn!("the damaged timeline was set aside as {}", dir.display());
+    }
+    Ok(())
+}
+
+/// Fetches the log of a timeline that has only its first snapshot, and returns the result of that round.
+async fn fetch_first_log(
+    source: &mut SourceServer,
+    timeline: &mut Timeline,
+    store: &BackupStore,
+) -> Result<BackupRound, BackupRoundError> {
+    let mut round = BackupRound {
+        snapshot: Some(timeline.snapshot()),
+        ..BackupRound::default()
+    };
+    match catch_up(source, timeline, store).await {
+        Ok(txns) => round.txns = txns,
+        Err(BackupRoundError::Source(SourceError::NoLog)) => round.has_no_log = true,
+        Err(error) => return Err(error),
+    }
+    round.last = timeline.end();
+    Ok(round)
+}
+
 /// Returns whether the timeline's last snapshot is at least `interval` old.
 fn is_snapshot_due(timeline: &Timeline, interval: Span) -> io::Result<bool> {
     let due = time_ago(interval).map(SystemTime::from);
@@ -387,8 +392,26 @@ fn is_snapshot_due(timeline: &Timeline, interval: Span) -> io::Result<bool> {
     }
 }
 
-async fn snapshot(source: &mut SourceServer, file: &mut File) -> Result<Zxid, BackupRoundError> {
-    Ok(source.snapshot(file).await?)
+/// Adds a snapshot to the timeline. If it cannot be stored, fetches the log before failing, because there may still be
+/// enough space for that.
+async fn add_snapshot(
+    source: &mut SourceServer,
+    timeline: &mut Timeline,
+    store: &BackupStore,
+) -> Result<Zxid, BackupRoundError> {
+    let fetch = async |file: &mut File| -> Result<Zxid, BackupRoundError> { Ok(source.snapshot(file).await?) };
+    let error = match timeline.add_snapshot(fetch).await {
+        Err(BackupRoundError::Io(error) | BackupRoundError::Source(SourceError::Target(error))) => error,
+        result => return result,
+    };
+
+    // The connection may still carry the rest of the snapshot, and a new one may lead to a different server.
+    source.disconnect();
+    if can_continue(source, timeline).await? {
+        catch_up(source, timeline, store).await?;
+    }
+    let message = format!("a snapshot cannot be stored: {error}");
+    Err(io::Error::new(error.kind(), message).into())
 }
 
 /// Returns whether a member whose last zxid is `last` has had no write since a restore. A restore skips epochs.
@@ -403,16 +426,7 @@ fn previous(zxid: Zxid) -> Zxid {
 /// Returns whether the server has the timeline's last transaction, byte for byte.
 async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<bool, BackupRoundError> {
     let after = timeline.last().map_or(timeline.snapshot(), |last| previous(last.zxid));
-    let mut polls = 0;
-    let chunk = loop {
-        let response = source.synced_log(after).await?;
-        let may_lag = response.synced_at_ms.is_none() && response.chunk.last < timeline.end();
-        if !may_lag || polls == CATCH_UP_POLLS_MAX {
-            break response.chunk;
-        }
-        sleep(CATCH_UP_POLL_INTERVAL).await;
-        polls += 1;
-    };
+    let chunk = log_when_caught_up(source, after, timeline.end()).await?;
 
     let mut first: Option<TimelineEntry> = None;
     let read = entries(&chunk.file[..], |entry| {
@@ -430,6 +444,20 @@ async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<
     }
 }
 
+/// Fetches the log after `after`. A server that cannot sync with its leader gets some time to reach `backup_end`.
+async fn log_when_caught_up(source: &mut SourceServer, after: Zxid, backup_end: Zxid) -> Result<LogChunk, SourceError> {
+    let mut polls = 0;
+    loop {
+        let response = source.synced_log(after).await?;
+        let may_lag = response.synced_at_ms.is_none() && response.chunk.last < backup_end;
+        if !may_lag || polls == CATCH_UP_POLLS_MAX {
+            return Ok(response.chunk);
+        }
+        sleep(CATCH_UP_POLL_INTERVAL).await;
+        polls += 1;
+    }
+}
+
 /// Fetches the log up to the leader's current end, and records it. Returns the number of transactions.
 ///
 /// A timeline's log starts with the last transaction of its first snapshot, so that [`can_continue`] has a transaction
@@ -440,13 +468,15 @@ async fn catch_up(
     store: &BackupStore,
 ) -> Result<u64, BackupRoundError> {
     let after = timeline.last().map_or(previous(timeline.snapshot()), |last| last.zxid);
+    let response = match source.synced_log(after).await {
+        // The server has purged the snapshot's own transaction, but may still have the later ones.
+        Err(SourceError::Gone) if timeline.last().is_none() => source.synced_log(timeline.snapshot()).await?,
+        response => response?,
+    };
     let LogResponse {
         mut chunk,
         synced_at_ms,
-    } = match source.synced_log(after).await {
-        Err(SourceError::Gone) if timeline.last().is_none() => source.synced_log(timeline.snapshot()).await?,
-        synced => synced?,
-    };
+    } = response;
 
     let target = chunk.last;
     let mut txns = 0;

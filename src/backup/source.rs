@@ -130,22 +130,22 @@ pub struct SourceServer {
 }
 
 impl SourceServer {
-    /// Creates a source for the admin port at `address`. `proof` is the Authorization header: a scheme, a space and the
-    /// credentials.
+    /// Creates a source for the admin port at `address`. `authorization` is the Authorization header: a scheme, a
+    /// space and the credentials.
     ///
     /// # Errors
-    /// `proof` is not a valid header value.
-    pub fn new(address: &str, proof: &str) -> Result<SourceServer, SourceError> {
-        SourceServer::with_client(AdminClient::new(address), proof)
+    /// `authorization` is not a valid header value.
+    pub fn new(address: &str, authorization: &str) -> Result<SourceServer, SourceError> {
+        SourceServer::with_client(AdminClient::new(address), authorization)
     }
 
     /// Like [`new`](Self::new), for the server of `client`.
     ///
     /// # Errors
-    /// `proof` is not a valid header value.
-    pub fn with_client(client: AdminClient, proof: &str) -> Result<SourceServer, SourceError> {
+    /// `authorization` is not a valid header value.
+    pub fn with_client(client: AdminClient, authorization: &str) -> Result<SourceServer, SourceError> {
         let invalid = |_| SourceError::Denied("the credentials contain a control character".to_owned());
-        let authorization = HeaderValue::from_bytes(proof.as_bytes()).map_err(invalid)?;
+        let authorization = HeaderValue::from_bytes(authorization.as_bytes()).map_err(invalid)?;
         Ok(SourceServer {
             client: client.with_authorization(authorization),
             backup_id: 0,
@@ -214,17 +214,8 @@ impl SourceServer {
         };
 
         let zxid = last_zxid(&response)?;
-        let mut body = response.into_body();
-        loop {
-            let frame = timeout(RESPONSE_TIMEOUT, body.frame())
-                .await
-                .map_err(|elapsed| SourceError::Away(elapsed.to_string()))?;
-            let Some(frame) = frame else { return Ok(zxid) };
-            let frame = frame.map_err(|error| SourceError::Away(with_cause(&error)))?;
-            if let Some(bytes) = frame.data_ref() {
-                target.write_all(bytes).map_err(SourceError::Target)?;
-            }
-        }
+        copy_body(response.into_body(), target).await?;
+        Ok(zxid)
     }
 
     /// Fetches the transactions after `after`, as many as fit into one response.
@@ -276,6 +267,20 @@ impl SourceServer {
             ));
         }
         Ok(())
+    }
+}
+
+/// Streams the body of a response to `target`. The timeout applies to each frame, so the size is not limited.
+async fn copy_body(mut body: Incoming, target: &mut impl Write) -> Result<(), SourceError> {
+    loop {
+        let frame = timeout(RESPONSE_TIMEOUT, body.frame())
+            .await
+            .map_err(|elapsed| SourceError::Away(elapsed.to_string()))?;
+        let Some(frame) = frame else { return Ok(()) };
+        let frame = frame.map_err(|error| SourceError::Away(with_cause(&error)))?;
+        if let Some(bytes) = frame.data_ref() {
+            target.write_all(bytes).map_err(SourceError::Target)?;
+        }
     }
 }
 

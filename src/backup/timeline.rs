@@ -295,7 +295,7 @@ impl Timeline {
     /// Starts a new log file with `entries`, which go from the transaction `first` to `last`.
     fn start_log(&mut self, first: Zxid, header: &[u8], entries: &[u8], last: TimelineEntry) -> io::Result<()> {
         let path = self.dir.join(format!("{LOG}.{:x}", first.to_u64()));
-        let tail = begin_tail(&path, header, entries, last);
+        let tail = create_tail(&path, header, entries, last);
         if tail.is_err() {
             // A file without a transaction would be removed by the next `open` anyway.
             let _ = fs::remove_file(&path);
@@ -324,7 +324,7 @@ impl Tail {
 }
 
 /// Creates a log file with its header and first entries, and syncs it.
-fn begin_tail(path: &Path, header: &[u8], bytes: &[u8], last: TimelineEntry) -> io::Result<Tail> {
+fn create_tail(path: &Path, header: &[u8], bytes: &[u8], last: TimelineEntry) -> io::Result<Tail> {
     let mut file = private::create_file(path)?;
     file.write_all(header)?;
     file.write_all(bytes)?;
@@ -346,7 +346,9 @@ fn open_tail(path: &Path) -> io::Result<Option<Tail>> {
     });
     let (end, _) = read.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
     let len = fs::metadata(path)?.len();
-    if !is_torn_write(path, end, len, ExpectedLen::Known)? && end > 0 {
+    let is_torn = is_torn_write(path, end, len, ExpectedLen::Known)?;
+    let has_header = end > 0;
+    if has_header && !is_torn {
         return Err(invalid_data(format!("{} is damaged at byte {end}", path.display())));
     }
 
@@ -388,17 +390,17 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     let mut magic = [0; 2];
     File::open(path)?.read_exact(&mut magic)?;
     // ZooKeeper sends a snapshot compressed if it stores it that way.
-    let ending = match &magic {
+    let suffix = match &magic {
         b"ZK" => "",
         &GZIP_MAGIC => ".gz",
         _ => ".snappy",
     };
-    let name = dir.join(format!("{SNAPSHOT}.{:x}{ending}", zxid.to_u64()));
+    let name = dir.join(format!("{SNAPSHOT}.{:x}{suffix}", zxid.to_u64()));
     verify_snapshot(path, &name).map_err(damaged)?;
     // Nothing has changed since the last snapshot. The manifest has that file's checksum, so keep the file and only
     // update its modification time.
-    if let Some((_, same)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
-        let file = OpenOptions::new().write(true).open(same)?;
+    if let Some((_, existing)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
+        let file = OpenOptions::new().write(true).open(existing)?;
         file.set_modified(SystemTime::now())?;
         return fs::remove_file(path);
     }

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use time_format::duration;
 
+/// The problem of a command that is still running.
+const STILL_RUNNING: &str = "has not ended yet";
 /// How often a waiting thread checks whether the benchmark was stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -97,14 +99,14 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &Ato
     }
 
     // Standard output is reserved for the benchmark's results.
-    let started = Command::new("sh")
+    let spawn_result = Command::new("sh")
         .arg("-c")
         .arg(&fault.command)
         .stdin(Stdio::null())
         .stdout(io::stderr())
         .spawn();
-    let problem = match &started {
-        Ok(_) => "has not ended yet".to_owned(),
+    let problem = match &spawn_result {
+        Ok(_) => STILL_RUNNING.to_owned(),
         Err(error) => error.to_string(),
     };
     let step = FaultResult {
@@ -118,7 +120,7 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &Ato
         steps.len() - 1
     };
 
-    let Ok(mut child) = started else { return };
+    let Ok(mut child) = spawn_result else { return };
     let Ok(status) = child.wait() else { return };
     let problem = if status.success() {
         None
@@ -137,8 +139,8 @@ mod tests {
         let fault: Fault = "2.5=a=1 b".parse().unwrap();
         assert_eq!(fault.at, Duration::from_millis(2_500));
         assert_eq!(fault.command, "a=1 b");
-        for wrong in ["", "kill", "x=kill", "-1=kill", "1= ", "1e99=kill"] {
-            assert!(wrong.parse::<Fault>().is_err(), "{wrong}");
+        for invalid in ["", "kill", "x=kill", "-1=kill", "1= ", "1e99=kill"] {
+            assert!(invalid.parse::<Fault>().is_err(), "{invalid}");
         }
     }
 
@@ -146,7 +148,7 @@ mod tests {
     fn commands_run_in_order_and_report_their_results() {
         let faults = ["0.1=exit 3", "0=true"].map(|fault| fault.parse().unwrap());
         let faults = Faults::begin(&faults, &Arc::default()).unwrap();
-        let has_ended = |step: &FaultResult| step.problem.as_deref() != Some("has not ended yet");
+        let has_ended = |step: &FaultResult| step.problem.as_deref() != Some(STILL_RUNNING);
         let steps = loop {
             let steps = faults.steps();
             if steps.len() == 2 && steps.iter().all(has_ended) {

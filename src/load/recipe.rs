@@ -30,7 +30,12 @@ impl SessionPool {
     }
 
     /// Runs an operation that needs several requests, and records it.
-    pub(super) async fn run_steps(self: &Rc<SessionPool>, index: usize, task: Task, due: Instant) -> Result<(), Lost> {
+    pub(super) async fn run_recipe_requests(
+        self: &Rc<SessionPool>,
+        index: usize,
+        task: Task,
+        due: Instant,
+    ) -> Result<(), Lost> {
         let number = self.recipes_started.get();
         self.recipes_started.set(number.wrapping_add(1));
         let session = &self.sessions[index].session;
@@ -48,6 +53,7 @@ impl SessionPool {
                 let locked = self.lock(session, &prefix, due).await;
                 if locked.is_err() {
                     // Remove our znode. Otherwise the next waiter would block until this session ends.
+                    // Retry until the session has reconnected. The caller's timeout bounds this.
                     while self.leave_queue(session, &prefix).await.is_err() {}
                 }
                 locked

@@ -47,7 +47,7 @@ const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// The backoff after an attempt on every server has failed. It is short, because downtime is being measured.
 const BACKOFF_MS: i64 = 10;
 /// The origin of all sessions' clocks.
-static BEGINNING: LazyLock<Instant> = LazyLock::new(Instant::now);
+static CLOCK_ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// The servers of a benchmark, and the settings for connecting to them.
 pub struct LoadTargets {
@@ -104,7 +104,7 @@ impl LoadTargets {
 
 /// Converts an instant to the time of the sessions' cores.
 fn millis(now: Instant) -> Millis {
-    let elapsed = now.saturating_duration_since(*BEGINNING);
+    let elapsed = now.saturating_duration_since(*CLOCK_ORIGIN);
     Millis::new(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
 }
 
@@ -166,6 +166,7 @@ pub struct Session {
     /// Reusable buffers for a frame and for the actions of a step.
     frame: RefCell<Vec<u8>>,
     actions: RefCell<Vec<Action>>,
+    /// Whether the session has expired since it was last connected.
     has_expired: Cell<bool>,
     /// When the connection was lost, until [`Session::take_loss`] returns it.
     lost_at: Cell<Option<Instant>>,
@@ -210,7 +211,7 @@ impl Session {
     /// evenly spread.
     async fn establish(&self, inbox: &mut ReceiveBuffer) -> io::Result<()> {
         while self.next_server.borrow().is_some() || self.connection.borrow().is_some() {
-            if let StepEvent::Connected { .. } = self.step(inbox, |_, _, _| {}).await? {
+            if let StepEvent::Connected { .. } = self.step(inbox, ignore_completion).await? {
                 return Ok(());
             }
         }
@@ -230,7 +231,7 @@ impl Session {
         let (session, mut inbox) = Session::open(Rc::clone(servers), index, limit).await?;
         let receiving = async {
             loop {
-                session.step(&mut inbox, |_, _, _| {}).await?;
+                session.step(&mut inbox, ignore_completion).await?;
             }
         };
         let sending = async {
@@ -248,7 +249,7 @@ impl Session {
     }
 
     /// Returns the scheduled time of the oldest outstanding request, if it is a benchmark request.
-    pub fn waits_since(&self) -> Option<Instant> {
+    pub fn oldest_due_time(&self) -> Option<Instant> {
         match self.outstanding.borrow().front() {
             Some((_, Recipient::Load(sent))) => Some(sent.due),
             _ => None,
@@ -277,9 +278,9 @@ impl Session {
         let frame = &mut *self.frame.borrow_mut();
         frame.clear();
         template.append(frame, sent.task.node, value);
-        let (request_id, is_served) = self.core.borrow_mut().submit_frame(frame, millis(sent.due));
+        let (request_id, is_connected) = self.core.borrow_mut().submit_frame(frame, millis(sent.due));
         match &*self.connection.borrow() {
-            Some(connection) if is_served => connection.outbox().raw(frame),
+            Some(connection) if is_connected => connection.outbox().raw(frame),
             _ => self.unsent_bytes.update(|bytes| bytes + frame.len()),
         }
         self.outstanding
@@ -298,7 +299,7 @@ impl Session {
         self.outstanding
             .borrow_mut()
             .push_back((request_id, Recipient::Caller(sender)));
-        self.run_actions(&mut actions, Instant::now(), &mut |_, _, _| {});
+        self.run_actions(&mut actions, Instant::now(), &mut ignore_completion);
         async move { receiver.await.map_err(|_| Lost) }
     }
 
@@ -329,7 +330,7 @@ impl Session {
         let mut actions = Vec::new();
         self.core.borrow_mut().on_time(millis(now), &mut actions);
         if !actions.is_empty() {
-            self.run_actions(&mut actions, now, &mut |_, _, _| {});
+            self.run_actions(&mut actions, now, &mut ignore_completion);
             self.flush();
         }
     }
@@ -365,22 +366,15 @@ impl Session {
             return self.connect(inbox, &mut on_complete).await;
         };
         let received = connection.receive(inbox).await;
-        let is_ours = |ours: &Rc<Connection>| Rc::ptr_eq(ours, &connection);
-        if !self.connection.borrow().as_ref().is_some_and(is_ours) {
+        let is_current = |current: &Rc<Connection>| Rc::ptr_eq(current, &connection);
+        if !self.connection.borrow().as_ref().is_some_and(is_current) {
             // The connection was abandoned while we waited.
             return Ok(StepEvent::None);
         }
 
         let now = Instant::now();
         let mut actions = self.actions.take();
-        let problem = match received {
-            Ok(0) => Some(io::Error::other(
-                "the server closed the connection without replying; it may have reached its connection limit \
-                     for this address (maxClientCnxns)",
-            )),
-            Ok(_) => None,
-            Err(error) => Some(error),
-        };
+        let problem = read_error(received);
         if problem.is_some() {
             // Close it here, because the core emits no action for a connection that has not completed its handshake.
             self.disconnect();
@@ -422,6 +416,7 @@ impl Session {
         inbox: &mut ReceiveBuffer,
         on_complete: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
     ) -> io::Result<StepEvent> {
+        // The core's next timer ends either the backoff or the attempt to connect.
         let until = self.core.borrow().next_time().unwrap_or_else(|| millis(Instant::now()));
         let limit_ms = (until.to_i64() - millis(Instant::now()).to_i64()).max(1).unsigned_abs();
         let limit = Duration::from_millis(limit_ms);
@@ -484,7 +479,7 @@ impl Session {
                 }
                 Action::Become(State::Lost) => self.has_expired.set(true),
                 Action::Become(State::AuthFailed) => self.servers.is_auth_failed.set(true),
-                // A benchmark never accepts a read-only server, so there is nothing to probe.
+                // A benchmark never accepts a read-only server, so it does not probe for a writable one (`Look`).
                 Action::Become(State::Closed) | Action::Look(_) => {}
             }
         }
@@ -546,6 +541,21 @@ impl Session {
         if let Some(connection) = connection {
             let _ = connection.flush().await;
         }
+    }
+}
+
+/// The `on_complete` callback for calls that cannot complete a benchmark request.
+fn ignore_completion(_request: SentRequest, _code: Option<i32>, _now: Instant) {}
+
+/// Returns the error that ended a connection, given the result of a read. The end of the stream is an error too.
+fn read_error(received: io::Result<usize>) -> Option<io::Error> {
+    match received {
+        Ok(0) => Some(io::Error::other(
+            "the server closed the connection without replying; it may have reached its connection limit \
+             for this address (maxClientCnxns)",
+        )),
+        Ok(_) => None,
+        Err(error) => Some(error),
     }
 }
 

@@ -58,7 +58,8 @@ impl Proxied {
 impl<S: Read + Write> Proxied<S> {
     /// Opens a new session on a connection that has not sent anything yet.
     pub fn open_on(connection: Connection<S>) -> Self {
-        Self::attach(connection, &Handshake::default(), 0)
+        let last_xid = 0;
+        Self::attach(connection, &Handshake::default(), last_xid)
     }
 
     /// Attaches the session to a new connection and syncs, as the proxy does. The xids continue.
@@ -154,11 +155,11 @@ impl<S: Read + Write> Proxied<S> {
             }
         }
 
-        let lasting = [
+        let persistent = [
             (PERSISTENT_WATCH, watches.persistent),
             (RECURSIVE_WATCH, watches.recursive),
         ];
-        for (mode, paths) in lasting {
+        for (mode, paths) in persistent {
             for path in paths {
                 self.call(opcode::ADD_WATCH, &Writer::new().string(path).int(mode).done());
             }
