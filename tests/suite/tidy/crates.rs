@@ -69,6 +69,7 @@ const PRODUCT: [(&str, &str, &[&str]); 35] = [
 /// The test support library uses no product code, so that it cannot share a bug with it.
 const SUPPORT: &str = "ringkeeper-tests";
 
+/// Returns the folder of each crate of the product.
 pub(super) fn product_folders() -> impl Iterator<Item = &'static str> {
     PRODUCT.iter().map(|(_, folder, _)| *folder)
 }
