@@ -112,16 +112,44 @@ pub(super) async fn authorize(
     attempt: &AccessRequest<'_>,
     access: Access,
 ) -> Result<(), Denied> {
+    if access == Access::Public {
+        return Ok(());
+    }
+
+    check_origin(config, attempt, access)?;
+
+    let caller = attempt.caller;
+    let admission = admit(config, attempt, access);
+    if caller.has("super") {
+        return Ok(());
+    }
+    // A password that the root's ACL names makes the caller an administrator, who needs no admission.
+    let may_be_overridden = admission.is_err() && caller.has("digest");
+    if access != Access::Root && !may_be_overridden {
+        return admission;
+    }
+
+    let report = query_status(admin, FourLetterCommand::Ruok).await;
+    let root_acl = report.ok_or(Denied::Unavailable)?.root_acl;
+    if grants_all_by_password(&root_acl, &caller.identities) {
+        return Ok(());
+    }
+    admission?;
+    if grants_all(&schemes(config), &root_acl, &caller.identities) {
+        Ok(())
+    } else {
+        Err(Denied::NoRootPermission)
+    }
+}
+
+/// Runs the checks that apply even to an administrator: where the request comes from, and how it authenticates.
+fn check_origin(config: &Config, attempt: &AccessRequest<'_>, access: Access) -> Result<(), Denied> {
     let AccessRequest {
         peer,
         caller,
         headers,
         is_ruok,
     } = *attempt;
-    if access == Access::Public {
-        return Ok(());
-    }
-
     let operators = &config.local.operators;
     let is_restricted = operators.is_loopback_only && !is_loopback(peer.address);
     if is_restricted && !is_ruok {
@@ -142,26 +170,7 @@ pub(super) async fn authorize(
         return Err(Denied::CrossSite);
     }
 
-    let admission = admit(config, attempt, access);
-    if caller.has("super") {
-        return Ok(());
-    }
-    let may_be_overridden = admission.is_err() && caller.has("digest");
-    if access != Access::Root && !may_be_overridden {
-        return admission;
-    }
-
-    let report = query_status(admin, FourLetterCommand::Ruok).await;
-    let root_acl = report.ok_or(Denied::Unavailable)?.root_acl;
-    if grants_all_by_password(&root_acl, &caller.identities) {
-        return Ok(());
-    }
-    admission?;
-    if grants_all(&schemes(config), &root_acl, &caller.identities) {
-        Ok(())
-    } else {
-        Err(Denied::NoRootPermission)
-    }
+    Ok(())
 }
 
 /// Runs the checks from which an administrator is exempt: the host name, and the rules of the client port.
@@ -275,9 +284,9 @@ mod tests {
 
     #[test]
     fn permissions_may_come_from_several_entries() {
-        let of_world = Acl::new(perms::READ | perms::WRITE, "world", "anyone");
-        let of_user = |id| Acl::new(perms::CREATE | perms::DELETE | perms::ADMIN, "digest", id);
-        let list = |id| AclList::new(&[of_world.clone(), of_user(id)]);
+        let world_entry = Acl::new(perms::READ | perms::WRITE, "world", "anyone");
+        let user_entry = |id| Acl::new(perms::CREATE | perms::DELETE | perms::ADMIN, "digest", id);
+        let list = |id| AclList::new(&[world_entry.clone(), user_entry(id)]);
         let bob = [Identity::new("digest", "bob:x")];
 
         assert!(grants_all(&Schemes::default(), &list("bob:x"), &bob));

@@ -41,8 +41,8 @@ const BODY_LEN_MAX: usize = 4096;
 pub struct Balancing {
     /// The drain in progress.
     drain: watch::Sender<Option<DrainRequest>>,
-    /// Held during a round of rebalancing, so that the rates of several callers do not add up.
-    round: Mutex<Trials>,
+    /// Locked for a whole round of rebalancing, so that the rates of several callers do not add up.
+    trials: Mutex<Trials>,
 }
 
 /// The commands of this module.
@@ -104,15 +104,15 @@ pub(super) async fn run(admin: &AdminState, route: BalanceRoute, body: Incoming)
     }
 
     let fields = match route {
-        BalanceRoute::Shed => shed(admin, &read(body).await?).await?,
+        BalanceRoute::Shed => shed(admin, &read_body(body).await?).await?,
         BalanceRoute::Drain => {
-            let request = parse(&read(body).await?)?;
+            let request = parse(&read_body(body).await?)?;
             json!(drain::begin(admin, request).await?)
         }
-        BalanceRoute::Undrain => json!(drain::undo(admin).await?),
+        BalanceRoute::Undrain => json!(drain::undrain(admin).await?),
         BalanceRoute::DrainStatus => json!(drain::status(admin).await?),
         BalanceRoute::Rebalance => {
-            let request = parse(&read(body).await?)?;
+            let request = parse(&read_body(body).await?)?;
             json!(rebalance::round(admin, request).await?)
         }
     };
@@ -124,7 +124,7 @@ pub(super) fn fuzz(bytes: &[u8]) {
     drop(parse::<DrainRequest>(bytes));
     drop(parse::<RebalanceRequest>(bytes));
     drop(parse::<Identity>(bytes));
-    assert!(percentage(bytes).unwrap_or(0) <= 100);
+    assert!(parse_percentage(bytes).unwrap_or(0) <= 100);
 }
 
 /// Runs `shed_connections`, which closes a random share of the connections at once.
@@ -137,7 +137,7 @@ async fn shed(admin: &AdminState, body: &[u8]) -> Result<Value, Failure> {
         });
     }
 
-    let percentage = percentage(body)?;
+    let percentage = parse_percentage(body)?;
     let closer = Closer::new(admin);
     let outcome = closer.close_any(Group::Percentage(percentage), usize::MAX).await?;
     let closed = outcome.closed;
@@ -146,7 +146,7 @@ async fn shed(admin: &AdminState, body: &[u8]) -> Result<Value, Failure> {
 }
 
 /// Parses the body of `shed_connections`, with ZooKeeper's conversions and error texts.
-fn percentage(body: &[u8]) -> Result<u8, Failure> {
+fn parse_percentage(body: &[u8]) -> Result<u8, Failure> {
     let request = if body.trim_ascii().is_empty() {
         Value::Null
     } else {
@@ -164,7 +164,7 @@ fn percentage(body: &[u8]) -> Result<u8, Failure> {
     }
 }
 
-async fn read(body: Incoming) -> Result<Vec<u8>, Failure> {
+async fn read_body(body: Incoming) -> Result<Vec<u8>, Failure> {
     let collect = Limited::new(body, BODY_LEN_MAX).collect();
     let result = timeout(QUERY_TIMEOUT, collect).await.map_err(unreadable)?;
     let body = result.map_err(unreadable)?;

@@ -64,8 +64,9 @@ impl Caller {
             }
         }
 
+        // `None` if the forwarded address is malformed, so that it cannot become an `ip` identity.
         let address = match headers.get_all("x-forwarded-for").iter().next_back() {
-            Some(forwarded) if auth.uses_forwarded_for => last_forwarded(forwarded.as_bytes()).ok(),
+            Some(forwarded) if auth.uses_forwarded_for => last_forwarded_address(forwarded.as_bytes()).ok(),
             _ => Some(peer.address),
         };
         caller.address = address.unwrap_or(peer.address);
@@ -139,6 +140,7 @@ impl Caller {
         Some(Header::Explicit)
     }
 
+    /// Adds the `digest` identity of `user:password`. Returns `None` if the scheme is disabled.
     fn add_digest(&mut self, auth: &Auth, password: &str) -> Option<()> {
         let AuthOutcome::Added(identities) = authenticate(auth, "digest", Some(password.as_bytes())) else {
             return None;
@@ -161,7 +163,7 @@ fn sasl_identities(auth: &Auth, credentials: &str) -> Option<Vec<Identity>> {
 }
 
 /// Returns the address that the nearest proxy added. The client can forge the ones before it.
-fn last_forwarded(header: &[u8]) -> Result<IpAddr, AddrParseError> {
+fn last_forwarded_address(header: &[u8]) -> Result<IpAddr, AddrParseError> {
     let addresses = String::from_utf8_lossy(header);
     let last = addresses.rsplit(',').next().unwrap_or_default();
     last.trim().parse()
@@ -196,7 +198,7 @@ mod tests {
     #[test]
     fn only_the_nearest_proxy_is_trusted() {
         let last = |header: &str| {
-            last_forwarded(header.as_bytes())
+            last_forwarded_address(header.as_bytes())
                 .map(|address| address.to_string())
                 .ok()
         };

@@ -25,7 +25,7 @@ pub(super) struct Connection {
     port: HttpPort,
     peer: Peer,
     /// The last `/log` or `rebalance` request that was logged as a success. Their callers repeat them every second.
-    logged: Mutex<Option<Entry>>,
+    last_logged: Mutex<Option<Entry>>,
     /// Delays the server's restart until this connection has sent its response to a restore.
     pending_reply: Mutex<Option<PendingReply>>,
 }
@@ -36,7 +36,7 @@ impl Connection {
         Connection {
             port,
             peer,
-            logged: Mutex::default(),
+            last_logged: Mutex::default(),
             pending_reply: Mutex::default(),
         }
     }
@@ -54,7 +54,7 @@ impl Connection {
         }
 
         let caller = Caller::new(&self.peer, request.headers(), &config.local.auth);
-        let is_ruok = name(route) == "ruok";
+        let is_ruok = command_name(route) == "ruok";
         let attempt = AccessRequest {
             peer: &self.peer,
             caller: &caller,
@@ -77,7 +77,7 @@ impl Connection {
     ) -> AdminResponse {
         let operators = &config.local.operators;
         let query = request.uri().query().unwrap_or_default();
-        let log_entry = || Entry::new(name(route), caller, config);
+        let log_entry = || Entry::new(command_name(route), caller, config);
         match route {
             Route::Metrics => metrics(admin).await,
             Route::Live => live(admin).await,
@@ -92,7 +92,7 @@ impl Connection {
             Route::Snapshot | Route::Log if !operators.snapshot_enabled => {
                 let reason = "snapshots are disabled by admin.snapshot.enabled=false";
                 log_entry().failed(reason);
-                commands::failure(name(route), StatusCode::SERVICE_UNAVAILABLE, reason)
+                commands::failure(command_name(route), StatusCode::SERVICE_UNAVAILABLE, reason)
             }
             Route::Snapshot => {
                 let response = snapshot::answer(admin, query).await;
@@ -131,7 +131,7 @@ impl Connection {
 
     /// Logs every failure, but a success only if it differs from the last one on this connection.
     fn log_outcome_once(&self, entry: Entry, status: StatusCode) {
-        let mut last = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
         if status != StatusCode::OK {
             entry.failed(&status.to_string());
         } else if last.as_ref() != Some(&entry) {
@@ -150,7 +150,7 @@ fn log_outcome(entry: &Entry, status: StatusCode) {
 }
 
 /// Returns the `command` field of a route's JSON, which is also its name in the logs. It is empty for other routes.
-fn name(route: Route) -> &'static str {
+fn command_name(route: Route) -> &'static str {
     match route {
         Route::Command(command) => command.names[0],
         Route::Snapshot => "snapshot",
@@ -165,18 +165,19 @@ fn name(route: Route) -> &'static str {
 fn reject(config: &Config, route: Route, access: Access, caller: &Caller, denied: &Denied) -> AdminResponse {
     let status = denied.status(access);
     let reason = denied.to_string();
+    let awaits_password = caller.header == Header::Missing && denied.accepts_password();
     match access {
-        Access::Root => Entry::new(name(route), caller, config).failed(&reason),
-        // A browser's first request has no password.
-        _ if caller.header == Header::Missing && denied.accepts_password() => {}
+        Access::Root => Entry::new(command_name(route), caller, config).failed(&reason),
+        // A browser's first request has no password, which is not worth a log line.
+        _ if awaits_password => {}
         _ => request_log::rejected(caller, denied),
     }
 
     match route {
         Route::Page(_) if denied.accepts_password() => AdminResponse::text(status, &reason)
             .with_header("www-authenticate", r#"Basic realm="Ringkeeper", charset="UTF-8""#),
-        _ if name(route).is_empty() => AdminResponse::text(status, &reason),
-        _ => commands::failure(name(route), status, &reason),
+        _ if command_name(route).is_empty() => AdminResponse::text(status, &reason),
+        _ => commands::failure(command_name(route), status, &reason),
     }
 }
 

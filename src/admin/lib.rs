@@ -198,7 +198,7 @@ pub fn start(admin: AdminState) {
             Ok(listener) => listeners.push((port, listener)),
             Err(error) => tracing::warn!(
                 "cannot listen on {address} for HTTP: {error}. The server continues without this port; {}",
-                hint(port)
+                bind_advice(port)
             ),
         }
     }
@@ -206,10 +206,10 @@ pub fn start(admin: AdminState) {
         return;
     }
 
-    let started = thread::Builder::new()
+    let spawn_result = thread::Builder::new()
         .name("http".to_owned())
         .spawn(|| run(Arc::new(admin), listeners));
-    if let Err(error) = started {
+    if let Err(error) = spawn_result {
         tracing::warn!("cannot start the HTTP thread: {error}");
     }
 }
@@ -222,7 +222,7 @@ fn rebalance_rate(config: &Config) -> Option<Rate> {
     }
 }
 
-fn hint(port: HttpPort) -> &'static str {
+fn bind_advice(port: HttpPort) -> &'static str {
     match port {
         HttpPort::Admin => "choose another with admin.serverPort, or set admin.enableServer=false",
         HttpPort::Metrics => "choose another with metricsProvider.httpPort",
@@ -272,24 +272,24 @@ async fn handshake(
     port: HttpPort,
     stream: tokio::net::TcpStream,
 ) -> io::Result<(Stream, Certificate)> {
-    let secure = match &admin.secure {
-        Some(secure) if port == HttpPort::Admin => secure,
+    let admin_tls = match &admin.secure {
+        Some(admin_tls) if port == HttpPort::Admin => admin_tls,
         _ => return Ok((Stream::Plain(stream), Certificate::None)),
     };
-    let stream = secure.accept(stream).await?;
-    let certificate = secure.certificate(&stream).await;
+    let stream = admin_tls.accept(stream).await?;
+    let certificate = admin_tls.certificate(&stream).await;
     Ok((stream, certificate))
 }
 
 /// Serves one connection until it ends.
 async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::TcpStream, address: IpAddr) {
-    let idle = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
-    let limit = if port == HttpPort::Admin && admin.secure.is_some() {
+    let idle_timeout = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
+    let header_timeout = if port == HttpPort::Admin && admin.secure.is_some() {
         tls::HANDSHAKE_TIMEOUT
     } else {
-        idle
+        idle_timeout
     };
-    let Ok(has_header) = http_server::skip_proxy_header(&mut stream, limit).await else {
+    let Ok(has_proxy_header) = http_server::skip_proxy_header(&mut stream, header_timeout).await else {
         return;
     };
     // A failed handshake is the client's problem, and not worth a log line.
@@ -298,7 +298,7 @@ async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::T
     };
 
     // A load balancer's callers must not get the rights of its address.
-    let port = if has_header { HttpPort::Metrics } else { port };
+    let port = if has_proxy_header { HttpPort::Metrics } else { port };
     let peer = Peer {
         address,
         is_tls: matches!(stream, Stream::Tls(_)),
@@ -315,8 +315,8 @@ async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::T
         HttpPort::Metrics => http_server::METRICS_LIFETIME,
     };
     match stream {
-        Stream::Plain(stream) => http_server::serve(stream, idle, lifetime, answer).await,
-        Stream::Tls(stream) => http_server::serve(stream, idle, lifetime, answer).await,
+        Stream::Plain(stream) => http_server::serve(stream, idle_timeout, lifetime, answer).await,
+        Stream::Tls(stream) => http_server::serve(stream, idle_timeout, lifetime, answer).await,
     }
 }
 

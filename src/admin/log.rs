@@ -37,6 +37,7 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
     respond(admin, query).await.unwrap_or_else(|refusal| refusal)
 }
 
+/// Builds the response. An error is the response to send instead.
 async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, AdminResponse> {
     let parameter = |prefix| query.split('&').find_map(|pair| pair.strip_prefix(prefix));
     let Some(Ok(after)) = parameter("after=0x").map(|zxid| u64::from_str_radix(zxid, 16)) else {
@@ -55,13 +56,17 @@ async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, Admin
     };
 
     let read = read_log(admin, backup, LogRange { after, upto });
-    let body = timeout(READ_TIMEOUT, read).await.map_err(|_| not_responding())??;
+    let Ok(read_result) = timeout(READ_TIMEOUT, read).await else {
+        return Err(not_responding());
+    };
+    let body = read_result?;
 
     let mut response = AdminResponse::new(StatusCode::OK, BYTES, body);
     response = response.with_header("last_zxid", format!("0x{:x}", upto.to_u64()));
     if let Some(time) = synced_at {
         response = response.with_header("synced_at", time.to_string());
     }
+    // The caller is ahead of this member. A newer epoch shows it that the data was restored.
     if after > upto {
         let report = query_status(admin, FourLetterCommand::Mntr).await;
         if let Some(ensemble) = report.ok_or_else(not_responding)?.replica.ensemble {

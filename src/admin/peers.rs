@@ -89,7 +89,22 @@ pub(super) async fn srvr_of_each(members: Vec<(Sid, Address)>) -> Vec<(Sid, io::
 /// Returns one member's summary.
 pub(super) async fn srvr(address: &Address) -> io::Result<ServerStats> {
     let summary = query(address, "srvr", SRVR_LEN_MAX).await?;
-    Ok(ServerStats::read(&summary, "", ""))
+    Ok(parse_srvr(&summary))
+}
+
+/// Parses a member's output of `srvr` alone.
+pub(super) fn parse_srvr(output: &str) -> ServerStats {
+    parse_stats(output, "")
+}
+
+/// Parses a member's output of `mntr` alone.
+pub(super) fn parse_mntr(output: &str) -> ServerStats {
+    parse_stats("", output)
+}
+
+/// Parses a member's output of `srvr` and of `mntr`. Either may be empty.
+pub(super) fn parse_stats(srvr_output: &str, mntr_output: &str) -> ServerStats {
+    ServerStats::read(srvr_output, mntr_output, "")
 }
 
 /// Returns one member's output of `mntr`, which is a refusal unless its whitelist allows the command.
@@ -114,10 +129,10 @@ async fn query(address: &Address, command: &str, len_max: u64) -> io::Result<Str
 
 async fn send(mut stream: impl AsyncRead + AsyncWrite + Unpin, command: &str, len_max: u64) -> io::Result<String> {
     stream.write_all(command.as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.take(len_max).read_to_end(&mut answer).await?;
-    if answer.is_empty() {
+    let mut response = Vec::new();
+    stream.take(len_max).read_to_end(&mut response).await?;
+    if response.is_empty() {
         return Err(io::Error::other("connection closed without a response"));
     }
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }

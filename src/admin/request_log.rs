@@ -46,7 +46,8 @@ impl Entry {
     /// Writes the failure to the audit log, and to the log unless the caller keeps repeating it.
     pub(super) fn failed(&self, reason: &str) {
         let operation = self.operation;
-        if is_due(&self.address, &format!("{operation}: {reason}")) {
+        let should_log = record_failure(&self.address, &format!("{operation}: {reason}"));
+        if should_log {
             tracing::warn!(user = ?self.user, ip = %self.address, "admin port: {operation} request failed: {reason}");
         }
         self.audit(AuditOutcome::Failure);
@@ -70,17 +71,18 @@ impl Entry {
     }
 }
 
-/// Logs the rejection of a request for any other route.
+/// Logs the rejection of a request for a route that does not need root permissions.
 pub(super) fn rejected(caller: &Caller, denied: &Denied) {
     let address = java_address(caller.address);
     let reason = denied.to_string();
-    if is_due(&address, &reason) {
+    let should_log = record_failure(&address, &reason);
+    if should_log {
         tracing::warn!(user = ?caller.names(), ip = %address, "admin port: request rejected: {reason}");
     }
 }
 
 /// Records a failure, and returns whether it should be logged.
-fn is_due(address: &str, reason: &str) -> bool {
+fn record_failure(address: &str, reason: &str) -> bool {
     THROTTLE
         .lock()
         .unwrap_or_else(PoisonError::into_inner)

@@ -91,7 +91,7 @@ fn brief_connection(conn: &ConnStatus) -> Value {
 fn full_connection(conn: &ConnStatus) -> Value {
     let mut fields = brief_connection(conn);
     if let Some(session) = &conn.session {
-        join(&mut fields, session_fields(session));
+        add_fields(&mut fields, session_fields(session));
     }
     fields
 }
@@ -114,7 +114,7 @@ fn session_fields(session: &ConnSessionStatus) -> Value {
 }
 
 /// Adds the fields of the object `more` to the object `fields`.
-fn join(fields: &mut Value, more: Value) {
+fn add_fields(fields: &mut Value, more: Value) {
     if let (Value::Object(fields), Value::Object(more)) = (fields, more) {
         fields.extend(more);
     }
@@ -281,7 +281,7 @@ pub(super) fn observers(_: &AdminState, report: &StatusReport) -> Fields {
     }))
 }
 
-fn buffers(sizes: Sizes) -> Value {
+fn buffer_sizes_json(sizes: Sizes) -> Value {
     json!({ "last_buffer_size": sizes.last, "min_buffer_size": sizes.min, "max_buffer_size": sizes.max })
 }
 
@@ -309,7 +309,7 @@ pub(super) fn server_stats(admin: &AdminState, report: &StatusReport) -> Fields 
             "packets_sent": sent,
             "packets_received": received,
             "fsync_threshold_exceed_count": 0,
-            "client_response_stats": buffers(report.metrics.responses),
+            "client_response_stats": buffer_sizes_json(report.metrics.responses),
             "data_dir_size": directory_bytes(&paths.base),
             "log_dir_size": directory_bytes(&paths.log_base),
             "provider_null": false,
@@ -325,11 +325,11 @@ pub(super) fn server_stats(admin: &AdminState, report: &StatusReport) -> Fields 
             "non_mtlsremote_conn_count": plain.remote,
             "non_mtlslocal_conn_count": plain.local,
         },
-        "client_response": buffers(report.metrics.responses),
+        "client_response": buffer_sizes_json(report.metrics.responses),
         "node_count": node_count,
     });
     if let Some(proposals) = proposals {
-        join(&mut fields, json!({ "proposal_stats": buffers(*proposals) }));
+        add_fields(&mut fields, json!({ "proposal_stats": buffer_sizes_json(*proposals) }));
     }
     Ok(fields)
 }
@@ -341,7 +341,7 @@ fn average(latency: &RequestLatency) -> f64 {
 /// Returns [`server_stats`] and a brief list of the connections.
 pub(super) fn stats(admin: &AdminState, report: &StatusReport) -> Fields {
     let mut fields = server_stats(admin, report)?;
-    join(&mut fields, by_port(report, brief_connection));
+    add_fields(&mut fields, by_port(report, brief_connection));
     Ok(fields)
 }
 
@@ -410,7 +410,7 @@ fn addresses(member: &MemberSpec, port: fn(&MemberAddress) -> u16) -> Value {
         "all_addresses": all,
         "all_reachable_addresses": all,
         "all_reachable_addresses_or_all": all,
-        "all_host_strings": member.addresses.iter().map(|each| &*each.host).collect::<Vec<_>>(),
+        "all_host_strings": member.addresses.iter().map(|address| &*address.host).collect::<Vec<_>>(),
         "all_ports": ports.clone().collect::<Vec<_>>(),
         "wildcard_addresses": ports.map(|port| format!("0.0.0.0:{port}")).collect::<Vec<_>>(),
         "one": first,
@@ -421,17 +421,17 @@ fn addresses(member: &MemberSpec, port: fn(&MemberAddress) -> u16) -> Value {
 
 /// Returns this member's addresses, its last zxid, and its phase of the protocol.
 pub(super) fn zab_state(admin: &AdminState, report: &StatusReport) -> Fields {
-    let Some(me) = my_id(admin) else {
+    let Some(own_id) = my_id(admin) else {
         return Ok(json!({ "voting": false, "zabstate": "" }));
     };
     let members = members(report);
-    let spec = members.get(&me);
+    let spec = members.get(&own_id);
     let last = report.summary.zxid;
     Ok(json!({
-        "myid": me.to_u64(),
+        "myid": own_id.to_u64(),
         "is_leader": report.mode == Mode::Leader,
-        "quorum_address": spec.map(|spec| addresses(spec, |each| each.quorum_port)),
-        "election_address": spec.map(|spec| addresses(spec, |each| each.election_port)),
+        "quorum_address": spec.map(|spec| addresses(spec, |address| address.quorum_port)),
+        "election_address": spec.map(|spec| addresses(spec, |address| address.election_port)),
         "client_address": spec.map(client_host_port).unwrap_or_default(),
         "voting": spec.is_some_and(|spec| !spec.is_observer),
         "last_zxid": last.to_string(),

@@ -68,11 +68,11 @@ enum RestoreError {
     #[error(
         "one member of an ensemble cannot be restored alone: stop all members, and run `ringkeeper restore` for each"
     )]
-    Member,
+    InEnsemble,
     #[error("another restore is running")]
     Busy,
     #[error("admin.rateLimiterIntervalInMS allows the next restore in {wait_s} s")]
-    Limited { wait_s: u64 },
+    RateLimited { wait_s: u64 },
     #[error("cannot write {path}: {source}")]
     Write { path: PathBuf, source: io::Error },
     #[error("the upload stalled for longer than admin.idleTimeout")]
@@ -88,6 +88,26 @@ enum RestoreError {
     Save(Box<dyn Error + Send + Sync>),
     #[error(transparent)]
     Spawn(BlockingError),
+}
+
+impl RestoreError {
+    fn status(&self) -> StatusCode {
+        match self {
+            RestoreError::Disabled => StatusCode::SERVICE_UNAVAILABLE,
+            RestoreError::InEnsemble => StatusCode::NOT_IMPLEMENTED,
+            RestoreError::Busy | RestoreError::RateLimited { .. } => StatusCode::TOO_MANY_REQUESTS,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        }
+    }
+
+    /// Returns the metric that counts this error. A server that allows no restore counts none.
+    fn counter(&self) -> Option<Counter> {
+        match self {
+            RestoreError::Disabled | RestoreError::InEnsemble => None,
+            RestoreError::Busy | RestoreError::RateLimited { .. } => Some(Counter::RestoresLimited),
+            _ => Some(Counter::RestoreErrors),
+        }
+    }
 }
 
 /// Handles an authorized request. The connection keeps `pending_reply` until it closes.
@@ -106,19 +126,11 @@ pub(super) async fn answer(
             commands::success(COMMAND, json!({ "last_zxid": zxid.to_wire() })).with_header("connection", "close")
         }
         Err(error) => {
-            let (status, counter) = match error {
-                RestoreError::Disabled => (StatusCode::SERVICE_UNAVAILABLE, None),
-                RestoreError::Member => (StatusCode::NOT_IMPLEMENTED, None),
-                RestoreError::Busy | RestoreError::Limited { .. } => {
-                    (StatusCode::TOO_MANY_REQUESTS, Some(Counter::RestoresLimited))
-                }
-                _ => (StatusCode::INTERNAL_SERVER_ERROR, Some(Counter::RestoreErrors)),
-            };
-            if let Some(counter) = counter {
+            if let Some(counter) = error.counter() {
                 admin.shared.counters.count_admin(counter);
             }
             entry.failed(&error.to_string());
-            commands::failure(COMMAND, status, &error.to_string())
+            commands::failure(COMMAND, error.status(), &error.to_string())
         }
     }
 }
@@ -132,7 +144,7 @@ async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zx
     let idle_max = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
     receive(&upload.path, body, idle_max).await?;
     let report = query_status(admin, FourLetterCommand::Srvr).await;
-    let reached = report.ok_or(RestoreError::NotResponding)?.summary.zxid;
+    let current_zxid = report.ok_or(RestoreError::NotResponding)?.summary.zxid;
 
     let config = admin.config.clone();
     let stop = admin.stop.clone();
@@ -140,7 +152,7 @@ async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zx
     let (sender, result) = oneshot::channel();
     // A large tree takes a while. Unlike this future, the thread is not cancelled when the caller disconnects.
     let work = move || {
-        let saved = save(&config, &upload.path, reached);
+        let saved = save(&config, &upload.path, current_zxid);
         if saved.is_ok() {
             entry.succeeded();
         }
@@ -162,7 +174,7 @@ fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
         return Err(RestoreError::Disabled);
     }
     if admin.config.membership.is_some() {
-        return Err(RestoreError::Member);
+        return Err(RestoreError::InEnsemble);
     }
 
     let Ok(running) = Arc::clone(&admin.restore_gate.running).try_lock_owned() else {
@@ -175,7 +187,7 @@ fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
     let mut last = admin.last_restore.lock().unwrap_or_else(PoisonError::into_inner);
     let pause = Duration::from_millis(operators.copy_pause.into());
     if let Some(wait) = last.and_then(|last| pause.checked_sub(last.elapsed())) {
-        return Err(RestoreError::Limited {
+        return Err(RestoreError::RateLimited {
             wait_s: wait.as_secs() + 1,
         });
     }
@@ -216,8 +228,8 @@ async fn receive(path: &Path, mut body: Incoming, idle_max: Duration) -> Result<
 }
 
 /// Saves the snapshot as the state for the next start, and returns its zxid.
-fn save(config: &Config, snapshot: &Path, reached: Zxid) -> Result<Zxid, RestoreError> {
-    let restore = restored::restore(config, |options| read_snapshot_file(snapshot, options, reached));
+fn save(config: &Config, snapshot: &Path, current_zxid: Zxid) -> Result<Zxid, RestoreError> {
+    let restore = restored::restore(config, |options| read_snapshot_file(snapshot, options, current_zxid));
     let result = runtime::run_with_files(restore).map_err(|error| RestoreError::Save(error.into()))?;
     let state = result.map_err(|error| RestoreError::Save(error.into()))?;
     Ok(state.tree.last_zxid())

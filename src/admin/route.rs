@@ -95,15 +95,15 @@ pub(super) fn resolve(method: &Method, path: &str, command_url: &str) -> Option<
         return Some(found);
     }
 
-    let rest = path.strip_prefix(command_url)?;
-    if let Some(found) = find(&BELOW_COMMAND_URL, method, rest) {
+    let subpath = path.strip_prefix(command_url)?;
+    if let Some(found) = find(&BELOW_COMMAND_URL, method, subpath) {
         return Some(found);
     }
 
     if method != Method::GET {
         return None;
     }
-    let name = rest.strip_prefix('/')?;
+    let name = subpath.strip_prefix('/')?;
     match commands::ALL.iter().find(|command| command.names.contains(&name)) {
         Some(command) => Some((Route::Command(command), command.access)),
         None => Some((Route::UnknownCommand, Status)),

@@ -44,7 +44,8 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
                       this one and run `ringkeeper export`";
         return commands::failure(COMMAND, StatusCode::SERVICE_UNAVAILABLE, reason);
     }
-    if !try_admit(admin) {
+    let is_admitted = try_admit(admin);
+    if !is_admitted {
         admin.shared.counters.count_admin(Counter::SnapshotsLimited);
         let reason = "another snapshot was just taken: try again, or lower admin.rateLimiterIntervalInMS";
         return commands::failure(COMMAND, StatusCode::TOO_MANY_REQUESTS, reason);
@@ -130,6 +131,7 @@ impl SnapshotDownload {
     /// Converts the next chunk. Returns its bytes, and `file` unless it is complete.
     fn next_piece(&mut self, mut file: ConvertedFile) -> Result<(Vec<u8>, Option<ConvertedFile>), BodyError> {
         let written = self.reader.next_chunk()?.map(|chunk| file.write(chunk));
+        // A failed confirmation takes precedence over an error in converting the chunk.
         self.reader.confirm()?;
 
         let Some(written) = written else {

@@ -59,14 +59,16 @@ impl AdminTls {
     /// # Errors
     /// If TLS is required and the peer sends plaintext, or if the handshake fails.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
-        let mut first = [0; HELLO_LEN_MAX];
+        let mut hello = [0; HELLO_LEN_MAX];
         let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let peeked = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await;
-        let len = peeked.map_err(timed_out)??;
+        let peeked = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut hello))
+            .await
+            .map_err(timed_out)?;
+        let len = peeked?;
         if len == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if first[0] != FIRST_BYTE {
+        if hello[0] != FIRST_BYTE {
             return if self.rules.is_forced {
                 Err(io::ErrorKind::InvalidData.into())
             } else {
@@ -74,9 +76,11 @@ impl AdminTls {
             };
         }
 
-        let acceptor = TlsAcceptor::from(self.certificates.server(&first[..len]));
-        let accepted = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await;
-        let stream = accepted.map_err(timed_out)??;
+        let acceptor = TlsAcceptor::from(self.certificates.server(&hello[..len]));
+        let accepted = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream))
+            .await
+            .map_err(timed_out)?;
+        let stream = accepted?;
 
         let (_, session) = stream.get_ref();
         let chain = session.peer_certificates().map(<[_]>::to_vec);
@@ -90,15 +94,15 @@ impl AdminTls {
             return Certificate::None;
         };
         let (_, session) = stream.get_ref();
-        let Some(chain @ [own, ..]) = session.peer_certificates() else {
+        let Some(chain @ [leaf, ..]) = session.peer_certificates() else {
             return Certificate::None;
         };
-        let is_client = match &self.client_port {
+        let is_trusted_by_client_port = match &self.client_port {
             Some(certificates) => certificates.verify_client(chain.to_vec()).await.is_ok(),
             None => true,
         };
-        match name::of(own) {
-            Some(subject) if is_client => Certificate::Identity(subject),
+        match name::of(leaf) {
+            Some(subject) if is_trusted_by_client_port => Certificate::Identity(subject),
             _ => Certificate::AdminPortOnly,
         }
     }

@@ -55,33 +55,35 @@ pub async fn accept<F: Future + Send + 'static>(listener: TcpListener, start: im
 /// # Errors
 /// If the connection ends, or its first bytes or the header take longer than `limit`.
 pub async fn skip_proxy_header(stream: &mut TcpStream, limit: Duration) -> io::Result<bool> {
-    let skip = async {
-        let mut fixed = [0; FIXED_LEN];
-        loop {
-            let len = stream.peek(&mut fixed).await?;
-            if len == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            if Header::decode(&fixed[..len]).is_err() {
-                return Ok(false);
-            }
-            if len == FIXED_LEN {
-                break;
-            }
-            let readiness = stream.ready(Interest::READABLE).await?;
-            if readiness.is_read_closed() {
-                return Ok(false);
-            }
-            sleep(PEEK_PAUSE).await;
-        }
+    timeout(limit, discard_proxy_header(stream)).await?
+}
 
-        // The fixed part ends with the length of the rest.
-        let [.., high, low] = fixed;
-        let mut header = vec![0; FIXED_LEN + usize::from(u16::from_be_bytes([high, low]))];
-        stream.read_exact(&mut header).await?;
-        Ok(true)
-    };
-    timeout(limit, skip).await?
+/// Reads a PROXY protocol header if the stream starts with one, and returns whether it did.
+async fn discard_proxy_header(stream: &mut TcpStream) -> io::Result<bool> {
+    let mut fixed = [0; FIXED_LEN];
+    loop {
+        let len = stream.peek(&mut fixed).await?;
+        if len == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if Header::decode(&fixed[..len]).is_err() {
+            return Ok(false);
+        }
+        if len == FIXED_LEN {
+            break;
+        }
+        let readiness = stream.ready(Interest::READABLE).await?;
+        if readiness.is_read_closed() {
+            return Ok(false);
+        }
+        sleep(PEEK_PAUSE).await;
+    }
+
+    // The fixed part ends with the length of the rest.
+    let [.., high, low] = fixed;
+    let mut header = vec![0; FIXED_LEN + usize::from(u16::from_be_bytes([high, low]))];
+    stream.read_exact(&mut header).await?;
+    Ok(true)
 }
 
 /// Answers a connection's requests. It is closed if a request's header takes longer than `idle`, and after `lifetime`,

@@ -20,7 +20,7 @@ pub(super) struct Closer<'s> {
     /// The number of the step within its second.
     step: u32,
     /// The frontend that is asked first. It rotates, so that all frontends lose connections alike.
-    first: usize,
+    first_frontend: usize,
 }
 
 impl Closer<'_> {
@@ -29,7 +29,7 @@ impl Closer<'_> {
         Closer {
             shedding: &admin.shared.shedding,
             step: 0,
-            first: 0,
+            first_frontend: 0,
         }
     }
 
@@ -39,7 +39,7 @@ impl Closer<'_> {
         let count = count_in_step(rate, self.step);
         self.step = (self.step + 1) % STEPS_PER_SECOND;
         if count > 0 {
-            self.first += 1;
+            self.first_frontend += 1;
         }
         count
     }
@@ -66,7 +66,9 @@ impl Closer<'_> {
 
     /// Returns the number of connections that have a session.
     pub(super) async fn count_sessions(&self) -> Result<usize, Failure> {
-        Ok(self.close_any(Group::Direct, 0).await?.sessions)
+        // Every outcome counts the sessions of all groups, so an order that closes nothing is enough.
+        let outcome = self.close_any(Group::Direct, 0).await?;
+        Ok(outcome.sessions)
     }
 
     /// Passes `order` to each frontend in turn, reduced by what the earlier ones have closed.
@@ -74,12 +76,12 @@ impl Closer<'_> {
         let frontends = &self.shedding.orders;
         let mut sum = ShedOutcome::default();
         for offset in 0..frontends.len() {
-            let frontend = &frontends[(self.first + offset) % frontends.len()];
-            let rest = ShedOrder {
+            let frontend = &frontends[(self.first_frontend + offset) % frontends.len()];
+            let remainder = ShedOrder {
                 count_max: order.count_max - sum.closed,
                 ..order
             };
-            let Ok(Some(outcome)) = timeout(QUERY_TIMEOUT, frontend.request(rest)).await else {
+            let Ok(Some(outcome)) = timeout(QUERY_TIMEOUT, frontend.request(remainder)).await else {
                 return Err(Failure::not_responding());
             };
             sum.closed += outcome.closed;
@@ -92,8 +94,8 @@ impl Closer<'_> {
 
 /// Divides `rate` evenly among the steps of a second.
 fn count_in_step(rate: Rate, step: u32) -> usize {
-    let before = |step: u32| (u64::from(rate.get()) * u64::from(step)).div_ceil(STEPS_PER_SECOND.into());
-    (before(step + 1) - before(step)) as usize
+    let count_before = |step: u32| (u64::from(rate.get()) * u64::from(step)).div_ceil(STEPS_PER_SECOND.into());
+    (count_before(step + 1) - count_before(step)) as usize
 }
 
 #[cfg(test)]

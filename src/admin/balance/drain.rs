@@ -24,7 +24,7 @@ use super::{Failure, own_id, own_status, plan, poll};
 use crate::AdminState;
 
 /// The time for the proxies to notice that their health connections are closed, before any other connection is.
-const PROXY_NOTICE: Duration = Duration::from_secs(1);
+const PROXY_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a drain waits for busy connections to become idle, before it closes them too.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The polls before a drain is refused. Another member may be slow, or in an election, for a moment.
@@ -50,16 +50,16 @@ pub(super) async fn begin(admin: &AdminState, request: DrainRequest) -> Result<D
         rate = request.rate,
         "draining: refusing new sessions and closing client connections"
     );
-    set(admin, Some(request));
+    set_drain(admin, Some(request));
     status(admin).await
 }
 
 /// Ends a drain, if there is one.
-pub(super) async fn undo(admin: &AdminState) -> Result<DrainStatus, Failure> {
+pub(super) async fn undrain(admin: &AdminState) -> Result<DrainStatus, Failure> {
     if admin.shared.shedding.is_draining() {
         tracing::info!("the drain was undone: accepting clients again");
     }
-    set(admin, None);
+    set_drain(admin, None);
     status(admin).await
 }
 
@@ -91,7 +91,8 @@ pub(crate) async fn run(admin: Arc<AdminState>) {
     }
 }
 
-fn set(admin: &AdminState, request: Option<DrainRequest>) {
+/// Starts, replaces or, with `None`, ends the drain, for both the frontends and [`run`].
+fn set_drain(admin: &AdminState, request: Option<DrainRequest>) {
     admin.shared.shedding.set_draining(request.is_some());
     admin.balancing.drain.send_replace(request);
 }
@@ -113,7 +114,7 @@ async fn undo_if_stranded(admin: &AdminState, is_forced: bool) {
         }
     }
     tracing::warn!("no other member accepts clients, so the drain is undone: accepting clients again");
-    set(admin, None);
+    set_drain(admin, None);
 }
 
 /// Fails unless another member will accept this one's clients.
@@ -152,7 +153,7 @@ async fn close_all(admin: &AdminState, rate: Rate) {
     while closer.close_any(Group::HealthChecks, usize::MAX).await.is_err() {
         closer.next_step(rate).await;
     }
-    sleep(PROXY_NOTICE).await;
+    sleep(PROXY_GRACE_PERIOD).await;
     for group in [Group::Direct, Group::Proxied] {
         // An error means that a frontend is stalled. The drain continues when it responds again.
         while close_group(&mut closer, group, rate).await.is_err() {}
@@ -162,7 +163,7 @@ async fn close_all(admin: &AdminState, rate: Rate) {
 
 /// Closes all connections of a group, idle ones first. No new ones can appear, because handshakes are refused.
 async fn close_group(closer: &mut Closer<'_>, group: Group, rate: Rate) -> Result<(), Failure> {
-    let mut waits_since = None;
+    let mut busy_since = None;
     loop {
         let count = closer.next_step(rate).await;
         let idle = closer.close_idle(group, count).await?;
@@ -172,7 +173,7 @@ async fn close_group(closer: &mut Closer<'_>, group: Group, rate: Rate) -> Resul
         if idle.busy == 0 {
             return Ok(());
         }
-        let wait_start = waits_since.get_or_insert_with(Instant::now);
+        let wait_start = busy_since.get_or_insert_with(Instant::now);
         if wait_start.elapsed() >= BUSY_WAIT_MAX {
             closer.close_any(group, count - idle.closed).await?;
         }

@@ -87,8 +87,8 @@ pub(super) fn successors(members: &[MemberLoad], attempts: usize) -> Vec<u64> {
     let is_unknown = |member: &&MemberLoad| member.state == Availability::Unknown && attempts < BLIND_HANDOVERS_MAX;
     let mut unknown: Vec<&MemberLoad> = members.iter().filter(is_unknown).collect();
     // The previous choice may have been draining, and may have handed leadership back.
-    let tried = attempts.checked_rem(unknown.len()).unwrap_or(0);
-    unknown.rotate_left(tried);
+    let first_choice = attempts.checked_rem(unknown.len()).unwrap_or(0);
+    unknown.rotate_left(first_choice);
     accepting(members).chain(unknown).map(|member| member.id).collect()
 }
 
@@ -107,6 +107,7 @@ mod tests {
     use super::*;
     use Availability::{Accepting, Down, Draining, Lagging, LeadingOnly, Unknown, Unresponsive};
 
+    /// Builds members with ids from 1, each from its state and its number of connections.
     fn members(loads: &[(Availability, u32)]) -> Vec<MemberLoad> {
         (1..)
             .zip(loads)
@@ -114,6 +115,7 @@ mod tests {
             .collect()
     }
 
+    /// Returns how many connections each of three members should close.
     fn excesses(loads: [(Availability, u32); 3]) -> [usize; 3] {
         [1, 2, 3].map(|id| excess(&members(&loads), id))
     }

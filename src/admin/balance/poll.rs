@@ -27,8 +27,8 @@ type Responses = BTreeMap<u64, Option<io::Result<ServerStats>>>;
 /// Returns the load of all members, this one included, ordered by id.
 pub(super) async fn members(admin: &AdminState) -> Result<Vec<MemberLoad>, Failure> {
     let first = query_all(admin).await?;
-    let lower_ids = first.range(..own_id(admin)).count() as u32;
-    sleep(LAG_MAX + STAGGER * lower_ids).await;
+    let members_before = first.range(..own_id(admin)).count() as u32;
+    sleep(LAG_MAX + STAGGER * members_before).await;
     let second = query_all(admin).await?;
 
     let membership = admin.config.membership.as_ref();
@@ -50,6 +50,7 @@ async fn query_all(admin: &AdminState) -> Result<Responses, Failure> {
         responses.insert(sid.to_u64(), Some(response));
     }
 
+    // In `ServerStats`, an empty mode means that the member is not serving.
     let mode = match report.mode {
         Mode::Idle => "",
         mode => mode.name(),
@@ -74,7 +75,7 @@ fn loads(first: &Responses, second: &Responses, leader_serves: bool) -> Vec<Memb
     for (&id, response) in second {
         let (state, connections) = match response {
             None => (Availability::Unknown, 0),
-            Some(Err(error)) => (availability_after(error), 0),
+            Some(Err(error)) => (availability_from_error(error), 0),
             Some(Ok(stats)) => (availability(stats, newest, leader_serves), stats.connections),
         };
         let connections = connections.try_into().unwrap_or(u32::MAX);
@@ -97,7 +98,7 @@ fn newest_zxid(responses: &Responses) -> u64 {
     newest
 }
 
-fn availability_after(error: &io::Error) -> Availability {
+fn availability_from_error(error: &io::Error) -> Availability {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => Availability::Down,
         io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => Availability::Unresponsive,
@@ -131,7 +132,7 @@ mod tests {
     fn responses(texts: &[&str]) -> Responses {
         (1..)
             .zip(texts)
-            .map(|(id, text)| (id, Some(Ok(ServerStats::read(text, "", "")))))
+            .map(|(id, text)| (id, Some(Ok(peers::parse_srvr(text)))))
             .collect()
     }
 

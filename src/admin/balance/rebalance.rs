@@ -24,7 +24,7 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 
 /// Runs one round.
 pub(super) async fn round(admin: &AdminState, request: RebalanceRequest) -> Result<RebalanceRound, Failure> {
-    let mut trials = admin.balancing.round.lock().await;
+    let mut trials = admin.balancing.trials.lock().await;
     let members = poll::members(admin).await?;
     let unlisted = find_unlisted(admin, &members, &mut trials).await?;
 
@@ -41,6 +41,7 @@ pub(super) async fn round(admin: &AdminState, request: RebalanceRequest) -> Resu
         );
     }
 
+    // The next poll decides a trial, so the disconnected clients must have reconnected by then.
     if trials.allowance() == 0 {
         sleep(RECONNECT_WAIT).await;
     }
@@ -71,11 +72,11 @@ async fn find_unlisted(
     trials: &mut Trials,
 ) -> Result<Vec<Unlisted>, Failure> {
     let specs = peers::members(&admin.config, &own_status(admin).await?);
-    let known: Vec<u64> = trials.unlisted().collect();
+    let already_unlisted: Vec<u64> = trials.unlisted().collect();
     let is_observer = |id| specs.get(&Sid::new(id)).is_some_and(|spec| spec.is_observer);
 
     trials.on_poll(members, is_observer, clock::monotonic());
-    for member in trials.unlisted().filter(|id| !known.contains(id)) {
+    for member in trials.unlisted().filter(|id| !already_unlisted.contains(id)) {
         tracing::warn!(
             member,
             "rebalancing: leaving out a member that clients do not list, or cannot reach"

@@ -20,8 +20,8 @@ const ARRIVALS_EXPECTED: usize = 4;
 const REMEMBERED_MS: i64 = 60_000;
 /// The bounds of the pause before a trial is repeated, which doubles. Stale DNS or a load balancer can keep clients
 /// away from a restarted member for a while.
-const PAUSE_MIN_MS: i64 = 60_000;
-const PAUSE_MAX_MS: i64 = 3_600_000;
+const BACKOFF_MIN_MS: i64 = 60_000;
+const BACKOFF_MAX_MS: i64 = 3_600_000;
 
 /// One member's trials of the others, by server id.
 #[derive(Default)]
@@ -43,7 +43,7 @@ struct Trial {
     /// When the trial is repeated, if it has failed.
     unlisted_until: Option<Millis>,
     /// The pause after the trial fails.
-    pause_ms: i64,
+    backoff_ms: i64,
 }
 
 impl Trials {
@@ -61,7 +61,7 @@ impl Trials {
         let listed = self.listed(members);
         let mean = total(&listed) / accepting(&listed).count().max(1);
         let most = accepting(members).map(|member| member.connections).max().unwrap_or(0);
-        let step = (ARRIVALS_EXPECTED * accepting(members).count()).min(total(members));
+        let budget_per_arrival = (ARRIVALS_EXPECTED * accepting(members).count()).min(total(members));
 
         for &MemberLoad { id, connections, .. } in accepting(members) {
             let has_enough = connections as usize >= mean || most - connections <= tolerance(connections);
@@ -71,9 +71,13 @@ impl Trials {
             }
             // Clients try their servers in turn, so after a rolling restart many of them reach the empty member only at
             // their second move. Voters are seldom unlisted, and get the longer trial.
-            let first_step = if is_observer(id) { step } else { step.max(mean) };
+            let initial_budget = if is_observer(id) {
+                budget_per_arrival
+            } else {
+                budget_per_arrival.max(mean)
+            };
             let trial = self.by_member.entry(id).or_insert_with(|| Trial::new(connections));
-            trial.on_poll(connections, first_step, step, now);
+            trial.on_poll(connections, initial_budget, budget_per_arrival, now);
         }
     }
 
@@ -116,30 +120,32 @@ impl Trial {
             closed: 0,
             closed_max: 0,
             unlisted_until: None,
-            pause_ms: PAUSE_MIN_MS,
+            backoff_ms: BACKOFF_MIN_MS,
         }
     }
 
-    /// Allows `first_step` connections to be closed, and `step` more for each that the member has gained.
-    fn on_poll(&mut self, connections: u32, first_step: usize, step: usize, now: Millis) {
-        match self.unlisted_until {
-            Some(until) if now < until => return,
-            Some(_) => {
-                *self = Trial {
-                    pause_ms: (2 * self.pause_ms).min(PAUSE_MAX_MS),
-                    ..Trial::new(connections)
-                }
+    /// Allows `initial_budget` connections to be closed, and `budget_per_arrival` more for each that the member
+    /// has gained.
+    fn on_poll(&mut self, connections: u32, initial_budget: usize, budget_per_arrival: usize, now: Millis) {
+        if let Some(retry_at) = self.unlisted_until {
+            if now < retry_at {
+                return;
             }
-            None => {}
+            // Repeat the failed trial, with a longer pause in case it fails again.
+            *self = Trial {
+                backoff_ms: (2 * self.backoff_ms).min(BACKOFF_MAX_MS),
+                ..Trial::new(connections)
+            };
         }
 
         let was_used_up = self.closed >= self.closed_max;
         self.fewest = self.fewest.min(connections);
         self.latest = connections;
-        self.closed_max = first_step + step * (connections - self.fewest) as usize;
+        self.closed_max = initial_budget + budget_per_arrival * (connections - self.fewest) as usize;
 
+        // The trial fails if its budget was spent before this poll, and no arrival has extended it.
         let has_failed = was_used_up && self.closed >= self.closed_max;
-        self.unlisted_until = has_failed.then(|| now.plus(self.pause_ms));
+        self.unlisted_until = has_failed.then(|| now.plus(self.backoff_ms));
     }
 
     fn is_unlisted(&self) -> bool {
@@ -222,8 +228,10 @@ mod tests {
 
     #[test]
     fn an_unlisted_observer_costs_the_same_few_disconnects_at_any_size() {
+        // Each of the three listed members runs one trial among four members.
+        let expected = 3 * ARRIVALS_EXPECTED * 4;
         for counts in [[50, 50, 50, 0], [50, 50, 50, 10], [5000, 5000, 5000, 0]] {
-            assert_eq!(rebalance(counts, LastMember::UnlistedObserver).disconnects, 48);
+            assert_eq!(rebalance(counts, LastMember::UnlistedObserver).disconnects, expected);
         }
 
         let outcome = rebalance([75, 75, 0, 0], LastMember::UnlistedObserver);
@@ -262,6 +270,7 @@ mod tests {
 
     #[test]
     fn a_member_is_unlisted_until_it_gains_clients_or_rebalancing_pauses() {
+        // A gain of 2 connections is within the tolerance, and a gain of 5 is not.
         for (connections, after_ms, expected) in [(2, 0, Some(LAST)), (5, 0, None), (0, REMEMBERED_MS, None)] {
             let mut trials = rebalance([50, 50, 50, 0], LastMember::UnlistedObserver).trials;
             trials.on_poll(&loads([50, 50, 50, connections]), |id| id == LAST, START.plus(after_ms));

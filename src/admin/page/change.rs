@@ -26,7 +26,7 @@ use crate::caller::Caller;
 use crate::{AdminState, own_address};
 
 /// Runs changes through the blocking client. Each admin connection submits at most one at a time.
-static CHANGES: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::parallel("page", 512));
+static CHANGE_POOL: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::parallel("page", 512));
 
 /// Timeout for a change, in ms.
 const CHANGE_TIMEOUT_MS: i64 = 5_000;
@@ -88,7 +88,7 @@ impl From<Failure> for ChangeError {
     }
 }
 
-/// Applies a change. The returned JSON has the error message if it failed.
+/// Applies a change. The returned JSON has the error message in `problem` if it failed.
 pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change) -> Value {
     if change.user.is_empty() {
         change.user = caller.password.clone().unwrap_or_default();
@@ -97,7 +97,7 @@ pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change
     let path = change.path.clone();
     let user = change.user.split(':').next().unwrap_or_default().to_owned();
 
-    let problem = match CHANGES.run(move || run(address, &change)).await {
+    let problem = match CHANGE_POOL.run(move || run(address, &change)).await {
         Ok(Ok(())) => None,
         Ok(Err(error)) => Some(error.to_string()),
         Err(error) => Some(error.to_string()),

@@ -14,18 +14,18 @@ pub(super) fn list(report: &StatusReport) -> Value {
     let mut all: Vec<&ConnStatus> = report.frontends.iter().flat_map(|frontend| &frontend.conns).collect();
     all.sort_unstable_by_key(|conn| Reverse((conn.queued, conn.received)));
 
-    let busiest: Vec<Value> = all.iter().copied().take(ROWS_MAX).map(line).collect();
+    let busiest: Vec<Value> = all.iter().copied().take(ROWS_MAX).map(row).collect();
     json!({ "total": all.len(), "connections": busiest })
 }
 
-fn line(conn: &ConnStatus) -> Value {
-    let mut line = json!({ "peer": conn.peer.to_string(), "received": conn.received, "queued": conn.queued });
+fn row(conn: &ConnStatus) -> Value {
+    let mut row = json!({ "peer": conn.peer.to_string(), "received": conn.received, "queued": conn.queued });
     if let Some(session) = &conn.session {
-        line["session"] = json!(session.id.to_string());
-        line["established_ms"] = json!(session.established_ms);
-        line["timeout_ms"] = json!(session.timeout_ms);
-        line["last_op"] = json!(session.last_op);
-        line["latency_max_ms"] = json!(session.latency.max_ms);
+        row["session"] = json!(session.id.to_string());
+        row["established_ms"] = json!(session.established_ms);
+        row["timeout_ms"] = json!(session.timeout_ms);
+        row["last_op"] = json!(session.last_op);
+        row["latency_max_ms"] = json!(session.latency.max_ms);
     }
-    line
+    row
 }

@@ -14,6 +14,8 @@ use status::report;
 use status::roles::Mode;
 use status::status_report::StatusReport;
 
+use crate::peers;
+
 /// Two consecutive readings of a member.
 pub struct Readings<'r> {
     pub before: &'r ServerStats,
@@ -74,7 +76,7 @@ pub fn own_reading(status: &StatusReport) -> ServerStats {
     families::write_mntr(&status.metrics, &mut metrics);
     let summary = report::srvr(&status.summary) + &status::text::write_refusal(status);
 
-    let mut stats = ServerStats::read(&summary, &metrics, "");
+    let mut stats = peers::parse_stats(&summary, &metrics);
     let is_draining = metric(&stats, "draining") == Some(1);
     stats.refusal = is_draining.then(|| "draining".to_owned());
     if status.mode == Mode::Idle {
@@ -105,8 +107,7 @@ mod tests {
 
     #[test]
     fn a_mean_covers_the_interval_and_is_unknown_after_a_restart() {
-        let reading =
-            |count: u64, sum: u64| ServerStats::read("", &format!("zk_cnt_x\t{count}\nzk_sum_x\t{sum}.0\n"), "");
+        let reading = |count: u64, sum: u64| peers::parse_mntr(&format!("zk_cnt_x\t{count}\nzk_sum_x\t{sum}.0\n"));
         let mean = |before, now| {
             let readings = Readings {
                 before: &before,

@@ -60,13 +60,13 @@ pub struct PageHistory {
 struct State {
     rows: VecDeque<Row>,
     /// The number of the newest row.
-    last: u64,
+    last_row_number: u64,
     /// The result of the latest successful poll.
     report: Option<StatusReport>,
     /// Time since the server started, as of `report`. Unlike the uptime in `mntr`, it does not restart with each role.
     uptime: Duration,
     /// When the server stopped responding to polls (wall clock, ms).
-    silent_since_ms: Option<i64>,
+    unresponsive_since_ms: Option<i64>,
     /// Whether any poll has found the server serving.
     has_served: bool,
     last_request: Option<Instant>,
@@ -129,15 +129,15 @@ impl PageHistory {
     }
 
     /// Waits until the next poll is due or the page is opened.
-    async fn pause(&self, began: Instant) {
+    async fn wait_for_next_poll(&self, poll_start: Instant) {
         let pause = if self.is_open() { ACTIVE_INTERVAL } else { IDLE_INTERVAL };
         // Continue on either the notification or the timeout.
-        let _ = timeout(pause.saturating_sub(began.elapsed()), self.opened.notified()).await;
+        let _ = timeout(pause.saturating_sub(poll_start.elapsed()), self.opened.notified()).await;
     }
 
-    /// Returns the server's status and the rows after number `last`. If the page was just opened, waits for the next
-    /// poll first.
-    pub async fn since(&self, config: &Config, last: u64) -> Value {
+    /// Returns the server's status and the rows after number `last_seen`. If the page was just opened, waits for the
+    /// next poll first.
+    pub async fn since(&self, config: &Config, last_seen: u64) -> Value {
         let was_open = self.is_open();
         self.state().last_request = Some(Instant::now());
         if !was_open {
@@ -149,8 +149,12 @@ impl PageHistory {
 
         let state = self.state();
         // A row number that is too high comes from a previous server process.
-        let last = if last > state.last { 0 } else { last };
-        let unseen: Vec<&Row> = state.rows.iter().filter(|row| row.number > last).collect();
+        let last_seen = if last_seen > state.last_row_number {
+            0
+        } else {
+            last_seen
+        };
+        let unseen: Vec<&Row> = state.rows.iter().filter(|row| row.number > last_seen).collect();
         let mut names = vec!["number", "at_ms", "took_ms"];
         names.extend(COLUMNS.iter().map(|(name, _)| *name));
         let report = state.report.as_ref();
@@ -160,9 +164,9 @@ impl PageHistory {
             "is_writable": config.local.operators.is_page_writable,
             "clock_ms": Now::read().wall.to_i64(),
             "kept_ms": RETENTION_MS,
-            "silent_since_ms": state.silent_since_ms,
+            "silent_since_ms": state.unresponsive_since_ms,
             "warnings": recent::warnings_count(),
-            "server": report.map(|report| server(config, report, &state)),
+            "server": report.map(|report| server_json(config, report, &state)),
             "usage": self.usage.latest(),
             "members": report.map(|report| members::all(config, report, &state.members)),
             "is_at_the_edge": is_at_risk,
@@ -198,7 +202,7 @@ fn term_json(term: &TermStart) -> Value {
     })
 }
 
-fn server(config: &Config, report: &StatusReport, state: &State) -> Value {
+fn server_json(config: &Config, report: &StatusReport, state: &State) -> Value {
     let ensemble = report.replica.ensemble.as_ref();
     let leaderless_for_ms = ensemble.and_then(|ensemble| ensemble.leaderless_for_ms);
     json!({
@@ -223,7 +227,7 @@ pub async fn poll_server(admin: Arc<AdminState>) {
     let started = Instant::now();
     let mut previous: Option<PreviousPoll> = None;
     loop {
-        let began = Instant::now();
+        let poll_start = Instant::now();
         if history.is_open() {
             history.usage.refresh(&admin.config);
         }
@@ -247,11 +251,11 @@ pub async fn poll_server(admin: Arc<AdminState>) {
                 });
             }
             _ => {
-                history.state().silent_since_ms.get_or_insert(now.wall.to_i64());
+                history.state().unresponsive_since_ms.get_or_insert(now.wall.to_i64());
             }
         }
         history.polled.notify_waiters();
-        history.pause(began).await;
+        history.wait_for_next_poll(poll_start).await;
     }
 }
 
@@ -286,7 +290,7 @@ impl State {
         }
 
         self.has_served |= serves(&report);
-        self.silent_since_ms = None;
+        self.unresponsive_since_ms = None;
         self.report_at_ms = now.wall.to_i64();
         self.scrubber = usage::scrubber(admin);
         self.report = Some(report);
@@ -304,17 +308,18 @@ impl State {
         };
         let values = COLUMNS.iter().map(|(_, column)| column(&interval)).collect();
 
-        self.last += 1;
+        self.last_row_number += 1;
         self.rows.push_back(Row {
-            number: self.last,
+            number: self.last_row_number,
             at_ms,
             took_ms: took.as_millis() as i64,
             values,
             members,
         });
 
+        let is_expired = |row: &Row| row.at_ms < at_ms - RETENTION_MS;
         // The row limit also holds if the clock is set back.
-        while self.rows.len() > ROWS_MAX || self.rows.front().is_some_and(|row| row.at_ms < at_ms - RETENTION_MS) {
+        while self.rows.len() > ROWS_MAX || self.rows.front().is_some_and(is_expired) {
             self.rows.pop_front();
         }
     }

@@ -45,10 +45,10 @@ const DISPLAYED_METRICS: [&str; 9] = [
 pub struct Reading {
     sid: Sid,
     /// The member's status, or why it could not be read.
-    answer: io::Result<ServerStats>,
+    response: io::Result<ServerStats>,
     at: Now,
     /// Whether the member is this server.
-    is_here: bool,
+    is_local: bool,
     /// Whether the member's whitelist lacks `mntr`.
     is_mntr_denied: bool,
 }
@@ -62,39 +62,39 @@ impl Reading {
         };
         Reading {
             sid,
-            answer: Ok(figures::own_reading(report)),
+            response: Ok(figures::own_reading(report)),
             at,
-            is_here: true,
+            is_local: true,
             is_mntr_denied: false,
         }
     }
 
     /// Returns the member's mode, or `None` if it did not respond.
     fn mode(&self) -> Option<&str> {
-        self.answer.as_ref().ok().map(|stats| &*stats.mode)
+        self.response.as_ref().ok().map(|stats| &*stats.mode)
     }
 
     /// Returns the member's status if it is serving.
     fn serving(&self) -> Option<&ServerStats> {
-        self.answer.as_ref().ok().filter(|stats| !stats.mode.is_empty())
+        self.response.as_ref().ok().filter(|stats| !stats.mode.is_empty())
     }
 
     /// Returns the status if it has figures. Without a leader, `srvr` has none. This server's reading always has them.
     fn with_figures(&self) -> Option<&ServerStats> {
-        if self.is_here {
-            self.answer.as_ref().ok()
+        if self.is_local {
+            self.response.as_ref().ok()
         } else {
             self.serving()
         }
     }
 
     /// Pairs this reading with the one `before` it, if both have figures.
-    fn after<'r>(&'r self, before: &'r Reading) -> Option<Readings<'r>> {
+    fn paired_with<'r>(&'r self, before: &'r Reading) -> Option<Readings<'r>> {
         Some(Readings {
             before: before.with_figures()?,
             now: self.with_figures()?,
             seconds: (self.at.instant - before.at.instant).as_secs_f64(),
-            own_requests: if self.is_here { 0 } else { REQUESTS_PER_READING },
+            own_requests: if self.is_local { 0 } else { REQUESTS_PER_READING },
         })
     }
 
@@ -118,12 +118,12 @@ impl Reading {
 /// The latest reading of each member.
 #[derive(Default)]
 pub struct PolledMembers {
-    last: BTreeMap<Sid, LastPoll>,
+    latest: BTreeMap<Sid, MemberPoll>,
     /// The last member that was seen leading.
     leader: Option<Sid>,
 }
 
-struct LastPoll {
+struct MemberPoll {
     reading: Reading,
     /// When the member took its role, or stopped responding (wall clock, ms).
     since_ms: Option<i64>,
@@ -157,30 +157,30 @@ impl PolledMembers {
             self.leader = Some(leader.sid);
         }
 
-        let before = std::mem::take(&mut self.last);
+        let previous_round = std::mem::take(&mut self.latest);
         let mut rows = Vec::new();
         for (reading, lag) in readings.into_iter().zip(lags) {
-            let last = before.get(&reading.sid);
+            let previous = previous_round.get(&reading.sid);
             let mut rate = None;
-            if let Some(pair) = last.and_then(|last| reading.after(&last.reading)) {
+            if let Some(pair) = previous.and_then(|previous| reading.paired_with(&previous.reading)) {
                 rows.push((reading.sid, row_values(&pair, lag)));
                 rate = pair.requests().map(f64::round);
             }
-            let since_ms = since_ms(&reading, last, had_election);
-            let poll = LastPoll {
+            let since_ms = since_ms(&reading, previous, had_election);
+            let poll = MemberPoll {
                 reading,
                 since_ms,
                 rate,
                 lag,
             };
-            self.last.insert(poll.reading.sid, poll);
+            self.latest.insert(poll.reading.sid, poll);
         }
         rows
     }
 
     /// Whether a member was a leader or a follower at its latest reading.
     fn is_voting(&self, sid: Sid) -> bool {
-        let mode = self.last.get(&sid).and_then(|last| last.reading.mode());
+        let mode = self.latest.get(&sid).and_then(|poll| poll.reading.mode());
         matches!(mode, Some("leader" | "follower"))
     }
 }
@@ -196,26 +196,26 @@ fn row_values(readings: &Readings<'_>, lag: Option<u64>) -> Vec<Option<f64>> {
 }
 
 /// Returns when a member took its role or stopped responding, if that is known.
-fn since_ms(reading: &Reading, last: Option<&LastPoll>, had_election: bool) -> Option<i64> {
+fn since_ms(reading: &Reading, previous: Option<&MemberPoll>, had_election: bool) -> Option<i64> {
     let now_ms = reading.at.wall.to_i64();
     // In `mntr`, the uptime is the time in the current role.
-    if let Ok(stats) = &reading.answer
+    if let Ok(stats) = &reading.response
         && let Some(uptime_ms) = metric::<i64>(stats, "uptime")
     {
         let reported = now_ms.saturating_sub(uptime_ms).clamp(0, now_ms.max(0));
-        return match last.and_then(|last| last.since_ms) {
+        return match previous.and_then(|previous| previous.since_ms) {
             Some(known) if known.abs_diff(reported) < SINCE_JITTER_MS => Some(known),
             _ => Some(reported),
         };
     }
 
-    let last = last?;
-    let has_new_mode = last.reading.mode() != reading.mode();
+    let previous = previous?;
+    let has_new_mode = previous.reading.mode() != reading.mode();
     let has_new_term = had_election && reading.serving().is_some();
     if has_new_mode || has_new_term {
         Some(now_ms)
     } else {
-        last.since_ms
+        previous.since_ms
     }
 }
 
@@ -247,23 +247,23 @@ pub async fn poll(members: Vec<(Sid, Address)>) -> Vec<Reading> {
 }
 
 async fn read(sid: Sid, address: Address) -> Reading {
-    let mut answer = peers::srvr(&address).await;
+    let mut response = peers::srvr(&address).await;
     let at = Now::read();
 
     let mut is_mntr_denied = false;
-    if let Ok(stats) = &mut answer {
+    if let Ok(stats) = &mut response {
         // Do not count our own connection.
         stats.connections = stats.connections.saturating_sub(1);
         // If only `mntr` fails, the figures of `srvr` are still valid.
         let metrics = peers::mntr(&address).await.unwrap_or_default();
-        stats.monitored.extend(ServerStats::read("", &metrics, "").monitored);
+        stats.monitored.extend(peers::parse_mntr(&metrics).monitored);
         is_mntr_denied = metrics.starts_with("mntr is not executed");
     }
     Reading {
         sid,
-        answer,
+        response,
         at,
-        is_here: false,
+        is_local: false,
         is_mntr_denied,
     }
 }
@@ -277,7 +277,7 @@ fn error_text(error: &io::Error) -> String {
 /// Returns all members, ordered by id. A standalone server is the only entry.
 pub fn all(config: &Config, report: &StatusReport, polls: &PolledMembers) -> Value {
     if config.membership.is_none() {
-        return polls.last.values().map(poll_json).collect();
+        return polls.latest.values().map(poll_json).collect();
     }
     let default_address = Address {
         host: "".into(),
@@ -289,7 +289,7 @@ pub fn all(config: &Config, report: &StatusReport, polls: &PolledMembers) -> Val
 
     let mut list = Vec::new();
     for (sid, spec) in members(config, report) {
-        let mut member = match polls.last.get(&sid) {
+        let mut member = match polls.latest.get(&sid) {
             Some(poll) => poll_json(poll),
             None => json!({ "cannot_be_asked": !reachable.contains(&sid) }),
         };
@@ -316,8 +316,8 @@ fn add_leaders_view(member: &mut Value, status: &LearnerStatus) {
     }
 }
 
-fn poll_json(poll: &LastPoll) -> Value {
-    let stats = match &poll.reading.answer {
+fn poll_json(poll: &MemberPoll) -> Value {
+    let stats = match &poll.reading.response {
         Ok(stats) => stats,
         Err(error) => return json!({ "problem": error_text(error), "since_ms": poll.since_ms }),
     };
@@ -325,7 +325,7 @@ fn poll_json(poll: &LastPoll) -> Value {
     let has_mntr = stats.monitored.contains_key("version");
     let has_stages = stats.monitored.contains_key("cnt_stage_sync_us");
     json!({
-        "is_here": poll.reading.is_here,
+        "is_here": poll.reading.is_local,
         "mode": stats.mode,
         "since_ms": poll.since_ms,
         "zxid": [zxid(stats).epoch().to_u32(), zxid(stats).counter()],
@@ -357,14 +357,14 @@ mod tests {
         };
         let readings = (1..).zip(outputs).map(|(id, text)| Reading {
             sid: Sid::new(id),
-            answer: Ok(ServerStats::read(text, text, "")),
+            response: Ok(peers::parse_stats(text, text)),
             at,
-            is_here: false,
+            is_local: false,
             is_mntr_denied: false,
         });
         let was_handed_over = false;
         polls.record_round(readings.collect(), was_handed_over);
-        polls.last.values().map(poll_json).collect()
+        polls.latest.values().map(poll_json).collect()
     }
 
     /// Regression: `since_ms` was the time of the first poll.

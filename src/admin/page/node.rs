@@ -56,8 +56,8 @@ pub(super) async fn get(admin: &AdminState, caller: &Caller, request: NodeReques
             }
         },
     };
-    let of_caller = caller.identities.iter().filter(|identity| &*identity.scheme != "ip");
-    identities.extend(of_caller.cloned());
+    let caller_identities = caller.identities.iter().filter(|identity| &*identity.scheme != "ip");
+    identities.extend(caller_identities.cloned());
 
     let query = NodeQuery {
         path,
@@ -67,12 +67,12 @@ pub(super) async fn get(admin: &AdminState, caller: &Caller, request: NodeReques
     };
     match timeout(QUERY_TIMEOUT, admin.node_queries.request(query)).await {
         Ok(Some(Ok(view))) => node_json(&view),
-        Ok(Some(Err(code))) => json!({ "problem": problem(code) }),
+        Ok(Some(Err(code))) => json!({ "problem": error_message(code) }),
         Ok(None) | Err(_) => json!({ "problem": "The server is not responding." }),
     }
 }
 
-fn problem(code: Code) -> String {
+fn error_message(code: Code) -> String {
     match code {
         Code::NoNode => "The node does not exist.".to_owned(),
         Code::NoAuth => "The ACL does not allow this user to read the node.".to_owned(),

@@ -21,16 +21,18 @@ const SHARE_MIN_DIVISOR: u64 = 50;
 
 /// The samples of all frontends, one entry per poll.
 #[derive(Default)]
-pub struct TopWindow(VecDeque<(Instant, TopSamples)>);
+pub struct TopWindow {
+    polls: VecDeque<(Instant, TopSamples)>,
+}
 
 /// The sampled totals of one path or client.
 #[derive(Clone, Copy, Default, Debug)]
-struct Sum {
+struct Load {
     requests: u64,
     bytes: u64,
 }
 
-impl Sum {
+impl Load {
     fn weight(self) -> u64 {
         self.requests + self.bytes / BYTES_PER_REQUEST
     }
@@ -41,30 +43,34 @@ impl Sum {
     }
 }
 
-type Sums<K> = HashMap<K, Sum>;
+type Loads<K> = HashMap<K, Load>;
 
 impl TopWindow {
     /// Adds the samples of one poll and drops those outside the window.
-    pub fn add(&mut self, seen: TopSamples, now: Instant) {
-        self.0.push_back((now, seen));
+    pub fn add(&mut self, samples: TopSamples, now: Instant) {
+        self.polls.push_back((now, samples));
         // The first entry only marks the start of the window. Its samples are from before that time.
-        while self.0.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW) {
-            self.0.pop_front();
+        while self
+            .polls
+            .get(1)
+            .is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW)
+        {
+            self.polls.pop_front();
         }
     }
 
     /// Returns the top paths and clients, with rates per second.
     pub fn lists(&self) -> Value {
-        let (Some((first, _)), Some((last, _))) = (self.0.front(), self.0.back()) else {
+        let (Some((first, _)), Some((last, _))) = (self.polls.front(), self.polls.back()) else {
             return Value::Null;
         };
         let seconds = last.duration_since(*first).as_secs_f64().max(1.0);
 
-        let mut paths = Sums::new();
-        let mut parents = Sums::new();
-        let mut clients = Sums::new();
+        let mut paths = Loads::new();
+        let mut parents = Loads::new();
+        let mut clients = Loads::new();
         let mut peers = HashMap::new();
-        for (_, samples) in self.0.iter().skip(1) {
+        for (_, samples) in self.polls.iter().skip(1) {
             add_sketch(&mut paths, &samples.paths, |path| &**path);
             add_sketch(&mut parents, &samples.parents, |path| &**path);
             add_sketch(&mut clients, &samples.clients, |client| client.session);
@@ -73,60 +79,60 @@ impl TopWindow {
             }
         }
 
-        let mut total = Sum::default();
-        for sum in clients.values() {
-            total.add(sum.requests, sum.bytes);
+        let mut total = Load::default();
+        for load in clients.values() {
+            total.add(load.requests, load.bytes);
         }
         let paths = heavy_paths(paths, parents, total);
 
         let path_json = |path: String| json!({ "path": path });
         let client_json =
             |session: SessionId| json!({ "session": session.to_string(), "peer": peers[&session].to_string() });
-        json!({ "paths": lines(paths, seconds, path_json), "clients": lines(clients, seconds, client_json) })
+        json!({ "paths": rows(paths, seconds, path_json), "clients": rows(clients, seconds, client_json) })
     }
 }
 
 /// Returns the individually busy nodes, plus a `/node/*` entry for each parent whose remaining children are busy
 /// together.
-fn heavy_paths(paths: Sums<&[u8]>, mut parents: Sums<&[u8]>, total: Sum) -> Sums<String> {
-    let is_heavy = |sum: &Sum| sum.weight() * SHARE_MIN_DIVISOR >= total.weight();
-    let mut heavy = Sums::new();
-    for (path, sum) in paths.into_iter().filter(|(_, sum)| is_heavy(sum)) {
-        if let Some(above) = parent(path).and_then(|parent| parents.get_mut(parent)) {
-            above.requests = above.requests.saturating_sub(sum.requests);
-            above.bytes = above.bytes.saturating_sub(sum.bytes);
+fn heavy_paths(paths: Loads<&[u8]>, mut parents: Loads<&[u8]>, total: Load) -> Loads<String> {
+    let is_heavy = |load: &Load| load.weight() * SHARE_MIN_DIVISOR >= total.weight();
+    let mut heavy = Loads::new();
+    for (path, load) in paths.into_iter().filter(|(_, load)| is_heavy(load)) {
+        if let Some(parent_load) = parent(path).and_then(|parent| parents.get_mut(parent)) {
+            parent_load.requests = parent_load.requests.saturating_sub(load.requests);
+            parent_load.bytes = parent_load.bytes.saturating_sub(load.bytes);
         }
-        heavy.insert(String::from_utf8_lossy(path).into_owned(), sum);
+        heavy.insert(String::from_utf8_lossy(path).into_owned(), load);
     }
-    for (path, sum) in parents.into_iter().filter(|(_, sum)| is_heavy(sum)) {
-        heavy.insert(format!("{}/*", String::from_utf8_lossy(path)), sum);
+    for (path, load) in parents.into_iter().filter(|(_, load)| is_heavy(load)) {
+        heavy.insert(format!("{}/*", String::from_utf8_lossy(path)), load);
     }
     heavy
 }
 
-/// Adds each entry of `sketch` to the sum that `key` selects.
-fn add_sketch<'s, K, Q: Hash + Eq>(sums: &mut Sums<Q>, sketch: &'s TopSketch<K>, key: impl Fn(&'s K) -> Q) {
+/// Adds each entry of `sketch` to the load that `key` selects.
+fn add_sketch<'s, K, Q: Hash + Eq>(loads: &mut Loads<Q>, sketch: &'s TopSketch<K>, key: impl Fn(&'s K) -> Q) {
     for entry in sketch.entries() {
-        let sum = sums.entry(key(&entry.key)).or_default();
-        sum.add(entry.requests, entry.bytes);
+        let load = loads.entry(key(&entry.key)).or_default();
+        load.add(entry.requests, entry.bytes);
     }
 }
 
 /// Returns the busiest keys with their estimated rates. `describe` returns the fields that identify a key.
-fn lines<K>(sums: Sums<K>, seconds: f64, describe: impl Fn(K) -> Value) -> Vec<Value> {
-    let mut busiest: Vec<(K, Sum)> = sums.into_iter().collect();
-    busiest.sort_unstable_by_key(|(_, sum)| Reverse(sum.weight()));
+fn rows<K>(loads: Loads<K>, seconds: f64, describe: impl Fn(K) -> Value) -> Vec<Value> {
+    let mut busiest: Vec<(K, Load)> = loads.into_iter().collect();
+    busiest.sort_unstable_by_key(|(_, load)| Reverse(load.weight()));
     busiest.truncate(ROWS_MAX);
 
     let rate = |sampled: u64| (sampled as f64 * f64::from(SAMPLE_INTERVAL) / seconds).round();
-    let mut lines = Vec::new();
-    for (key, sum) in busiest {
-        let mut line = describe(key);
-        line["requests"] = json!(rate(sum.requests));
-        line["bytes"] = json!(rate(sum.bytes));
-        lines.push(line);
+    let mut rows = Vec::new();
+    for (key, load) in busiest {
+        let mut row = describe(key);
+        row["requests"] = json!(rate(load.requests));
+        row["bytes"] = json!(rate(load.bytes));
+        rows.push(row);
     }
-    lines
+    rows
 }
 
 #[cfg(test)]
@@ -135,18 +141,18 @@ mod tests {
 
     #[test]
     fn many_light_nodes_are_heavy_together() {
-        let load = |requests| Sum {
+        let load = |requests| Load {
             requests,
             bytes: requests * 100,
         };
         let names: Vec<String> = (0..60).map(|number| format!("/a/{number}")).collect();
-        let mut paths: Sums<&[u8]> = names.iter().map(|name| (name.as_bytes(), load(10))).collect();
+        let mut paths: Loads<&[u8]> = names.iter().map(|name| (name.as_bytes(), load(10))).collect();
         paths.extend([(&b"/a/hot"[..], load(300)), (&b"/b/one"[..], load(100))]);
-        let parents = Sums::from([(&b"/a"[..], load(900)), (&b"/b"[..], load(100))]);
+        let parents = Loads::from([(&b"/a"[..], load(900)), (&b"/b"[..], load(100))]);
 
         let mut found: Vec<(String, u64)> = heavy_paths(paths, parents, load(1000))
             .into_iter()
-            .map(|(path, sum)| (path, sum.requests))
+            .map(|(path, load)| (path, load.requests))
             .collect();
         found.sort();
 
