@@ -40,7 +40,7 @@ pub(super) struct LatencyAlias {
     has_percentiles: bool,
 }
 
-const fn latency_alias(name: &'static str, source: Latency) -> LatencyAlias {
+const fn with_percentiles(name: &'static str, source: Latency) -> LatencyAlias {
     LatencyAlias {
         name,
         source,
@@ -48,7 +48,7 @@ const fn latency_alias(name: &'static str, source: Latency) -> LatencyAlias {
     }
 }
 
-const fn summary_alias(name: &'static str, source: Latency) -> LatencyAlias {
+const fn without_percentiles(name: &'static str, source: Latency) -> LatencyAlias {
     LatencyAlias {
         name,
         source,
@@ -57,17 +57,17 @@ const fn summary_alias(name: &'static str, source: Latency) -> LatencyAlias {
 }
 
 pub(super) const LATENCY_ALIASES: [LatencyAlias; 11] = [
-    latency_alias("commit_propagation_latency", Latency::Propagation),
-    summary_alias("prep_process_time", Latency::StagePrepare),
-    summary_alias("proposal_process_time", Latency::StagePrepare),
-    summary_alias("sync_process_time", Latency::StagePrepare),
-    latency_alias("sync_processor_queue_and_flush_time_ms", Latency::StageSync),
-    summary_alias("commit_process_time", Latency::StageApply),
-    latency_alias("write_final_proc_time_ms", Latency::StageApply),
-    latency_alias("local_write_committed_time_ms", Latency::StageApply),
-    latency_alias("server_write_committed_time_ms", Latency::StageApply),
-    latency_alias("read_final_proc_time_ms", Latency::StageDecode),
-    latency_alias("read_commitproc_time_ms", Latency::Read),
+    with_percentiles("commit_propagation_latency", Latency::Propagation),
+    without_percentiles("prep_process_time", Latency::StagePrepare),
+    without_percentiles("proposal_process_time", Latency::StagePrepare),
+    without_percentiles("sync_process_time", Latency::StagePrepare),
+    with_percentiles("sync_processor_queue_and_flush_time_ms", Latency::StageSync),
+    without_percentiles("commit_process_time", Latency::StageApply),
+    with_percentiles("write_final_proc_time_ms", Latency::StageApply),
+    with_percentiles("local_write_committed_time_ms", Latency::StageApply),
+    with_percentiles("server_write_committed_time_ms", Latency::StageApply),
+    with_percentiles("read_final_proc_time_ms", Latency::StageDecode),
+    with_percentiles("read_commitproc_time_ms", Latency::Read),
 ];
 
 impl<'m> Family<'m> {
@@ -174,28 +174,28 @@ fn write(families: Vec<Family<'_>>, out: &mut String) {
         };
         match value {
             Value::Count(count) => gauge(out, &name, count),
-            Value::Summary(figures) => summary_lines(out, &name, &figures),
-            Value::Latency(figures) | Value::Stage(figures, _) => {
-                summary_lines(out, &name, &figures);
+            Value::Summary(stats) => summary_lines(out, &name, &stats),
+            Value::Latency(stats) | Value::Stage(stats, _) => {
+                summary_lines(out, &name, &stats);
                 for (label, quantile) in [("p50_", 0.5), ("p95_", 0.95), ("p99_", 0.99), ("p999_", 0.999)] {
-                    line(out, label, &name, figures.quantile(quantile));
+                    line(out, label, &name, stats.quantile(quantile));
                 }
             }
         }
     }
 }
 
-fn summary_lines(out: &mut String, name: &str, figures: &SummaryStats) {
-    let average = if figures.count == 0 {
+fn summary_lines(out: &mut String, name: &str, stats: &SummaryStats) {
+    let average = if stats.count == 0 {
         0.0
     } else {
-        figures.sum as f64 / figures.count as f64
+        stats.sum as f64 / stats.count as f64
     };
     line(out, "avg_", name, decimal_text(average));
-    line(out, "min_", name, figures.min);
-    line(out, "max_", name, figures.max);
-    line(out, "cnt_", name, figures.count);
-    line(out, "sum_", name, figures.sum);
+    line(out, "min_", name, stats.min);
+    line(out, "max_", name, stats.max);
+    line(out, "cnt_", name, stats.count);
+    line(out, "sum_", name, stats.sum);
 }
 
 /// Splits a line of `mntr` into the name, without `zk_`, and the value.

@@ -167,19 +167,19 @@ impl Metrics {
 
     /// Adds another frontend's metrics to these.
     pub fn merge(&mut self, other: &Metrics) {
-        for (mine, theirs) in self.counters.iter_mut().zip(&other.counters) {
-            *mine = mine.saturating_add(*theirs);
+        for (ours, theirs) in self.counters.iter_mut().zip(&other.counters) {
+            *ours = ours.saturating_add(*theirs);
         }
-        for (mine, theirs) in self.summaries.iter_mut().zip(&other.summaries) {
-            mine.merge(theirs);
+        for (ours, theirs) in self.summaries.iter_mut().zip(&other.summaries) {
+            ours.merge(theirs);
         }
-        for (mine, theirs) in self.latencies.iter_mut().zip(&other.latencies) {
-            mine.merge(theirs);
+        for (ours, theirs) in self.latencies.iter_mut().zip(&other.latencies) {
+            ours.merge(theirs);
         }
         for (learner, theirs) in &other.learners {
-            let mine = self.learners.entry(*learner).or_default();
-            mine.txns.merge(&theirs.txns);
-            mine.ms.merge(&theirs.ms);
+            let ours = self.learners.entry(*learner).or_default();
+            ours.txns.merge(&theirs.txns);
+            ours.ms.merge(&theirs.ms);
         }
         for (namespace, count) in &other.over_quota {
             *self.over_quota.entry(namespace.clone()).or_default() += count;

@@ -19,16 +19,17 @@ const OTHER: &str = "_other";
 /// What ZooKeeper adds to the size of a read for the znode's `Stat`.
 const STAT_BYTES: usize = 68;
 /// The number of operations that the median covers. A histogram for each namespace would make status queries slow.
-const RECENT: usize = 16;
+const RECENT_LEN: usize = 16;
 
 /// The traffic of each namespace.
 #[derive(Clone, Debug, Default)]
 pub struct Namespaces {
     /// Sorted by name.
-    all: Vec<(Box<[u8]>, Traffic)>,
-    other: Traffic,
+    by_name: Vec<(Box<[u8]>, Traffic)>,
+    /// The traffic of the namespaces beyond [`NAMESPACES_MAX`].
+    overflow: Traffic,
     /// The index of the last namespace that was used, which is usually the next one too.
-    last: usize,
+    last_index: usize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -41,7 +42,7 @@ struct Traffic {
 struct OperationSizes {
     extremes: Extremes,
     /// The latest sizes: a ring, indexed by the number of operations.
-    recent: [u32; RECENT],
+    recent: [u32; RECENT_LEN],
 }
 
 /// Returns the form of a namespace in metrics. Bytes other than ASCII letters, digits, `_`, `-` and `.` become `_` and
@@ -72,7 +73,7 @@ pub fn quota_key(name: &str) -> String {
 impl Namespaces {
     /// Records a read of `path` that returned `len` bytes of data or of children's names.
     pub fn read(&mut self, path: &str, len: usize) {
-        if let Some(traffic) = self.of_path(path) {
+        if let Some(traffic) = self.traffic_of_path(path) {
             traffic.reads.add(path.len() + len + STAT_BYTES);
         }
     }
@@ -100,17 +101,17 @@ impl Namespaces {
 
     /// Adds another frontend's traffic.
     pub(super) fn merge(&mut self, other: &Namespaces) {
-        for (name, traffic) in &other.all {
-            self.named(name).merge(traffic);
+        for (name, traffic) in &other.by_name {
+            self.traffic_of_namespace(name).merge(traffic);
         }
-        self.other.merge(&other.other);
+        self.overflow.merge(&other.overflow);
     }
 
     /// Returns the metric name, key and statistics of each namespace with reads, and of each with writes.
     pub(super) fn summaries(&self) -> Vec<(&'static str, String, SummaryStats)> {
         // Different names can have the same key, and Prometheus rejects a series that appears twice.
-        let mut by_key = BTreeMap::from([(OTHER.to_owned(), self.other.clone())]);
-        for (name, traffic) in &self.all {
+        let mut by_key = BTreeMap::from([(OTHER.to_owned(), self.overflow.clone())]);
+        for (name, traffic) in &self.by_name {
             by_key.entry(key(name)).or_default().merge(traffic);
         }
 
@@ -126,32 +127,35 @@ impl Namespaces {
     }
 
     fn write(&mut self, path: &str, data: Option<&[u8]>) {
-        if let Some(traffic) = self.of_path(path) {
+        if let Some(traffic) = self.traffic_of_path(path) {
             traffic.writes.add(path.len() + data.map_or(0, <[u8]>::len));
         }
     }
 
     /// Returns the traffic of a path's namespace, or `None` for the root, which is in no namespace.
-    fn of_path(&mut self, path: &str) -> Option<&mut Traffic> {
+    fn traffic_of_path(&mut self, path: &str) -> Option<&mut Traffic> {
         let rest = path.as_bytes().get(1..)?;
         let len = rest.iter().take(NAME_LEN_MAX).take_while(|byte| **byte != b'/').count();
-        (len > 0).then(|| self.named(&rest[..len]))
+        (len > 0).then(|| self.traffic_of_namespace(&rest[..len]))
     }
 
     /// Returns the traffic of a namespace, and adds the namespace if there is room.
-    fn named(&mut self, name: &[u8]) -> &mut Traffic {
-        let is_last = self.all.get(self.last).is_some_and(|(last, _)| **last == *name);
+    fn traffic_of_namespace(&mut self, name: &[u8]) -> &mut Traffic {
+        let is_last = self
+            .by_name
+            .get(self.last_index)
+            .is_some_and(|(known, _)| **known == *name);
         if !is_last {
-            self.last = match self.all.binary_search_by(|(known, _)| (**known).cmp(name)) {
+            self.last_index = match self.by_name.binary_search_by(|(known, _)| (**known).cmp(name)) {
                 Ok(index) => index,
-                Err(_) if self.all.len() == NAMESPACES_MAX => return &mut self.other,
+                Err(_) if self.by_name.len() == NAMESPACES_MAX => return &mut self.overflow,
                 Err(index) => {
-                    self.all.insert(index, (name.into(), Traffic::default()));
+                    self.by_name.insert(index, (name.into(), Traffic::default()));
                     index
                 }
             };
         }
-        &mut self.all[self.last].1
+        &mut self.by_name[self.last_index].1
     }
 }
 
@@ -164,7 +168,7 @@ impl Traffic {
 
 impl OperationSizes {
     fn add(&mut self, len: usize) {
-        self.recent[self.extremes.count as usize % RECENT] = u32::try_from(len).unwrap_or(u32::MAX);
+        self.recent[self.extremes.count as usize % RECENT_LEN] = u32::try_from(len).unwrap_or(u32::MAX);
         self.extremes.add(len as u64);
     }
 

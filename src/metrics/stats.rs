@@ -46,8 +46,8 @@ impl SummaryStats {
     /// # Panics
     /// If `quantile` is not one of [`QUANTILES`].
     pub fn quantile(&self, quantile: f64) -> u64 {
-        let at = QUANTILES.iter().position(|known| *known == quantile);
-        self.at[at.expect("the quantile is one of QUANTILES")]
+        let index = QUANTILES.iter().position(|known| *known == quantile);
+        self.at[index.expect("the quantile is one of QUANTILES")]
     }
 
     /// Converts the values from microseconds to milliseconds.
@@ -77,17 +77,18 @@ fn record(histogram: &mut Histogram<u64>, value: u64, count: u64) {
 
 /// Computes all quantiles in one pass.
 fn quantiles(histogram: &Histogram<u64>) -> [u64; QUANTILES.len()] {
-    let mut found = [0; QUANTILES.len()];
+    let mut values = [0; QUANTILES.len()];
     let mut next = 0;
     let mut seen = 0;
     for step in histogram.iter_recorded() {
         seen += step.count_since_last_iteration();
-        while next < QUANTILES.len() && seen as f64 >= QUANTILES[next] * histogram.len() as f64 {
-            found[next] = step.value_iterated_to();
+        let is_reached = |quantile: f64| seen as f64 >= quantile * histogram.len() as f64;
+        while next < QUANTILES.len() && is_reached(QUANTILES[next]) {
+            values[next] = step.value_iterated_to();
             next += 1;
         }
     }
-    found
+    values
 }
 
 /// The exact count, sum, minimum and maximum of some values. All are 0 before the first value.

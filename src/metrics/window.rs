@@ -19,31 +19,45 @@ const READINGS_MAX: usize = 3;
 
 /// Earlier readings, oldest first.
 #[derive(Debug, Default)]
-pub struct Window(VecDeque<(Instant, Metrics)>);
+pub struct Window {
+    readings: VecDeque<Reading>,
+}
+
+/// The cumulative metrics at one time.
+#[derive(Debug)]
+struct Reading {
+    at: Instant,
+    metrics: Metrics,
+}
 
 impl Window {
     /// Creates an empty window.
     pub const fn new() -> Window {
-        Window(VecDeque::new())
+        Window {
+            readings: VecDeque::new(),
+        }
     }
 
     /// Returns a copy of `all` whose percentiles cover only the last minutes.
     pub fn recent(&mut self, all: &Metrics, now: Instant) -> Metrics {
-        let age = |kept: &(Instant, Metrics)| now.saturating_duration_since(kept.0);
+        let age = |reading: &Reading| now.saturating_duration_since(reading.at);
         // The baseline is the newest reading that is at least `SPAN` old.
-        while self.0.get(1).is_some_and(|next| age(next) >= SPAN) {
-            self.0.pop_front();
+        while self.readings.get(1).is_some_and(|next| age(next) >= SPAN) {
+            self.readings.pop_front();
         }
-        let recent = match self.0.front() {
-            Some(oldest @ (_, baseline)) if age(oldest) >= SPAN => all.subtract(baseline),
+        let recent = match self.readings.front() {
+            Some(oldest) if age(oldest) >= SPAN => all.subtract(&oldest.metrics),
             _ => all.clone(),
         };
 
-        if self.0.back().is_none_or(|last| age(last) >= STEP) {
-            if self.0.len() == READINGS_MAX {
-                self.0.pop_front();
+        if self.readings.back().is_none_or(|last| age(last) >= STEP) {
+            if self.readings.len() == READINGS_MAX {
+                self.readings.pop_front();
             }
-            self.0.push_back((now, all.clone()));
+            self.readings.push_back(Reading {
+                at: now,
+                metrics: all.clone(),
+            });
         }
         recent
     }
@@ -53,16 +67,16 @@ impl Metrics {
     /// Subtracts the histograms of `before`. After a reset, all values count as new.
     fn subtract(&self, before: &Metrics) -> Metrics {
         let mut recent = self.clone();
-        for (mine, theirs) in recent.summaries.iter_mut().zip(&before.summaries) {
-            subtract(&mut mine.histogram, &theirs.histogram);
+        for (ours, theirs) in recent.summaries.iter_mut().zip(&before.summaries) {
+            subtract(&mut ours.histogram, &theirs.histogram);
         }
-        for (mine, theirs) in recent.latencies.iter_mut().zip(&before.latencies) {
-            subtract(&mut mine.histogram, &theirs.histogram);
+        for (ours, theirs) in recent.latencies.iter_mut().zip(&before.latencies) {
+            subtract(&mut ours.histogram, &theirs.histogram);
         }
-        for (learner, mine) in &mut recent.learners {
+        for (learner, ours) in &mut recent.learners {
             if let Some(theirs) = before.learners.get(learner) {
-                subtract(&mut mine.txns.histogram, &theirs.txns.histogram);
-                subtract(&mut mine.ms.histogram, &theirs.ms.histogram);
+                subtract(&mut ours.txns.histogram, &theirs.txns.histogram);
+                subtract(&mut ours.ms.histogram, &theirs.ms.histogram);
             }
         }
         recent
@@ -88,16 +102,20 @@ mod tests {
         let mut metrics = Metrics::new();
         let start = Instant::now();
         let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
-        let sync = |metrics: &Metrics| -> SummaryStats { metrics.summaries[Summary::Fsync as usize].stats() };
+        let fsync_stats = |metrics: &Metrics| -> SummaryStats { metrics.summaries[Summary::Fsync as usize].stats() };
 
         for _ in 0..100 {
             metrics.record(Summary::Fsync, 2);
         }
         for minute in 0..10 {
-            assert_eq!(sync(&window.recent(&metrics, at(minute))).quantile(0.5), 2, "{minute}");
+            assert_eq!(
+                fsync_stats(&window.recent(&metrics, at(minute))).quantile(0.5),
+                2,
+                "{minute}"
+            );
         }
 
-        let quiet = sync(&window.recent(&metrics, at(10)));
+        let quiet = fsync_stats(&window.recent(&metrics, at(10)));
         assert_eq!(quiet.recent, 0);
         assert_eq!(quiet.count, 100);
         assert_eq!(quiet.sum, 200);
@@ -105,14 +123,14 @@ mod tests {
         for _ in 0..3 {
             metrics.record(Summary::Fsync, 40);
         }
-        let slow = sync(&window.recent(&metrics, at(12)));
+        let slow = fsync_stats(&window.recent(&metrics, at(12)));
         assert_eq!(slow.recent, 3, "{slow:?}");
         assert!(slow.quantile(0.5) >= 40, "{slow:?}");
-        assert_eq!(window.0.len(), READINGS_MAX);
+        assert_eq!(window.readings.len(), READINGS_MAX);
 
         // Simulate a reset of the metrics.
-        let mut fresh = Metrics::new();
-        fresh.record(Summary::Fsync, 7);
-        assert_eq!(sync(&window.recent(&fresh, at(13))).recent, 1);
+        let mut after_reset = Metrics::new();
+        after_reset.record(Summary::Fsync, 7);
+        assert_eq!(fsync_stats(&window.recent(&after_reset, at(13))).recent, 1);
     }
 }

@@ -166,7 +166,10 @@ impl MakeWriter<'_> for LineWriters {
         // In JSON the message comes before the target, and could contain the same text.
         let key = if self.0 == Format::Json { "\"target\":\"" } else { "" };
         let module = metadata.target();
-        let rename = targets::public_name(module).map(|public| (format!("{key}{module}"), format!("{key}{public}")));
+        let rename = targets::public_name(module).map(|public| TargetRename {
+            from: format!("{key}{module}"),
+            to: format!("{key}{public}"),
+        });
         LineWriter {
             level: *metadata.level(),
             rename,
@@ -178,16 +181,21 @@ impl MakeWriter<'_> for LineWriters {
 /// The writer for the log formatter, which passes one whole line per call.
 struct LineWriter {
     level: Level,
-    /// The line's target and its replacement.
-    rename: Option<(String, String)>,
+    rename: Option<TargetRename>,
     edit: Option<LineEdit>,
+}
+
+/// Replaces the module path in a formatted line with the target that users know.
+struct TargetRename {
+    from: String,
+    to: String,
 }
 
 impl Write for LineWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut text = String::from_utf8_lossy(line);
-        if let Some((module, public)) = &self.rename {
-            text = text.replacen(module, public, 1).into();
+        if let Some(TargetRename { from, to }) = &self.rename {
+            text = text.replacen(from, to, 1).into();
         }
         if let Some(edit) = &self.edit {
             text = edit.apply(&text).into();
@@ -218,13 +226,13 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
 /// Parses the log filter. A bare word must be a level, because `EnvFilter` would accept the typo `inof` as a module
 /// name.
 fn filter(level: &str) -> Result<EnvFilter, InitError> {
-    let refused = || InitError::Level {
+    let invalid = || InitError::Level {
         found: level.to_owned(),
     };
     for part in level.split(',') {
         let directive_level = part.rsplit_once('=').map_or(part, |(_, level)| level);
         if directive_level.trim().is_empty() || directive_level.parse::<LevelFilter>().is_err() {
-            return Err(refused());
+            return Err(invalid());
         }
     }
 
@@ -234,7 +242,7 @@ fn filter(level: &str) -> Result<EnvFilter, InitError> {
     let directives: Vec<String> = parts.into_iter().flat_map(targets::expand).collect();
     EnvFilter::builder()
         .parse(format!("{QUIET_LIBRARIES},{}", directives.join(",")))
-        .map_err(|_| refused())
+        .map_err(|_| invalid())
 }
 
 #[cfg(test)]

@@ -35,9 +35,9 @@ struct Shared {
 #[derive(Default)]
 struct State {
     /// The number of dumps requested so far.
-    number: u64,
+    requests: u64,
     executors: Vec<Executor>,
-    waiting: Vec<Waker>,
+    wakers: Vec<Waker>,
 }
 
 /// A registered executor.
@@ -76,32 +76,36 @@ impl ThreadDump {
     /// Asks every executor for its status and logs the responses. `signal` names the trigger.
     pub fn log(&self, signal: &str) {
         let mut state = self.state();
-        state.number += 1;
+        state.requests += 1;
         for executor in &mut state.executors {
             executor.answer = None;
         }
-        for waker in state.waiting.drain(..) {
+        for waker in state.wakers.drain(..) {
             waker.wake();
         }
 
         let is_incomplete = |state: &mut State| state.executors.iter().any(|executor| executor.answer.is_none());
-        let waited = self
+        let wait_result = self
             .0
             .answered
             .wait_timeout_while(state, RESPONSE_TIMEOUT, is_incomplete);
-        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (state, _) = wait_result.unwrap_or_else(PoisonError::into_inner);
 
         log_always(&format!(
             "{signal}: thread dump, by executor ({} in total); the server keeps running",
             state.executors.len()
         ));
         for Executor { thread, roles, answer } in &state.executors {
-            let ThreadStat { state, cpu, busy_ms } = ThreadStat::read(*thread).unwrap_or_default();
+            let ThreadStat {
+                state: run_state,
+                cpu,
+                busy_ms,
+            } = ThreadStat::read(*thread).unwrap_or_default();
             let answer = answer
                 .as_deref()
                 .unwrap_or("no response: it is hung, starting or stopping");
             log_always(&format!(
-                "{roles} (thread {thread}, {state} on CPU {cpu}, {busy_ms} ms of CPU time): {answer}"
+                "{roles} (thread {thread}, {run_state} on CPU {cpu}, {busy_ms} ms of CPU time): {answer}"
             ));
         }
     }
@@ -132,11 +136,11 @@ impl DumpEntry {
     async fn requested_after(&self, answered: u64) -> u64 {
         poll_fn(|cx| {
             let mut state = self.dump.state();
-            if state.number > answered {
-                return Poll::Ready(state.number);
+            if state.requests > answered {
+                return Poll::Ready(state.requests);
             }
-            if !state.waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
-                state.waiting.push(cx.waker().clone());
+            if !state.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
+                state.wakers.push(cx.waker().clone());
             }
             Poll::Pending
         })
@@ -213,7 +217,7 @@ mod tests {
     #[test]
     fn a_hung_executor_does_not_block_other_responses() {
         let dump = ThreadDump::default();
-        let _hangs = dump.register("log".to_owned());
+        let _hung_entry = dump.register("log".to_owned());
         let entry = dump.register("serve".to_owned());
         // The thread runs until the test process exits.
         thread::spawn(move || future::block_on(entry.answer(|| "works".to_owned())));

@@ -22,7 +22,7 @@ pub fn discard(tree: Tree) {
     }
 }
 
-/// Like [`discard`], and leaves an empty tree in its place.
+/// Replaces `tree` with an empty one, and frees the old contents through [`discard`].
 pub fn discard_contents(tree: &mut Tree) {
     let empty = Tree::new(tree.seed(), tree.options());
     discard(std::mem::replace(tree, empty));

@@ -47,9 +47,9 @@ fn owner(port: u16) -> Option<Owner> {
         let Ok(process) = entry.file_name().to_string_lossy().parse() else {
             continue;
         };
-        let folder = entry.path();
-        if has_open(&folder, &sockets) {
-            let name = fs::read_to_string(folder.join("comm")).unwrap_or_default();
+        let proc_dir = entry.path();
+        if has_open(&proc_dir, &sockets) {
+            let name = fs::read_to_string(proc_dir.join("comm")).unwrap_or_default();
             let name = name.trim().to_owned();
             return Some(Owner { process, name });
         }
@@ -57,9 +57,9 @@ fn owner(port: u16) -> Option<Owner> {
     None
 }
 
-/// Whether the process with this folder in /proc has a descriptor for one of the `sockets`.
-fn has_open(folder: &Path, sockets: &[String]) -> bool {
-    let Ok(descriptors) = fs::read_dir(folder.join("fd")) else {
+/// Whether the process with this directory in /proc has a descriptor for one of the `sockets`.
+fn has_open(proc_dir: &Path, sockets: &[String]) -> bool {
+    let Ok(descriptors) = fs::read_dir(proc_dir.join("fd")) else {
         return false;
     };
     let mut targets = descriptors
@@ -103,13 +103,13 @@ mod tests {
 
     #[test]
     fn the_process_using_a_port_is_named() {
-        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = taken.local_addr().unwrap().port();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
 
         let text = advice(port, &ErrorKind::AddrInUse.into());
         assert!(text.contains(&format!("Process {} (", std::process::id())), "{text}");
 
-        drop(taken);
+        drop(listener);
         let text = advice(port, &ErrorKind::AddrInUse.into());
         assert!(text.ends_with(&format!("sudo ss -ltnp 'sport = :{port}'")), "{text}");
     }

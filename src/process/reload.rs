@@ -13,7 +13,7 @@ use config::{AddedSettings, Config, EffectiveSetting, LoadError, LoadedConfig, O
 use security::audit;
 
 /// The settings that can change without a restart. [`apply_reloadable`] copies the matching fields.
-const RELOADED: [&str; 26] = [
+const RELOADABLE: [&str; 26] = [
     "maxClientCnxns",
     "maxCnxns",
     "ringkeeper.proxyProtocolSenders",
@@ -43,7 +43,7 @@ const RELOADED: [&str; 26] = [
 ];
 
 /// The [`AddedSettings`] that can change without a restart.
-const RELOADED_ADDED: [&str; 5] = [
+const RELOADABLE_ADDED: [&str; 5] = [
     "ringkeeper.dataMemoryMb",
     "ringkeeper.watchMemoryMb",
     "ringkeeper.maxSessions",
@@ -82,10 +82,11 @@ pub struct Reloads(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    number: u64,
+    /// The number of reloads so far.
+    generation: u64,
     config: Option<Arc<Config>>,
     settings: Option<Arc<[EffectiveSetting]>>,
-    waiting: Vec<Waker>,
+    wakers: Vec<Waker>,
 }
 
 impl Reloads {
@@ -93,12 +94,12 @@ impl Reloads {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set(&self, config: Config, settings: &[EffectiveSetting]) {
+    fn publish(&self, config: Config, settings: &[EffectiveSetting]) {
         let mut state = self.state();
-        state.number += 1;
+        state.generation += 1;
         state.settings = Some(settings.into());
         state.config = Some(Arc::new(config));
-        for waker in state.waiting.drain(..) {
+        for waker in state.wakers.drain(..) {
             waker.wake();
         }
     }
@@ -108,12 +109,12 @@ impl Reloads {
         self.state().config.clone()
     }
 
-    /// Like [`latest`](Reloads::latest), but returns the list of settings that is shown to operators.
+    /// Returns the settings as they are shown to operators, or `None` if there has been no reload since startup.
     pub fn latest_settings(&self) -> Option<Arc<[EffectiveSetting]>> {
         self.state().settings.clone()
     }
 
-    /// Like [`next`](Reloads::next), for the settings that are not part of a [`Config`].
+    /// Waits for a reload as [`next`](Reloads::next) does, and returns the settings that are not part of a [`Config`].
     pub async fn next_added(&self, seen: &mut u64) -> AddedSettings {
         self.next(seen).await;
         AddedSettings::new(&self.latest_settings().expect("a reload has settings"))
@@ -124,12 +125,12 @@ impl Reloads {
         poll_fn(|cx| {
             let mut state = self.state();
             match &state.config {
-                Some(config) if state.number > *seen => {
-                    *seen = state.number;
+                Some(config) if state.generation > *seen => {
+                    *seen = state.generation;
                     Poll::Ready(Arc::clone(config))
                 }
                 _ => {
-                    state.waiting.push(cx.waker().clone());
+                    state.wakers.push(cx.waker().clone());
                     Poll::Pending
                 }
             }
@@ -186,7 +187,7 @@ impl Reloader {
                 *setting = new.clone();
             }
         }
-        self.reloads.set(self.config.clone(), &self.effective);
+        self.reloads.publish(self.config.clone(), &self.effective);
     }
 
     fn reopen_audit_log(&self) {
@@ -214,6 +215,7 @@ impl Reloader {
         for change in &changes.after_restart {
             tracing::warn!("{change}: takes effect only after a restart");
         }
+        // The log keys count the changes that were applied, and those that need a restart.
         tracing::info!(
             taken_over = changes.applied.len(),
             for_a_restart = changes.after_restart.len(),
@@ -228,7 +230,7 @@ impl Reloader {
 
 /// Returns whether SIGHUP applies a change of the setting `key` to a running server.
 pub fn is_reloaded(key: &str) -> bool {
-    RELOADED.contains(&key) || RELOADED_ADDED.contains(&key) || key.starts_with("superUser.")
+    RELOADABLE.contains(&key) || RELOADABLE_ADDED.contains(&key) || key.starts_with("superUser.")
 }
 
 /// The descriptions of the settings that a reload has changed.
@@ -263,7 +265,7 @@ fn changes(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> Changes {
 /// Returns the value of a setting, as it is compared and logged.
 fn value_of<'s>(settings: &'s [EffectiveSetting], key: &str) -> &'s str {
     match settings.iter().find(|setting| setting.key == key) {
-        // Its number follows the available memory, without a restart.
+        // This default follows the available memory at run time, so a different value is not a change.
         Some(setting) if key == "ringkeeper.connectionMemoryMb" && setting.origin == Origin::Default => "auto",
         Some(setting) => &setting.value,
         None => "nothing",
@@ -312,7 +314,7 @@ mod tests {
         &["ringkeeper.loginFile=FILE", "zookeeper.sasl.serverconfig=Mine"],
     ];
 
-    /// Every key in `RELOADED` is a real setting whose change is applied. No other setting is applied.
+    /// Every key in `RELOADABLE` is a real setting whose change is applied. No other setting is applied.
     #[test]
     fn exactly_the_reloadable_settings_are_applied() {
         let dir = tempfile::TempDir::new().unwrap();
@@ -342,7 +344,7 @@ mod tests {
 
         applied_keys.sort_unstable();
         applied_keys.dedup();
-        let mut all = RELOADED;
+        let mut all = RELOADABLE;
         all.sort_unstable();
         assert_eq!(applied_keys, all);
 

@@ -14,7 +14,7 @@
 //! except that a failure of the log or of an executor replaces a signal.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::{fs, io, thread};
 
@@ -44,7 +44,7 @@ pub enum StopReason {
 #[derive(Default)]
 struct State {
     reason: Option<StopReason>,
-    waiting: Vec<Waker>,
+    wakers: Vec<Waker>,
 }
 
 /// A shared stop signal. Any thread may clone it, wait for it and set it.
@@ -64,10 +64,10 @@ impl Stop {
             signals.add_signal(SIGHUP)?;
         }
 
-        let setter = stop.clone();
+        let handler_stop = stop.clone();
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
             for signal in signals.forever() {
-                setter.on_signal(signal, &dump, reloader.as_mut());
+                handler_stop.on_signal(signal, &dump, reloader.as_mut());
             }
         })?;
         Ok(stop)
@@ -106,7 +106,7 @@ impl Stop {
 
     /// Returns the reason to stop, if one has been set.
     pub fn reason(&self) -> Option<StopReason> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).reason.clone()
+        self.state().reason.clone()
     }
 
     /// Waits until there is a reason to stop.
@@ -115,25 +115,30 @@ impl Stop {
     /// If cancelled, nothing is lost.
     pub async fn wait(&self) -> StopReason {
         poll_fn(|cx| {
-            let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state();
             if let Some(reason) = &state.reason {
                 return Poll::Ready(reason.clone());
             }
-            if !state.waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
-                state.waiting.push(cx.waker().clone());
+            if !state.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
+                state.wakers.push(cx.waker().clone());
             }
             Poll::Pending
         })
         .await
     }
 
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets `reason` if `replaces` accepts the current one, and returns whether it did.
     fn set_if(&self, reason: StopReason, replaces: fn(&Option<StopReason>) -> bool) -> bool {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state();
         if !replaces(&state.reason) {
             return false;
         }
         state.reason = Some(reason);
-        for waker in state.waiting.drain(..) {
+        for waker in state.wakers.drain(..) {
             waker.wake();
         }
         true

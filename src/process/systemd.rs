@@ -20,7 +20,7 @@ use status::command::FourLetterCommand;
 use status::roles::Mode;
 use status::status_report::StatusReport;
 
-const VARIABLE: &str = "NOTIFY_SOCKET";
+const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 /// How long a member may look for a leader before it is reported as ready anyway.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between checks of the server's mode.
@@ -31,16 +31,16 @@ pub fn notify_when_ready(status_queries: RequestChannel<FourLetterCommand, Statu
     if socket().is_none() {
         return;
     }
-    let started = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
+    let spawn_result = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
         let mode = async || {
             let report = status_queries.request(FourLetterCommand::Ruok).await?;
             Some(report.mode)
         };
-        if future::block_on(is_up(mode, LEADER_TIMEOUT)) {
+        if future::block_on(wait_until_ready(mode, LEADER_TIMEOUT)) {
             notify_ready();
         }
     });
-    if let Err(error) = started {
+    if let Err(error) = spawn_result {
         tracing::warn!("cannot start the thread that reports readiness to the service manager: {error}");
     }
 }
@@ -50,22 +50,23 @@ pub fn notify_ready() {
     let Some(socket) = socket() else { return };
     if let Err(error) = send(&socket, b"READY=1") {
         tracing::warn!(
-            "cannot report readiness to the service manager, which may stop the server: {VARIABLE}: {error}"
+            "cannot report readiness to the service manager, which may stop the server: {SOCKET_VARIABLE}: {error}"
         );
     }
 }
 
 fn socket() -> Option<OsString> {
-    env::var_os(VARIABLE).filter(|name| !name.is_empty())
+    env::var_os(SOCKET_VARIABLE).filter(|name| !name.is_empty())
 }
 
-/// Waits until the server is ready. Returns `false` if it stops first. `mode` does not complete before the client port
-/// is open.
-async fn is_up(mut mode: impl AsyncFnMut() -> Option<Mode>, patience: Duration) -> bool {
+/// Waits until the server is ready. Returns `false` if it stops first. `poll_mode` does not complete before the client
+/// port is open.
+async fn wait_until_ready(mut poll_mode: impl AsyncFnMut() -> Option<Mode>, leader_timeout: Duration) -> bool {
     let mut deadline = None;
-    while let Some(mode) = mode().await {
-        let deadline = *deadline.get_or_insert_with(|| Instant::now() + patience);
-        if Instant::now() >= deadline || !matches!(mode, Mode::Idle | Mode::ReadOnly) {
+    while let Some(mode) = poll_mode().await {
+        let deadline = *deadline.get_or_insert_with(|| Instant::now() + leader_timeout);
+        let is_serving = !matches!(mode, Mode::Idle | Mode::ReadOnly);
+        if Instant::now() >= deadline || is_serving {
             return true;
         }
         thread::sleep(POLL_INTERVAL);
@@ -89,19 +90,19 @@ mod tests {
     #[test]
     fn a_member_is_up_when_it_has_a_leader_or_has_long_looked_for_one() {
         // The script of modes ends with a stop, which is reached only if the server does not come up.
-        let comes_up = |modes: &[Mode], patience| {
+        let comes_up = |modes: &[Mode], leader_timeout| {
             let mut script = modes.iter().copied().map(Some).chain([None]);
             let next_mode = async || script.next().expect("the mode is not polled again");
-            let is_up = future::block_on(is_up(next_mode, patience));
-            let unread = if is_up { 1 } else { 0 };
+            let is_ready = future::block_on(wait_until_ready(next_mode, leader_timeout));
+            let unread = if is_ready { 1 } else { 0 };
             assert_eq!(script.count(), unread, "{modes:?}");
-            is_up
+            is_ready
         };
-        let long = Duration::from_secs(60);
+        let long_timeout = Duration::from_secs(60);
 
-        assert!(comes_up(&[Mode::Standalone], long));
-        assert!(comes_up(&[Mode::Idle, Mode::Follower], long));
-        assert!(!comes_up(&[Mode::Idle], long));
+        assert!(comes_up(&[Mode::Standalone], long_timeout));
+        assert!(comes_up(&[Mode::Idle, Mode::Follower], long_timeout));
+        assert!(!comes_up(&[Mode::Idle], long_timeout));
         assert!(comes_up(&[Mode::Idle], Duration::ZERO));
     }
 
@@ -109,14 +110,14 @@ mod tests {
     fn path_and_abstract_sockets_are_supported() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
-        let named = UnixDatagram::bind(&path).unwrap();
+        let path_socket = UnixDatagram::bind(&path).unwrap();
         let abstract_name = format!("ringkeeper-test-{}", std::process::id());
         let abstract_address = SocketAddr::from_abstract_name(&abstract_name).unwrap();
-        let nameless = UnixDatagram::bind_addr(&abstract_address).unwrap();
+        let abstract_socket = UnixDatagram::bind_addr(&abstract_address).unwrap();
 
         for (listener, name) in [
-            (named, path.into_os_string()),
-            (nameless, format!("@{abstract_name}").into()),
+            (path_socket, path.into_os_string()),
+            (abstract_socket, format!("@{abstract_name}").into()),
         ] {
             send(&name, b"READY=1").unwrap();
             let mut received = [0; 16];

@@ -11,7 +11,7 @@ use config::auto_limits::Limits;
 #[derive(Debug)]
 pub struct ClientLimits {
     limits: Mutex<Option<Limits>>,
-    /// Copies of two of them, which are read for single requests.
+    /// Copies of the limits on sessions and ephemerals, so that a request can read them without the lock.
     sessions_max: AtomicU64,
     ephemerals_max: AtomicU64,
     /// The memory of the watches of all frontends. Each reports its share in steps.

@@ -71,11 +71,11 @@ impl ConnectionCounts {
     /// Assigns a new connection to the frontend that has the fewest, and returns that frontend.
     pub fn assign(&self) -> u16 {
         let per_frontend = &mut self.open().per_frontend;
-        let fewest = (0..per_frontend.len())
+        let least_loaded = (0..per_frontend.len())
             .min_by_key(|&frontend| per_frontend[frontend])
             .expect("there is at least one frontend");
-        per_frontend[fewest] += 1;
-        u16::try_from(fewest).expect("a machine has fewer than 65536 CPUs")
+        per_frontend[least_loaded] += 1;
+        u16::try_from(least_loaded).expect("a machine has fewer than 65536 CPUs")
     }
 
     /// Reverses [`assign`](ConnectionCounts::assign) for a connection that was closed or rejected.
@@ -151,8 +151,8 @@ impl ConnectionCounts {
 mod tests {
     use super::*;
 
-    const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-    const AWAY: IpAddr = IpAddr::V6(std::net::Ipv6Addr::LOCALHOST);
+    const CLIENT_A: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+    const CLIENT_B: IpAddr = IpAddr::V6(std::net::Ipv6Addr::LOCALHOST);
 
     #[test]
     fn limits_count_the_connections_of_all_cores() {
@@ -163,15 +163,15 @@ mod tests {
         };
         let refusal = |from_address, total| Err(LimitReached { from_address, total });
 
-        assert_eq!(counts.enter(HOME, limits), Ok(()));
-        assert_eq!(counts.enter(HOME, limits), Ok(()));
-        assert_eq!(counts.enter(HOME, limits), refusal(2, 2), "the address is full");
+        assert_eq!(counts.enter(CLIENT_A, limits), Ok(()));
+        assert_eq!(counts.enter(CLIENT_A, limits), Ok(()));
+        assert_eq!(counts.enter(CLIENT_A, limits), refusal(2, 2), "the address is full");
 
-        assert_eq!(counts.enter(AWAY, limits), Ok(()));
-        assert_eq!(counts.enter(AWAY, limits), refusal(1, 3), "the server is full");
+        assert_eq!(counts.enter(CLIENT_B, limits), Ok(()));
+        assert_eq!(counts.enter(CLIENT_B, limits), refusal(1, 3), "the server is full");
 
-        counts.leave(HOME);
-        assert_eq!(counts.enter(AWAY, limits), Ok(()));
+        counts.leave(CLIENT_A);
+        assert_eq!(counts.enter(CLIENT_B, limits), Ok(()));
     }
 
     #[test]
@@ -181,7 +181,7 @@ mod tests {
             per_address: 0,
             total: 0,
         };
-        assert!((0..1000).all(|_| counts.enter(HOME, limits).is_ok()));
+        assert!((0..1000).all(|_| counts.enter(CLIENT_A, limits).is_ok()));
     }
 
     #[test]

@@ -66,11 +66,11 @@ impl Counters {
     /// # Panics
     /// If `counter` is not one of them.
     pub fn count_admin(&self, counter: Counter) {
-        let place = ADMIN_COUNTERS
+        let index = ADMIN_COUNTERS
             .iter()
             .position(|known| *known == counter)
             .expect("the counter is one of the admin counters");
-        self.admin[place].fetch_add(1, Ordering::Relaxed);
+        self.admin[index].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Adds the admin thread's counters to `metrics`.

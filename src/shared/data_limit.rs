@@ -24,7 +24,7 @@ const CHANGE_PERCENT: u64 = 1;
 /// The data also stops counting as full when it shrinks by this much.
 const FREED_BYTES: u64 = 64 << 10;
 /// A refusal expires after this time, because the write may simply have been very large.
-const REFUSAL_LASTS_MS: i64 = 60_000;
+const REFUSAL_TTL_MS: i64 = 60_000;
 /// A refusal does not expire while the data is at this share of this server's own limit.
 const NEARLY_FULL_PERCENT: u64 = 95;
 
@@ -41,7 +41,9 @@ const ENFORCED: u8 = 2;
 pub struct DataLimit {
     auto_bytes: AtomicU64,
     is_auto_bound_by_volume: AtomicBool,
+    /// [`UNDECIDED`], [`SUSPENDED`] or [`ENFORCED`].
     auto_state: AtomicU8,
+    /// The configured limit in bytes, 0 for none, or [`AUTO`].
     setting: AtomicU64,
     last_refusal: Mutex<Option<Refusal>>,
 }
@@ -55,7 +57,7 @@ struct Refusal {
 }
 
 impl DataLimit {
-    /// Sets what `auto` stands for.
+    /// Sets the limit that applies under `auto`, and whether it comes from the size of the volume instead of memory.
     pub fn set_auto(&self, bytes: u64, is_bound_by_volume: bool) {
         self.auto_bytes.store(bytes, Relaxed);
         self.is_auto_bound_by_volume.store(is_bound_by_volume, Relaxed);
@@ -73,22 +75,22 @@ impl DataLimit {
     /// Returns the limit, even if it is suspended, or 0 if there is none.
     #[inline]
     pub fn bytes(&self) -> u64 {
-        self.explicit().unwrap_or_else(|| self.auto_bytes.load(Relaxed))
+        self.explicit_limit().unwrap_or_else(|| self.auto_bytes.load(Relaxed))
     }
 
     /// Returns whether the size of the volume sets the limit.
     pub fn is_bound_by_volume(&self) -> bool {
-        self.explicit().is_none() && self.is_auto_bound_by_volume.load(Relaxed)
+        self.explicit_limit().is_none() && self.is_auto_bound_by_volume.load(Relaxed)
     }
 
     /// Returns whether the data has been under `auto` since that became the setting.
     pub fn was_under_auto(&self) -> bool {
-        self.explicit().is_none() && self.auto_state.load(Relaxed) == ENFORCED
+        self.explicit_limit().is_none() && self.auto_state.load(Relaxed) == ENFORCED
     }
 
     /// Records that the data was under `auto` in an earlier process.
     pub fn remember_under_auto(&self) {
-        if self.explicit().is_none() {
+        if self.explicit_limit().is_none() {
             self.auto_state.store(ENFORCED, Relaxed);
         }
     }
@@ -103,10 +105,13 @@ impl DataLimit {
     /// Returns the limit that writes must keep. Call it only with a tree that is being served.
     #[inline]
     pub fn enforced(&self, tree: &Tree) -> Option<u64> {
-        if let Some(bytes) = self.explicit() {
+        if let Some(bytes) = self.explicit_limit() {
             return (bytes > 0).then_some(bytes);
         }
-        let is_enforced = self.auto_state.load(Relaxed) == ENFORCED || self.decide(tree);
+        let is_enforced = match self.auto_state.load(Relaxed) {
+            ENFORCED => true,
+            _ => self.update_auto_state(tree),
+        };
         is_enforced.then(|| self.auto_bytes.load(Relaxed))
     }
 
@@ -141,22 +146,22 @@ impl DataLimit {
     /// Returns whether the leader has refused a write, and would still do so.
     fn was_refused(&self, data_bytes: u64, now: Millis) -> bool {
         let refusal = self.last_refusal();
-        refusal.is_some_and(|refusal| self.persists(refusal, data_bytes, now))
+        refusal.is_some_and(|refusal| self.still_applies(refusal, data_bytes, now))
     }
 
     /// Returns whether nothing has happened since `refusal` that would let the write succeed.
-    fn persists(&self, refusal: Refusal, data_bytes: u64, now: Millis) -> bool {
+    fn still_applies(&self, refusal: Refusal, data_bytes: u64, now: Millis) -> bool {
         let limit_bytes = self.bytes();
         let has_freed = refusal.data_bytes.saturating_sub(data_bytes) >= FREED_BYTES;
         let has_new_size = data_bytes.abs_diff(refusal.data_bytes) * 100 >= refusal.data_bytes * CHANGE_PERCENT;
         let is_unchanged = limit_bytes == refusal.own_limit_bytes && !has_freed && !has_new_size;
         let is_nearly_full = limit_bytes > 0 && data_bytes * 100 >= limit_bytes * NEARLY_FULL_PERCENT;
-        is_unchanged && (is_nearly_full || now < refusal.at.plus(REFUSAL_LASTS_MS))
+        is_unchanged && (is_nearly_full || now < refusal.at.plus(REFUSAL_TTL_MS))
     }
 
-    /// Returns whether `auto` is enforced from now on.
+    /// Enforces or suspends `auto` according to the size of `tree`, and returns whether it is enforced.
     #[cold]
-    fn decide(&self, tree: &Tree) -> bool {
+    fn update_auto_state(&self, tree: &Tree) -> bool {
         let is_first = self.auto_state.load(Relaxed) == UNDECIDED;
         let is_enforced = !self.is_near(tree) || (is_first && !self.exceeds_auto(tree));
         let state = if is_enforced { ENFORCED } else { SUSPENDED };
@@ -173,7 +178,7 @@ impl DataLimit {
 
     /// Returns the configured limit, unless it is `auto`.
     #[inline]
-    fn explicit(&self) -> Option<u64> {
+    fn explicit_limit(&self) -> Option<u64> {
         match self.setting.load(Relaxed) {
             AUTO => None,
             bytes => Some(bytes),
@@ -267,7 +272,7 @@ mod tests {
     fn a_refusal_is_reported_until_the_data_or_the_limit_changes() {
         let tree = tree_of(200_000);
         let soon = Millis::new(1);
-        let later = Millis::new(REFUSAL_LASTS_MS);
+        let later = Millis::new(REFUSAL_TTL_MS);
         let limit = auto(tree.memory_bytes() + 5_000);
         let orders_writes = false;
         let is_refused = |tree: &Tree, now| limit.refusal(tree, orders_writes, now).is_some();

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use runtime::request_channel::RequestChannel;
 use status::refusal::WriteRefusal;
 
-/// The requests in both directions, and the figures that they leave behind.
+/// The requests between the log and the task that frees space, and the thresholds that they share.
 #[derive(Debug, Default)]
 pub struct DiskSpace {
     /// The log announces that it needs this many bytes for a segment. The reply is whether it may take them.
@@ -55,7 +55,7 @@ impl DiskSpace {
         self.log_floor_bytes.store(bytes, Relaxed);
     }
 
-    /// Returns why the server cannot free the space that it lacks, if it lacks any.
+    /// Returns why the server cannot free enough disk space, or `None` if it has enough.
     pub fn obstacle(&self) -> Option<WriteRefusal> {
         *self.obstacle.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -41,7 +41,7 @@ pub struct Shared {
     pub connections: ConnectionCounts,
     /// Counters that belong to no single role.
     pub counters: Counters,
-    /// What other threads may learn late.
+    /// Status flags and hints, which a reader may see with a delay.
     pub observations: Observations,
     /// The scrubber's metrics, requests and findings.
     pub scrubbing: Scrubbing,
@@ -51,7 +51,7 @@ pub struct Shared {
     pub data_limit: DataLimit,
     /// The limits on what clients keep in memory.
     pub client_limits: ClientLimits,
-    /// What the log and the snapshots know about each other's need for space.
+    /// The coordination of disk space between the log and the snapshots.
     pub disk_space: DiskSpace,
     trace_mask: AtomicI64,
 }

@@ -1,4 +1,4 @@
-//! What one role observes, and other threads may learn late.
+//! Status flags and hints that one role sets, and other threads may see with a delay.
 //!
 //! Invariant: no decision about a member's data or its ensemble depends on these values.
 

@@ -133,9 +133,11 @@ pub enum Admission {
 
 /// The sessions that rebalancing has disconnected in the last [`REMEMBERED_MS`].
 #[derive(Default)]
-pub struct RecentlyShed(HashMap<SessionId, Shed>);
+pub struct RecentlyShed {
+    sessions: HashMap<SessionId, ShedSession>,
+}
 
-struct Shed {
+struct ShedSession {
     at: Millis,
     has_returned: bool,
 }
@@ -143,23 +145,23 @@ struct Shed {
 impl RecentlyShed {
     /// Records that a session was disconnected.
     pub fn record(&mut self, session: SessionId, now: Millis) {
-        let shed = Shed {
+        let shed = ShedSession {
             at: now,
             has_returned: false,
         };
-        self.0.insert(session, shed);
+        self.sessions.insert(session, shed);
     }
 
     /// Returns how many more sessions may be disconnected. The limit is one for each of the ensemble's `connections`,
     /// which also bounds the harm to clients that return with a new session, and so cannot be recognized.
     pub fn allowance(&mut self, connections: usize, now: Millis) -> usize {
-        self.0.retain(|_, shed| now < shed.at.plus(REMEMBERED_MS));
-        connections.min(REMEMBERED_MAX).saturating_sub(self.0.len())
+        self.sessions.retain(|_, shed| now < shed.at.plus(REMEMBERED_MS));
+        connections.min(REMEMBERED_MAX).saturating_sub(self.sessions.len())
     }
 
     /// Handles an attempt to resume a session.
     pub fn admit(&mut self, session: SessionId, timeout_ms: i32, now: Millis) -> Admission {
-        let shed = match self.0.get_mut(&session) {
+        let shed = match self.sessions.get_mut(&session) {
             Some(shed) if now < shed.at.plus(REMEMBERED_MS) => shed,
             _ => return Admission::Ordinary,
         };
@@ -179,9 +181,10 @@ impl RecentlyShed {
 mod tests {
     use super::*;
 
+    const LONG_TIMEOUT_MS: i32 = 30_000;
     const START: Millis = Millis::new(0);
 
-    fn shed(count: usize) -> RecentlyShed {
+    fn with_shed_sessions(count: usize) -> RecentlyShed {
         let mut recent = RecentlyShed::default();
         for id in 1..=count as i64 {
             recent.record(SessionId::new(id), START);
@@ -191,25 +194,25 @@ mod tests {
 
     #[test]
     fn only_a_prompt_first_return_with_a_long_timeout_is_refused() {
-        let mut recent = shed(3);
+        let mut recent = with_shed_sessions(3);
         let mut admit = |id, timeout_ms, ms| recent.admit(SessionId::new(id), timeout_ms, START.plus(ms));
 
-        assert_eq!(admit(1, 30_000, 0), Admission::Refused);
-        assert_eq!(admit(1, 30_000, 0), Admission::Returned);
+        assert_eq!(admit(1, LONG_TIMEOUT_MS, 0), Admission::Refused);
+        assert_eq!(admit(1, LONG_TIMEOUT_MS, 0), Admission::Returned);
 
         assert_eq!(admit(2, REFUSED_TIMEOUT_MIN_MS - 1, 0), Admission::Returned);
-        assert_eq!(admit(3, 30_000, REFUSED_WITHIN_MS), Admission::Returned);
+        assert_eq!(admit(3, LONG_TIMEOUT_MS, REFUSED_WITHIN_MS), Admission::Returned);
 
-        assert_eq!(admit(3, 30_000, REMEMBERED_MS), Admission::Ordinary);
-        assert_eq!(admit(4, 30_000, 0), Admission::Ordinary);
+        assert_eq!(admit(3, LONG_TIMEOUT_MS, REMEMBERED_MS), Admission::Ordinary);
+        assert_eq!(admit(4, LONG_TIMEOUT_MS, 0), Admission::Ordinary);
     }
 
     #[test]
     fn disconnections_are_limited_until_they_are_forgotten() {
-        let mut recent = shed(30);
+        let mut recent = with_shed_sessions(30);
         assert_eq!(recent.allowance(100, START), 70);
         assert_eq!(recent.allowance(20, START), 0);
         assert_eq!(recent.allowance(20, START.plus(REMEMBERED_MS)), 20);
-        assert_eq!(shed(REMEMBERED_MAX).allowance(usize::MAX, START), 0);
+        assert_eq!(with_shed_sessions(REMEMBERED_MAX).allowance(usize::MAX, START), 0);
     }
 }

@@ -23,7 +23,7 @@ const LOCALTIME: &str = "/etc/localtime";
 /// The start and end of daylight saving time for a POSIX rule that omits them. This is the C library's default.
 const DEFAULT_RULE: &str = ",M3.2.0,M11.1.0";
 
-static ZONE: LazyLock<Zone> = LazyLock::new(|| Zone::of(&env::var("TZ").unwrap_or_default()));
+static ZONE: LazyLock<Zone> = LazyLock::new(|| Zone::from_tz(&env::var("TZ").unwrap_or_default()));
 
 /// Formats milliseconds since 1970 as `EEE MMM dd HH:mm:ss zzz yyyy`. An out-of-range time is returned as a number.
 pub fn java_date(wall_ms: i64) -> String {
@@ -32,10 +32,10 @@ pub fn java_date(wall_ms: i64) -> String {
 
 /// Formats milliseconds since 1970 as `yyyy-MM-dd HH:mm:ss,SSS`, the format of ZooKeeper's logs.
 pub fn log_date(wall_ms: i64) -> String {
-    let Ok(moment) = Timestamp::from_millisecond(wall_ms) else {
+    let Ok(timestamp) = Timestamp::from_millisecond(wall_ms) else {
         return wall_ms.to_string();
     };
-    moment
+    timestamp
         .to_zoned(ZONE.rules.clone())
         .strftime("%Y-%m-%d %H:%M:%S,%3f")
         .to_string()
@@ -51,7 +51,7 @@ struct Zone {
 
 impl Zone {
     /// Returns the zone for a value of `TZ`. An unrecognized value means GMT.
-    fn of(tz: &str) -> Zone {
+    fn from_tz(tz: &str) -> Zone {
         let id = tz.strip_prefix(':').unwrap_or(tz);
         let id = id.strip_prefix("posix/").unwrap_or(id);
         let named = if id.is_empty() {
@@ -73,16 +73,16 @@ impl Zone {
     }
 
     fn java_date(&self, wall_ms: i64) -> String {
-        let Ok(moment) = Timestamp::from_millisecond(wall_ms) else {
+        let Ok(timestamp) = Timestamp::from_millisecond(wall_ms) else {
             return wall_ms.to_string();
         };
-        let local = moment.to_zoned(self.rules.clone());
-        let info = self.rules.to_offset_info(moment);
+        let local = timestamp.to_zoned(self.rules.clone());
+        let info = self.rules.to_offset_info(timestamp);
         let name = info.abbreviation();
         let name = if self.has_name && name.starts_with(|first: char| first.is_ascii_alphabetic()) {
             name.to_owned()
         } else {
-            gmt(info.offset())
+            format_gmt_offset(info.offset())
         };
         format!("{} {name} {}", local.strftime("%a %b %d %H:%M:%S"), local.year())
     }
@@ -135,7 +135,7 @@ fn parse_java_custom_id(id: &str) -> Option<TimeZone> {
 }
 
 /// Formats an offset as `GMT` or `GMT+05:30`.
-fn gmt(offset: Offset) -> String {
+fn format_gmt_offset(offset: Offset) -> String {
     let minutes = offset.seconds() / 60;
     if minutes == 0 {
         return "GMT".to_owned();
@@ -173,7 +173,7 @@ mod tests {
             ("MST7", "02:59:36 GMT-07:00", "Sat Jun 20 17:00:00 GMT-07:00"),
             ("Nonsense/Zone", "09:59:36 GMT", "Sun Jun 21 00:00:00 GMT"),
         ] {
-            let zone = Zone::of(tz);
+            let zone = Zone::from_tz(tz);
             assert_eq!(zone.java_date(WINTER), format!("Fri Nov 20 {winter} 2026"), "TZ={tz}");
             assert_eq!(zone.java_date(SUMMER), format!("{summer} 2026"), "TZ={tz}");
         }
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn a_posix_rule_applies_daylight_saving_and_is_shown_as_an_offset() {
         for tz in ["CET-1CEST,M3.5.0,M10.5.0/3", "CET-1CEST"] {
-            let zone = Zone::of(tz);
+            let zone = Zone::from_tz(tz);
             assert_eq!(zone.java_date(WINTER), "Fri Nov 20 10:59:36 GMT+01:00 2026", "{tz}");
             assert_eq!(zone.java_date(SUMMER), "Sun Jun 21 02:00:00 GMT+02:00 2026", "{tz}");
         }
@@ -195,13 +195,16 @@ mod tests {
     fn zones_load_from_a_file_and_from_the_host() {
         // A TZif file with no transitions and one local time type with a four-byte name, in both its version 1 and
         // version 2 parts.
+        let reserved = [0; 15];
         let counts = [0, 0, 0, 0, 1, 4_u32].map(u32::to_be_bytes).concat();
+        let utc_offset_s = (4 * 3600_i32).to_be_bytes();
+        let dst_flag_and_name_index = [0; 2];
         let part = [
             &b"TZif2"[..],
-            &[0; 15],
+            &reserved,
             &counts,
-            &14_400_i32.to_be_bytes(),
-            &[0; 2],
+            &utc_offset_s,
+            &dst_flag_and_name_index,
             b"+04\0",
         ]
         .concat();
@@ -209,8 +212,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("cannot create a temporary file");
         fs::write(file.path(), contents).expect("cannot write the temporary file");
 
-        let zone = Zone::of(&format!(":{}", file.path().display()));
+        let zone = Zone::from_tz(&format!(":{}", file.path().display()));
         assert_eq!(zone.java_date(WINTER), "Fri Nov 20 13:59:36 GMT+04:00 2026");
-        assert!(Zone::of("").java_date(WINTER).starts_with("Fri Nov "));
+        assert!(Zone::from_tz("").java_date(WINTER).starts_with("Fri Nov "));
     }
 }

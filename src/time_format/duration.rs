@@ -28,7 +28,7 @@ pub fn seconds(text: &str) -> Result<Duration, DurationError> {
 /// Parses a duration. A plain number is in milliseconds.
 ///
 /// # Errors
-/// The same as [`seconds`].
+/// If `text` is not a duration, is negative, or is longer than [`DURATION_MAX`].
 pub fn millis(text: &str) -> Result<Duration, DurationError> {
     parse(text, 1e3, "milliseconds")
 }

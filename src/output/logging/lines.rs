@@ -20,7 +20,7 @@ use rustix::io::Errno;
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// How long an exiting process waits for a stalled reader.
-const FLUSH_LIMIT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The queue of lines to be written.
 pub struct LineQueue {
@@ -71,7 +71,7 @@ impl LineQueue {
         if !state.has_writer {
             // If the thread cannot start, this line is dropped and the next one tries again.
             let writer = thread::Builder::new().name("log-lines".to_owned());
-            state.has_writer = writer.spawn(|| self.write_all()).is_ok();
+            state.has_writer = writer.spawn(|| self.run_writer()).is_ok();
         }
         if !state.has_writer || state.waiting_bytes + line.len() > WAITING_BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -82,15 +82,15 @@ impl LineQueue {
         self.filled.notify_one();
     }
 
-    /// Waits until all lines are written, for at most [`FLUSH_LIMIT`].
+    /// Waits until all lines are written, for at most [`FLUSH_TIMEOUT`].
     pub fn flush(&self) {
         let is_busy = |state: &mut State| state.is_writing || !state.waiting.is_empty();
         // The process exits whether or not this times out.
-        drop(self.emptied.wait_timeout_while(self.state(), FLUSH_LIMIT, is_busy));
+        drop(self.emptied.wait_timeout_while(self.state(), FLUSH_TIMEOUT, is_busy));
     }
 
     /// The main loop of the writer thread.
-    fn write_all(&self) {
+    fn run_writer(&self) {
         let mut reported = 0;
         let mut is_torn = false;
         loop {
@@ -135,7 +135,7 @@ fn report_lost(lost: u64) {
     tracing::error!(
         lost,
         "messages were lost since startup: standard error is full, closed or not being read; check the process \
-             or file that receives it"
+         or file that receives it"
     );
 }
 
@@ -145,12 +145,12 @@ fn write_line(line: &[u8], is_torn: &mut bool) -> Result<(), Errno> {
         write(b"\n")?;
         *is_torn = false;
     }
-    let mut left = line;
-    while !left.is_empty() {
-        match write(left) {
-            Ok(written) => left = &left[written..],
+    let mut remaining = line;
+    while !remaining.is_empty() {
+        match write(remaining) {
+            Ok(written) => remaining = &remaining[written..],
             Err(error) => {
-                *is_torn = left.len() < line.len();
+                *is_torn = remaining.len() < line.len();
                 return Err(error);
             }
         }
@@ -166,7 +166,7 @@ fn write(bytes: &[u8]) -> Result<usize, Errno> {
             Err(Errno::INTR) => {}
             // Another process that shares the pipe or terminal has made it non-blocking.
             Err(Errno::AGAIN) => _ = poll(&mut [PollFd::new(&target, PollFlags::OUT)], None),
-            done => return done,
+            result => return result,
         }
     }
 }

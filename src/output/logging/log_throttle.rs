@@ -2,7 +2,7 @@
 //!
 //! [`LogThrottle::on_failed`] returns whether a failure should be logged. An address's first failure is logged
 //! immediately, as is a failure with a new reason. The same failure is logged again only after an interval that doubles
-//! up to [`PAUSE_MAX_MS`]. A successful connection resets the address.
+//! up to [`INTERVAL_MAX_MS`]. A successful connection resets the address.
 //!
 //! At most [`ADDRESSES_MAX`] addresses are tracked. Beyond that, all are forgotten and logged afresh.
 
@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use ids::Millis;
 
 /// The first interval before the same failure of a member is logged again, in ms. It doubles each time.
-const PAUSE_OF_MEMBERS_MS: i64 = 5_000;
+const MEMBER_INTERVAL_MS: i64 = 5_000;
 
 /// The first interval for clients. It is longer, because a whole fleet may have the same problem.
-const PAUSE_OF_CLIENTS_MS: i64 = 60_000;
+const CLIENT_INTERVAL_MS: i64 = 60_000;
 
 /// The longest interval, in ms.
-const PAUSE_MAX_MS: i64 = 600_000;
+const INTERVAL_MAX_MS: i64 = 600_000;
 
 /// The maximum number of different reasons logged per address and interval. Needed because some reasons contain text
 /// from the peer.
@@ -30,15 +30,15 @@ const ADDRESSES_MAX: usize = 1_000;
 #[derive(Debug)]
 pub struct LogThrottle {
     by_address: BTreeMap<Box<str>, AddressState>,
-    pause_first_ms: i64,
+    first_interval_ms: i64,
 }
 
 #[derive(Debug)]
 struct AddressState {
     /// The reasons logged in the current interval.
     reasons: Vec<Box<str>>,
-    pause_ms: i64,
-    again_at: Millis,
+    interval_ms: i64,
+    interval_end: Millis,
 }
 
 impl LogThrottle {
@@ -46,7 +46,7 @@ impl LogThrottle {
     pub fn of_members() -> LogThrottle {
         LogThrottle {
             by_address: BTreeMap::new(),
-            pause_first_ms: PAUSE_OF_MEMBERS_MS,
+            first_interval_ms: MEMBER_INTERVAL_MS,
         }
     }
 
@@ -54,18 +54,18 @@ impl LogThrottle {
     pub fn of_clients() -> LogThrottle {
         LogThrottle {
             by_address: BTreeMap::new(),
-            pause_first_ms: PAUSE_OF_CLIENTS_MS,
+            first_interval_ms: CLIENT_INTERVAL_MS,
         }
     }
 
     /// Records a failed connection, and returns whether it should be logged.
     pub fn on_failed(&mut self, address: &str, reason: &str, now: Millis) -> bool {
         let Some(state) = self.by_address.get_mut(address) else {
-            let pause_ms = self.pause_first_ms;
+            let interval_ms = self.first_interval_ms;
             let state = AddressState {
                 reasons: vec![reason.into()],
-                pause_ms,
-                again_at: now.plus(pause_ms),
+                interval_ms,
+                interval_end: now.plus(interval_ms),
             };
             if self.by_address.len() == ADDRESSES_MAX {
                 self.by_address.clear();
@@ -74,10 +74,10 @@ impl LogThrottle {
             return true;
         };
 
-        if now >= state.again_at {
+        if now >= state.interval_end {
             state.reasons.clear();
-            state.pause_ms = (state.pause_ms * 2).min(PAUSE_MAX_MS);
-            state.again_at = now.plus(state.pause_ms);
+            state.interval_ms = (state.interval_ms * 2).min(INTERVAL_MAX_MS);
+            state.interval_end = now.plus(state.interval_ms);
         }
 
         let is_full = state.reasons.len() == REASONS_MAX;

@@ -18,7 +18,7 @@ const EVENTS_MAX: usize = 100;
 /// The maximum length of an event's text in bytes.
 const TEXT_LEN_MAX: usize = 1000;
 
-static KEPT: Mutex<RecentEvents> = Mutex::new(RecentEvents {
+static RECENT_EVENTS: Mutex<RecentEvents> = Mutex::new(RecentEvents {
     count: 0,
     events: VecDeque::new(),
 });
@@ -41,18 +41,18 @@ pub struct Warning {
     pub text: String,
 }
 
-fn kept() -> MutexGuard<'static, RecentEvents> {
-    KEPT.lock().unwrap_or_else(PoisonError::into_inner)
+fn recent_events() -> MutexGuard<'static, RecentEvents> {
+    RECENT_EVENTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the latest warnings and errors, oldest first.
 pub fn warnings() -> Vec<Warning> {
-    kept().events.iter().cloned().collect()
+    recent_events().events.iter().cloned().collect()
 }
 
 /// Returns the number of warnings and errors since startup.
 pub fn warnings_count() -> u64 {
-    kept().count
+    recent_events().count
 }
 
 /// The tracing layer that records warnings and errors.
@@ -73,12 +73,12 @@ impl<S: Subscriber> Layer<S> for RecentLayer {
             text: truncate(text.message + &text.fields),
         };
 
-        let mut kept = kept();
-        kept.count += 1;
-        if kept.events.len() == EVENTS_MAX {
-            kept.events.pop_front();
+        let mut recent = recent_events();
+        recent.count += 1;
+        if recent.events.len() == EVENTS_MAX {
+            recent.events.pop_front();
         }
-        kept.events.push_back(warning);
+        recent.events.push_back(warning);
     }
 }
 

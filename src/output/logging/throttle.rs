@@ -44,7 +44,8 @@ const SESSIONS: Rate = Rate {
 
 const REPLICA: &str = "ringkeeper_server::replica";
 
-/// The modules that handle network input, with their submodules. The first match applies.
+/// The modules that handle network input, with their submodules. The first match applies, and `None` exempts a
+/// module from throttling.
 const MODULES: &[(&str, Option<Rate>)] = &[
     // The log of slow requests has its own limit.
     ("ringkeeper_server::frontend::inspect::slow", None),
@@ -96,7 +97,7 @@ impl LineEdit {
     /// Returns the changes for the next line of a statement, and resets its count of suppressed lines.
     pub fn take(metadata: &Metadata<'_>, format: Format) -> Option<LineEdit> {
         // Lines of other modules are not edited.
-        entry_of(metadata.target())?;
+        find_module(metadata.target())?;
         let suppressed = match budgets().get_mut(&metadata.callsite()) {
             Some(budget) => mem::take(&mut budget.suppressed),
             None => 0,
@@ -154,7 +155,7 @@ impl Budget {
     }
 }
 
-fn entry_of(module: &str) -> Option<&'static (&'static str, Option<Rate>)> {
+fn find_module(module: &str) -> Option<&'static (&'static str, Option<Rate>)> {
     MODULES.iter().find(|(prefix, _)| module.starts_with(prefix))
 }
 
@@ -169,7 +170,7 @@ fn rate_of_statement(metadata: &Metadata<'_>) -> Option<Rate> {
 
 fn rate_of(module: &str, level: Level) -> Option<Rate> {
     let is_record = level == Level::INFO && RECORDS_OF_CHANGES.iter().any(|prefix| module.starts_with(prefix));
-    let (_, rate) = entry_of(module)?;
+    let (_, rate) = find_module(module)?;
     if is_record { None } else { *rate }
 }
 
