@@ -92,7 +92,7 @@ impl Announcer {
             requests.before_announcing(&mut committed);
             monitor::notify(|monitor| monitor.on_announced(&committed.txn));
 
-            let timing = self.time(&mut committed, requests.now);
+            let timing = self.complete_stages(&mut committed, requests.now);
             if let Some(ended) = run.take_if(|run| run.timing != timing) {
                 ended.record(requests.state, requests.metrics, requests.now);
             }
@@ -128,13 +128,13 @@ impl Announcer {
     }
 
     /// Completes the stage times of a transaction, and returns the inputs to its latency metrics.
-    fn time(&mut self, committed: &mut Committed, now: Now) -> CommitTiming {
+    fn complete_stages(&mut self, committed: &mut Committed, now: Now) -> CommitTiming {
         // A quorum may have committed it before our own disk has it.
-        let not_yet = CompletedSync {
+        let pending_sync = CompletedSync {
             at: now.instant,
             took: Duration::ZERO,
         };
-        let sync = self.syncs.find(committed.txn.zxid).unwrap_or(not_yet);
+        let sync = self.syncs.find(committed.txn.zxid).unwrap_or(pending_sync);
         committed.stages.synced = sync.at;
         committed.stages.committed = now.instant;
 
@@ -157,14 +157,14 @@ impl TimingRun {
             has_local_client,
         } = self.timing;
         let count = self.len;
-        let on_disk = sync.at.saturating_duration_since(prepared);
-        metrics.time_many(Latency::StageSync, on_disk, count);
-        let for_quorum = now.instant.saturating_duration_since(sync.at);
-        metrics.time_many(Latency::StageQuorum, for_quorum, count);
+        let disk_wait = sync.at.saturating_duration_since(prepared);
+        metrics.time_many(Latency::StageSync, disk_wait, count);
+        let quorum_wait = now.instant.saturating_duration_since(sync.at);
+        metrics.time_many(Latency::StageQuorum, quorum_wait, count);
 
         // The other latencies are reported in whole milliseconds.
         let mut time = |latency, ms| metrics.time_many(latency, Duration::from_millis(ms), count);
-        time(Latency::LogWait, on_disk.saturating_sub(sync.took).as_millis() as u64);
+        time(Latency::LogWait, disk_wait.saturating_sub(sync.took).as_millis() as u64);
         // The remaining latencies do not cover transactions that are received while catching up.
         if !state.is_serving() {
             return;

@@ -189,7 +189,7 @@ impl Database {
 
     /// Whether a learner must let its log catch up. A snapshot waits for the entries that its tree has, so they must
     /// fit too.
-    pub fn outruns_volume(&self) -> bool {
+    pub fn is_log_backlog_too_large(&self) -> bool {
         if !self.is_behind() {
             return false;
         }
@@ -391,7 +391,7 @@ impl Database {
     }
 
     /// Whether the log keeps up with the pieces of a leader's snapshot.
-    pub fn takes_state(&self) -> bool {
+    pub fn accepts_snapshot_bytes(&self) -> bool {
         self.deferred.is_empty() && !self.log.is_full()
     }
 

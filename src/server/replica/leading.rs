@@ -220,13 +220,13 @@ impl Leading<'_> {
         self.protect_java_members(request);
 
         let zxid = self.next_zxid();
-        let standing = self.standing(source.session);
+        let session_state = self.admitted_state(source.session);
         let Sequencer { prep, settings, .. } = &mut *self.sequencer;
         settings.data_limit_bytes = self.db.data_limit_bytes();
         settings.ephemerals_max = self.db.ephemerals_max();
         let context = PrepContext {
             session: source.session,
-            session_state: standing,
+            session_state,
             cxid: source.cxid,
             zxid,
             time: time.to_i64(),
@@ -279,8 +279,8 @@ impl Leading<'_> {
 
     /// Returns whether an admitted session is open or local. One that is not tracked here is local to some server.
     #[inline]
-    fn standing(&self, session: SessionId) -> SessionState {
-        if self.sessions.locals().are_enabled() && self.state(session) == SessionState::Unknown {
+    fn admitted_state(&self, session: SessionId) -> SessionState {
+        if self.sessions.locals().are_enabled() && self.session_state(session) == SessionState::Unknown {
             SessionState::Local
         } else {
             SessionState::Open
@@ -330,7 +330,7 @@ impl Leading<'_> {
 
     /// Ends a session as if it had timed out.
     pub fn end_session(&mut self, session: SessionId) {
-        if self.state(session) == SessionState::Open {
+        if self.session_state(session) == SessionState::Open {
             self.sequencer.tracker.set_closing(session);
             self.end_sessions(&[session]);
         }
@@ -358,7 +358,7 @@ impl Leading<'_> {
 
     /// Returns whether a local client's request may be ordered, and rejects it otherwise.
     fn admit(&self, reply_to: ReplyTo, session: SessionId) -> bool {
-        if self.state(session) != SessionState::Open && !self.sessions.is_local(session) {
+        if self.session_state(session) != SessionState::Open && !self.sessions.is_local(session) {
             self.frontends.drop_request(reply_to);
             return false;
         }
@@ -391,7 +391,7 @@ impl Leading<'_> {
     fn end_sessions(&mut self, sessions: &[SessionId]) {
         for &session in sessions {
             assert_eq!(
-                self.state(session),
+                self.session_state(session),
                 SessionState::Closing,
                 "no write may follow a session's close"
             );
@@ -453,7 +453,7 @@ impl Leading<'_> {
         !self.is_paused && self.db.has_room()
     }
 
-    fn state(&self, session: SessionId) -> SessionState {
+    fn session_state(&self, session: SessionId) -> SessionState {
         self.sequencer.tracker.state(session)
     }
 }

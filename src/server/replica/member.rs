@@ -99,7 +99,7 @@ pub struct Member {
     /// Empty between inputs. It is a field only to reuse its memory.
     outbox: Outbox,
     /// The state that the peer's executed actions have reported.
-    standing: ServingState,
+    serving_state: ServingState,
     /// The protocol's clock, which counts only time in which this member was running.
     clock: Millis,
     clock_read_at: Now,
@@ -157,7 +157,7 @@ impl Member {
             actions: VecDeque::new(),
             new_actions: 0,
             outbox: Outbox::new(),
-            standing: ServingState::Idle,
+            serving_state: ServingState::Idle,
             clock: now,
             clock_read_at: Now {
                 monotonic: now,
@@ -263,20 +263,20 @@ impl Member {
     }
 
     /// Returns whether this member leads or follows, as far as the executed actions have reported.
-    pub(super) fn standing(&self) -> ServingState {
-        self.standing
+    pub(super) fn serving_state(&self) -> ServingState {
+        self.serving_state
     }
 
-    /// Sets the standing, updates the route of the observer master port, and returns the previous standing.
-    pub(super) fn replace_standing(&mut self, standing: ServingState) -> ServingState {
-        let before = std::mem::replace(&mut self.standing, standing);
+    /// Sets the serving state, updates the route of the observer master port, and returns the previous state.
+    pub(super) fn replace_serving_state(&mut self, serving_state: ServingState) -> ServingState {
+        let before = std::mem::replace(&mut self.serving_state, serving_state);
         self.route_observers();
         before
     }
 
     /// Returns the link to the leader, if this member is in sync with one.
     pub(super) fn leader_link(&self) -> Option<LinkId> {
-        if let ServingState::Learning { link, .. } = self.standing {
+        if let ServingState::Learning { link, .. } = self.serving_state {
             Some(link)
         } else {
             None
@@ -346,7 +346,7 @@ impl Member {
     }
 
     /// Records which program has sent a notification. Only listed members are recorded, which bounds the set.
-    pub(super) fn record_program(&mut self, sid: Sid, is_ringkeeper: bool) {
+    pub(super) fn record_implementation(&mut self, sid: Sid, is_ringkeeper: bool) {
         if is_ringkeeper {
             self.java_members.remove(&sid);
         } else if self.config.member(sid).is_some() {
@@ -361,7 +361,7 @@ impl Member {
 
     /// Returns the status of every other member. Empty unless this member is the leader.
     pub(super) fn members(&self) -> Vec<LearnerStatus> {
-        if !matches!(self.standing, ServingState::Leading { .. }) {
+        if !matches!(self.serving_state, ServingState::Leading { .. }) {
             return Vec::new();
         }
 
@@ -417,7 +417,7 @@ impl Member {
 
     /// Logs a failed connection attempt, with throttling. Servers outside the current configuration are not logged.
     pub(super) fn log_unreachable(&mut self, sid: Sid, port: &str, address: &str, reason: &str) {
-        if self.config.member(sid).is_some() && self.connections.unreached.on_failed(address, reason, self.clock) {
+        if self.config.member(sid).is_some() && self.connections.dial_failures.on_failed(address, reason, self.clock) {
             let sid = sid.to_u64();
             tracing::warn!("cannot connect to the {port} port of member {sid}, {address}: {reason}; trying again");
         }

@@ -16,7 +16,7 @@ const SEED: u64 = 7;
 const FILE_HEADER_LEN: usize = 16;
 
 /// Returns the tree that results from the captured transactions, and checks the digest of each.
-fn replayed() -> Tree {
+fn replayed_tree() -> Tree {
     let mut tree = Tree::new(SEED, TreeOptions::default());
     let mut effects = Effects::new();
     for entry in testdata::entries() {
@@ -28,13 +28,13 @@ fn replayed() -> Tree {
     tree
 }
 
-fn loaded(body: &[u8]) -> Tree {
-    let (tree, _) = received(body);
+fn load_body(body: &[u8]) -> Tree {
+    let (tree, _) = load_stream(body);
     tree
 }
 
 /// Loads a snapshot body as if received from a leader. Also returns the bytes after it.
-fn received(stream: &[u8]) -> (Tree, Vec<u8>) {
+fn load_stream(stream: &[u8]) -> (Tree, Vec<u8>) {
     let mut decoder = Decoder::new();
     let mut loader = TreeLoader::with_source(SnapshotSource::Leader, SEED, TreeOptions::default(), 0);
     decoder.push(stream);
@@ -64,12 +64,12 @@ fn received(stream: &[u8]) -> (Tree, Vec<u8>) {
 /// Returns a sorted description of all sessions and of each node's path, data, ACL and stat. Skips `/zookeeper/config`,
 /// which each captured server wrote independently.
 fn contents(tree: &mut Tree) -> Vec<String> {
-    let mut lists = std::collections::HashMap::new();
-    let mut seen = Vec::new();
+    let mut acls = std::collections::HashMap::new();
+    let mut lines = Vec::new();
     tree.begin_snapshot();
     let mut describe = |item: SnapshotItem<'_>| match item {
-        SnapshotItem::Session { id, timeout_ms } => seen.push(format!("{id} {timeout_ms}")),
-        SnapshotItem::Acl { key, list } => drop(lists.insert(key, list.clone())),
+        SnapshotItem::Session { id, timeout_ms } => lines.push(format!("{id} {timeout_ms}")),
+        SnapshotItem::Acl { key, list } => drop(acls.insert(key, list.clone())),
         SnapshotItem::Node {
             path: "/zookeeper/config",
             ..
@@ -81,35 +81,35 @@ fn contents(tree: &mut Tree) -> Vec<String> {
             stat,
         } => {
             let data = data.map(|data| data.as_slice().to_vec());
-            seen.push(format!("{path} {data:?} {:?} {stat:?}", lists[&acl_key]));
+            lines.push(format!("{path} {data:?} {:?} {stat:?}", acls[&acl_key]));
         }
     };
     while !tree.snapshot_step(100, &mut describe).done {}
 
-    seen.sort_unstable();
-    seen
+    lines.sort_unstable();
+    lines
 }
 
 #[test]
 fn every_captured_digest_is_reproduced() {
     assert_eq!(Tree::new(SEED, TreeOptions::default()).digest(), EMPTY_DIGEST);
     let last = txn::decode(&testdata::entries()[15], None).unwrap();
-    assert_eq!(Some(replayed().digest()), last.digest);
+    assert_eq!(Some(replayed_tree().digest()), last.digest);
 }
 
 #[test]
 fn captured_snapshots_match_the_replayed_tree() {
-    let expected = contents(&mut replayed());
+    let expected = contents(&mut replayed_tree());
     for file in testdata::snapshots() {
-        let mut tree = loaded(&file[FILE_HEADER_LEN..]);
-        assert_eq!(tree.digest(), replayed().digest());
+        let mut tree = load_body(&file[FILE_HEADER_LEN..]);
+        assert_eq!(tree.digest(), replayed_tree().digest());
         assert_eq!(contents(&mut tree), expected);
     }
 }
 
 #[test]
 fn the_captured_stream_of_an_empty_server_is_an_empty_tree() {
-    let (tree, rest) = received(&testdata::empty_stream());
+    let (tree, rest) = load_stream(&testdata::empty_stream());
     assert_eq!(check_signature(&rest), Ok(Some(rest.len())));
     let config = tree.get("/zookeeper/config").unwrap();
     assert!(
@@ -123,16 +123,16 @@ fn the_captured_stream_of_an_empty_server_is_an_empty_tree() {
 /// Replaying transactions over a snapshot that already contains them gives the same tree.
 #[test]
 fn replay_over_a_captured_snapshot_changes_nothing() {
-    let expected = contents(&mut replayed());
+    let expected = contents(&mut replayed_tree());
     for file in testdata::snapshots() {
         for first in 0..16 {
-            let mut tree = loaded(&file[FILE_HEADER_LEN..]);
+            let mut tree = load_body(&file[FILE_HEADER_LEN..]);
             for entry in &testdata::entries()[first..] {
                 tree.apply(&txn::decode(entry, None).unwrap(), &mut Effects::without_changes());
                 tree.check();
             }
             assert_eq!(contents(&mut tree), expected, "from transaction {first} on");
-            assert_eq!(tree.digest(), replayed().digest());
+            assert_eq!(tree.digest(), replayed_tree().digest());
         }
     }
 }
@@ -140,10 +140,10 @@ fn replay_over_a_captured_snapshot_changes_nothing() {
 /// A snapshot of the replayed tree, encoded in ZooKeeper's format, loads to the same tree.
 #[test]
 fn an_encoded_snapshot_loads_to_the_same_tree() {
-    let mut tree = replayed();
+    let mut tree = replayed_tree();
     let mut encoder = snapshot::Encoder::new(tree.begin_snapshot().sessions);
     let progress = tree.snapshot_step(1000, |item| data_dir::snapshot::encode(item, &mut encoder));
     assert!(progress.done);
     encoder.end();
-    assert_eq!(contents(&mut loaded(encoder.bytes())), contents(&mut tree));
+    assert_eq!(contents(&mut load_body(encoder.bytes())), contents(&mut tree));
 }

@@ -76,7 +76,7 @@ pub struct SnapshotControl {
     dir: RefCell<PathBuf>,
     log: Rc<LogPort>,
     /// How much the log has grown since the last snapshot began.
-    counted: Cell<LogGrowth>,
+    log_growth: Cell<LogGrowth>,
     /// The growth at which the next snapshot is due, while the writer waits for that.
     thresholds: Cell<Option<LogGrowth>>,
     due: Notify,
@@ -88,7 +88,7 @@ pub struct SnapshotControl {
     /// committed.
     durable: Cell<Option<Zxid>>,
     wake_writer: Notify,
-    opened: Notify,
+    resumed: Notify,
     /// Whether old snapshots are being removed because space is short. A snapshot may be written meanwhile.
     is_trimming: Cell<bool>,
     pub(crate) space: SpaceNeeds,
@@ -168,7 +168,7 @@ impl SnapshotControl {
         SnapshotControl {
             dir: RefCell::new(dir),
             log,
-            counted: Cell::default(),
+            log_growth: Cell::default(),
             thresholds: Cell::default(),
             due: Notify::default(),
             is_suspended: Cell::default(),
@@ -176,7 +176,7 @@ impl SnapshotControl {
             is_busy: Cell::default(),
             durable: Cell::default(),
             wake_writer: Notify::default(),
-            opened: Notify::default(),
+            resumed: Notify::default(),
             is_trimming: Cell::default(),
             space: SpaceNeeds::default(),
         }
@@ -185,10 +185,10 @@ impl SnapshotControl {
     /// Counts transactions and log bytes towards the next snapshot.
     #[inline]
     pub(crate) fn count(&self, txns: u64, bytes: u64) {
-        let before = self.counted.get();
+        let before = self.log_growth.get();
         let txns = before.txns + txns;
         let bytes = before.bytes + bytes;
-        self.counted.set(LogGrowth { txns, bytes });
+        self.log_growth.set(LogGrowth { txns, bytes });
 
         if let Some(due_at) = self.thresholds.get()
             && (txns >= due_at.txns || bytes >= due_at.bytes)
@@ -259,24 +259,24 @@ impl SnapshotControl {
             self.dir.replace(dir);
         }
         self.is_suspended.set(false);
-        self.opened.notify();
+        self.resumed.notify();
     }
 
     /// Reserves the tree for sending a snapshot to a learner. Returns `false` while local snapshot work is still in
     /// progress.
     ///
     /// A tree supports one traversal at a time, and a learner has priority. The snapshot in progress is asked to stop,
-    /// and none starts until [`give_back`](SnapshotControl::give_back).
-    pub fn lend(&self) -> bool {
+    /// and none starts until [`release_tree`](SnapshotControl::release_tree).
+    pub fn reserve_tree(&self) -> bool {
         self.is_lent.set(true);
         self.wake_writer.notify();
         !self.is_busy.get()
     }
 
-    /// Releases the reservation made by [`lend`](SnapshotControl::lend), if there is one.
-    pub fn give_back(&self) {
+    /// Releases the reservation made by [`reserve_tree`](SnapshotControl::reserve_tree), if there is one.
+    pub fn release_tree(&self) {
         if self.is_lent.replace(false) {
-            self.opened.notify();
+            self.resumed.notify();
         }
     }
 
@@ -293,7 +293,7 @@ impl SnapshotControl {
     /// Waits until snapshot work is allowed, and returns a guard for it. Only one task may call this.
     pub async fn begin(&self) -> SnapshotGuard<'_> {
         while self.is_suspended.get() || self.is_lent.get() {
-            self.opened.wait().await;
+            self.resumed.wait().await;
         }
         assert!(!self.is_busy.replace(true), "one task works on snapshots");
         SnapshotGuard { control: self }
@@ -338,8 +338,8 @@ impl SnapshotGuard<'_> {
 
     /// Whether the writer, which has written `written_bytes`, must work at full speed.
     fn must_hurry(&self, tree: &Tree, written_bytes: u64) -> bool {
-        let log_leads = self.control.counted.get().bytes > written_bytes + LOG_LEAD_MAX_BYTES;
-        log_leads || tree.snapshot_backlog_bytes() > BACKLOG_MAX_BYTES || self.control.space.is_short.get()
+        let is_log_far_ahead = self.control.log_growth.get().bytes > written_bytes + LOG_LEAD_MAX_BYTES;
+        is_log_far_ahead || tree.snapshot_backlog_bytes() > BACKLOG_MAX_BYTES || self.control.space.is_short.get()
     }
 
     /// Whether the work should stop.
@@ -365,7 +365,7 @@ pub async fn write<D: Disk>(
     dir: &Path,
     guard: &SnapshotGuard<'_>,
 ) -> Result<Option<SnapshotHead>, WriteError> {
-    guard.control.counted.set(LogGrowth::default());
+    guard.control.log_growth.set(LogGrowth::default());
     guard.control.thresholds.set(None);
     let space = &guard.control.space;
     space.is_wanted.set(false);
@@ -389,7 +389,7 @@ async fn write_body<D: Disk>(
 ) -> Result<bool, WriteError> {
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
     let mut encoder = Encoder::new(head.sessions);
-    let mut since_pause = 0;
+    let mut bytes_since_pause = 0;
     let mut written = 0;
     loop {
         if guard.is_abandoned() {
@@ -397,8 +397,8 @@ async fn write_body<D: Disk>(
             return Ok(false);
         }
 
-        let is_behind = guard.must_hurry(&tree.borrow(), written);
-        let factor = if is_behind { CATCH_UP_FACTOR } else { 1 };
+        let must_hurry = guard.must_hurry(&tree.borrow(), written);
+        let factor = if must_hurry { CATCH_UP_FACTOR } else { 1 };
         let nodes = work::slice_len(SLICE_NODES) * factor;
         let progress = tree
             .borrow_mut()
@@ -415,12 +415,12 @@ async fn write_body<D: Disk>(
             return Err(error.into());
         }
 
-        since_pause += encoder.bytes().len();
+        bytes_since_pause += encoder.bytes().len();
         written += encoder.bytes().len() as u64;
         guard.control.space.written_bytes.set(written);
         encoder.clear();
-        if since_pause >= PAUSE_AFTER_BYTES && !is_behind {
-            since_pause = 0;
+        if bytes_since_pause >= PAUSE_AFTER_BYTES && !must_hurry {
+            bytes_since_pause = 0;
             disk.rest(PAUSE).await;
         } else {
             disk.rest(YIELD_TIME).await;

@@ -284,7 +284,7 @@ impl ZabHandler<'_> {
             }
             Action::KeepRestoredData { leader } => self.refuse_to_join(event_log::restored_data_refusal(leader)),
             Action::KeepOldData { leader } => self.refuse_to_join(event_log::old_data_refusal(leader)),
-            Action::SetServing(standing) => self.set_standing(standing),
+            Action::SetServing(serving_state) => self.set_serving_state(serving_state),
             Action::LogEvent(event) => self.on_event(&event),
         }
     }

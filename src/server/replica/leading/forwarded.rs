@@ -51,7 +51,7 @@ impl Leading<'_> {
     /// Handles a learner's report of active sessions.
     pub fn on_touched(&mut self, link: LinkId, touched: &[(SessionId, i32)]) {
         for &(session, timeout_ms) in touched {
-            if self.state(session) != SessionState::Open {
+            if self.session_state(session) != SessionState::Open {
                 continue;
             }
             self.touch(session);
@@ -106,7 +106,7 @@ impl Leading<'_> {
     #[inline]
     fn admit_forwarded(&mut self, link: LinkId, session: SessionId) -> Result<(), Code> {
         let me = self.member().me();
-        let state = self.state(session);
+        let state = self.session_state(session);
         if state == SessionState::Unknown && self.sessions.locals().may_be_elsewhere(session, me) {
             return Ok(()); // Only its own server tracks a local session.
         }

@@ -29,7 +29,7 @@ use crate::mailbox::Outlet;
 /// Payloads of at least this size are sent without copying.
 const SHARED_LEN_MIN: usize = 8 * 1024;
 /// The most memory that a connection keeps for encoding its next packets.
-const OUT_KEPT_MAX_BYTES: usize = 256 * 1024;
+const ENCODED_KEPT_MAX_BYTES: usize = 256 * 1024;
 /// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
 /// connection is closed first.
 pub const UNIDENTIFIED_MAX: usize = 64;
@@ -62,21 +62,21 @@ pub struct QuorumConnection {
     pub stalls: StallFilter,
     decoder: Decoder,
     /// Bytes received but not yet examined.
-    fresh: BytesMut,
+    incoming: BytesMut,
     /// The bytes being decoded. Complete packets are slices of this buffer.
-    current: Bytes,
+    decoding: Bytes,
     /// The number of received bytes that have not been acknowledged to the link.
-    untaken: usize,
+    unacknowledged_bytes: usize,
     /// The work since this connection's first packet of the turn.
-    slice: Option<Slice>,
+    work_slice: Option<Slice>,
     /// Whether buffered packets wait for a later turn.
     is_deferred: bool,
     /// The link's report that the connection has ended, if it arrived meanwhile.
-    end: Option<FromLink>,
-    /// Encoded packets that follow the pieces in `ready`.
-    out: Vec<u8>,
+    deferred_close: Option<FromLink>,
+    /// Encoded packets that follow the pieces in `send_queue`.
+    encoded: Vec<u8>,
     /// The pieces to send at the end of this turn.
-    ready: Vec<Bytes>,
+    send_queue: Vec<Bytes>,
 }
 
 /// An outgoing connection that has not been passed to the link role yet.
@@ -108,7 +108,7 @@ pub struct QuorumConnections {
     by_socket: BTreeMap<SocketId, QuorumConnection>,
     by_link: BTreeMap<LinkId, SocketId>,
     /// Throttles the logging of failed connection attempts, for both member ports.
-    pub unreached: LogThrottle,
+    pub dial_failures: LogThrottle,
     /// Connections with bytes to send in this turn.
     dirty: Vec<SocketId>,
     /// The number of outgoing connections so far, from which each gets its id.
@@ -124,7 +124,7 @@ impl QuorumConnections {
             limits,
             by_socket: BTreeMap::new(),
             by_link: BTreeMap::new(),
-            unreached: LogThrottle::of_members(),
+            dial_failures: LogThrottle::of_members(),
             dirty: Vec::new(),
             dials: 0,
         }
@@ -163,15 +163,15 @@ impl QuorumConnections {
             is_raw: false,
             capabilities: Capabilities::default(),
             decoder: Decoder::new(self.limits),
-            fresh: BytesMut::new(),
-            current: Bytes::new(),
+            incoming: BytesMut::new(),
+            decoding: Bytes::new(),
             stalls: StallFilter::default(),
-            untaken: 0,
-            slice: None,
+            unacknowledged_bytes: 0,
+            work_slice: None,
             is_deferred: false,
-            end: None,
-            out: Vec::new(),
-            ready: Vec::new(),
+            deferred_close: None,
+            encoded: Vec::new(),
+            send_queue: Vec::new(),
         };
         assert!(self.by_link.insert(link, id).is_none(), "ids are never reused");
         self.by_socket.entry(id).or_insert(connection)
@@ -191,7 +191,7 @@ impl QuorumConnections {
     pub fn on_closed(&mut self, socket: SocketId, reason: &LinkError) -> Option<QuorumConnection> {
         let connection = self.by_socket.get_mut(&socket)?;
         if connection.is_deferred {
-            connection.end = Some(FromLink::Closed {
+            connection.deferred_close = Some(FromLink::Closed {
                 socket,
                 reason: reason.clone(),
             });
@@ -215,7 +215,7 @@ impl QuorumConnections {
             }
             connection.is_deferred = false;
             sockets.push(*socket);
-            if let Some(end) = connection.end.take() {
+            if let Some(end) = connection.deferred_close.take() {
                 ends.push(end);
             }
         }
@@ -228,13 +228,13 @@ impl QuorumConnections {
             return false;
         };
         let deferred = if connection.is_deferred {
-            connection.current.len() + connection.fresh.len()
+            connection.decoding.len() + connection.incoming.len()
         } else {
             0
         };
-        let len = connection.untaken.saturating_sub(deferred);
+        let len = connection.unacknowledged_bytes.saturating_sub(deferred);
         if len > 0 {
-            connection.untaken -= len;
+            connection.unacknowledged_bytes -= len;
             self.link.post(ToLink::Taken { socket, len });
         }
         len > 0 && connection.is_partial()
@@ -277,10 +277,10 @@ impl QuorumConnections {
         let Some(connection) = self.mark_dirty(link) else {
             return;
         };
-        if let Some(rest) = quorum::encode_around(packet, SHARED_LEN_MIN, &mut connection.out) {
-            connection.close_piece();
-            connection.ready.push(rest.payload);
-            connection.out.extend(rest.tail);
+        if let Some(rest) = quorum::encode_around(packet, SHARED_LEN_MIN, &mut connection.encoded) {
+            connection.seal_encoded();
+            connection.send_queue.push(rest.payload);
+            connection.encoded.extend(rest.tail);
         }
     }
 
@@ -290,21 +290,21 @@ impl QuorumConnections {
             return;
         };
         work::charge(work::units_of_item(bytes.len()));
-        connection.close_piece();
-        connection.ready.push(bytes);
+        connection.seal_encoded();
+        connection.send_queue.push(bytes);
     }
 
     /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices.
     pub fn flush(&mut self) {
         for connection in self.by_socket.values_mut() {
-            connection.slice = None;
+            connection.work_slice = None;
         }
         for id in self.dirty.drain(..) {
             let Some(connection) = self.by_socket.get_mut(&id) else {
                 continue;
             };
-            connection.close_piece();
-            for bytes in connection.ready.drain(..) {
+            connection.seal_encoded();
+            for bytes in connection.send_queue.drain(..) {
                 self.link.post(ToLink::Send { socket: id, bytes });
             }
         }
@@ -314,7 +314,7 @@ impl QuorumConnections {
     fn mark_dirty(&mut self, link: LinkId) -> Option<&mut QuorumConnection> {
         let id = self.by_link.get(&link)?;
         let connection = self.by_socket.get_mut(id).expect("links have connections");
-        if connection.out.is_empty() && connection.ready.is_empty() {
+        if connection.encoded.is_empty() && connection.send_queue.is_empty() {
             self.dirty.push(*id);
         }
         Some(connection)
@@ -322,22 +322,22 @@ impl QuorumConnections {
 }
 
 impl QuorumConnection {
-    /// Moves the encoded packets to `ready`, so that another piece can follow them.
-    fn close_piece(&mut self) {
-        if !self.out.is_empty() {
+    /// Moves the encoded packets to `send_queue`, so that another piece can follow them.
+    fn seal_encoded(&mut self) {
+        if !self.encoded.is_empty() {
             // Growing a new buffer in each turn would copy more than this does.
-            self.ready.push(Bytes::copy_from_slice(&self.out));
-            self.out.clear();
-            self.out.shrink_to(OUT_KEPT_MAX_BYTES);
+            self.send_queue.push(Bytes::copy_from_slice(&self.encoded));
+            self.encoded.clear();
+            self.encoded.shrink_to(ENCODED_KEPT_MAX_BYTES);
         }
     }
 
     /// Adds received bytes.
     pub fn receive(&mut self, bytes: &Bytes) {
-        self.untaken += bytes.len();
+        self.unacknowledged_bytes += bytes.len();
         // Copy them, because they are part of a block that all connections share, and entries can be kept for a long
         // time.
-        self.fresh.extend_from_slice(bytes);
+        self.incoming.extend_from_slice(bytes);
     }
 
     /// Returns the next packet, or `None` if it is not complete yet or must wait for a later turn.
@@ -345,7 +345,7 @@ impl QuorumConnection {
     /// # Errors
     /// The bytes are not a valid packet.
     pub fn next_packet(&mut self) -> Result<Option<PeerPacket>, InvalidPacket> {
-        let slice = self.slice.get_or_insert_with(Slice::begin);
+        let slice = self.work_slice.get_or_insert_with(Slice::begin);
         if slice.is_used_up() && self.is_partial() {
             self.is_deferred = true;
         }
@@ -354,10 +354,10 @@ impl QuorumConnection {
             return Ok(None);
         }
         loop {
-            if self.current.len() >= self.decoder.needed_len()
-                && let Some((raw, len)) = self.decoder.decode_shared(&self.current)?
+            if self.decoding.len() >= self.decoder.needed_len()
+                && let Some((raw, len)) = self.decoder.decode_shared(&self.decoding)?
             {
-                self.current.advance(len);
+                self.decoding.advance(len);
                 work::charge(work::units_of_item(len));
                 if let Some(capabilities) = quorum::announced_capabilities(&raw) {
                     self.capabilities = capabilities;
@@ -366,46 +366,46 @@ impl QuorumConnection {
             }
 
             // Join the buffers only once the packet can be complete, to avoid a copy for every piece.
-            if self.fresh.is_empty() || self.current.len() + self.fresh.len() < self.decoder.needed_len() {
+            if self.incoming.is_empty() || self.decoding.len() + self.incoming.len() < self.decoder.needed_len() {
                 return Ok(None);
             }
-            self.join();
+            self.merge_buffers();
         }
     }
 
-    /// Appends the fresh bytes to those being decoded.
-    fn join(&mut self) {
-        let fresh = std::mem::take(&mut self.fresh);
-        self.current = if self.current.is_empty() {
-            fresh.freeze()
+    /// Appends the incoming bytes to those being decoded.
+    fn merge_buffers(&mut self) {
+        let incoming = std::mem::take(&mut self.incoming);
+        self.decoding = if self.decoding.is_empty() {
+            incoming.freeze()
         } else {
-            let mut joined = BytesMut::with_capacity(self.current.len() + fresh.len());
-            joined.extend_from_slice(&self.current);
-            joined.extend_from_slice(&fresh);
+            let mut joined = BytesMut::with_capacity(self.decoding.len() + incoming.len());
+            joined.extend_from_slice(&self.decoding);
+            joined.extend_from_slice(&incoming);
             joined.freeze()
         };
     }
 
     /// Whether an incomplete or deferred packet is buffered.
     pub fn is_partial(&self) -> bool {
-        !self.current.is_empty() || !self.fresh.is_empty()
+        !self.decoding.is_empty() || !self.incoming.is_empty()
     }
 
     /// Takes all buffered bytes without decoding them.
     pub fn take_raw(&mut self) -> Bytes {
-        if !self.fresh.is_empty() {
-            self.join();
+        if !self.incoming.is_empty() {
+            self.merge_buffers();
         }
-        work::charge(work::units_of_item(self.current.len()));
-        std::mem::take(&mut self.current)
+        work::charge(work::units_of_item(self.decoding.len()));
+        std::mem::take(&mut self.decoding)
     }
 
     /// Puts back the bytes that followed the snapshot stream.
     pub fn put_back(&mut self, rest: Bytes) {
         assert!(
-            self.current.is_empty() && self.fresh.is_empty(),
+            self.decoding.is_empty() && self.incoming.is_empty(),
             "the buffers were emptied by take_raw"
         );
-        self.current = rest;
+        self.decoding = rest;
     }
 }

@@ -135,7 +135,7 @@ impl Member {
 
     /// Sends the link role the route of the observer master port, which depends on the member list and the leader.
     pub(super) fn route_observers(&self) {
-        let route = match self.standing {
+        let route = match self.serving_state {
             _ if self.config.member(self.me()).is_none_or(|own| own.is_observer) => ObserverRoute::PortClosed,
             ServingState::Idle | ServingState::HandingOver => ObserverRoute::Refuse,
             ServingState::Leading { .. } => ObserverRoute::Serve,

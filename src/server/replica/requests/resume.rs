@@ -159,8 +159,9 @@ impl Requests<'_> {
         clients.sessions.evict(resumption.session);
 
         // A proxy can try another member, instead of waiting for these writes.
-        let is_busy = revalidations.is_unfenced() && clients.forwarded.waiting_since(resumption.session).is_some();
-        if is_busy && resumption.moved_after.is_some() {
+        let has_unfenced_writes =
+            revalidations.is_unfenced() && clients.forwarded.waiting_since(resumption.session).is_some();
+        if has_unfenced_writes && resumption.moved_after.is_some() {
             return clients.frontends.disconnect(origin);
         }
 
@@ -248,11 +249,11 @@ impl Requests<'_> {
             return false;
         }
         let previous = leading.sessions.transfer(session, owner);
-        let is_safe = previous == Some(owner) || matches!(previous, Some(Owner::Here(_)));
-        let needs_fence = !is_safe || (is_by_client && !leading.db.refuses_writes());
+        let has_no_stale_owner = previous == Some(owner) || matches!(previous, Some(Owner::Here(_)));
+        let needs_fence = !has_no_stale_owner || (is_by_client && !leading.db.refuses_writes());
 
         if needs_fence && let Some(member) = &mut leading.member {
-            if !is_safe && let Some(Owner::There(link)) = previous {
+            if !has_no_stale_owner && let Some(Owner::There(link)) = previous {
                 Probe::FenceDismissesLearner.reach();
                 member.dismiss(link, session);
             }

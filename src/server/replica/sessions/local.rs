@@ -22,30 +22,30 @@ const CLOSED_RETENTION_MS: i64 = 600_000;
 
 /// A member's local sessions, and the recently closed global ones.
 pub struct LocalSessionSet {
-    rule: LocalSessions,
+    policy: LocalSessions,
     tick_ms: i64,
     tracker: SessionTracker,
     /// Recently closed global sessions, oldest first.
-    ended: VecDeque<(Millis, SessionId)>,
-    /// The sessions in `ended`, for lookups.
-    ended_ids: HashSet<SessionId>,
+    closed: VecDeque<(Millis, SessionId)>,
+    /// The sessions in `closed`, for lookups.
+    closed_ids: HashSet<SessionId>,
 }
 
 impl LocalSessionSet {
     /// Creates an empty set.
-    pub fn new(rule: LocalSessions, tick_ms: i64) -> LocalSessionSet {
+    pub fn new(policy: LocalSessions, tick_ms: i64) -> LocalSessionSet {
         LocalSessionSet {
-            rule,
+            policy,
             tick_ms,
             tracker: SessionTracker::new(tick_ms),
-            ended: VecDeque::new(),
-            ended_ids: HashSet::new(),
+            closed: VecDeque::new(),
+            closed_ids: HashSet::new(),
         }
     }
 
     /// Whether new sessions are local, also outside read-only mode.
     pub fn are_enabled(&self) -> bool {
-        self.rule != LocalSessions::Never
+        self.policy != LocalSessions::Never
     }
 
     /// Returns the timeouts of the local sessions.
@@ -61,7 +61,7 @@ impl LocalSessionSet {
     /// Stops tracking a session that is about to become global, and returns its timeout. `None` if upgrading is
     /// disabled.
     pub fn upgrade(&mut self, session: SessionId) -> Option<i32> {
-        if self.rule != LocalSessions::UntilEphemeral {
+        if self.policy != LocalSessions::UntilEphemeral {
             return None;
         }
         let timeout_ms = self.tracker.timeout_ms(session)?;
@@ -79,16 +79,16 @@ impl LocalSessionSet {
 
     /// Records that a global session was closed.
     pub fn record_closed(&mut self, session: SessionId, now: Millis) {
-        if self.are_enabled() && self.ended_ids.insert(session) {
-            self.ended.push_back((now, session));
+        if self.are_enabled() && self.closed_ids.insert(session) {
+            self.closed.push_back((now, session));
         }
     }
 
     /// Returns the sessions that have timed out, and forgets old closed ones.
     pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
-        let is_old = |(ended_at, _): &mut (Millis, SessionId)| now > ended_at.plus(CLOSED_RETENTION_MS);
-        while let Some((_, session)) = self.ended.pop_front_if(is_old) {
-            self.ended_ids.remove(&session);
+        let is_old = |(closed_at, _): &mut (Millis, SessionId)| now > closed_at.plus(CLOSED_RETENTION_MS);
+        while let Some((_, session)) = self.closed.pop_front_if(is_old) {
+            self.closed_ids.remove(&session);
         }
         let mut due = Vec::new();
         self.tracker.expire(now, &mut due);
@@ -97,7 +97,7 @@ impl LocalSessionSet {
 
     /// Whether a session unknown to the leader could be local to another server.
     pub fn may_be_elsewhere(&self, session: SessionId, me: Sid) -> bool {
-        self.are_enabled() && !is_created_by(session, me) && !self.ended_ids.contains(&session)
+        self.are_enabled() && !is_created_by(session, me) && !self.closed_ids.contains(&session)
     }
 }
 
@@ -116,23 +116,23 @@ mod tests {
         let me = Sid::new(1);
         let now = Millis::new(0);
         let mut locals = LocalSessionSet::new(LocalSessions::Always, 500);
-        let mine = SessionId::new(0x0100_0000_0000_0007);
-        let anothers = SessionId::new(0x0200_0000_0000_0007);
-        assert!(locals.may_be_elsewhere(anothers, me));
-        assert!(!locals.may_be_elsewhere(mine, me));
+        let own = SessionId::new(0x0100_0000_0000_0007);
+        let foreign = SessionId::new(0x0200_0000_0000_0007);
+        assert!(locals.may_be_elsewhere(foreign, me));
+        assert!(!locals.may_be_elsewhere(own, me));
 
-        locals.record_closed(anothers, now);
+        locals.record_closed(foreign, now);
         locals.expire(now.plus(CLOSED_RETENTION_MS));
         assert!(
-            !locals.may_be_elsewhere(anothers, me),
+            !locals.may_be_elsewhere(foreign, me),
             "its writes would be applied after its close"
         );
 
         locals.expire(now.plus(CLOSED_RETENTION_MS + 1));
-        assert!(locals.ended_ids.is_empty());
-        assert!(locals.ended.is_empty());
+        assert!(locals.closed_ids.is_empty());
+        assert!(locals.closed.is_empty());
 
         let never = LocalSessionSet::new(LocalSessions::Never, 500);
-        assert!(!never.may_be_elsewhere(anothers, me));
+        assert!(!never.may_be_elsewhere(foreign, me));
     }
 }

@@ -203,7 +203,7 @@ impl ElectionPort {
         };
         let Some(sid) = connection.dialled.take() else { return };
         if !self.manager.is_hanging_up(sid) {
-            member.connections.unreached.on_reached(&connection.name);
+            member.connections.dial_failures.on_reached(&connection.name);
         }
         self.drive(member, |manager, clock, out| {
             manager.on_dialled(sid, conn_of(socket), clock, out);
@@ -334,7 +334,7 @@ impl ElectionPort {
                 round = notification.round,
                 "received a notification"
             );
-            member.record_program(from, notification.is_ringkeeper);
+            member.record_implementation(from, notification.is_ringkeeper);
             member.input(|peer, clock, out| peer.on_notification(from, &notification, clock, out));
         } else {
             tracing::debug!(from = from.to_u64(), "ignoring an invalid notification");

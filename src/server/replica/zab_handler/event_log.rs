@@ -195,12 +195,12 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
         }
         CloseReason::SyncFailed => tracing::error!(peer, "closing a link: this member could not be brought up to date"),
         CloseReason::TooMany => tracing::error!(peer, "closing a link: there are too many learners"),
-        CloseReason::TooManySyncs { kind, under_way } => log_crowded(peer, *kind, *under_way),
+        CloseReason::TooManySyncs { kind, under_way } => log_sync_limit(peer, *kind, *under_way),
     }
 }
 
 /// Logs that observers are turned away, because `under_way` syncs of this kind are running.
-fn log_crowded(peer: Option<u64>, kind: SyncKind, under_way: usize) {
+fn log_sync_limit(peer: Option<u64>, kind: SyncKind, under_way: usize) {
     match kind {
         SyncKind::Snap => tracing::warn!(
             peer,

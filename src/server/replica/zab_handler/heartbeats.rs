@@ -145,7 +145,7 @@ fn current_term(member: &Member) -> Option<(Sid, Epoch)> {
 
 /// Returns the members that expect this one to respond within `suspectAfterMs`, with their quorum connections.
 fn partners(member: &Member) -> Vec<(Sid, LinkId)> {
-    if let ServingState::Learning { leader, link } = member.standing() {
+    if let ServingState::Learning { leader, link } = member.serving_state() {
         return if member.is_leader_ringkeeper {
             vec![(leader, link)]
         } else {

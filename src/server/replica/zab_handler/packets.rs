@@ -49,7 +49,7 @@ impl ZabHandler<'_> {
                 let link = connection.link;
                 let name = connection.name.clone();
                 if !self.zab.redial.has_hung_up() {
-                    self.member.connections.unreached.on_reached(&name);
+                    self.member.connections.dial_failures.on_reached(&name);
                 }
                 self.drive(|peer, clock, out| peer.on_connected(link, clock, out));
             }
@@ -271,7 +271,7 @@ impl ZabHandler<'_> {
     fn is_blocked(&self, link: LinkId, direction: Direction, is_raw: bool) -> bool {
         if is_raw {
             let snapshot = self.zab.receiving.as_ref();
-            return !snapshot.is_some_and(|snapshot| snapshot.takes_more(self.db));
+            return !snapshot.is_some_and(|snapshot| snapshot.accepts_more(self.db));
         }
         if !self.member.peer().takes_packets(link) {
             return true;
@@ -279,7 +279,9 @@ impl ZabHandler<'_> {
 
         let log = self.db.log();
         match (direction, &*self.state) {
-            (Direction::FromLeader, _) => log.room() != LogRoom::Free || log.is_full() || self.db.outruns_volume(),
+            (Direction::FromLeader, _) => {
+                log.room() != LogRoom::Free || log.is_full() || self.db.is_log_backlog_too_large()
+            }
             // Requests wait until the new leader has applied its history.
             (Direction::FromLearner, ReplicaState::Looking(looking)) => looking.joined().is_some(),
             (Direction::FromLearner, state) if state.is_preparing() => true,

@@ -22,9 +22,9 @@ const PAUSE_MS: i64 = 10_000;
 /// The pause before the first round, and after one that has failed.
 const SHORT_PAUSE_MS: i64 = 1_000;
 /// How long a connection must stay open. A proxy that cannot reach the member accepts it, and then closes it.
-const HOLD_MS: i64 = 200;
+const OPEN_MIN_MS: i64 = 200;
 /// For how long a successful round justifies a handover that the leader could also postpone.
-const FRESH_MS: i64 = 500;
+const RESULT_VALID_MS: i64 = 500;
 
 /// This member's probes and, while it leads, its rounds.
 #[derive(Default)]
@@ -114,8 +114,8 @@ impl Probes {
     /// Ends the probes that have succeeded, and starts and ends rounds.
     pub(super) fn on_tick(&mut self, member: &mut Member) {
         let now = member.clock();
-        let has_held = |dial: &Dial| dial.opened_at.is_some_and(|at| now >= at.plus(HOLD_MS));
-        while let Some((&socket, _)) = self.dials.iter().find(|(_, dial)| has_held(dial)) {
+        let has_stayed_open = |dial: &Dial| dial.opened_at.is_some_and(|at| now >= at.plus(OPEN_MIN_MS));
+        while let Some((&socket, _)) = self.dials.iter().find(|(_, dial)| has_stayed_open(dial)) {
             member.link().post(ToLink::Close { socket, finish: true });
             self.end_dial(member, socket, true);
         }
@@ -134,7 +134,7 @@ impl Probes {
             Some(Round::Idle {
                 since,
                 is_reached: true,
-            }) if member.clock() <= since.plus(FRESH_MS) => true,
+            }) if member.clock() <= since.plus(RESULT_VALID_MS) => true,
             Some(Round::Running { .. }) => false,
             Some(Round::Idle { .. }) | None => {
                 self.start_round(member, link, target);

@@ -41,7 +41,7 @@ pub struct IncomingSnapshot {
     decoder: Decoder,
     loader: Option<TreeLoader>,
     /// The number of body bytes passed to the log so far.
-    passed: u64,
+    body_len: u64,
     /// The completed tree, while the log makes the file durable.
     tree: Option<Tree>,
     /// When bytes last arrived or were last held back, by the protocol's clock.
@@ -64,22 +64,22 @@ impl IncomingSnapshot {
             zxid,
             decoder: Decoder::new(),
             loader: Some(loader),
-            passed: 0,
+            body_len: 0,
             tree: None,
             heard_at: member.clock(),
         }
     }
 
     /// Whether the snapshot is incomplete, and the log keeps up with it.
-    pub fn takes_more(&self, db: &Database) -> bool {
-        self.tree.is_none() && db.takes_state()
+    pub fn accepts_more(&self, db: &Database) -> bool {
+        self.tree.is_none() && db.accepts_snapshot_bytes()
     }
 
     /// Handles the buffered bytes of `link`, and puts back those after the end of the stream. Returns false if there
     /// are none.
     pub fn read(&mut self, link: LinkId, member: &mut Member, db: &mut Database) -> Result<bool, InvalidSnapshot> {
         assert!(
-            self.takes_more(db),
+            self.accepts_more(db),
             "the connection is blocked until the log has caught up"
         );
         let clock = member.clock();
@@ -112,7 +112,7 @@ impl IncomingSnapshot {
     /// Returns the link and its silence in ms, if the snapshot has stalled. A connection can fail silently, and Zab
     /// does not time out the leader during a transfer.
     pub fn check_timeout(&mut self, db: &Database, now: Millis) -> Option<(LinkId, i64)> {
-        if !self.takes_more(db) {
+        if !self.accepts_more(db) {
             self.heard_at = now;
         }
         let silent_ms = now.to_i64() - self.heard_at.to_i64();
@@ -121,7 +121,7 @@ impl IncomingSnapshot {
 
     /// Returns the length of the body so far.
     pub fn body_len(&self) -> u64 {
-        self.passed
+        self.body_len
     }
 
     /// Whether the link has closed before the snapshot was complete.
@@ -154,11 +154,11 @@ impl IncomingSnapshot {
 
         batch.load(loader)?;
         let body_len = if self.decoder.is_done() {
-            usize::try_from(self.decoder.decoded_bytes() - self.passed).expect("at most what was pushed")
+            usize::try_from(self.decoder.decoded_bytes() - self.body_len).expect("at most what was pushed")
         } else {
             bytes.len()
         };
-        self.passed += body_len as u64;
+        self.body_len += body_len as u64;
         Ok(bytes.slice(..body_len))
     }
 

@@ -98,10 +98,10 @@ impl LearnerTransfers {
             return Progress::Pending;
         }
         let Some(&link) = self.waiting.front() else {
-            db.snapshots().give_back();
+            db.snapshots().release_tree();
             return Progress::Pending;
         };
-        let has_tree = db.snapshots().lend();
+        let has_tree = db.snapshots().reserve_tree();
         if !has_tree {
             return Progress::Pending;
         }

@@ -34,7 +34,7 @@ const TERMS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub struct MemberStats {
     states: BTreeMap<Sid, MemberState>,
-    /// The learners being synced, and whether each gets a snapshot.
+    /// The learners being ended_syncs, and whether each gets a snapshot.
     syncing: BTreeMap<Sid, bool>,
     checked_at: Millis,
     electing_since: Option<Millis>,
@@ -75,12 +75,12 @@ impl MemberStats {
     }
 
     /// Starts timing unavailability if the member has no leader.
-    pub fn on_standing(&mut self, standing: ServingState, now: Millis) {
-        if matches!(standing, ServingState::Idle | ServingState::HandingOver) {
+    pub fn on_serving_state(&mut self, serving_state: ServingState, now: Millis) {
+        if matches!(serving_state, ServingState::Idle | ServingState::HandingOver) {
             self.leading_since = None;
             // A handover does not count if the member was without a leader for another reason already.
             let is_uninterrupted = self.idle_since.is_none() || self.was_handed_over;
-            self.was_handed_over = standing == ServingState::HandingOver && is_uninterrupted;
+            self.was_handed_over = serving_state == ServingState::HandingOver && is_uninterrupted;
             self.states.clear();
             self.idle_since.get_or_insert(now);
         }
@@ -170,9 +170,9 @@ impl MemberStats {
         }
 
         let is_syncing = |status: &LearnerStatus| !status.is_serving && status.state != MemberState::Down;
-        let is_synced = |sid| !members.iter().any(|status| status.sid == sid && is_syncing(status));
-        let synced: Vec<_> = self.syncing.extract_if(.., |sid, _| is_synced(*sid)).collect();
-        for (_, is_snap) in synced {
+        let has_sync_ended = |sid| !members.iter().any(|status| status.sid == sid && is_syncing(status));
+        let ended_syncs: Vec<_> = self.syncing.extract_if(.., |sid, _| has_sync_ended(*sid)).collect();
+        for (_, is_snap) in ended_syncs {
             self.record_in_flight(is_snap, metrics);
         }
 
@@ -266,9 +266,9 @@ mod tests {
     fn only_a_handover_that_succeeds_is_reported_as_one() {
         let mut stats = MemberStats::default();
         let now = Millis::new(0);
-        let mut cause = |standings: &[ServingState], epoch| {
-            for standing in standings {
-                stats.on_standing(*standing, now);
+        let mut cause = |states: &[ServingState], epoch| {
+            for serving_state in states {
+                stats.on_serving_state(*serving_state, now);
             }
             stats.record_term(None, Epoch::new(epoch), now, now);
             stats.idle_since = None;

@@ -54,10 +54,10 @@ impl ZabHandler<'_> {
             is_paused,
             digests: DigestPoll::default(),
         };
-        let mode = match self.member.standing() {
+        let mode = match self.member.serving_state() {
             ServingState::Leading { epoch } => self.lead(Term { epoch, ..term }),
             ServingState::Learning { .. } => self.learn(term),
-            standing => unreachable!("a member that is {standing:?} has not joined a leader"),
+            serving_state => unreachable!("a member that is {serving_state:?} has not joined a leader"),
         };
         self.zab.stats.on_serving(mode, self.member, self.metrics);
         self.serve_as(mode);
@@ -112,11 +112,11 @@ impl ZabHandler<'_> {
     }
 
     /// Handles the peer's report that it has joined or left a leader.
-    pub(super) fn set_standing(&mut self, standing: ServingState) {
+    pub(super) fn set_serving_state(&mut self, serving_state: ServingState) {
         self.member.alarm.notify();
         let now = self.member.clock_read_at().monotonic;
-        self.zab.stats.on_standing(standing, now);
-        let before = self.member.replace_standing(standing);
+        self.zab.stats.on_serving_state(serving_state, now);
+        let before = self.member.replace_serving_state(serving_state);
         let ended = self.state.end_term();
         self.while_looking(|waiting| waiting.leave());
 
@@ -125,7 +125,7 @@ impl ZabHandler<'_> {
             self.clients.frontends.disconnect(origin);
         }
 
-        match (standing, ended) {
+        match (serving_state, ended) {
             (ServingState::Idle, _) if before == ServingState::Idle => {}
             (ServingState::Idle, ended) => self.on_leader_lost(before, ended),
             (ServingState::HandingOver, Some(ReplicaState::Leader(_, sequencer, _))) => {

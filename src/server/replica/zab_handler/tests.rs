@@ -44,8 +44,8 @@ use crate::replica::{Replica, ReplicaParts};
 
 const TICK_MS: i64 = 500;
 const HELLO_MS: i64 = 300;
-const ALONE: &str = "server.1=a:1:2\nversion=0";
-const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
+const ONE_MEMBER: &str = "server.1=a:1:2\nversion=0";
+const THREE_MEMBERS: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
 
 /// The flags of a create request.
 const PERSISTENT: i32 = 0;
@@ -194,7 +194,7 @@ impl Harness {
     }
 
     /// Advances time, with a disk that syncs instantly. Returns the messages sent to the frontend.
-    fn pass(&mut self, ms: i64) -> Vec<ToFrontend> {
+    fn advance_ms(&mut self, ms: i64) -> Vec<ToFrontend> {
         let end = self.now_ms + ms;
         let mut sent = Vec::new();
         while self.now_ms < end {
@@ -330,8 +330,8 @@ fn ops(sent: &[ToFrontend]) -> Vec<&TxnOp> {
 }
 
 fn leader(local_sessions: LocalSessions) -> Harness {
-    let mut harness = Harness::new(ALONE, local_sessions, None);
-    let sent = harness.pass(1000);
+    let mut harness = Harness::new(ONE_MEMBER, local_sessions, None);
+    let sent = harness.advance_ms(1000);
     let is_leader = |message: &ToFrontend| matches!(message, ToFrontend::SetMode { mode: Mode::Leader, .. });
     assert!(sent.iter().any(is_leader), "{sent:?}");
     harness
@@ -346,7 +346,7 @@ fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() 
         let create = create_message(reply_to(request_id), session, "/a", PERSISTENT);
         harness.replica.handle(create, now);
     }
-    let sent = harness.pass(10);
+    let sent = harness.advance_ms(10);
     assert_eq!(ops(&sent).len(), 5000);
 
     let heaviest = sent.iter().map(Weigh::weight_bytes).max();
@@ -364,7 +364,7 @@ const TIMEOUT_MS: i32 = 1000;
 
 /// Returns a follower of member 2. The test acts as the leader.
 fn follower() -> Harness {
-    let mut harness = Harness::new(THREE, LocalSessions::Never, None);
+    let mut harness = Harness::new(THREE_MEMBERS, LocalSessions::Never, None);
     harness.hand_over(FOLLOWING);
     harness
 }
@@ -378,7 +378,7 @@ fn conn(slot: u32) -> ClientConn {
 
 impl Harness {
     /// Resumes [`SESSION`] on the connection in `slot`.
-    fn attach(&mut self, slot: u32) -> Vec<ToFrontend> {
+    fn resume_on(&mut self, slot: u32) -> Vec<ToFrontend> {
         self.submit(|_| ToReplica::Resume(resume(conn(slot), SESSION)))
     }
 
@@ -408,12 +408,12 @@ impl Harness {
     }
 
     /// Returns the cxids of the forwarded requests that are still unanswered.
-    fn forwarded(&mut self) -> Vec<i32> {
+    fn forwarded_cxids(&mut self) -> Vec<i32> {
         self.replica.clients.forwarded.cxids(SESSION)
     }
 
     /// Passes this leader a request forwarded by a learner.
-    fn request(&mut self, link: LinkId, op: OpCode) -> Vec<ToFrontend> {
+    fn forward_from(&mut self, link: LinkId, op: OpCode) -> Vec<ToFrontend> {
         let request = ForwardedRequest {
             session: SESSION,
             cxid: Xid::new(1),
@@ -430,7 +430,7 @@ impl Harness {
 /// The election port uses `quorumCnxnTimeoutMs`. The quorum port has its own timeout.
 #[test]
 fn silent_connections_time_out_on_both_ports() {
-    let mut harness = Harness::new(THREE, LocalSessions::Never, None);
+    let mut harness = Harness::new(THREE_MEMBERS, LocalSessions::Never, None);
     let election = SocketId::accepted(1);
     let quorum = SocketId::accepted(2);
     let from = ([127, 0, 0, 1], 9).into();
@@ -449,15 +449,15 @@ fn silent_connections_time_out_on_both_ports() {
     let has_election = |harness: &mut Harness| harness.zab_handler().zab.election.owns(&FromLink::Opened(election));
     let has_quorum = |harness: &mut Harness| harness.member().connections.get_mut(quorum).is_some();
 
-    harness.pass(HELLO_MS);
+    harness.advance_ms(HELLO_MS);
     assert!(has_election(&mut harness));
     assert!(has_quorum(&mut harness));
 
-    harness.pass(10);
+    harness.advance_ms(10);
     assert!(!has_election(&mut harness));
     assert!(has_quorum(&mut harness));
 
-    harness.pass(IDENTIFY_TIMEOUT_MS);
+    harness.advance_ms(IDENTIFY_TIMEOUT_MS);
     assert!(!has_election(&mut harness));
     assert!(!has_quorum(&mut harness));
 }
@@ -467,7 +467,7 @@ fn silent_connections_time_out_on_both_ports() {
 #[test]
 fn the_stored_list_applies_before_the_peer_handles_anything() {
     let stored = Arc::new(EnsembleConfig::parse("server.1=a:1:2\nversion=100000005").expect("a list"));
-    let mut harness = Harness::with(THREE, |parts| {
+    let mut harness = Harness::with(THREE_MEMBERS, |parts| {
         parts.is_dynamic = true;
         parts.committed = Some(Arc::clone(&stored));
     });

@@ -27,19 +27,19 @@ impl Harness {
 
     /// Like [`with_two_writes`](Harness::with_two_writes), with a leader that runs `program`.
     pub fn with_two_writes_under(program: Program) -> Harness {
-        let mut harness = Harness::new(THREE, LocalSessions::Never, None);
+        let mut harness = Harness::new(THREE_MEMBERS, LocalSessions::Never, None);
         harness.elect_running(2, EPOCH, program);
         let create_session = TxnOp::CreateSession { timeout_ms: TIMEOUT_MS };
         harness.diff(&[(Zxid::new(Epoch::new(EPOCH), 1), 0, create_session)]);
         harness.activate(EPOCH);
-        harness.attach(1);
+        harness.resume_on(1);
         harness.confirm_session();
         if program == Program::ZooKeeper {
             harness.requests().on_synced();
         }
         harness.write(1, 1);
         harness.write(1, 2);
-        harness.sent();
+        harness.sent_to_frontend();
         harness.sent_to_leader();
         harness
     }
@@ -162,7 +162,7 @@ impl Harness {
     }
 
     /// Summarises the messages to the frontend since the last call.
-    pub fn sent(&mut self) -> Vec<String> {
+    pub fn sent_to_frontend(&mut self) -> Vec<String> {
         let describe = |message| match message {
             ToFrontend::Committed(batch) => {
                 let effect = |next: &Committed| if next.reply_to.is_some() { "reply" } else { "apply" };

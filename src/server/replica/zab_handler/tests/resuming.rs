@@ -8,10 +8,10 @@ use super::*;
 #[test]
 fn a_leader_resumes_a_session_only_after_its_fence_has_committed() {
     let mut harness = leader(LocalSessions::Never);
-    harness.request(LinkId(7), OpCode::CreateSession);
+    harness.forward_from(LinkId(7), OpCode::CreateSession);
     let now = harness.now();
     harness.replica.handle(ToReplica::Resume(resume(conn(1), SESSION)), now);
-    assert_eq!(harness.sent(), NOTHING);
+    assert_eq!(harness.sent_to_frontend(), NOTHING);
 
     harness.settle();
     let sent = harness.take_sent();
@@ -20,7 +20,7 @@ fn a_leader_resumes_a_session_only_after_its_fence_has_committed() {
     };
     assert!(batch[0].txn.is_fence());
 
-    let mut sent = harness.attach(2);
+    let mut sent = harness.resume_on(2);
     harness.settle();
     sent.extend(harness.take_sent());
     assert!(
@@ -41,9 +41,9 @@ fn a_leader_resumes_a_session_only_after_its_fence_has_committed() {
 #[test]
 fn a_move_is_refused_once_the_client_has_resumed_its_session() {
     let mut harness = leader(LocalSessions::Never);
-    harness.request(LinkId(7), OpCode::CreateSession);
+    harness.forward_from(LinkId(7), OpCode::CreateSession);
     let before = harness.replica.db.prepared();
-    harness.attach(1);
+    harness.resume_on(1);
     let after = harness.replica.db.prepared();
 
     let sent = harness.move_by_proxy(2, before);
@@ -77,11 +77,11 @@ fn a_move_does_not_overtake_the_writes_that_a_zookeeper_leader_has_queued() {
 #[test]
 fn a_leader_with_a_full_disk_fences_a_session_that_leaves_another_member() {
     let mut harness = leader(LocalSessions::Never);
-    harness.request(LinkId(7), OpCode::CreateSession);
+    harness.forward_from(LinkId(7), OpCode::CreateSession);
     harness.replica.shared.log_pressure.set_room(LogRoom::Out);
     let before = harness.replica.db.prepared();
     for slot in [1, 2] {
-        harness.attach(slot);
+        harness.resume_on(slot);
         assert_eq!(
             Some(harness.replica.db.prepared()),
             before.next(),
@@ -103,7 +103,7 @@ fn a_revalidation_waits_for_the_requests_that_a_zookeeper_leader_has_queued() {
     for forget in [|_: &mut Harness| {}, discard, mismatch] {
         let mut harness = Harness::with_two_writes_under(Program::ZooKeeper);
         forget(&mut harness);
-        harness.attach(2);
+        harness.resume_on(2);
         assert_eq!(harness.sent_to_leader(), ["write 0"], "only a sync is sent");
         harness.requests().on_synced();
         assert_eq!(harness.sent_to_leader(), ["revalidate"]);
@@ -115,12 +115,12 @@ fn a_revalidation_waits_for_the_requests_that_a_zookeeper_leader_has_queued() {
 fn a_session_that_ends_before_the_leaders_reply_is_not_granted() {
     let mut harness = Harness::with_two_writes();
     harness.replica.clients.abandon(SESSION);
-    harness.attach(2);
+    harness.resume_on(2);
     let zxid = Zxid::new(Epoch::new(EPOCH), 2);
     harness.proposal(zxid, 0, TxnOp::CloseSession { paths: None });
     harness.receive(Packet::Commit { zxid });
     harness.confirm_session();
-    assert_eq!(harness.sent(), ["apply", "close"]);
+    assert_eq!(harness.sent_to_frontend(), ["apply", "close"]);
 }
 
 /// Regression: the client started its xids again, and its first write got the reply of one from its previous
@@ -130,15 +130,15 @@ fn a_handshake_waits_for_the_writes_that_a_zookeeper_leader_has_accepted() {
     let mut harness = Harness::with_two_writes_under(Program::ZooKeeper);
     let (zxid, cxid, op) = failed_write(1, Code::NoNode);
     harness.replica.clients.abandon(SESSION);
-    harness.attach(2);
+    harness.resume_on(2);
     harness.requests().on_synced();
     harness.confirm_session();
     harness.proposal(zxid, cxid, op);
     harness.receive(Packet::Commit { zxid });
-    assert_eq!(harness.sent(), ["apply"]);
+    assert_eq!(harness.sent_to_frontend(), ["apply"]);
 
     harness.requests().on_synced();
-    assert!(harness.sent()[0].starts_with("SessionGranted"));
+    assert!(harness.sent_to_frontend()[0].starts_with("SessionGranted"));
 }
 
 /// Regression: the reply was valid, and if the dismissal after it was lost, the proxy wrote under the next leader.
@@ -148,14 +148,14 @@ fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
     let socket = SocketId::accepted(9);
     let link = LinkId(8);
     admit_learner(&mut harness, socket, link);
-    harness.request(LinkId(7), OpCode::CreateSession);
+    harness.forward_from(LinkId(7), OpCode::CreateSession);
     let resumption = Resumption {
         session: SESSION,
         timeout_ms: TIMEOUT_MS,
         moved_after: Some(harness.replica.db.prepared()),
     };
     harness.requests().on_revalidate(link, resumption);
-    harness.attach(1);
+    harness.resume_on(1);
     let mut replies = harness.packets_to(socket, Direction::FromLeader);
     replies.retain(|packet| matches!(packet, PeerPacket::Revalidated { .. }));
     assert!(
@@ -167,12 +167,12 @@ fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
 #[test]
 fn only_the_last_of_several_handshakes_gets_the_session() {
     let mut harness = Harness::with_two_writes();
-    harness.attach(2);
-    harness.attach(3);
+    harness.resume_on(2);
+    harness.resume_on(3);
     harness.confirm_session();
-    assert_eq!(harness.sent(), ["close"]);
+    assert_eq!(harness.sent_to_frontend(), ["close"]);
     harness.confirm_session();
-    assert!(harness.sent()[0].starts_with("SessionGranted"));
+    assert!(harness.sent_to_frontend()[0].starts_with("SessionGranted"));
 }
 
 /// Lets an empty learner join a leader that has no transactions yet.

@@ -29,7 +29,7 @@ fn a_local_session_comes_and_goes_without_a_transaction() {
     );
 
     let silent = harness.open();
-    let sent = harness.pass(2000);
+    let sent = harness.advance_ms(2000);
     assert!(matches!(sent[..], [ToFrontend::Disconnect(_)]), "{sent:?}");
     assert!(!harness.replica.clients.sessions.is_local(silent));
 }
@@ -50,7 +50,7 @@ fn the_first_ephemeral_upgrades_a_local_session() {
 
     let sent = harness.create(session, "/f", EPHEMERAL);
     assert!(matches!(ops(&sent)[..], [TxnOp::Create(_)]), "once is enough: {sent:?}");
-    let sent = harness.pass(2000);
+    let sent = harness.advance_ms(2000);
     let deletes_both = |op: &TxnOp| matches!(op, TxnOp::CloseSession { paths: Some(paths) } if paths.len() == 2);
     let is_close =
         |message: &ToFrontend| matches!(message, ToFrontend::Committed(batch) if deletes_both(&batch[0].txn.op));
@@ -59,9 +59,9 @@ fn the_first_ephemeral_upgrades_a_local_session() {
 
 #[test]
 fn without_a_leader_the_last_state_is_served_read_only() {
-    let mut harness = Harness::new(THREE, LocalSessions::Never, Some(2000));
-    assert!(harness.pass(1900).is_empty());
-    let sent = harness.pass(200);
+    let mut harness = Harness::new(THREE_MEMBERS, LocalSessions::Never, Some(2000));
+    assert!(harness.advance_ms(1900).is_empty());
+    let sent = harness.advance_ms(200);
     assert!(
         matches!(
             &sent[..],
@@ -75,7 +75,7 @@ fn without_a_leader_the_last_state_is_served_read_only() {
 
     let session = harness.open();
     harness.submit(|_| ToReplica::Touch(session));
-    assert!(harness.pass(900).is_empty(), "the session has not timed out yet");
+    assert!(harness.advance_ms(900).is_empty(), "the session has not timed out yet");
 
     let wrong_password = Resume {
         is_password_right: false,
@@ -111,20 +111,20 @@ fn without_a_leader_the_last_state_is_served_read_only() {
 #[test]
 fn an_old_connection_writes_nothing_once_its_session_is_presented_by_another() {
     let mut harness = follower();
-    harness.attach(1);
+    harness.resume_on(1);
     harness.confirm_session();
     harness.write(1, 1);
-    let sent = harness.attach(2);
+    let sent = harness.resume_on(2);
     assert!(
         matches!(sent[..], [.., ToFrontend::Disconnect(ConnId { slot: 1, .. })]),
         "{sent:?}"
     );
 
     harness.write(1, 2);
-    assert_eq!(harness.forwarded(), [1]);
+    assert_eq!(harness.forwarded_cxids(), [1]);
     harness.confirm_session();
     harness.write(2, 3);
-    assert_eq!(harness.forwarded(), [1, 3]);
+    assert_eq!(harness.forwarded_cxids(), [1, 3]);
 }
 
 /// Regression test. A late `Release` of the old connection removed the session's timeout. The member then stopped
@@ -133,7 +133,7 @@ fn an_old_connection_writes_nothing_once_its_session_is_presented_by_another() {
 fn a_late_detach_does_not_stop_session_heartbeats() {
     let mut harness = follower();
     for slot in [1, 2] {
-        harness.attach(slot);
+        harness.resume_on(slot);
         harness.confirm_session();
     }
     for (slot, touched) in [(1, vec![(SESSION, TIMEOUT_MS)]), (2, vec![])] {
@@ -153,7 +153,7 @@ fn a_late_close_does_not_end_a_session_that_has_moved() {
     let old_member = LinkId(7);
     let new_member = LinkId(8);
     let mut harness = leader(LocalSessions::Never);
-    let sent = harness.request(old_member, OpCode::CreateSession);
+    let sent = harness.forward_from(old_member, OpCode::CreateSession);
     assert!(matches!(ops(&sent)[..], [TxnOp::CreateSession { .. }]), "{sent:?}");
 
     let resumption = Resumption {
@@ -162,10 +162,10 @@ fn a_late_close_does_not_end_a_session_that_has_moved() {
         moved_after: None,
     };
     harness.requests().on_revalidate(new_member, resumption);
-    assert_eq!(ops(&harness.pass(10)).len(), 1, "the fence");
+    assert_eq!(ops(&harness.advance_ms(10)).len(), 1, "the fence");
 
-    let sent = harness.request(old_member, OpCode::CloseSession);
+    let sent = harness.forward_from(old_member, OpCode::CloseSession);
     assert_eq!(ops(&sent), [&TxnOp::Error(Code::SessionMoved.to_i32())]);
-    let sent = harness.request(new_member, OpCode::CloseSession);
+    let sent = harness.forward_from(new_member, OpCode::CloseSession);
     assert!(matches!(ops(&sent)[..], [TxnOp::CloseSession { .. }]), "{sent:?}");
 }

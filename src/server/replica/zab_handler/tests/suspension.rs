@@ -12,7 +12,7 @@ fn fence_for(member: i32) -> (Zxid, i32, TxnOp) {
 fn suspended() -> Harness {
     let mut harness = Harness::with_two_writes();
     harness.lose_leader();
-    assert_eq!(harness.sent(), ["Suspend"]);
+    assert_eq!(harness.sent_to_frontend(), ["Suspend"]);
     harness
 }
 
@@ -23,13 +23,13 @@ fn a_write_in_the_new_history_is_answered_once_it_is_committed_and_the_others_ar
     harness.elect(3, EPOCH + 1);
     harness.diff(&[failed_write(1, Code::NoNode)]);
     assert_eq!(
-        harness.sent(),
+        harness.sent_to_frontend(),
         NOTHING,
         "the new leader may still fail, and its history be replaced"
     );
 
     harness.activate(EPOCH + 1);
-    assert_eq!(harness.sent(), ["reply", "serve"]);
+    assert_eq!(harness.sent_to_frontend(), ["reply", "serve"]);
     assert_eq!(harness.sent_to_leader(), ["claim", "write 2", "write 3"]);
 }
 
@@ -44,7 +44,7 @@ fn a_write_whose_proposal_is_truncated_is_repeated() {
         last: Zxid::new(Epoch::new(EPOCH), 1),
     });
     harness.activate(EPOCH + 1);
-    assert_eq!(harness.sent(), ["Suspend", "serve"]);
+    assert_eq!(harness.sent_to_frontend(), ["Suspend", "serve"]);
     assert_eq!(harness.sent_to_leader(), ["claim", "write 1", "write 2"]);
 }
 
@@ -55,7 +55,7 @@ fn connections_are_closed_unless_the_next_epoch_follows_directly() {
         harness.elect(3, epoch);
         harness.diff(&[]);
         harness.activate(epoch);
-        assert_eq!(harness.sent(), ["close all", "serve"], "epoch {epoch}");
+        assert_eq!(harness.sent_to_frontend(), ["close all", "serve"], "epoch {epoch}");
         assert_eq!(harness.sent_to_leader(), NOTHING);
     }
 }
@@ -67,7 +67,7 @@ fn connections_are_closed_before_a_snapshot() {
     harness.receive(Packet::Snap {
         last: Zxid::new(Epoch::new(EPOCH), 9),
     });
-    assert_eq!(harness.sent(), ["close all", "Discard"]);
+    assert_eq!(harness.sent_to_frontend(), ["close all", "Discard"]);
 }
 
 #[test]
@@ -79,18 +79,18 @@ fn connections_are_closed_if_too_much_would_be_withheld() {
         .db
         .on_logged(crate::replica::looking::WITHHELD_MAX_BYTES as usize);
     harness.diff(&[failed_write(1, Code::NoNode)]);
-    assert_eq!(harness.sent(), ["close all", "apply"]);
+    assert_eq!(harness.sent_to_frontend(), ["close all", "apply"]);
 }
 
 #[test]
 fn a_client_waits_for_a_quarter_of_its_timeout_since_its_oldest_request() {
     let mut harness = Harness::with_two_writes();
-    harness.pass(100);
+    harness.advance_ms(100);
     harness.lose_leader();
-    assert_eq!(harness.sent(), ["Suspend"]);
-    assert!(harness.pass(i64::from(TIMEOUT_MS) / 4 - 110).is_empty());
+    assert_eq!(harness.sent_to_frontend(), ["Suspend"]);
+    assert!(harness.advance_ms(i64::from(TIMEOUT_MS) / 4 - 110).is_empty());
 
-    let sent = harness.pass(10);
+    let sent = harness.advance_ms(10);
     assert!(
         matches!(
             sent[..],
@@ -109,7 +109,7 @@ fn a_session_that_has_moved_is_neither_claimed_nor_repeated() {
         harness.elect(3, EPOCH + 1);
         harness.diff(&[evidence]);
         harness.activate(EPOCH + 1);
-        let mut sent = harness.sent();
+        let mut sent = harness.sent_to_frontend();
         sent.dedup();
         assert_eq!(sent, ["close", "apply", "serve"]);
         assert_eq!(harness.sent_to_leader(), NOTHING);
@@ -122,7 +122,7 @@ fn the_fence_of_a_move_to_this_member_closes_nothing() {
     harness.elect(3, EPOCH + 1);
     harness.diff(&[fence_for(1)]);
     harness.activate(EPOCH + 1);
-    assert_eq!(harness.sent(), ["apply", "serve"]);
+    assert_eq!(harness.sent_to_frontend(), ["apply", "serve"]);
 }
 
 #[test]
@@ -134,9 +134,9 @@ fn handshakes_do_not_wait_for_the_next_leader() {
         seen: Zxid::ZERO,
     });
     harness.lose_leader();
-    assert_eq!(harness.sent(), ["close", "close", "Suspend"]);
+    assert_eq!(harness.sent_to_frontend(), ["close", "close", "Suspend"]);
     assert!(matches!(
-        harness.attach(2)[..],
+        harness.resume_on(2)[..],
         [ToFrontend::Disconnect(ConnId { slot: 2, .. })]
     ));
 }
@@ -153,7 +153,7 @@ fn the_writes_of_a_moved_session_answer_no_request_here() {
     };
     harness.diff(&[write(1, 2), write(2, 1)]);
     harness.activate(EPOCH + 1);
-    assert!(!harness.sent().contains(&"reply".to_owned()));
+    assert!(!harness.sent_to_frontend().contains(&"reply".to_owned()));
     assert_eq!(harness.sent_to_leader(), NOTHING);
 }
 
@@ -182,7 +182,7 @@ fn nothing_beyond_a_truncation_is_applied_when_the_clients_give_up() {
         .zab_handler()
         .while_looking(|waiting| waiting.abandon("the test"));
     harness.replica.announce(now);
-    assert_eq!(harness.sent(), ["close all"]);
+    assert_eq!(harness.sent_to_frontend(), ["close all"]);
 }
 
 /// Regression: the leader refused a late write of the previous connection, and the client received that refusal as the
@@ -193,7 +193,7 @@ fn the_refusal_of_a_moved_session_answers_no_request() {
     harness.elect(3, EPOCH + 1);
     harness.diff(&[failed_write(1, Code::SessionMoved)]);
     harness.activate(EPOCH + 1);
-    let sent = harness.sent();
+    let sent = harness.sent_to_frontend();
     assert!(sent.contains(&"close".to_owned()), "{sent:?}");
     assert!(!sent.contains(&"reply".to_owned()), "{sent:?}");
 }
@@ -203,7 +203,7 @@ fn the_refusal_of_a_moved_session_answers_no_request() {
 fn no_connection_outlives_a_zookeeper_leader() {
     let mut harness = Harness::with_two_writes_under(Program::ZooKeeper);
     harness.lose_leader();
-    assert_eq!(harness.sent(), ["close all"]);
+    assert_eq!(harness.sent_to_frontend(), ["close all"]);
     harness.elect_running(3, EPOCH + 1, Program::Ringkeeper);
     harness.diff(&[]);
     harness.activate(EPOCH + 1);
