@@ -116,15 +116,7 @@ impl Announcer {
         }
         requests.clients.frontends.post_gathered();
         requests.db.shrink_if_empty();
-        if requests.member.is_some() {
-            let commits = if requests.state.leads() {
-                Counter::Commits
-            } else {
-                Counter::LearnerCommits
-            };
-            requests.metrics.count(commits, count as u64);
-            requests.metrics.count(Counter::CommitsApplied, count as u64);
-        }
+        count_commits(requests, count as u64);
     }
 
     /// Completes the stage times of a transaction, and returns the inputs to its latency metrics.
@@ -145,6 +137,21 @@ impl Announcer {
             has_local_client: committed.reply_to.is_some(),
         }
     }
+}
+
+/// Adds announced transactions to a member's commit counters. A standalone server has none.
+#[inline]
+fn count_commits(requests: &mut Requests<'_>, count: u64) {
+    if requests.member.is_none() {
+        return;
+    }
+    let commits = if requests.state.leads() {
+        Counter::Commits
+    } else {
+        Counter::LearnerCommits
+    };
+    requests.metrics.count(commits, count);
+    requests.metrics.count(Counter::CommitsApplied, count);
 }
 
 impl TimingRun {

@@ -30,6 +30,8 @@ use refusal::{Program, Refusal};
 const REPLY_TIMEOUT_MS: i64 = 3_000;
 /// The most unanswered status requests of one member's clients. Each visits all connections of a member.
 const STATUS_REQUESTS_MAX: usize = 16;
+/// The frontend that collects the status and writes the audit log for control requests. Every server has this one.
+const CONTROL_FRONTEND: u16 = 0;
 
 /// The unanswered control requests of this member's clients. There is at most one per connection.
 #[derive(Debug, Default)]
@@ -117,18 +119,14 @@ impl Controls {
         let request = match &envelope.message {
             ControlMessage::Request { request, .. } => request,
             ControlMessage::Reply { reply } => {
-                // The request may have timed out.
-                let is_answered = |pending: &mut PendingCall| pending.number == envelope.number;
-                for pending in self.waiting.extract_if(.., is_answered) {
-                    reply_to_client(&requests.clients.frontends, pending.call, reply.clone());
-                }
+                self.on_reply(&requests.clients.frontends, envelope.number, reply);
                 return Ok(());
             }
         };
         match *request {
             ControlRequest::Status { .. } => {
                 let describe = ToFrontend::Describe(Box::new(envelope.clone()));
-                requests.clients.frontends.post(0, describe);
+                requests.clients.frontends.post(CONTROL_FRONTEND, describe);
             }
             ControlRequest::TransferLeader {
                 successor,
@@ -157,6 +155,13 @@ impl Controls {
             }
         }
         Ok(())
+    }
+
+    /// Passes a reply to the client whose request has this `number`, unless that request has timed out.
+    fn on_reply(&mut self, frontends: &Frontends, number: i64, reply: &ControlReply) {
+        for pending in self.waiting.extract_if(.., |pending| pending.number == number) {
+            reply_to_client(frontends, pending.call, reply.clone());
+        }
     }
 
     /// Returns the member that must handle a request.
@@ -254,7 +259,7 @@ fn log_execution(requests: &Requests<'_>, envelope: &ControlEnvelope) {
         && envelope.from != own_id(requests)
     {
         let executing = ToFrontend::Executing(Box::new((request.clone(), caller.clone())));
-        requests.clients.frontends.post(0, executing);
+        requests.clients.frontends.post(CONTROL_FRONTEND, executing);
     }
 }
 
@@ -301,8 +306,9 @@ fn close_session(
     }
 
     let tree = requests.db.tree().borrow();
-    let ephemeral_count = tree.ephemerals_of(session, "").count();
-    let ephemerals = envelope.fit(tree.ephemerals_of(session, "")).collect();
+    let any_prefix = "";
+    let ephemeral_count = tree.ephemerals_of(session, any_prefix).count();
+    let ephemerals = envelope.fit(tree.ephemerals_of(session, any_prefix)).collect();
     drop(tree);
     work::charge(ephemeral_count as u64);
     if !is_dry_run {

@@ -187,8 +187,8 @@ impl Database {
         self.logged_bytes - self.synced_bytes > self.behind_bytes
     }
 
-    /// Whether a learner must let its log catch up. A snapshot waits for the entries that its tree has, so they must
-    /// fit too.
+    /// Whether the unsynced entries take more than half of the disk space left for the log. A learner then stops
+    /// reading proposals, because a snapshot can free space only once the log has all entries that are in the tree.
     pub fn is_log_backlog_too_large(&self) -> bool {
         if !self.is_behind() {
             return false;

@@ -51,6 +51,7 @@ impl DigestPoll {
         if own.difference != 0 {
             self.ends_at = member.clock().plus(POLL_MS);
             let Some(link) = member.leader_link() else {
+                // This member is the leader, so it starts the poll itself.
                 return self.poll(member, own, None);
             };
             send(member, link, &PeerPacket::DigestReport(own));
@@ -97,6 +98,7 @@ impl DigestPoll {
             self.reports.insert(sid, check);
         }
         self.reports.insert(member.me(), own);
+
         let outliers = outliers(&self.reports, member.config().verifier()).unwrap_or_default();
         if outliers.contains(&member.me()) {
             return Err(Diverged);

@@ -27,7 +27,7 @@ use tree::prep::{Prep, PrepContext, PrepSettings};
 use tree::reaper::ReaperSweep;
 use tree::request::Request;
 use tree::session::{SessionState, SessionTracker};
-use tree::txn::TxnOp;
+use tree::txn::{Txn, TxnOp};
 
 use super::database::Database;
 use super::frontends::Frontends;
@@ -249,19 +249,27 @@ impl Leading<'_> {
         if txn.op == TxnOp::Error(Code::QuotaExceeded.to_i32()) {
             self.metrics.over_quota(path_of(source).unwrap_or_default());
         }
+        self.propose_or_append(&mut txn);
+
+        let hashes = self.sequencer.prep.hashes();
+        let committed = Committed::new(txn, hashes, source.reply_to, self.now.instant);
+        self.db.push(committed);
+        true
+    }
+
+    /// Proposes a transaction to the ensemble, or appends it to the log of a standalone server.
+    #[inline]
+    fn propose_or_append(&mut self, txn: &mut Txn) {
         if let Some(member) = &mut self.member {
-            let entry = self.db.log().encode(&mut txn);
+            let zxid = txn.zxid;
+            let entry = self.db.log().encode(txn);
             self.metrics.proposed(entry.len());
             member.advance_clock(self.now);
             member.input(|peer, clock, out| peer.propose(zxid, entry, clock, out));
         } else {
-            let entry_len = self.db.log().append(&mut txn);
+            let entry_len = self.db.log().append(txn);
             self.db.on_logged(entry_len);
         }
-
-        let committed = Committed::new(txn, prep.hashes(), source.reply_to, self.now.instant);
-        self.db.push(committed);
-        true
     }
 
     /// Returns the zxid of the next transaction.
@@ -340,7 +348,11 @@ impl Leading<'_> {
     pub fn close_expired(&mut self) {
         let slice = Slice::begin();
         while self.sequencer.has_expired() && self.may_order() && !slice.is_used_up() {
-            let session = self.sequencer.expired.pop_front().expect("there is one");
+            let session = self
+                .sequencer
+                .expired
+                .pop_front()
+                .expect("the loop condition checked it");
             Probe::SessionExpires.reach();
             tracing::info!(%session, "session expired; closing it");
             work::charge(CLOSE_UNITS);

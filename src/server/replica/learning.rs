@@ -23,6 +23,7 @@ use crate::mailbox::messages::{ReplyTo, ToReplica, Write};
 
 /// The body of a sync request for the path "/".
 const SYNC_ROOT: &[u8] = b"\0\0\0\x01/";
+
 /// The handler of a follower or an observer.
 pub struct Learning<'a> {
     pub revalidations: &'a mut Revalidations,

@@ -192,12 +192,15 @@ mod tests {
         };
 
         // Earlier entries in the buffer do not count.
-        let mut out = vec![0; 4_000];
-        encode_within(4_000, &mut txn, &mut out);
+        let ample_len_max = 4_000;
+        let mut out = vec![0; ample_len_max];
+        encode_within(ample_len_max, &mut txn, &mut out);
         assert!(matches!(txn.op, TxnOp::CloseSession { paths: Some(_) }));
-        let before = out.len();
-        encode_within(1_000, &mut txn, &mut out);
-        assert!(out.len() - before < 1_000);
+
+        let tight_len_max = 1_000;
+        let start = out.len();
+        encode_within(tight_len_max, &mut txn, &mut out);
+        assert!(out.len() - start < tight_len_max);
         assert_eq!(txn.op, TxnOp::CloseSession { paths: None });
     }
 }

@@ -13,7 +13,11 @@ const EMPTY_DIGEST: u64 = 0x51c6_d660;
 /// Seed of the path hash. Any value works.
 const SEED: u64 = 7;
 
+/// The length of the header that precedes the body of a snapshot file.
 const FILE_HEADER_LEN: usize = 16;
+
+/// The number of captured transactions.
+const TXN_COUNT: usize = 16;
 
 /// Returns the tree that results from the captured transactions, and checks the digest of each.
 fn replayed_tree() -> Tree {
@@ -93,7 +97,7 @@ fn contents(tree: &mut Tree) -> Vec<String> {
 #[test]
 fn every_captured_digest_is_reproduced() {
     assert_eq!(Tree::new(SEED, TreeOptions::default()).digest(), EMPTY_DIGEST);
-    let last = txn::decode(&testdata::entries()[15], None).unwrap();
+    let last = txn::decode(&testdata::entries()[TXN_COUNT - 1], None).unwrap();
     assert_eq!(Some(replayed_tree().digest()), last.digest);
 }
 
@@ -125,7 +129,7 @@ fn the_captured_stream_of_an_empty_server_is_an_empty_tree() {
 fn replay_over_a_captured_snapshot_changes_nothing() {
     let expected = contents(&mut replayed_tree());
     for file in testdata::snapshots() {
-        for first in 0..16 {
+        for first in 0..TXN_COUNT {
             let mut tree = load_body(&file[FILE_HEADER_LEN..]);
             for entry in &testdata::entries()[first..] {
                 tree.apply(&txn::decode(entry, None).unwrap(), &mut Effects::without_changes());

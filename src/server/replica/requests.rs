@@ -23,6 +23,9 @@ use super::member::Member;
 use super::state::ReplicaState;
 use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend, ToReplica, Write};
 
+/// A confirmation round that no leader reaches.
+const UNREACHABLE_ROUND: u64 = u64::MAX;
+
 /// The handler of clients' requests.
 pub struct Requests<'a> {
     pub state: &'a mut ReplicaState,
@@ -142,9 +145,9 @@ impl Requests<'_> {
         };
         if self.state.leads() {
             // If the term has just ended, no round confirms the sync. It is then repeated or discarded with the others.
-            let round = member.input(|peer, _, out| peer.on_own_sync(out)).unwrap_or(u64::MAX);
+            let round = member.input(|peer, _, out| peer.on_own_sync(out));
             let sync = UnconfirmedSync {
-                round,
+                round: round.unwrap_or(UNREACHABLE_ROUND),
                 upto: self.db.prepared(),
                 waiter,
             };

@@ -115,7 +115,8 @@ impl Sessions {
         };
         assert!(self.is_owner(session, origin), "a session is granted only to its owner");
 
-        // Clients may reconnect any number of times while the disk is stalled.
+        // Clients may reconnect any number of times while the disk is stalled, so drop the handshakes of former owners.
+        // Waiting until they are the majority keeps the cost per handshake constant.
         if self.handshakes.len() > 2 * self.owners.len() {
             self.handshakes
                 .retain(|(_, session, origin)| self.owners.get(session) == Some(&Owner::Here(*origin)));

@@ -80,14 +80,18 @@ pub struct SnapshotControl {
     /// The growth at which the next snapshot is due, while the writer waits for that.
     thresholds: Cell<Option<LogGrowth>>,
     due: Notify,
+    /// Whether snapshot work is forbidden, because the tree or its files are being replaced.
     is_suspended: Cell<bool>,
     /// Whether the tree is reserved for sending a snapshot to a learner.
     is_lent: Cell<bool>,
+    /// Whether a [`SnapshotGuard`] exists.
     is_busy: Cell<bool>,
     /// On a member, the last durable zxid of its own log. The tree can be ahead of it, because it has what a quorum
     /// committed.
     durable: Cell<Option<Zxid>>,
+    /// Wakes a snapshot that waits for the log, when the log advances or the snapshot is abandoned.
     wake_writer: Notify,
+    /// Notified when a suspension or a reservation ends.
     resumed: Notify,
     /// Whether old snapshots are being removed because space is short. A snapshot may be written meanwhile.
     is_trimming: Cell<bool>,
@@ -101,7 +105,7 @@ struct LogGrowth {
     bytes: u64,
 }
 
-/// What the writer of snapshots and the task that frees disk space tell each other.
+/// The state that the snapshot writer shares with the task that frees disk space.
 #[derive(Default)]
 pub(crate) struct SpaceNeeds {
     /// Whether space is short, so that a snapshot is written at full speed.
@@ -118,6 +122,7 @@ pub(crate) struct SpaceNeeds {
     pub failed_at: Cell<Option<Instant>>,
     /// The length of a leader's snapshot that could not be stored, until the member has caught up.
     pub incoming_bytes: Cell<u64>,
+    /// Ends the delay after a failed snapshot early.
     retry: Notify,
     /// Whether the writer waits until old files have made room for its next snapshot.
     is_check_due: Cell<bool>,
@@ -126,7 +131,7 @@ pub(crate) struct SpaceNeeds {
 }
 
 impl SpaceNeeds {
-    /// Waits until the old files that stand in the way of a snapshot have been removed.
+    /// Waits until old files have been removed to make room for the next snapshot.
     pub async fn check(&self) {
         self.is_check_due.set(true);
         self.check_due.notify();
@@ -205,7 +210,8 @@ impl SnapshotControl {
 
     /// Makes a snapshot due now, however little log there is, and even if the last one has failed.
     pub(crate) fn request_for_space(&self) {
-        if !self.space.is_wanted.replace(true) {
+        let was_wanted = self.space.is_wanted.replace(true);
+        if !was_wanted {
             self.request();
             self.space.retry.notify();
         }
@@ -237,7 +243,8 @@ impl SnapshotControl {
         if self.is_suspended.get() {
             return None;
         }
-        assert!(!self.is_trimming.replace(true), "one task frees space");
+        let was_trimming = self.is_trimming.replace(true);
+        assert!(!was_trimming, "one task frees space");
         Some(TrimGuard { control: self })
     }
 
@@ -275,7 +282,8 @@ impl SnapshotControl {
 
     /// Releases the reservation made by [`reserve_tree`](SnapshotControl::reserve_tree), if there is one.
     pub fn release_tree(&self) {
-        if self.is_lent.replace(false) {
+        let was_lent = self.is_lent.replace(false);
+        if was_lent {
             self.resumed.notify();
         }
     }
@@ -295,7 +303,8 @@ impl SnapshotControl {
         while self.is_suspended.get() || self.is_lent.get() {
             self.resumed.wait().await;
         }
-        assert!(!self.is_busy.replace(true), "one task works on snapshots");
+        let was_busy = self.is_busy.replace(true);
+        assert!(!was_busy, "one task works on snapshots");
         SnapshotGuard { control: self }
     }
 }
@@ -369,32 +378,58 @@ pub async fn write<D: Disk>(
     guard.control.thresholds.set(None);
     let space = &guard.control.space;
     space.is_wanted.set(false);
+
     let head = tree.borrow_mut().begin_snapshot();
-    let written = write_body(disk, tree, dir, &head, guard).await;
+    let result = write_body(disk, tree, dir, &head, guard).await;
     space.written_bytes.set(0);
-    space.failed_at.set(written.is_err().then(runtime::now));
-    if !matches!(written, Ok(true)) {
-        tree.borrow_mut().cancel_snapshot();
+    space.failed_at.set(result.is_err().then(runtime::now));
+
+    if let Ok(Outcome::Complete) = result {
+        return Ok(Some(head));
     }
-    written.map(|is_written| is_written.then_some(head))
+    tree.borrow_mut().cancel_snapshot();
+    result.map(|_| None)
 }
 
-/// Writes the file of the tree's running snapshot. Returns `false` if it was abandoned.
+/// How the writing of a snapshot has ended, if not with an error.
+enum Outcome {
+    Complete,
+    Abandoned,
+}
+
+/// Writes the file of the tree's running snapshot. An incomplete file is discarded.
 async fn write_body<D: Disk>(
     disk: D,
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
     head: &SnapshotHead,
     guard: &SnapshotGuard<'_>,
-) -> Result<bool, WriteError> {
+) -> Result<Outcome, WriteError> {
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
+    let result = write_items(&disk, &mut writer, tree, head, guard).await;
+    match result {
+        Ok(Outcome::Complete) => {
+            writer.finish(&metadata(head)).await?;
+        }
+        Ok(Outcome::Abandoned) | Err(_) => writer.abandon().await,
+    }
+    result
+}
+
+/// Encodes the tree into `writer` in slices, and then waits until the log is durable up to the snapshot's zxid.
+async fn write_items<D: Disk>(
+    disk: &D,
+    writer: &mut SnapshotWriter<D>,
+    tree: &Rc<RefCell<Tree>>,
+    head: &SnapshotHead,
+    guard: &SnapshotGuard<'_>,
+) -> Result<Outcome, WriteError> {
     let mut encoder = Encoder::new(head.sessions);
     let mut bytes_since_pause = 0;
     let mut written = 0;
     loop {
         if guard.is_abandoned() {
-            writer.abandon().await;
-            return Ok(false);
+            return Ok(Outcome::Abandoned);
         }
 
         let must_hurry = guard.must_hurry(&tree.borrow(), written);
@@ -404,16 +439,12 @@ async fn write_body<D: Disk>(
             .borrow_mut()
             .snapshot_step(nodes, |item| encode(item, &mut encoder));
         if progress.is_corrupt {
-            writer.abandon().await;
             return Err(WriteError::CorruptTree);
         }
         if progress.done {
             break;
         }
-        if let Err(error) = writer.write(encoder.bytes()).await {
-            writer.abandon().await;
-            return Err(error.into());
-        }
+        writer.write(encoder.bytes()).await?;
 
         bytes_since_pause += encoder.bytes().len();
         written += encoder.bytes().len() as u64;
@@ -428,16 +459,12 @@ async fn write_body<D: Disk>(
     }
 
     encoder.end();
-    if let Err(error) = writer.write(encoder.bytes()).await {
-        writer.abandon().await;
-        return Err(error.into());
+    writer.write(encoder.bytes()).await?;
+    if guard.wait_for_log(head.zxid).await {
+        Ok(Outcome::Complete)
+    } else {
+        Ok(Outcome::Abandoned)
     }
-    if !guard.wait_for_log(head.zxid).await {
-        writer.abandon().await;
-        return Ok(false);
-    }
-    writer.finish(&metadata(head)).await?;
-    Ok(true)
 }
 
 /// Removes all but the newest `kept` snapshots in `dir`, and tells the log to purge what only they needed.

@@ -356,7 +356,7 @@ impl ZabHandler<'_> {
         self.db.on_logged(entry_len);
     }
 
-    /// Runs a `step` of the term's digest poll, and replaces the tree if that finds it wrong.
+    /// Runs a `step` of the term's digest poll, and replaces the tree if it differs from a quorum's.
     fn compare_digests(
         &mut self,
         step: impl FnOnce(&mut DigestPoll, &mut Member, DigestCheck) -> Result<(), Diverged>,
@@ -415,9 +415,13 @@ impl ZabHandler<'_> {
         };
         let unstored_bytes = if is_stored { 0 } else { snapshot.body_len() };
         self.db.snapshots().space.incoming_bytes.set(unstored_bytes);
-        let tree = snapshot.end(&mut self.member.connections).filter(|_| is_stored);
-        let last = tree.as_ref().map(Tree::last_zxid);
-        if let Some(tree) = tree {
+
+        let tree = snapshot.end(&mut self.member.connections);
+        let mut last = None;
+        if let Some(tree) = tree
+            && is_stored
+        {
+            last = Some(tree.last_zxid());
             tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), "received the leader's snapshot");
             self.replace_tree(tree);
         }
@@ -440,9 +444,8 @@ impl ZabHandler<'_> {
     }
 
     fn on_reloaded(&mut self, tree: Tree) {
-        let superseded = self.zab.superseded_config;
         let last = tree.last_zxid();
-        let seen = config_in_tree(&tree).filter(|seen| seen.version() > superseded);
+        let seen = config_in_tree(&tree).filter(|seen| seen.version() > self.zab.superseded_config);
         tracing::info!(zxid = %last, "reloaded the state from disk");
         self.replace_tree(tree);
         self.db.allow_snapshots(None);

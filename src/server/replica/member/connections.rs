@@ -67,11 +67,11 @@ pub struct QuorumConnection {
     decoding: Bytes,
     /// The number of received bytes that have not been acknowledged to the link.
     unacknowledged_bytes: usize,
-    /// The work since this connection's first packet of the turn.
+    /// The budget for decoding packets in this turn. `None` until the turn's first packet.
     work_slice: Option<Slice>,
     /// Whether buffered packets wait for a later turn.
     is_deferred: bool,
-    /// The link's report that the connection has ended, if it arrived meanwhile.
+    /// The link's report that the connection has closed, if it arrived while packets were deferred.
     deferred_close: Option<FromLink>,
     /// Encoded packets that follow the pieces in `send_queue`.
     encoded: Vec<u8>,
@@ -173,7 +173,8 @@ impl QuorumConnections {
             encoded: Vec::new(),
             send_queue: Vec::new(),
         };
-        assert!(self.by_link.insert(link, id).is_none(), "ids are never reused");
+        let previous = self.by_link.insert(link, id);
+        assert!(previous.is_none(), "ids are never reused");
         self.by_socket.entry(id).or_insert(connection)
     }
 
@@ -227,12 +228,12 @@ impl QuorumConnections {
         let Some(connection) = self.by_socket.get_mut(&socket) else {
             return false;
         };
-        let deferred = if connection.is_deferred {
+        let deferred_bytes = if connection.is_deferred {
             connection.decoding.len() + connection.incoming.len()
         } else {
             0
         };
-        let len = connection.unacknowledged_bytes.saturating_sub(deferred);
+        let len = connection.unacknowledged_bytes.saturating_sub(deferred_bytes);
         if len > 0 {
             connection.unacknowledged_bytes -= len;
             self.link.post(ToLink::Taken { socket, len });
@@ -267,9 +268,13 @@ impl QuorumConnections {
             .by_socket
             .values()
             .filter_map(|connection| Some((connection.unidentified_since?, connection.link)));
-        let (since, link) = unidentified.clone().min()?;
-        let is_due = now > since.plus(IDENTIFY_TIMEOUT_MS) || unidentified.count() > UNIDENTIFIED_MAX;
-        if is_due { self.close(link, false) } else { None }
+        let (accepted_at, oldest) = unidentified.clone().min()?;
+        let has_timed_out = now > accepted_at.plus(IDENTIFY_TIMEOUT_MS);
+        if !has_timed_out && unidentified.count() <= UNIDENTIFIED_MAX {
+            return None;
+        }
+        let finish = false;
+        self.close(oldest, finish)
     }
 
     /// Encodes a packet, to be sent at the end of the turn.
@@ -322,7 +327,7 @@ impl QuorumConnections {
 }
 
 impl QuorumConnection {
-    /// Moves the encoded packets to `send_queue`, so that another piece can follow them.
+    /// Moves the encoded packets to `send_queue`, so that bytes queued later cannot overtake them.
     fn seal_encoded(&mut self) {
         if !self.encoded.is_empty() {
             // Growing a new buffer in each turn would copy more than this does.
@@ -349,10 +354,10 @@ impl QuorumConnection {
         if slice.is_used_up() && self.is_partial() {
             self.is_deferred = true;
         }
-
         if self.is_deferred {
             return Ok(None);
         }
+
         loop {
             if self.decoding.len() >= self.decoder.needed_len()
                 && let Some((raw, len)) = self.decoder.decode_shared(&self.decoding)?

@@ -249,11 +249,12 @@ impl Requests<'_> {
             return false;
         }
         let previous = leading.sessions.transfer(session, owner);
-        let has_no_stale_owner = previous == Some(owner) || matches!(previous, Some(Owner::Here(_)));
-        let needs_fence = !has_no_stale_owner || (is_by_client && !leading.db.refuses_writes());
+        // Only another member can keep the old connection open without this leader's knowledge.
+        let may_have_stale_owner = previous != Some(owner) && !matches!(previous, Some(Owner::Here(_)));
+        let needs_fence = may_have_stale_owner || (is_by_client && !leading.db.refuses_writes());
 
         if needs_fence && let Some(member) = &mut leading.member {
-            if !has_no_stale_owner && let Some(Owner::There(link)) = previous {
+            if may_have_stale_owner && let Some(Owner::There(link)) = previous {
                 Probe::FenceDismissesLearner.reach();
                 member.dismiss(link, session);
             }
@@ -264,19 +265,24 @@ impl Requests<'_> {
             };
             leading.order(&Request::Refused(Code::SessionMoved), &source);
 
-            let fence = self.db.prepared();
-            let applied = self.db.tree().borrow().last_zxid();
-            let fences = self
-                .state
-                .fences_mut()
-                .expect("a member that orders writes is the leader");
-            fences.push(fence, resumption, applied);
+            self.record_fence(resumption);
         } else if is_by_client {
             // The previous connection is closed, so it never sees the next zxid.
             let next = Zxid::from_u64(self.db.prepared().to_u64() + 1);
             self.db.tree().borrow_mut().note_resume(session, next);
         }
         true
+    }
+
+    /// Remembers the fence that has just been ordered for `resumption`.
+    fn record_fence(&mut self, resumption: Resumption) {
+        let fence = self.db.prepared();
+        let applied = self.db.tree().borrow().last_zxid();
+        let fences = self
+            .state
+            .fences_mut()
+            .expect("a member that orders writes is the leader");
+        fences.push(fence, resumption, applied);
     }
 
     /// Handles a fence that is about to be announced. The session's former member closes its connection.

@@ -34,6 +34,7 @@ impl Heartbeats {
     /// Creates a heartbeat without receivers, whose pulse starts at `now`.
     pub fn new(limits: &ZabLimits, now: Millis) -> Heartbeats {
         let timing = HeartbeatTiming::new(limits.heartbeat_ms, limits.suspect_ms, limits.sync_ms);
+        // No heartbeat is sent with this term, because there are no receivers yet.
         let term = (Sid::new(0), Epoch::new(0));
         let pulse = Pulse::default();
         pulse.set(now);

@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 
 use codec::quorum::{Direction, PeerPacket};
 use ids::Sid;
+use proto::record::ControlEnvelope;
 use shared::LogRoom;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
@@ -206,7 +207,7 @@ impl ZabHandler<'_> {
             Some(sid) if is_hangup => self.member.log_unreachable(sid, "quorum", address, HANGS_UP),
             Some(sid) if !connection.was_established => self.member.log_unreachable(sid, "quorum", address, reason),
             Some(sid) => tracing::info!(peer = sid.to_u64(), address, reason, "a quorum connection was closed"),
-            // Probes do this, and so may any stranger.
+            // Reachability probes and port scans close without sending a packet.
             None => tracing::debug!(
                 address,
                 reason,
@@ -366,13 +367,7 @@ impl ZabHandler<'_> {
             }
             PeerPacket::Sync => self.with_requests(|requests, _| requests.on_synced()),
             PeerPacket::Dismiss { session } => self.clients.sessions.evict(session),
-            PeerPacket::Control(envelope) => {
-                let is_from_leader = self.member.leader_link() == Some(link);
-                let is_for_this_learner = is_from_leader && envelope.to == wire_id(self.member.me());
-                if is_for_this_learner || self.member.is_serving(link) {
-                    self.with_requests(|requests, controls| controls.route(requests, *envelope));
-                }
-            }
+            PeerPacket::Control(envelope) => self.on_control(link, *envelope),
             PeerPacket::DigestQuery => {
                 let own = self.zab.frontend_digests.own_check(&self.db.tree().borrow());
                 digests::send(self.member, link, &PeerPacket::DigestReport(own));
@@ -391,6 +386,16 @@ impl ZabHandler<'_> {
         }
     }
 
+    /// Routes a control envelope from an up-to-date learner, or one that the leader has addressed to this member.
+    fn on_control(&mut self, link: LinkId, envelope: ControlEnvelope) {
+        let is_from_leader = self.member.leader_link() == Some(link);
+        let is_for_this_learner = is_from_leader && envelope.to == wire_id(self.member.me());
+        if is_for_this_learner || self.member.is_serving(link) {
+            self.with_requests(|requests, controls| controls.route(requests, envelope));
+        }
+    }
+
+    /// Passes a packet to the peer. A transaction in it is decoded first, so that a malformed one is never logged.
     fn on_zab_packet(&mut self, link: LinkId, packet: Packet) {
         self.zab.stats.on_packet(&packet, self.metrics, self.now.monotonic);
         if let Packet::Hello(hello) = &packet
@@ -406,10 +411,12 @@ impl ZabHandler<'_> {
         }
 
         if let Some(entry) = packet.entry() {
-            match codec::txn::decode(entry, Some(entry)) {
-                Ok(txn) => self.zab.staged.insert(txn).op.adopt_large_data(),
+            let mut txn = match codec::txn::decode(entry, Some(entry)) {
+                Ok(txn) => txn,
                 Err(error) => return self.disconnect_peer(link, &format!("a malformed transaction: {error}")),
-            }
+            };
+            txn.op.adopt_large_data();
+            self.zab.staged = Some(txn);
         }
         self.drive(|peer, clock, out| peer.on_packet(link, packet, clock, out));
         self.zab.staged = None;

@@ -169,14 +169,9 @@ impl MemberStats {
             self.states.clear();
         }
 
-        let is_syncing = |status: &LearnerStatus| !status.is_serving && status.state != MemberState::Down;
-        let has_sync_ended = |sid| !members.iter().any(|status| status.sid == sid && is_syncing(status));
-        let ended_syncs: Vec<_> = self.syncing.extract_if(.., |sid, _| has_sync_ended(*sid)).collect();
-        for (_, is_snap) in ended_syncs {
-            self.record_in_flight(is_snap, metrics);
-        }
-
+        self.end_finished_syncs(&members, metrics);
         record_lag(&members, metrics);
+
         let are_joining =
             self.was_handed_over && self.leading_since.is_none_or(|since| now < since.plus(JOIN_GRACE_MS));
         for status in &members {
@@ -189,6 +184,16 @@ impl MemberStats {
             if previous != Some(status.state) {
                 log_state(status);
             }
+        }
+    }
+
+    /// Forgets the syncs of the learners that are now up to date or down.
+    fn end_finished_syncs(&mut self, members: &[LearnerStatus], metrics: &mut Metrics) {
+        let is_syncing = |status: &LearnerStatus| !status.is_serving && status.state != MemberState::Down;
+        let is_running = |sid| members.iter().any(|status| status.sid == sid && is_syncing(status));
+        let finished: Vec<_> = self.syncing.extract_if(.., |sid, _| !is_running(*sid)).collect();
+        for (_, is_snap) in finished {
+            self.record_in_flight(is_snap, metrics);
         }
     }
 

@@ -176,8 +176,8 @@ impl ZabHandler<'_> {
     /// Suspends or disconnects the clients. A deposed leader is usually cut off, so another member serves its clients
     /// better.
     fn on_leader_lost(&mut self, before: ServingState, ended: Option<ReplicaState>) {
-        let has_led = matches!(before, ServingState::Leading { .. });
-        if has_led && !self.state.is_suspended() {
+        let was_leader = matches!(before, ServingState::Leading { .. });
+        if was_leader && !self.state.is_suspended() {
             return self.while_looking(|waiting| waiting.drop_clients());
         }
         self.suspend_or_drop_clients(ended);

@@ -43,6 +43,8 @@ use crate::replica::sessions::pending::Resumption;
 use crate::replica::{Replica, ReplicaParts};
 
 const TICK_MS: i64 = 500;
+/// The interval at which the harness runs the member's timers.
+const STEP_MS: i64 = 10;
 const HELLO_MS: i64 = 300;
 const ONE_MEMBER: &str = "server.1=a:1:2\nversion=0";
 const THREE_MEMBERS: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
@@ -50,6 +52,9 @@ const THREE_MEMBERS: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nver
 /// The flags of a create request.
 const PERSISTENT: i32 = 0;
 const EPHEMERAL: i32 = 1;
+
+/// The link of the learner that creates [`SESSION`].
+const CREATOR_LINK: LinkId = LinkId(7);
 
 const FOLLOWING: ServingState = ServingState::Learning {
     leader: Sid::new(2),
@@ -198,7 +203,7 @@ impl Harness {
         let end = self.now_ms + ms;
         let mut sent = Vec::new();
         while self.now_ms < end {
-            self.now_ms += 10;
+            self.now_ms += STEP_MS;
             let now = self.now();
             self.replica.on_member_tick(now);
             if self.now_ms % TICK_MS == 0 {
@@ -260,7 +265,7 @@ impl Harness {
     fn open(&mut self) -> SessionId {
         let sent = self.submit(|reply_to| ToReplica::Open {
             reply_to,
-            timeout_ms: 1000,
+            timeout_ms: TIMEOUT_MS,
             seen: Zxid::ZERO,
         });
         let [ToFrontend::SessionGranted(_, session)] = sent[..] else {
@@ -339,15 +344,16 @@ fn leader(local_sessions: LocalSessions) -> Harness {
 
 #[test]
 fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() {
+    const BACKLOG_LEN: usize = 5000;
     let mut harness = leader(LocalSessions::Always);
     let session = harness.open();
     let now = harness.now();
-    for request_id in 0..5000 {
+    for request_id in 0..BACKLOG_LEN as u32 {
         let create = create_message(reply_to(request_id), session, "/a", PERSISTENT);
         harness.replica.handle(create, now);
     }
-    let sent = harness.advance_ms(10);
-    assert_eq!(ops(&sent).len(), 5000);
+    let sent = harness.advance_ms(STEP_MS);
+    assert_eq!(ops(&sent).len(), BACKLOG_LEN);
 
     let heaviest = sent.iter().map(Weigh::weight_bytes).max();
     assert_eq!(
@@ -355,7 +361,7 @@ fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() 
         Some(BATCH_MAX_BYTES),
         "a full message fills one batch of the mailbox"
     );
-    assert!(harness.replica.db.outstanding().capacity() < 5000);
+    assert!(harness.replica.db.outstanding().capacity() < BACKLOG_LEN);
 }
 
 /// A session created by another member.
@@ -453,7 +459,7 @@ fn silent_connections_time_out_on_both_ports() {
     assert!(has_election(&mut harness));
     assert!(has_quorum(&mut harness));
 
-    harness.advance_ms(10);
+    harness.advance_ms(STEP_MS);
     assert!(!has_election(&mut harness));
     assert!(has_quorum(&mut harness));
 

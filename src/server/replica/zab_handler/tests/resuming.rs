@@ -8,7 +8,7 @@ use super::*;
 #[test]
 fn a_leader_resumes_a_session_only_after_its_fence_has_committed() {
     let mut harness = leader(LocalSessions::Never);
-    harness.forward_from(LinkId(7), OpCode::CreateSession);
+    harness.forward_from(CREATOR_LINK, OpCode::CreateSession);
     let now = harness.now();
     harness.replica.handle(ToReplica::Resume(resume(conn(1), SESSION)), now);
     assert_eq!(harness.sent_to_frontend(), NOTHING);
@@ -41,7 +41,7 @@ fn a_leader_resumes_a_session_only_after_its_fence_has_committed() {
 #[test]
 fn a_move_is_refused_once_the_client_has_resumed_its_session() {
     let mut harness = leader(LocalSessions::Never);
-    harness.forward_from(LinkId(7), OpCode::CreateSession);
+    harness.forward_from(CREATOR_LINK, OpCode::CreateSession);
     let before = harness.replica.db.prepared();
     harness.resume_on(1);
     let after = harness.replica.db.prepared();
@@ -77,7 +77,7 @@ fn a_move_does_not_overtake_the_writes_that_a_zookeeper_leader_has_queued() {
 #[test]
 fn a_leader_with_a_full_disk_fences_a_session_that_leaves_another_member() {
     let mut harness = leader(LocalSessions::Never);
-    harness.forward_from(LinkId(7), OpCode::CreateSession);
+    harness.forward_from(CREATOR_LINK, OpCode::CreateSession);
     harness.replica.shared.log_pressure.set_room(LogRoom::Out);
     let before = harness.replica.db.prepared();
     for slot in [1, 2] {
@@ -148,7 +148,7 @@ fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
     let socket = SocketId::accepted(9);
     let link = LinkId(8);
     admit_learner(&mut harness, socket, link);
-    harness.forward_from(LinkId(7), OpCode::CreateSession);
+    harness.forward_from(CREATOR_LINK, OpCode::CreateSession);
     let resumption = Resumption {
         session: SESSION,
         timeout_ms: TIMEOUT_MS,

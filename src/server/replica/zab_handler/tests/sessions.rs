@@ -42,7 +42,7 @@ fn the_first_ephemeral_upgrades_a_local_session() {
     assert!(
         matches!(
             ops(&sent)[..],
-            [TxnOp::CreateSession { timeout_ms: 1000 }, TxnOp::Create(_)]
+            [TxnOp::CreateSession { timeout_ms: TIMEOUT_MS }, TxnOp::Create(_)]
         ),
         "{sent:?}"
     );
@@ -162,7 +162,7 @@ fn a_late_close_does_not_end_a_session_that_has_moved() {
         moved_after: None,
     };
     harness.requests().on_revalidate(new_member, resumption);
-    assert_eq!(ops(&harness.advance_ms(10)).len(), 1, "the fence");
+    assert_eq!(ops(&harness.advance_ms(STEP_MS)).len(), 1, "the fence");
 
     let sent = harness.forward_from(old_member, OpCode::CloseSession);
     assert_eq!(ops(&sent), [&TxnOp::Error(Code::SessionMoved.to_i32())]);

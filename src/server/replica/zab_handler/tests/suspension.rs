@@ -85,12 +85,14 @@ fn connections_are_closed_if_too_much_would_be_withheld() {
 #[test]
 fn a_client_waits_for_a_quarter_of_its_timeout_since_its_oldest_request() {
     let mut harness = Harness::with_two_writes();
-    harness.advance_ms(100);
+    let waited_ms = 100;
+    harness.advance_ms(waited_ms);
     harness.lose_leader();
     assert_eq!(harness.sent_to_frontend(), ["Suspend"]);
-    assert!(harness.advance_ms(i64::from(TIMEOUT_MS) / 4 - 110).is_empty());
+    let remaining_ms = i64::from(TIMEOUT_MS) / 4 - waited_ms;
+    assert!(harness.advance_ms(remaining_ms - STEP_MS).is_empty());
 
-    let sent = harness.advance_ms(10);
+    let sent = harness.advance_ms(STEP_MS);
     assert!(
         matches!(
             sent[..],
@@ -157,7 +159,7 @@ fn the_writes_of_a_moved_session_answer_no_request_here() {
     assert_eq!(harness.sent_to_leader(), NOTHING);
 }
 
-/// The session's timeout used to stay behind, and was claimed after every election.
+/// Regression: a closed session's timeout was kept, and the session was claimed after every election.
 #[test]
 fn a_closed_session_is_forgotten() {
     let mut harness = Harness::with_two_writes();

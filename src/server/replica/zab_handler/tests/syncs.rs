@@ -36,7 +36,7 @@ fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
     };
     harness.replica.handle(create(13, "/c"), later);
 
-    let sent = harness.advance_ms(10);
+    let sent = harness.advance_ms(STEP_MS);
     let [
         ToFrontend::Committed(before),
         ToFrontend::Synced(_, 12),
@@ -75,7 +75,7 @@ fn a_sync_from_before_the_first_write_of_an_epoch_is_answered_before_it() {
     harness.replica.clients.syncs.unconfirmed.push_back(sync);
 
     harness.requests().on_confirmed(0);
-    let sent = harness.advance_ms(10);
+    let sent = harness.advance_ms(STEP_MS);
     assert!(
         matches!(sent[..], [ToFrontend::Synced(_, 10), ToFrontend::Committed(_)]),
         "{sent:?}"
@@ -89,7 +89,7 @@ fn a_new_leader_answers_the_syncs_that_it_had_forwarded() {
     harness.hand_over(FOLLOWING);
     assert!(harness.submit(sync_message).is_empty());
     harness.hand_over(leading);
-    let sent = harness.advance_ms(10);
+    let sent = harness.advance_ms(STEP_MS);
     assert!(matches!(sent[..], [ToFrontend::Synced(_, 1)]), "{sent:?}");
 }
 
