@@ -1,5 +1,6 @@
 //! Tests of a single member. The test acts as the log and the frontend, and any other members stay silent.
 
+mod digests;
 mod leader_stub;
 mod resuming;
 mod sessions;
