@@ -273,15 +273,15 @@ impl SnapshotControl {
     /// progress.
     ///
     /// A tree supports one traversal at a time, and a learner has priority. The snapshot in progress is asked to stop,
-    /// and none starts until [`release_tree`](SnapshotControl::release_tree).
-    pub fn reserve_tree(&self) -> bool {
+    /// and none starts until [`reclaim_tree`](SnapshotControl::reclaim_tree).
+    pub fn lend_tree(&self) -> bool {
         self.is_lent.set(true);
         self.wake_writer.notify();
         !self.is_busy.get()
     }
 
-    /// Releases the reservation made by [`reserve_tree`](SnapshotControl::reserve_tree), if there is one.
-    pub fn release_tree(&self) {
+    /// Releases the reservation made by [`lend_tree`](SnapshotControl::lend_tree), if there is one.
+    pub fn reclaim_tree(&self) {
         let was_lent = self.is_lent.replace(false);
         if was_lent {
             self.resumed.notify();

@@ -98,10 +98,10 @@ impl LearnerTransfers {
             return Progress::Pending;
         }
         let Some(&link) = self.waiting.front() else {
-            db.snapshots().release_tree();
+            db.snapshots().reclaim_tree();
             return Progress::Pending;
         };
-        let has_tree = db.snapshots().reserve_tree();
+        let has_tree = db.snapshots().lend_tree();
         if !has_tree {
             return Progress::Pending;
         }

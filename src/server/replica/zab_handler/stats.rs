@@ -34,7 +34,7 @@ const TERMS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub struct MemberStats {
     states: BTreeMap<Sid, MemberState>,
-    /// The learners being ended_syncs, and whether each gets a snapshot.
+    /// The learners being synced, and whether each gets a snapshot.
     syncing: BTreeMap<Sid, bool>,
     checked_at: Millis,
     electing_since: Option<Millis>,
