@@ -27,7 +27,7 @@ use tree::prep::{Prep, PrepContext, PrepSettings};
 use tree::reaper::ReaperSweep;
 use tree::request::Request;
 use tree::session::{SessionState, SessionTracker};
-use tree::txn::TxnOp;
+use tree::txn::{Txn, TxnOp};
 
 use super::database::Database;
 use super::frontends::Frontends;
@@ -220,13 +220,13 @@ impl Leading<'_> {
         self.protect_java_members(request);
 
         let zxid = self.next_zxid();
-        let standing = self.standing(source.session);
+        let session_state = self.admitted_state(source.session);
         let Sequencer { prep, settings, .. } = &mut *self.sequencer;
         settings.data_limit_bytes = self.db.data_limit_bytes();
         settings.ephemerals_max = self.db.ephemerals_max();
         let context = PrepContext {
             session: source.session,
-            session_state: standing,
+            session_state,
             cxid: source.cxid,
             zxid,
             time: time.to_i64(),
@@ -249,19 +249,27 @@ impl Leading<'_> {
         if txn.op == TxnOp::Error(Code::QuotaExceeded.to_i32()) {
             self.metrics.over_quota(path_of(source).unwrap_or_default());
         }
+        self.propose_or_append(&mut txn);
+
+        let hashes = self.sequencer.prep.hashes();
+        let committed = Committed::new(txn, hashes, source.reply_to, self.now.instant);
+        self.db.push(committed);
+        true
+    }
+
+    /// Proposes a transaction to the ensemble, or appends it to the log of a standalone server.
+    #[inline]
+    fn propose_or_append(&mut self, txn: &mut Txn) {
         if let Some(member) = &mut self.member {
-            let entry = self.db.log().encode(&mut txn);
+            let zxid = txn.zxid;
+            let entry = self.db.log().encode(txn);
             self.metrics.proposed(entry.len());
             member.advance_clock(self.now);
             member.input(|peer, clock, out| peer.propose(zxid, entry, clock, out));
         } else {
-            let entry_len = self.db.log().append(&mut txn);
+            let entry_len = self.db.log().append(txn);
             self.db.on_logged(entry_len);
         }
-
-        let committed = Committed::new(txn, prep.hashes(), source.reply_to, self.now.instant);
-        self.db.push(committed);
-        true
     }
 
     /// Returns the zxid of the next transaction.
@@ -279,8 +287,8 @@ impl Leading<'_> {
 
     /// Returns whether an admitted session is open or local. One that is not tracked here is local to some server.
     #[inline]
-    fn standing(&self, session: SessionId) -> SessionState {
-        if self.sessions.locals().are_enabled() && self.state(session) == SessionState::Unknown {
+    fn admitted_state(&self, session: SessionId) -> SessionState {
+        if self.sessions.locals().are_enabled() && self.session_state(session) == SessionState::Unknown {
             SessionState::Local
         } else {
             SessionState::Open
@@ -330,7 +338,7 @@ impl Leading<'_> {
 
     /// Ends a session as if it had timed out.
     pub fn end_session(&mut self, session: SessionId) {
-        if self.state(session) == SessionState::Open {
+        if self.session_state(session) == SessionState::Open {
             self.sequencer.tracker.set_closing(session);
             self.end_sessions(&[session]);
         }
@@ -340,7 +348,11 @@ impl Leading<'_> {
     pub fn close_expired(&mut self) {
         let slice = Slice::begin();
         while self.sequencer.has_expired() && self.may_order() && !slice.is_used_up() {
-            let session = self.sequencer.expired.pop_front().expect("there is one");
+            let session = self
+                .sequencer
+                .expired
+                .pop_front()
+                .expect("the loop condition checked it");
             Probe::SessionExpires.reach();
             tracing::info!(%session, "session expired; closing it");
             work::charge(CLOSE_UNITS);
@@ -358,7 +370,7 @@ impl Leading<'_> {
 
     /// Returns whether a local client's request may be ordered, and rejects it otherwise.
     fn admit(&self, reply_to: ReplyTo, session: SessionId) -> bool {
-        if self.state(session) != SessionState::Open && !self.sessions.is_local(session) {
+        if self.session_state(session) != SessionState::Open && !self.sessions.is_local(session) {
             self.frontends.drop_request(reply_to);
             return false;
         }
@@ -391,7 +403,7 @@ impl Leading<'_> {
     fn end_sessions(&mut self, sessions: &[SessionId]) {
         for &session in sessions {
             assert_eq!(
-                self.state(session),
+                self.session_state(session),
                 SessionState::Closing,
                 "no write may follow a session's close"
             );
@@ -453,7 +465,7 @@ impl Leading<'_> {
         !self.is_paused && self.db.has_room()
     }
 
-    fn state(&self, session: SessionId) -> SessionState {
+    fn session_state(&self, session: SessionId) -> SessionState {
         self.sequencer.tracker.state(session)
     }
 }

@@ -76,19 +76,23 @@ pub struct SnapshotControl {
     dir: RefCell<PathBuf>,
     log: Rc<LogPort>,
     /// How much the log has grown since the last snapshot began.
-    counted: Cell<LogGrowth>,
+    log_growth: Cell<LogGrowth>,
     /// The growth at which the next snapshot is due, while the writer waits for that.
     thresholds: Cell<Option<LogGrowth>>,
     due: Notify,
+    /// Whether snapshot work is forbidden, because the tree or its files are being replaced.
     is_suspended: Cell<bool>,
     /// Whether the tree is reserved for sending a snapshot to a learner.
     is_lent: Cell<bool>,
+    /// Whether a [`SnapshotGuard`] exists.
     is_busy: Cell<bool>,
     /// On a member, the last durable zxid of its own log. The tree can be ahead of it, because it has what a quorum
     /// committed.
     durable: Cell<Option<Zxid>>,
+    /// Wakes a snapshot that waits for the log, when the log advances or the snapshot is abandoned.
     wake_writer: Notify,
-    opened: Notify,
+    /// Notified when a suspension or a reservation ends.
+    resumed: Notify,
     /// Whether old snapshots are being removed because space is short. A snapshot may be written meanwhile.
     is_trimming: Cell<bool>,
     pub(crate) space: SpaceNeeds,
@@ -101,7 +105,7 @@ struct LogGrowth {
     bytes: u64,
 }
 
-/// What the writer of snapshots and the task that frees disk space tell each other.
+/// The state that the snapshot writer shares with the task that frees disk space.
 #[derive(Default)]
 pub(crate) struct SpaceNeeds {
     /// Whether space is short, so that a snapshot is written at full speed.
@@ -118,6 +122,7 @@ pub(crate) struct SpaceNeeds {
     pub failed_at: Cell<Option<Instant>>,
     /// The length of a leader's snapshot that could not be stored, until the member has caught up.
     pub incoming_bytes: Cell<u64>,
+    /// Ends the delay after a failed snapshot early.
     retry: Notify,
     /// Whether the writer waits until old files have made room for its next snapshot.
     is_check_due: Cell<bool>,
@@ -126,7 +131,7 @@ pub(crate) struct SpaceNeeds {
 }
 
 impl SpaceNeeds {
-    /// Waits until the old files that stand in the way of a snapshot have been removed.
+    /// Waits until old files have been removed to make room for the next snapshot.
     pub async fn check(&self) {
         self.is_check_due.set(true);
         self.check_due.notify();
@@ -168,7 +173,7 @@ impl SnapshotControl {
         SnapshotControl {
             dir: RefCell::new(dir),
             log,
-            counted: Cell::default(),
+            log_growth: Cell::default(),
             thresholds: Cell::default(),
             due: Notify::default(),
             is_suspended: Cell::default(),
@@ -176,7 +181,7 @@ impl SnapshotControl {
             is_busy: Cell::default(),
             durable: Cell::default(),
             wake_writer: Notify::default(),
-            opened: Notify::default(),
+            resumed: Notify::default(),
             is_trimming: Cell::default(),
             space: SpaceNeeds::default(),
         }
@@ -185,10 +190,10 @@ impl SnapshotControl {
     /// Counts transactions and log bytes towards the next snapshot.
     #[inline]
     pub(crate) fn count(&self, txns: u64, bytes: u64) {
-        let before = self.counted.get();
+        let before = self.log_growth.get();
         let txns = before.txns + txns;
         let bytes = before.bytes + bytes;
-        self.counted.set(LogGrowth { txns, bytes });
+        self.log_growth.set(LogGrowth { txns, bytes });
 
         if let Some(due_at) = self.thresholds.get()
             && (txns >= due_at.txns || bytes >= due_at.bytes)
@@ -205,7 +210,8 @@ impl SnapshotControl {
 
     /// Makes a snapshot due now, however little log there is, and even if the last one has failed.
     pub(crate) fn request_for_space(&self) {
-        if !self.space.is_wanted.replace(true) {
+        let was_wanted = self.space.is_wanted.replace(true);
+        if !was_wanted {
             self.request();
             self.space.retry.notify();
         }
@@ -237,7 +243,8 @@ impl SnapshotControl {
         if self.is_suspended.get() {
             return None;
         }
-        assert!(!self.is_trimming.replace(true), "one task frees space");
+        let was_trimming = self.is_trimming.replace(true);
+        assert!(!was_trimming, "one task frees space");
         Some(TrimGuard { control: self })
     }
 
@@ -259,24 +266,25 @@ impl SnapshotControl {
             self.dir.replace(dir);
         }
         self.is_suspended.set(false);
-        self.opened.notify();
+        self.resumed.notify();
     }
 
     /// Reserves the tree for sending a snapshot to a learner. Returns `false` while local snapshot work is still in
     /// progress.
     ///
     /// A tree supports one traversal at a time, and a learner has priority. The snapshot in progress is asked to stop,
-    /// and none starts until [`give_back`](SnapshotControl::give_back).
-    pub fn lend(&self) -> bool {
+    /// and none starts until [`reclaim_tree`](SnapshotControl::reclaim_tree).
+    pub fn lend_tree(&self) -> bool {
         self.is_lent.set(true);
         self.wake_writer.notify();
         !self.is_busy.get()
     }
 
-    /// Releases the reservation made by [`lend`](SnapshotControl::lend), if there is one.
-    pub fn give_back(&self) {
-        if self.is_lent.replace(false) {
-            self.opened.notify();
+    /// Releases the reservation made by [`lend_tree`](SnapshotControl::lend_tree), if there is one.
+    pub fn reclaim_tree(&self) {
+        let was_lent = self.is_lent.replace(false);
+        if was_lent {
+            self.resumed.notify();
         }
     }
 
@@ -293,9 +301,10 @@ impl SnapshotControl {
     /// Waits until snapshot work is allowed, and returns a guard for it. Only one task may call this.
     pub async fn begin(&self) -> SnapshotGuard<'_> {
         while self.is_suspended.get() || self.is_lent.get() {
-            self.opened.wait().await;
+            self.resumed.wait().await;
         }
-        assert!(!self.is_busy.replace(true), "one task works on snapshots");
+        let was_busy = self.is_busy.replace(true);
+        assert!(!was_busy, "one task works on snapshots");
         SnapshotGuard { control: self }
     }
 }
@@ -338,8 +347,8 @@ impl SnapshotGuard<'_> {
 
     /// Whether the writer, which has written `written_bytes`, must work at full speed.
     fn must_hurry(&self, tree: &Tree, written_bytes: u64) -> bool {
-        let log_leads = self.control.counted.get().bytes > written_bytes + LOG_LEAD_MAX_BYTES;
-        log_leads || tree.snapshot_backlog_bytes() > BACKLOG_MAX_BYTES || self.control.space.is_short.get()
+        let is_log_far_ahead = self.control.log_growth.get().bytes > written_bytes + LOG_LEAD_MAX_BYTES;
+        is_log_far_ahead || tree.snapshot_backlog_bytes() > BACKLOG_MAX_BYTES || self.control.space.is_short.get()
     }
 
     /// Whether the work should stop.
@@ -365,62 +374,84 @@ pub async fn write<D: Disk>(
     dir: &Path,
     guard: &SnapshotGuard<'_>,
 ) -> Result<Option<SnapshotHead>, WriteError> {
-    guard.control.counted.set(LogGrowth::default());
+    guard.control.log_growth.set(LogGrowth::default());
     guard.control.thresholds.set(None);
     let space = &guard.control.space;
     space.is_wanted.set(false);
+
     let head = tree.borrow_mut().begin_snapshot();
-    let written = write_body(disk, tree, dir, &head, guard).await;
+    let result = write_body(disk, tree, dir, &head, guard).await;
     space.written_bytes.set(0);
-    space.failed_at.set(written.is_err().then(runtime::now));
-    if !matches!(written, Ok(true)) {
-        tree.borrow_mut().cancel_snapshot();
+    space.failed_at.set(result.is_err().then(runtime::now));
+
+    if let Ok(Outcome::Complete) = result {
+        return Ok(Some(head));
     }
-    written.map(|is_written| is_written.then_some(head))
+    tree.borrow_mut().cancel_snapshot();
+    result.map(|_| None)
 }
 
-/// Writes the file of the tree's running snapshot. Returns `false` if it was abandoned.
+/// How the writing of a snapshot has ended, if not with an error.
+enum Outcome {
+    Complete,
+    Abandoned,
+}
+
+/// Writes the file of the tree's running snapshot. An incomplete file is discarded.
 async fn write_body<D: Disk>(
     disk: D,
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
     head: &SnapshotHead,
     guard: &SnapshotGuard<'_>,
-) -> Result<bool, WriteError> {
+) -> Result<Outcome, WriteError> {
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
+    let result = write_items(&disk, &mut writer, tree, head, guard).await;
+    match result {
+        Ok(Outcome::Complete) => {
+            writer.finish(&metadata(head)).await?;
+        }
+        Ok(Outcome::Abandoned) | Err(_) => writer.abandon().await,
+    }
+    result
+}
+
+/// Encodes the tree into `writer` in slices, and then waits until the log is durable up to the snapshot's zxid.
+async fn write_items<D: Disk>(
+    disk: &D,
+    writer: &mut SnapshotWriter<D>,
+    tree: &Rc<RefCell<Tree>>,
+    head: &SnapshotHead,
+    guard: &SnapshotGuard<'_>,
+) -> Result<Outcome, WriteError> {
     let mut encoder = Encoder::new(head.sessions);
-    let mut since_pause = 0;
+    let mut bytes_since_pause = 0;
     let mut written = 0;
     loop {
         if guard.is_abandoned() {
-            writer.abandon().await;
-            return Ok(false);
+            return Ok(Outcome::Abandoned);
         }
 
-        let is_behind = guard.must_hurry(&tree.borrow(), written);
-        let factor = if is_behind { CATCH_UP_FACTOR } else { 1 };
+        let must_hurry = guard.must_hurry(&tree.borrow(), written);
+        let factor = if must_hurry { CATCH_UP_FACTOR } else { 1 };
         let nodes = work::slice_len(SLICE_NODES) * factor;
         let progress = tree
             .borrow_mut()
             .snapshot_step(nodes, |item| encode(item, &mut encoder));
         if progress.is_corrupt {
-            writer.abandon().await;
             return Err(WriteError::CorruptTree);
         }
         if progress.done {
             break;
         }
-        if let Err(error) = writer.write(encoder.bytes()).await {
-            writer.abandon().await;
-            return Err(error.into());
-        }
+        writer.write(encoder.bytes()).await?;
 
-        since_pause += encoder.bytes().len();
+        bytes_since_pause += encoder.bytes().len();
         written += encoder.bytes().len() as u64;
         guard.control.space.written_bytes.set(written);
         encoder.clear();
-        if since_pause >= PAUSE_AFTER_BYTES && !is_behind {
-            since_pause = 0;
+        if bytes_since_pause >= PAUSE_AFTER_BYTES && !must_hurry {
+            bytes_since_pause = 0;
             disk.rest(PAUSE).await;
         } else {
             disk.rest(YIELD_TIME).await;
@@ -428,16 +459,12 @@ async fn write_body<D: Disk>(
     }
 
     encoder.end();
-    if let Err(error) = writer.write(encoder.bytes()).await {
-        writer.abandon().await;
-        return Err(error.into());
+    writer.write(encoder.bytes()).await?;
+    if guard.wait_for_log(head.zxid).await {
+        Ok(Outcome::Complete)
+    } else {
+        Ok(Outcome::Abandoned)
     }
-    if !guard.wait_for_log(head.zxid).await {
-        writer.abandon().await;
-        return Ok(false);
-    }
-    writer.finish(&metadata(head)).await?;
-    Ok(true)
 }
 
 /// Removes all but the newest `kept` snapshots in `dir`, and tells the log to purge what only they needed.

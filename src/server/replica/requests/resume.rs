@@ -159,8 +159,9 @@ impl Requests<'_> {
         clients.sessions.evict(resumption.session);
 
         // A proxy can try another member, instead of waiting for these writes.
-        let is_busy = revalidations.is_unfenced() && clients.forwarded.waiting_since(resumption.session).is_some();
-        if is_busy && resumption.moved_after.is_some() {
+        let has_unfenced_writes =
+            revalidations.is_unfenced() && clients.forwarded.waiting_since(resumption.session).is_some();
+        if has_unfenced_writes && resumption.moved_after.is_some() {
             return clients.frontends.disconnect(origin);
         }
 
@@ -248,11 +249,12 @@ impl Requests<'_> {
             return false;
         }
         let previous = leading.sessions.transfer(session, owner);
-        let is_safe = previous == Some(owner) || matches!(previous, Some(Owner::Here(_)));
-        let needs_fence = !is_safe || (is_by_client && !leading.db.refuses_writes());
+        // Only another member can keep the old connection open without this leader's knowledge.
+        let may_have_stale_owner = previous != Some(owner) && !matches!(previous, Some(Owner::Here(_)));
+        let needs_fence = may_have_stale_owner || (is_by_client && !leading.db.refuses_writes());
 
         if needs_fence && let Some(member) = &mut leading.member {
-            if !is_safe && let Some(Owner::There(link)) = previous {
+            if may_have_stale_owner && let Some(Owner::There(link)) = previous {
                 Probe::FenceDismissesLearner.reach();
                 member.dismiss(link, session);
             }
@@ -263,19 +265,24 @@ impl Requests<'_> {
             };
             leading.order(&Request::Refused(Code::SessionMoved), &source);
 
-            let fence = self.db.prepared();
-            let applied = self.db.tree().borrow().last_zxid();
-            let fences = self
-                .state
-                .fences_mut()
-                .expect("a member that orders writes is the leader");
-            fences.push(fence, resumption, applied);
+            self.record_fence(resumption);
         } else if is_by_client {
             // The previous connection is closed, so it never sees the next zxid.
             let next = Zxid::from_u64(self.db.prepared().to_u64() + 1);
             self.db.tree().borrow_mut().note_resume(session, next);
         }
         true
+    }
+
+    /// Remembers the fence that has just been ordered for `resumption`.
+    fn record_fence(&mut self, resumption: Resumption) {
+        let fence = self.db.prepared();
+        let applied = self.db.tree().borrow().last_zxid();
+        let fences = self
+            .state
+            .fences_mut()
+            .expect("a member that orders writes is the leader");
+        fences.push(fence, resumption, applied);
     }
 
     /// Handles a fence that is about to be announced. The session's former member closes its connection.

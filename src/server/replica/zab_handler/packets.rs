@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 
 use codec::quorum::{Direction, PeerPacket};
 use ids::Sid;
+use proto::record::ControlEnvelope;
 use shared::LogRoom;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
@@ -49,7 +50,7 @@ impl ZabHandler<'_> {
                 let link = connection.link;
                 let name = connection.name.clone();
                 if !self.zab.redial.has_hung_up() {
-                    self.member.connections.unreached.on_reached(&name);
+                    self.member.connections.dial_failures.on_reached(&name);
                 }
                 self.drive(|peer, clock, out| peer.on_connected(link, clock, out));
             }
@@ -206,7 +207,7 @@ impl ZabHandler<'_> {
             Some(sid) if is_hangup => self.member.log_unreachable(sid, "quorum", address, HANGS_UP),
             Some(sid) if !connection.was_established => self.member.log_unreachable(sid, "quorum", address, reason),
             Some(sid) => tracing::info!(peer = sid.to_u64(), address, reason, "a quorum connection was closed"),
-            // Probes do this, and so may any stranger.
+            // Reachability probes and port scans close without sending a packet.
             None => tracing::debug!(
                 address,
                 reason,
@@ -271,7 +272,7 @@ impl ZabHandler<'_> {
     fn is_blocked(&self, link: LinkId, direction: Direction, is_raw: bool) -> bool {
         if is_raw {
             let snapshot = self.zab.receiving.as_ref();
-            return !snapshot.is_some_and(|snapshot| snapshot.takes_more(self.db));
+            return !snapshot.is_some_and(|snapshot| snapshot.accepts_more(self.db));
         }
         if !self.member.peer().takes_packets(link) {
             return true;
@@ -279,7 +280,9 @@ impl ZabHandler<'_> {
 
         let log = self.db.log();
         match (direction, &*self.state) {
-            (Direction::FromLeader, _) => log.room() != LogRoom::Free || log.is_full() || self.db.outruns_volume(),
+            (Direction::FromLeader, _) => {
+                log.room() != LogRoom::Free || log.is_full() || self.db.is_log_backlog_too_large()
+            }
             // Requests wait until the new leader has applied its history.
             (Direction::FromLearner, ReplicaState::Looking(looking)) => looking.joined().is_some(),
             (Direction::FromLearner, state) if state.is_preparing() => true,
@@ -364,13 +367,7 @@ impl ZabHandler<'_> {
             }
             PeerPacket::Sync => self.with_requests(|requests, _| requests.on_synced()),
             PeerPacket::Dismiss { session } => self.clients.sessions.evict(session),
-            PeerPacket::Control(envelope) => {
-                let is_from_leader = self.member.leader_link() == Some(link);
-                let is_for_this_learner = is_from_leader && envelope.to == wire_id(self.member.me());
-                if is_for_this_learner || self.member.is_serving(link) {
-                    self.with_requests(|requests, controls| controls.route(requests, *envelope));
-                }
-            }
+            PeerPacket::Control(envelope) => self.on_control(link, *envelope),
             PeerPacket::DigestQuery => {
                 let own = self.zab.frontend_digests.own_check(&self.db.tree().borrow());
                 digests::send(self.member, link, &PeerPacket::DigestReport(own));
@@ -389,6 +386,16 @@ impl ZabHandler<'_> {
         }
     }
 
+    /// Routes a control envelope from an up-to-date learner, or one that the leader has addressed to this member.
+    fn on_control(&mut self, link: LinkId, envelope: ControlEnvelope) {
+        let is_from_leader = self.member.leader_link() == Some(link);
+        let is_for_this_learner = is_from_leader && envelope.to == wire_id(self.member.me());
+        if is_for_this_learner || self.member.is_serving(link) {
+            self.with_requests(|requests, controls| controls.route(requests, envelope));
+        }
+    }
+
+    /// Passes a packet to the peer. A transaction in it is decoded first, so that a malformed one is never logged.
     fn on_zab_packet(&mut self, link: LinkId, packet: Packet) {
         self.zab.stats.on_packet(&packet, self.metrics, self.now.monotonic);
         if let Packet::Hello(hello) = &packet
@@ -404,10 +411,12 @@ impl ZabHandler<'_> {
         }
 
         if let Some(entry) = packet.entry() {
-            match codec::txn::decode(entry, Some(entry)) {
-                Ok(txn) => self.zab.staged.insert(txn).op.adopt_large_data(),
+            let mut txn = match codec::txn::decode(entry, Some(entry)) {
+                Ok(txn) => txn,
                 Err(error) => return self.disconnect_peer(link, &format!("a malformed transaction: {error}")),
-            }
+            };
+            txn.op.adopt_large_data();
+            self.zab.staged = Some(txn);
         }
         self.drive(|peer, clock, out| peer.on_packet(link, packet, clock, out));
         self.zab.staged = None;

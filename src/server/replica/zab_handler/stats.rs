@@ -75,12 +75,12 @@ impl MemberStats {
     }
 
     /// Starts timing unavailability if the member has no leader.
-    pub fn on_standing(&mut self, standing: ServingState, now: Millis) {
-        if matches!(standing, ServingState::Idle | ServingState::HandingOver) {
+    pub fn on_serving_state(&mut self, serving_state: ServingState, now: Millis) {
+        if matches!(serving_state, ServingState::Idle | ServingState::HandingOver) {
             self.leading_since = None;
             // A handover does not count if the member was without a leader for another reason already.
             let is_uninterrupted = self.idle_since.is_none() || self.was_handed_over;
-            self.was_handed_over = standing == ServingState::HandingOver && is_uninterrupted;
+            self.was_handed_over = serving_state == ServingState::HandingOver && is_uninterrupted;
             self.states.clear();
             self.idle_since.get_or_insert(now);
         }
@@ -169,14 +169,9 @@ impl MemberStats {
             self.states.clear();
         }
 
-        let is_syncing = |status: &LearnerStatus| !status.is_serving && status.state != MemberState::Down;
-        let is_synced = |sid| !members.iter().any(|status| status.sid == sid && is_syncing(status));
-        let synced: Vec<_> = self.syncing.extract_if(.., |sid, _| is_synced(*sid)).collect();
-        for (_, is_snap) in synced {
-            self.record_in_flight(is_snap, metrics);
-        }
-
+        self.end_finished_syncs(&members, metrics);
         record_lag(&members, metrics);
+
         let are_joining =
             self.was_handed_over && self.leading_since.is_none_or(|since| now < since.plus(JOIN_GRACE_MS));
         for status in &members {
@@ -189,6 +184,16 @@ impl MemberStats {
             if previous != Some(status.state) {
                 log_state(status);
             }
+        }
+    }
+
+    /// Forgets the syncs of the learners that are now up to date or down.
+    fn end_finished_syncs(&mut self, members: &[LearnerStatus], metrics: &mut Metrics) {
+        let is_syncing = |status: &LearnerStatus| !status.is_serving && status.state != MemberState::Down;
+        let is_running = |sid| members.iter().any(|status| status.sid == sid && is_syncing(status));
+        let finished: Vec<_> = self.syncing.extract_if(.., |sid, _| !is_running(*sid)).collect();
+        for (_, is_snap) in finished {
+            self.record_in_flight(is_snap, metrics);
         }
     }
 
@@ -266,9 +271,9 @@ mod tests {
     fn only_a_handover_that_succeeds_is_reported_as_one() {
         let mut stats = MemberStats::default();
         let now = Millis::new(0);
-        let mut cause = |standings: &[ServingState], epoch| {
-            for standing in standings {
-                stats.on_standing(*standing, now);
+        let mut cause = |states: &[ServingState], epoch| {
+            for serving_state in states {
+                stats.on_serving_state(*serving_state, now);
             }
             stats.record_term(None, Epoch::new(epoch), now, now);
             stats.idle_since = None;

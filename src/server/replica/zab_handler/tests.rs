@@ -1,5 +1,6 @@
 //! Tests of a single member. The test acts as the log and the frontend, and any other members stay silent.
 
+mod digests;
 mod leader_stub;
 mod resuming;
 mod sessions;
@@ -43,13 +44,18 @@ use crate::replica::sessions::pending::Resumption;
 use crate::replica::{Replica, ReplicaParts};
 
 const TICK_MS: i64 = 500;
+/// The interval at which the harness runs the member's timers.
+const STEP_MS: i64 = 10;
 const HELLO_MS: i64 = 300;
-const ALONE: &str = "server.1=a:1:2\nversion=0";
-const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
+const ONE_MEMBER: &str = "server.1=a:1:2\nversion=0";
+const THREE_MEMBERS: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
 
 /// The flags of a create request.
 const PERSISTENT: i32 = 0;
 const EPHEMERAL: i32 = 1;
+
+/// The link of the learner that creates [`SESSION`].
+const CREATOR_LINK: LinkId = LinkId(7);
 
 const FOLLOWING: ServingState = ServingState::Learning {
     leader: Sid::new(2),
@@ -194,11 +200,11 @@ impl Harness {
     }
 
     /// Advances time, with a disk that syncs instantly. Returns the messages sent to the frontend.
-    fn pass(&mut self, ms: i64) -> Vec<ToFrontend> {
+    fn advance_ms(&mut self, ms: i64) -> Vec<ToFrontend> {
         let end = self.now_ms + ms;
         let mut sent = Vec::new();
         while self.now_ms < end {
-            self.now_ms += 10;
+            self.now_ms += STEP_MS;
             let now = self.now();
             self.replica.on_member_tick(now);
             if self.now_ms % TICK_MS == 0 {
@@ -260,7 +266,7 @@ impl Harness {
     fn open(&mut self) -> SessionId {
         let sent = self.submit(|reply_to| ToReplica::Open {
             reply_to,
-            timeout_ms: 1000,
+            timeout_ms: TIMEOUT_MS,
             seen: Zxid::ZERO,
         });
         let [ToFrontend::SessionGranted(_, session)] = sent[..] else {
@@ -330,8 +336,8 @@ fn ops(sent: &[ToFrontend]) -> Vec<&TxnOp> {
 }
 
 fn leader(local_sessions: LocalSessions) -> Harness {
-    let mut harness = Harness::new(ALONE, local_sessions, None);
-    let sent = harness.pass(1000);
+    let mut harness = Harness::new(ONE_MEMBER, local_sessions, None);
+    let sent = harness.advance_ms(1000);
     let is_leader = |message: &ToFrontend| matches!(message, ToFrontend::SetMode { mode: Mode::Leader, .. });
     assert!(sent.iter().any(is_leader), "{sent:?}");
     harness
@@ -339,15 +345,16 @@ fn leader(local_sessions: LocalSessions) -> Harness {
 
 #[test]
 fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() {
+    const BACKLOG_LEN: usize = 5000;
     let mut harness = leader(LocalSessions::Always);
     let session = harness.open();
     let now = harness.now();
-    for request_id in 0..5000 {
+    for request_id in 0..BACKLOG_LEN as u32 {
         let create = create_message(reply_to(request_id), session, "/a", PERSISTENT);
         harness.replica.handle(create, now);
     }
-    let sent = harness.pass(10);
-    assert_eq!(ops(&sent).len(), 5000);
+    let sent = harness.advance_ms(STEP_MS);
+    assert_eq!(ops(&sent).len(), BACKLOG_LEN);
 
     let heaviest = sent.iter().map(Weigh::weight_bytes).max();
     assert_eq!(
@@ -355,7 +362,7 @@ fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() 
         Some(BATCH_MAX_BYTES),
         "a full message fills one batch of the mailbox"
     );
-    assert!(harness.replica.db.outstanding().capacity() < 5000);
+    assert!(harness.replica.db.outstanding().capacity() < BACKLOG_LEN);
 }
 
 /// A session created by another member.
@@ -364,7 +371,7 @@ const TIMEOUT_MS: i32 = 1000;
 
 /// Returns a follower of member 2. The test acts as the leader.
 fn follower() -> Harness {
-    let mut harness = Harness::new(THREE, LocalSessions::Never, None);
+    let mut harness = Harness::new(THREE_MEMBERS, LocalSessions::Never, None);
     harness.hand_over(FOLLOWING);
     harness
 }
@@ -378,7 +385,7 @@ fn conn(slot: u32) -> ClientConn {
 
 impl Harness {
     /// Resumes [`SESSION`] on the connection in `slot`.
-    fn attach(&mut self, slot: u32) -> Vec<ToFrontend> {
+    fn resume_on(&mut self, slot: u32) -> Vec<ToFrontend> {
         self.submit(|_| ToReplica::Resume(resume(conn(slot), SESSION)))
     }
 
@@ -408,12 +415,12 @@ impl Harness {
     }
 
     /// Returns the cxids of the forwarded requests that are still unanswered.
-    fn forwarded(&mut self) -> Vec<i32> {
+    fn forwarded_cxids(&mut self) -> Vec<i32> {
         self.replica.clients.forwarded.cxids(SESSION)
     }
 
     /// Passes this leader a request forwarded by a learner.
-    fn request(&mut self, link: LinkId, op: OpCode) -> Vec<ToFrontend> {
+    fn forward_from(&mut self, link: LinkId, op: OpCode) -> Vec<ToFrontend> {
         let request = ForwardedRequest {
             session: SESSION,
             cxid: Xid::new(1),
@@ -430,7 +437,7 @@ impl Harness {
 /// The election port uses `quorumCnxnTimeoutMs`. The quorum port has its own timeout.
 #[test]
 fn silent_connections_time_out_on_both_ports() {
-    let mut harness = Harness::new(THREE, LocalSessions::Never, None);
+    let mut harness = Harness::new(THREE_MEMBERS, LocalSessions::Never, None);
     let election = SocketId::accepted(1);
     let quorum = SocketId::accepted(2);
     let from = ([127, 0, 0, 1], 9).into();
@@ -449,15 +456,15 @@ fn silent_connections_time_out_on_both_ports() {
     let has_election = |harness: &mut Harness| harness.zab_handler().zab.election.owns(&FromLink::Opened(election));
     let has_quorum = |harness: &mut Harness| harness.member().connections.get_mut(quorum).is_some();
 
-    harness.pass(HELLO_MS);
+    harness.advance_ms(HELLO_MS);
     assert!(has_election(&mut harness));
     assert!(has_quorum(&mut harness));
 
-    harness.pass(10);
+    harness.advance_ms(STEP_MS);
     assert!(!has_election(&mut harness));
     assert!(has_quorum(&mut harness));
 
-    harness.pass(IDENTIFY_TIMEOUT_MS);
+    harness.advance_ms(IDENTIFY_TIMEOUT_MS);
     assert!(!has_election(&mut harness));
     assert!(!has_quorum(&mut harness));
 }
@@ -467,7 +474,7 @@ fn silent_connections_time_out_on_both_ports() {
 #[test]
 fn the_stored_list_applies_before_the_peer_handles_anything() {
     let stored = Arc::new(EnsembleConfig::parse("server.1=a:1:2\nversion=100000005").expect("a list"));
-    let mut harness = Harness::with(THREE, |parts| {
+    let mut harness = Harness::with(THREE_MEMBERS, |parts| {
         parts.is_dynamic = true;
         parts.committed = Some(Arc::clone(&stored));
     });
