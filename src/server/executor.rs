@@ -160,8 +160,8 @@ pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dum
         requests: Rc::default(),
     };
     if let Some(ends) = log {
-        let is_alone = loaded.is_none();
-        executor.start_log(ends, is_alone).await?;
+        let is_dedicated = loaded.is_none();
+        executor.start_log(ends, is_dedicated).await?;
     }
 
     if let (Some(ends), Some(heartbeat)) = (link, heartbeat) {
@@ -198,12 +198,12 @@ struct LogRole<D: Disk> {
 }
 
 impl<H: Host> ExecutorState<H> {
-    /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks. `is_alone` is set if
+    /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks. `is_dedicated` is set if
     /// this executor has neither the replica nor a frontend.
-    async fn start_log(&mut self, ends: LogEnds, is_alone: bool) -> Result<(), RunError> {
+    async fn start_log(&mut self, ends: LogEnds, is_dedicated: bool) -> Result<(), RunError> {
         let config = &self.context.config;
         let disk = H::disk();
-        let strategy = self.strategy(is_alone);
+        let strategy = self.write_strategy(is_dedicated);
         let recovered = recovery::recover_or_heal::<H>(config, &self.paths, strategy).await?;
         let Recovery {
             mut tree,
@@ -260,7 +260,7 @@ impl<H: Host> ExecutorState<H> {
         }
         drop(tree);
 
-        let tasks = self.log_tasks(store, ends.to_replica, is_alone);
+        let tasks = self.log_tasks(store, ends.to_replica, is_dedicated);
         self.log = Some(self.spawn_log_tasks(tasks, disk, ends.from_replica));
         Ok(())
     }
@@ -287,7 +287,12 @@ impl<H: Host> ExecutorState<H> {
         LogRole { log, store, ended }
     }
 
-    fn log_tasks(&self, store: MemberStore<H::Disk>, reports: Outlet<FromLog>, is_alone: bool) -> LogTasks<H::Disk> {
+    fn log_tasks(
+        &self,
+        store: MemberStore<H::Disk>,
+        reports: Outlet<FromLog>,
+        is_dedicated: bool,
+    ) -> LogTasks<H::Disk> {
         LogTasks {
             log: Rc::clone(store.log()),
             store: Rc::new(store),
@@ -296,7 +301,7 @@ impl<H: Host> ExecutorState<H> {
             shared: Arc::clone(&self.context.shared),
             stop: self.context.stop.clone(),
             sync_warning: Duration::from_millis(self.context.config.local.storage.sync_warning_ms.into()),
-            wait: Rc::new(RefCell::new(self.wait_rule(is_alone))),
+            wait: Rc::new(RefCell::new(self.wait_rule(is_dedicated))),
             requests: Rc::clone(&self.requests),
         }
     }
@@ -304,8 +309,8 @@ impl<H: Host> ExecutorState<H> {
     /// Chooses how the log is written. On a member's shared executor, one direct operation needs no worker thread, and
     /// does not block on a slow disk. It cannot be retried, so it is the default only where a full disk cannot make it
     /// fail.
-    fn strategy(&self, is_alone: bool) -> Strategy {
-        let is_shared = self.context.has_peers && !is_alone;
+    fn write_strategy(&self, is_dedicated: bool) -> Strategy {
+        let is_shared = self.context.has_peers && !is_dedicated;
         match self.context.config.local.storage.strategy {
             LogStrategy::Auto if is_shared && H::disk().overwrites_in_place(&self.paths.log_base) => {
                 Strategy::DirectDsync
@@ -315,10 +320,10 @@ impl<H: Host> ExecutorState<H> {
     }
 
     /// Chooses how to wait for an fsync. By default, an executor that runs only the log blocks its thread.
-    fn wait_rule(&self, is_alone: bool) -> WaitRule {
+    fn wait_rule(&self, is_dedicated: bool) -> WaitRule {
         match self.context.config.local.storage.strategy {
             LogStrategy::Blocking => WaitRule::Always(Wait::Blocking),
-            LogStrategy::Auto | LogStrategy::Direct | LogStrategy::DirectDsync if is_alone => {
+            LogStrategy::Auto | LogStrategy::Direct | LogStrategy::DirectDsync if is_dedicated => {
                 WaitRule::Always(Wait::Blocking)
             }
             LogStrategy::Auto if !self.context.has_peers => WaitRule::Adaptive(RecentLoad::default()),

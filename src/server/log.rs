@@ -49,7 +49,7 @@ const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Delay between attempts to append an entry for which the log has no space. The replica stops sending immediately, so
 /// this only affects entries that were already in flight.
-const NO_ROOM_PAUSE: Duration = Duration::from_millis(5);
+const APPEND_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The state shared by the log role's tasks.
 pub struct LogTasks<D: Disk = OsDisk> {
@@ -237,7 +237,7 @@ where
                 _ => LogRoom::Soon,
             };
             self.shared.log_pressure.set_room(room);
-            runtime::sleep(NO_ROOM_PAUSE).await;
+            runtime::sleep(APPEND_RETRY_DELAY).await;
         }
     }
 }

@@ -70,9 +70,9 @@ struct Far<T: Send + 'static> {
     /// Messages that were posted but not yet sent.
     waiting: RefCell<Vec<T>>,
     waiting_bytes: Cell<usize>,
-    /// Whether the channel was full. The `deliver` task then does all sending, to preserve the order.
-    is_stuck: Cell<bool>,
-    stuck: Notify,
+    /// Whether the channel was full. The `send_backlog` task then does all sending, to preserve the order.
+    is_blocked: Cell<bool>,
+    blocked: Notify,
     /// Notified when the channel has room again.
     mailbox_room: Rc<Notify>,
 }
@@ -122,11 +122,11 @@ impl<T: Send + Weigh + 'static> MailboxEnds<T> {
                     sender,
                     waiting: RefCell::new(Vec::new()),
                     waiting_bytes: Cell::new(0),
-                    is_stuck: Cell::new(false),
-                    stuck: Notify::default(),
+                    is_blocked: Cell::new(false),
+                    blocked: Notify::default(),
                     mailbox_room: Rc::clone(mailbox_room),
                 });
-                runtime::spawn(Rc::clone(&far).deliver()).detach();
+                runtime::spawn(Rc::clone(&far).send_backlog()).detach();
                 (Some(Outlet(Sending::Far(far))), None)
             }
             MailboxEnds::Inlet(receiver) => (None, Some(Inlet::Far(receiver))),
@@ -162,7 +162,7 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
     pub fn is_full(&self) -> bool {
         match &self.0 {
             Sending::Near(near) => near.is_full(),
-            Sending::Far(far) => far.is_stuck.get() && far.has_a_whole_batch(),
+            Sending::Far(far) => far.is_blocked.get() && far.has_a_whole_batch(),
         }
     }
 }
@@ -177,7 +177,7 @@ impl<T: Send + 'static> Outlet<T> {
     pub fn is_drained(&self) -> bool {
         match &self.0 {
             Sending::Near(near) => near.queue.borrow().is_empty(),
-            Sending::Far(far) => far.waiting.borrow().is_empty() && !far.is_stuck.get(),
+            Sending::Far(far) => far.waiting.borrow().is_empty() && !far.is_blocked.get(),
         }
     }
 }
@@ -188,13 +188,13 @@ impl<T: Send + Weigh + 'static> Far<T> {
     }
 
     fn dispatch(&self) {
-        while !self.is_stuck.get() {
+        while !self.is_blocked.get() {
             let Some(batch) = self.take_batch() else { return };
             // If the receiver has stopped, the batch is dropped.
             if let Err(TrySendError::Full(batch)) = self.sender.try_send(batch) {
                 self.put_back(batch);
-                self.is_stuck.set(true);
-                self.stuck.notify();
+                self.is_blocked.set(true);
+                self.blocked.notify();
             }
         }
     }
@@ -232,16 +232,16 @@ impl<T: Send + Weigh + 'static> Far<T> {
     }
 
     /// Sends the queued messages whenever `dispatch` has found the channel full.
-    async fn deliver(self: Rc<Self>) {
+    async fn send_backlog(self: Rc<Self>) {
         loop {
-            self.stuck.wait().await;
+            self.blocked.wait().await;
             while let Some(batch) = self.take_batch() {
                 if self.sender.send(batch).await.is_err() {
                     self.waiting.borrow_mut().clear();
                     self.waiting_bytes.set(0);
                 }
             }
-            self.is_stuck.set(false);
+            self.is_blocked.set(false);
             self.mailbox_room.notify();
         }
     }

@@ -67,7 +67,7 @@ pub fn run(
     }
 
     let tls = config.local.tls.as_ref();
-    let certificates = tls.map(|tls| certificates_of(&tls.stores, "clients")).transpose()?;
+    let certificates = tls.map(|tls| load_certificates(&tls.stores, "clients")).transpose()?;
     if config.local.client_port == 0
         && let Some(certificates) = certificates.clone()
     {
@@ -139,7 +139,7 @@ fn admin_state(
     let secure = match &config.local.operators.tls {
         Some(rules) => {
             let client_port = certificates;
-            let certificates = certificates_of(&rules.stores, "operators")?;
+            let certificates = load_certificates(&rules.stores, "operators")?;
             Some(AdminTls {
                 rules: rules.clone(),
                 certificates,
@@ -167,7 +167,7 @@ fn admin_state(
     })
 }
 
-fn certificates_of(stores: &TlsStores, peers: &'static str) -> Result<Certificates, RunError> {
+fn load_certificates(stores: &TlsStores, peers: &'static str) -> Result<Certificates, RunError> {
     Certificates::start(stores.clone(), peers).map_err(|error| RunError::Fatal(error.to_string()))
 }
 

@@ -21,11 +21,11 @@ use crate::log::backup_source::POLL_INTERVAL;
 pub async fn serve(roles: Rc<Roles>, channel: RequestChannel<(), Zxid>) {
     loop {
         let request = channel.next().await;
-        runtime::spawn(answer(Rc::clone(&roles), request.reply)).detach();
+        runtime::spawn(serve_request(Rc::clone(&roles), request.reply)).detach();
     }
 }
 
-async fn answer(roles: Rc<Roles>, mut caller: Sender<Zxid>) {
+async fn serve_request(roles: Rc<Roles>, mut caller: Sender<Zxid>) {
     let timed_out = async {
         caller.cancellation().await;
         None

@@ -62,8 +62,7 @@ pub type ClientListener = (Listener, Option<PortTlsMode>);
 pub struct Connections {
     roles: Rc<Roles>,
     shared: Arc<Shared>,
-    /// The frontend's index.
-    number: u16,
+    frontend_index: u16,
     pool: Rc<Pool>,
     handshaking: Handshaking,
     headers: HeaderReader,
@@ -76,14 +75,14 @@ impl Connections {
     pub fn new(
         roles: Rc<Roles>,
         shared: Arc<Shared>,
-        number: u16,
+        frontend_index: u16,
         pool: Rc<Pool>,
         acceptor: Option<ClientTlsAcceptor>,
     ) -> Connections {
         Connections {
             roles,
             shared,
-            number,
+            frontend_index,
             pool,
             handshaking: Handshaking::default(),
             headers: HeaderReader::default(),
@@ -100,7 +99,7 @@ impl Connections {
         listeners: Vec<ClientListener>,
         others: Vec<Outlet<IncomingConnection>>,
     ) -> io::Result<()> {
-        assert_eq!(self.number, 0, "the first frontend accepts");
+        assert_eq!(self.frontend_index, 0, "the first frontend accepts");
         // Poll all sockets in one task, so that cancelling it stops them all.
         let mut accepting: Vec<_> = listeners
             .iter()
@@ -119,10 +118,10 @@ impl Connections {
         others: &[Outlet<IncomingConnection>],
     ) -> io::Result<()> {
         let (listener, tls_mode) = listener;
-        let mut count = 0_u64;
+        let mut accepted_count = 0_u64;
         loop {
-            count += 1;
-            if count.is_multiple_of(ACCEPT_SLICE) {
+            accepted_count += 1;
+            if accepted_count.is_multiple_of(ACCEPT_SLICE) {
                 runtime::yield_now().await;
             }
 
@@ -131,7 +130,7 @@ impl Connections {
                 tls_mode: *tls_mode,
             };
             let frontend = self.shared.connections.assign();
-            if frontend == self.number {
+            if frontend == self.frontend_index {
                 self.start_serving(accepted);
                 continue;
             }
@@ -156,26 +155,26 @@ impl Connections {
 
     fn start_serving(self: &Rc<Self>, incoming: IncomingConnection) {
         let IncomingConnection { accepted, tls_mode } = incoming;
-        let Ok(link) = accepted.bind(&self.pool) else {
-            return self.shared.connections.unassign(self.number);
+        let Ok(connection) = accepted.bind(&self.pool) else {
+            return self.shared.connections.unassign(self.frontend_index);
         };
-        if proxy_port::expects_header(&link, &self.roles.frontend().context().settings.config.local) {
-            runtime::spawn(Rc::clone(self).read_header(link, tls_mode)).detach();
+        if proxy_port::expects_header(&connection, &self.roles.frontend().context().settings.config.local) {
+            runtime::spawn(Rc::clone(self).read_header(connection, tls_mode)).detach();
         } else {
-            self.register(link, tls_mode, ReceiveBuffer::new(&self.pool), None);
+            self.register(connection, tls_mode, ReceiveBuffer::new(&self.pool), None);
         }
     }
 
     /// Registers a connection on the PROXY protocol port once its client is known.
-    async fn read_header(self: Rc<Self>, mut link: Connection, tls_mode: Option<PortTlsMode>) {
-        let sender = link.peer_addr();
+    async fn read_header(self: Rc<Self>, mut connection: Connection, tls_mode: Option<PortTlsMode>) {
+        let balancer = connection.peer_addr();
         let mut inbox = ReceiveBuffer::new(&self.pool);
         let settings = Rc::clone(&self.roles.frontend().context().settings);
-        match self.headers.read(&link, &mut inbox, &settings.config.local).await {
+        match self.headers.read(&connection, &mut inbox, &settings.config.local).await {
             Ok(header) => {
-                let client = header.addresses.map_or(sender, |(client, _)| client);
-                link.set_peer_addr(client);
-                self.register(link, tls_mode, inbox, Some((sender, &header)));
+                let client = header.addresses.map_or(balancer, |(client, _)| client);
+                connection.set_peer_addr(client);
+                self.register(connection, tls_mode, inbox, Some((balancer, &header)));
             }
             Err(rejection) => {
                 if let Some(counter) = rejection.counter() {
@@ -184,9 +183,9 @@ impl Connections {
                     frontend.metrics.count(counter, 1);
                     frontend
                         .authenticator()
-                        .log_failure(sender, action, &rejection.to_string());
+                        .log_failure(balancer, action, &rejection.to_string());
                 }
-                self.shared.connections.unassign(self.number);
+                self.shared.connections.unassign(self.frontend_index);
             }
         }
     }
@@ -195,34 +194,39 @@ impl Connections {
     /// `forwarded` is the load balancer's address and its PROXY protocol header, if there is one.
     fn register(
         self: &Rc<Self>,
-        link: Connection,
+        connection: Connection,
         tls_mode: Option<PortTlsMode>,
         inbox: ReceiveBuffer,
         forwarded: Option<(SocketAddr, &Header)>,
     ) {
-        let link = Rc::new(link);
+        let connection = Rc::new(connection);
         let now = Now::read();
-        let Some((id, resume)) = self.roles.serve(now, |frontend| frontend.connect(link.clone(), now)) else {
-            link.close();
-            return self.shared.connections.unassign(self.number);
+        let Some((id, resume_reader)) = self
+            .roles
+            .serve(now, |frontend| frontend.connect(connection.clone(), now))
+        else {
+            connection.close();
+            return self.shared.connections.unassign(self.frontend_index);
         };
 
-        if let Some((sender, header)) = forwarded {
+        if let Some((balancer, header)) = forwarded {
             self.roles
                 .frontend()
-                .authenticate(id, now, |auth, client| auth.on_header(client, sender, header));
+                .authenticate(id, now, |auth, client| auth.on_header(client, balancer, header));
         }
 
         self.handshaking.borrow_mut().push_back((now.monotonic, id));
         if tls_mode != Some(PortTlsMode::Required) {
-            self.shared.counters.count_plain(link.peer_addr().ip());
+            self.shared.counters.count_plain(connection.peer_addr().ip());
         }
 
         let this = Rc::clone(self);
         let roles = &self.roles;
         match tls_mode {
-            None => roles.spawn_client(move || serve(Rc::clone(&this.roles), link, id, resume, inbox)),
-            Some(tls_mode) => roles.spawn_client(move || this.serve_tls(link, id, resume, inbox, tls_mode)),
+            None => roles.spawn_client(move || serve(Rc::clone(&this.roles), connection, id, resume_reader, inbox)),
+            Some(tls_mode) => {
+                roles.spawn_client(move || this.serve_tls(connection, id, resume_reader, inbox, tls_mode))
+            }
         }
     }
 
@@ -243,28 +247,28 @@ impl Connections {
     /// Serves a connection on a port that requires or allows TLS.
     async fn serve_tls(
         self: Rc<Self>,
-        link: Rc<Connection>,
+        connection: Rc<Connection>,
         id: ConnId,
-        resume: Rc<Notify>,
+        resume_reader: Rc<Notify>,
         mut inbox: ReceiveBuffer,
         tls_mode: PortTlsMode,
     ) {
         // Box the handshake future, which needs several KiB, so that the long-lived task stays small.
-        if let Err(refusal) = Box::pin(self.tls_handshake(&link, id, &mut inbox, tls_mode)).await {
-            self.roles
-                .frontend()
-                .authenticate(id, Now::read(), |auth, client| auth.on_tls_rejection(client, &refusal));
-            if let TlsRejection::Reported(_) = refusal {
-                link.finish(&mut inbox, CLOSE_TIMEOUT).await;
+        if let Err(rejection) = Box::pin(self.tls_handshake(&connection, id, &mut inbox, tls_mode)).await {
+            self.roles.frontend().authenticate(id, Now::read(), |auth, client| {
+                auth.on_tls_rejection(client, &rejection)
+            });
+            if let TlsRejection::Reported(_) = rejection {
+                connection.finish(&mut inbox, CLOSE_TIMEOUT).await;
             }
             return disconnect(&self.roles, id).await;
         }
-        serve(Rc::clone(&self.roles), link, id, resume, inbox).await;
+        serve(Rc::clone(&self.roles), connection, id, resume_reader, inbox).await;
     }
 
     async fn tls_handshake(
         &self,
-        link: &Connection,
+        connection: &Connection,
         id: ConnId,
         inbox: &mut ReceiveBuffer,
         tls_mode: PortTlsMode,
@@ -273,9 +277,9 @@ impl Connections {
         if acceptor.drops_early() && !self.roles.frontend().context().serves_clients() {
             return Err(TlsRejection::Gone);
         }
-        acceptor.accept(link, inbox, tls_mode, &self.shared).await?;
+        acceptor.accept(connection, inbox, tls_mode, &self.shared).await?;
 
-        let chain = link.peer_certificates();
+        let chain = connection.peer_certificates();
         let Some([certificate, ..]) = chain.as_deref() else {
             return Ok(());
         };
@@ -286,26 +290,32 @@ impl Connections {
     }
 }
 
-/// Passes a connection's bytes to the frontend until it closes. `resume` is notified when a paused reader may continue.
-async fn serve(roles: Rc<Roles>, link: Rc<Connection>, id: ConnId, resume: Rc<Notify>, mut inbox: ReceiveBuffer) {
+/// Passes a connection's bytes to the frontend until it closes. `resume_reader` is notified when a paused reader may continue.
+async fn serve(
+    roles: Rc<Roles>,
+    connection: Rc<Connection>,
+    id: ConnId,
+    resume_reader: Rc<Notify>,
+    mut inbox: ReceiveBuffer,
+) {
     loop {
         let now = Now::read();
         let next = roles.serve_client(now, |frontend| frontend.on_bytes(id, &mut inbox, now));
         match next {
-            ReaderAction::Receive => match link.receive(&mut inbox).await {
+            ReaderAction::Receive => match connection.receive(&mut inbox).await {
                 Ok(0) | Err(_) => break,
                 Ok(_) => roles.frontend().prefetch_received(&inbox),
             },
-            ReaderAction::Wait => resume.wait().await,
+            ReaderAction::Wait => resume_reader.wait().await,
             ReaderAction::Yield => runtime::yield_now().await,
             ReaderAction::Finish => {
-                link.finish(&mut inbox, CLOSE_TIMEOUT).await;
+                connection.finish(&mut inbox, CLOSE_TIMEOUT).await;
                 break;
             }
             ReaderAction::Close => break,
         }
     }
-    drop((link, inbox));
+    drop((connection, inbox));
     disconnect(&roles, id).await;
 }
 
@@ -363,7 +373,7 @@ async fn listen_at(
     port: u16,
     pool: &Rc<Pool>,
 ) -> Result<Vec<Listener>, RunError> {
-    let at: Vec<SocketAddr> = addresses
+    let endpoints: Vec<SocketAddr> = addresses
         .iter()
         .map(|address| SocketAddr::new(*address, port))
         .collect();
@@ -375,9 +385,9 @@ async fn listen_at(
     };
     let deadline = runtime::now() + BIND_RETRY_TIMEOUT;
     let bound = loop {
-        let bound = match &at[..] {
+        let bound = match &endpoints[..] {
             [] => Listener::bind(ListenAddress::Any { port }, &options, pool).map(|listener| vec![listener]),
-            at => Listener::bind_each(at, &options, pool),
+            endpoints => Listener::bind_each(endpoints, &options, pool),
         };
         match bound {
             Err(error) if error.kind() == ErrorKind::AddrInUse && runtime::now() < deadline => {
@@ -387,13 +397,13 @@ async fn listen_at(
         }
     };
     bound.map_err(|source| RunError::Listen {
-        address: describe(addresses),
+        address: describe_addresses(addresses),
         port,
         source,
     })
 }
 
-fn describe(addresses: &[IpAddr]) -> String {
+fn describe_addresses(addresses: &[IpAddr]) -> String {
     if addresses.is_empty() {
         return "every address".to_owned();
     }

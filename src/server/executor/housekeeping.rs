@@ -74,7 +74,7 @@ pub struct Housekeeping<H> {
     /// The number of transactions replayed at startup. They count towards the next snapshot.
     recovered_records: u64,
     /// Requests that wait for the next snapshot to begin and complete.
-    wanted: RefCell<Vec<oneshot::Sender<Option<PathBuf>>>>,
+    snapshot_requests: RefCell<Vec<oneshot::Sender<Option<PathBuf>>>>,
     /// Whether the last attempt wrote a snapshot. The newest snapshot is then known to be intact.
     has_written: Rc<Cell<bool>>,
     /// Holds the scrubber's requests and findings.
@@ -87,29 +87,29 @@ impl<H: Host> Housekeeping<H> {
     /// Spawns the background tasks for the replica in `roles`. They end with the executor.
     pub fn start(roles: &Rc<Roles>, context: &ExecutorContext, recovered_records: u64) {
         let replica = roles.replica();
-        let this = Rc::new(Self {
+        let housekeeping = Rc::new(Self {
             config: RefCell::new(Arc::new(context.config.clone())),
             roles: Rc::clone(roles),
             tree: Rc::clone(replica.tree()),
             snapshot_control: Rc::clone(replica.snapshots()),
             recovered_records,
-            wanted: RefCell::default(),
+            snapshot_requests: RefCell::default(),
             has_written: Rc::default(),
             shared: Arc::clone(&context.shared),
             stop: context.stop.clone(),
             host: PhantomData,
         });
         drop(replica);
-        runtime::spawn(Rc::clone(&this).expire_sessions()).detach();
-        runtime::spawn(Rc::clone(&this).reap()).detach();
-        runtime::spawn(Rc::clone(&this).save_config_changes()).detach();
-        runtime::spawn(Rc::clone(&this).serve_snapshot_requests(context.backups.snapshots.clone())).detach();
-        runtime::spawn(Rc::clone(&this).serve_scrubber()).detach();
-        runtime::spawn(Rc::clone(&this).receive_reloads(context.reloads.clone())).detach();
-        runtime::spawn(Rc::clone(&this).receive_added_settings(context.reloads.clone())).detach();
+        runtime::spawn(Rc::clone(&housekeeping).expire_sessions()).detach();
+        runtime::spawn(Rc::clone(&housekeeping).reap_expired_nodes()).detach();
+        runtime::spawn(Rc::clone(&housekeeping).save_config_changes()).detach();
+        runtime::spawn(Rc::clone(&housekeeping).serve_snapshot_requests(context.backups.snapshots.clone())).detach();
+        runtime::spawn(Rc::clone(&housekeeping).serve_scrubber()).detach();
+        runtime::spawn(Rc::clone(&housekeeping).receive_reloads(context.reloads.clone())).detach();
+        runtime::spawn(Rc::clone(&housekeeping).receive_added_settings(context.reloads.clone())).detach();
         LimitTracker::<H>::start(context);
-        SpaceKeeper::<H>::start(&roles.replica(), context, Rc::clone(&this.has_written));
-        runtime::spawn(this.take_snapshots()).detach();
+        SpaceKeeper::<H>::start(&roles.replica(), context, Rc::clone(&housekeeping.has_written));
+        runtime::spawn(housekeeping.take_snapshots()).detach();
     }
 
     /// Expires sessions at every multiple of the tick on the monotonic clock, which is where the expiry buckets end.
@@ -165,7 +165,7 @@ impl<H: Host> Housekeeping<H> {
     }
 
     /// Deletes empty containers and expired TTL nodes, spaced out so that clients are not delayed.
-    async fn reap(self: Rc<Self>) {
+    async fn reap_expired_nodes(self: Rc<Self>) {
         let config = self.config();
         let settings = &config.ensemble.containers;
         let interval = Duration::from_millis(settings.check_interval_ms.into());
@@ -207,7 +207,7 @@ impl<H: Host> Housekeeping<H> {
                 .map_or(u64::MAX, randomise);
             let txns = randomise(config.local.storage.snap_count.into());
             self.snapshot_control.wait_until_due(txns, bytes).await;
-            let is_wanted = !self.wanted.borrow().is_empty() || self.snapshot_control.space.is_wanted.get();
+            let is_wanted = !self.snapshot_requests.borrow().is_empty() || self.snapshot_control.space.is_wanted.get();
             if !skips_size_check && !is_wanted {
                 let bytes_min = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE;
                 self.snapshot_control.wait_until_due(u64::MAX, bytes_min).await;
@@ -265,8 +265,8 @@ impl<H: Host> Housekeeping<H> {
         }
     }
 
-    fn request_snapshot(&self, answer: oneshot::Sender<Option<PathBuf>>) {
-        self.wanted.borrow_mut().push(answer);
+    fn request_snapshot(&self, reply: oneshot::Sender<Option<PathBuf>>) {
+        self.snapshot_requests.borrow_mut().push(reply);
         self.snapshot_control.request();
     }
 
@@ -286,7 +286,7 @@ impl<H: Host> Housekeeping<H> {
         self.snapshot_control.space.check().await;
         let guard = self.snapshot_control.begin().await;
         // If the snapshot fails, these senders are dropped, which tells the requesters.
-        let wanted = self.wanted.take();
+        let snapshot_requests = self.snapshot_requests.take();
         self.has_written.set(false);
         let started = runtime::now();
 
@@ -323,8 +323,8 @@ impl<H: Host> Housekeeping<H> {
         set_aside_damaged(&H::disk(), &self.shared.scrubbing).await;
         let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
         // The requester may have timed out.
-        for answer in wanted {
-            drop(answer.send(Some(path.clone())));
+        for reply in snapshot_requests {
+            drop(reply.send(Some(path.clone())));
         }
         SnapshotAttempt::Finished
     }

@@ -76,8 +76,8 @@ impl<H: Host> LimitTracker<H> {
             }
 
             let config = Arc::clone(&self.config);
-            let read = H::resources;
-            let resources = match pool.run(move || read(&config.local)).await {
+            let read_resources = H::resources;
+            let resources = match pool.run(move || read_resources(&config.local)).await {
                 Ok(resources) => resources,
                 // No thread can be started.
                 Err(_) => H::resources(&self.config.local),
@@ -112,13 +112,13 @@ impl<H: Host> LimitTracker<H> {
 fn publish(context: &ExecutorContext, config: &Config, added: &AddedSettings, resources: Resources) {
     let shared = &context.shared;
     let limits = Limits::new(config, added, context.copies, resources);
-    let before = shared.client_limits.get();
+    let previous_limits = shared.client_limits.get();
     shared.client_limits.set(limits);
     shared
         .data_limit
         .set_auto(limits.auto_data_bytes, limits.is_data_bound_by_volume);
     shared.data_limit.set(added.data_limit_bytes);
-    if before.is_some_and(|before| before.auto_data_bytes != limits.auto_data_bytes) {
+    if previous_limits.is_some_and(|previous_limits| previous_limits.auto_data_bytes != limits.auto_data_bytes) {
         tracing::info!(
             memory_mib = resources.memory_bytes >> 20,
             volume_mib = resources.volume_bytes.map(|bytes| bytes >> 20),

@@ -72,7 +72,7 @@ impl<H: Host> ExecutorState<H> {
         mailbox_room: Rc<Notify>,
     ) -> Result<(), RunError> {
         let has_replica = replica.is_some();
-        let tree = Rc::new(RefCell::new(own_tree(loaded.tree, has_replica).await));
+        let tree = Rc::new(RefCell::new(take_or_clone_tree(loaded.tree, has_replica).await));
         let now = Now::read();
         let settings = Rc::new(self.frontend_settings(now));
 
@@ -139,7 +139,7 @@ impl<H: Host> ExecutorState<H> {
             _ => None,
         };
         let log = LogPort::new(ends.to_log, direct_log, Arc::clone(shared), prep.txn_len_max);
-        let member = ends.to_link.and_then(|link| self.member(data.member, link));
+        let member = ends.to_link.and_then(|link| self.member_parts(data.member, link));
 
         let parts = ReplicaParts {
             tree: data.tree,
@@ -187,7 +187,7 @@ impl<H: Host> ExecutorState<H> {
         }
     }
 
-    fn member(&self, recovered: RecoveredMember, link: Outlet<ToLink>) -> Option<MemberParts> {
+    fn member_parts(&self, recovered: RecoveredMember, link: Outlet<ToLink>) -> Option<MemberParts> {
         let config = &self.context.config;
         let membership = config.membership.as_ref()?;
         let stop = self.context.stop.clone();
@@ -258,7 +258,7 @@ impl<H: Host> ExecutorState<H> {
 }
 
 /// Returns this executor's copy of the recovered tree. The replica takes the original, after all others have cloned it.
-async fn own_tree(mut shared: Arc<Tree>, is_replica: bool) -> Tree {
+async fn take_or_clone_tree(mut shared: Arc<Tree>, is_replica: bool) -> Tree {
     if !is_replica {
         return Tree::clone(&shared);
     }

@@ -28,7 +28,7 @@ const BUSY_PERCENT_MIN: i64 = 90;
 const SUSTAINED_MS: i64 = 15_000;
 
 /// The shortest time between two hints of a frontend, in ms.
-const HINT_PAUSE_MS: i64 = 3_600_000;
+const HINT_INTERVAL_MIN_MS: i64 = 3_600_000;
 
 /// The lowest number of requests per applied write at which reads count as the load. A write costs a frontend about
 /// twice as much as a read, so reads then take two thirds of its time.
@@ -120,17 +120,19 @@ impl SaturationDetector {
 
     /// Takes the next sample, and returns whether to log the hint now.
     fn on_sample(&mut self, sample: Sample) -> bool {
-        let last = std::mem::replace(&mut self.last, sample);
-        let elapsed_ms = sample.at.to_i64() - last.at.to_i64();
-        let is_busy = (sample.cpu_ms - last.cpu_ms) * 100 >= elapsed_ms * BUSY_PERCENT_MIN;
-        let requests = sample.requests - last.requests;
-        let writes = sample.zxid.abs_diff(last.zxid);
+        let previous = std::mem::replace(&mut self.last, sample);
+        let elapsed_ms = sample.at.to_i64() - previous.at.to_i64();
+        let is_busy = (sample.cpu_ms - previous.cpu_ms) * 100 >= elapsed_ms * BUSY_PERCENT_MIN;
+        let requests = sample.requests - previous.requests;
+        let writes = sample.zxid.abs_diff(previous.zxid);
         let is_mostly_reads = requests > 0 && requests / REQUESTS_PER_WRITE_MIN >= writes;
         let would_help = is_busy && is_mostly_reads && sample.connections > 1;
         self.saturated_ms = if would_help { self.saturated_ms + elapsed_ms } else { 0 };
 
-        let has_paused = self.hinted_at.is_none_or(|at| sample.at >= at.plus(HINT_PAUSE_MS));
-        let is_due = self.saturated_ms >= SUSTAINED_MS && has_paused;
+        let may_repeat = self
+            .hinted_at
+            .is_none_or(|at| sample.at >= at.plus(HINT_INTERVAL_MIN_MS));
+        let is_due = self.saturated_ms >= SUSTAINED_MS && may_repeat;
         if is_due {
             self.hinted_at = Some(sample.at);
         }
@@ -158,7 +160,7 @@ mod tests {
         connections: 2,
     };
 
-    fn start() -> Sample {
+    fn first_sample() -> Sample {
         Sample {
             at: Millis::new(0),
             cpu_ms: 0,
@@ -170,8 +172,8 @@ mod tests {
 
     /// Returns the seconds at which the hint is logged.
     fn hints(loads: &[Load]) -> Vec<i64> {
-        let mut detector = SaturationDetector::new(1, 2, None, start()).unwrap();
-        let mut sample = start();
+        let mut detector = SaturationDetector::new(1, 2, None, first_sample()).unwrap();
+        let mut sample = first_sample();
         let mut seconds = Vec::new();
         for load in loads {
             sample = Sample {
@@ -233,11 +235,12 @@ mod tests {
 
     #[test]
     fn nothing_is_watched_without_a_spare_cpu_or_while_polling() {
-        let watches = |frontends, max, spin_us| SaturationDetector::new(frontends, max, spin_us, start()).is_some();
-        assert!(watches(1, 2, None));
-        assert!(watches(4, 5, Some(0)), "a spin time of 0 is no polling");
-        assert!(!watches(1, 1, None), "no spare CPU");
-        assert!(!watches(5, 5, None), "no spare CPU");
-        assert!(!watches(1, 5, Some(50)), "polling");
+        let has_detector =
+            |frontends, max, spin_us| SaturationDetector::new(frontends, max, spin_us, first_sample()).is_some();
+        assert!(has_detector(1, 2, None));
+        assert!(has_detector(4, 5, Some(0)), "a spin time of 0 is no polling");
+        assert!(!has_detector(1, 1, None), "no spare CPU");
+        assert!(!has_detector(5, 5, None), "no spare CPU");
+        assert!(!has_detector(1, 5, Some(50)), "polling");
     }
 }

@@ -36,38 +36,38 @@ impl<H: Host> ExecutorState<H> {
             StopReason::Signal(name) => name,
             StopReason::Restored => "restore",
         };
-        let drain_max = self.context.config.local.request_throttle.shutdown_timeout_ms;
-        let drain_max = Duration::from_millis(drain_max.into());
+        let drain_timeout = self.context.config.local.request_throttle.shutdown_timeout_ms;
+        let drain_timeout = Duration::from_millis(drain_timeout.into());
         if let Some(roles) = &self.roles
             && roles.has_replica()
         {
-            self.end_replica(roles, signal, drain_max).await?;
+            self.end_replica(roles, signal, drain_timeout).await?;
         }
 
         if let Some(roles) = &self.roles
             && roles.has_frontend()
         {
             let wakeups = Rc::clone(&roles.frontend().context().wakeups);
-            self.wait_for_replica_end(&wakeups.ended, drain_max).await?;
+            self.wait_for_replica_end(&wakeups.ended, drain_timeout).await?;
             // The last replies have been passed to the kernel. Give slow clients time to read them.
             sleep(LAST_REPLIES_GRACE).await;
             roles.frontend().finish_all();
         }
 
         if let Some(links) = &self.links {
-            self.end_link(links, drain_max).await?;
+            self.end_link(links, drain_timeout).await?;
         }
         match &self.log {
-            Some(log) => self.end_log(log, drain_max).await,
+            Some(log) => self.end_log(log, drain_timeout).await,
             None => Ok(()),
         }
     }
 
     /// Hands leadership over, answers the requests in flight, and sends `End` to the other roles.
-    async fn end_replica(&self, roles: &Roles, signal: &str, drain_max: Duration) -> Result<(), RunError> {
+    async fn end_replica(&self, roles: &Roles, signal: &str, drain_timeout: Duration) -> Result<(), RunError> {
         let in_flight = roles.replica().outstanding();
         tracing::info!(signal, in_flight, "stopping: no longer accepting requests");
-        let deadline = runtime::now() + drain_max;
+        let deadline = runtime::now() + drain_timeout;
 
         let now = Now::read();
         roles.with_replica(now, |replica| replica.leave(now));
@@ -84,10 +84,10 @@ impl<H: Host> ExecutorState<H> {
     }
 
     /// Waits until the log is synced, and records its end.
-    async fn end_log(&self, role: &LogRole<H::Disk>, drain_max: Duration) -> Result<(), RunError> {
-        self.wait_for_replica_end(&role.ended, drain_max).await?;
+    async fn end_log(&self, role: &LogRole<H::Disk>, drain_timeout: Duration) -> Result<(), RunError> {
+        self.wait_for_replica_end(&role.ended, drain_timeout).await?;
         // With `forceSync=no`, replies do not wait for the disk, but shutdown does.
-        let deadline = runtime::now() + drain_max;
+        let deadline = runtime::now() + drain_timeout;
         let has_unsynced = || role.log.log().pending() > 0;
         self.wait_while(deadline, has_unsynced).await?;
         if has_unsynced() {
@@ -96,17 +96,17 @@ impl<H: Host> ExecutorState<H> {
         }
 
         // Without the mark, later damage to the last writes would look like a write that a crash interrupted.
-        if let Some(Err(error)) = timeout(drain_max, role.log.mark()).await {
+        if let Some(Err(error)) = timeout(drain_timeout, role.log.mark()).await {
             return Err(RunError::Fatal(error.to_string()));
         }
-        timeout(drain_max, role.store.record_durable_end())
+        timeout(drain_timeout, role.store.record_durable_end())
             .await
             .unwrap_or(Ok(()))
     }
 
     /// Waits until the replica has sent `End` and all connections are closed.
-    async fn end_link(&self, links: &Links, drain_max: Duration) -> Result<(), RunError> {
-        self.wait_for_replica_end(links.ended(), drain_max).await?;
+    async fn end_link(&self, links: &Links, drain_timeout: Duration) -> Result<(), RunError> {
+        self.wait_for_replica_end(links.ended(), drain_timeout).await?;
         let deadline = runtime::now() + FINISH_MAX;
         while !links.has_no_connections() && runtime::now() < deadline {
             sleep(DRAIN_PAUSE).await;
@@ -115,8 +115,8 @@ impl<H: Host> ExecutorState<H> {
     }
 
     /// Waits until the replica has sent `End`, or another executor has failed.
-    async fn wait_for_replica_end(&self, ended: &Notify, drain_max: Duration) -> Result<(), RunError> {
-        let deadline = runtime::now() + drain_max + END_MARGIN;
+    async fn wait_for_replica_end(&self, ended: &Notify, drain_timeout: Duration) -> Result<(), RunError> {
+        let deadline = runtime::now() + drain_timeout + END_MARGIN;
         while timeout(DRAIN_PAUSE, ended.wait()).await.is_none() {
             self.check_fatal()?;
             if runtime::now() >= deadline {

@@ -58,7 +58,7 @@ enum Step {
     /// A snapshot would free space, but it does not fit, or the last one has failed a moment ago.
     Blocked,
     /// Only an operator can help.
-    Stuck(WriteRefusal),
+    NeedsOperator(WriteRefusal),
 }
 
 /// The state of the task.
@@ -74,11 +74,11 @@ pub struct SpaceKeeper<H> {
     has_written: Rc<Cell<bool>>,
     /// The newest snapshot at a time when only the oldest was intact. They are not read again until there is a newer
     /// one.
-    unreadable: Cell<Option<u64>>,
+    newest_unreadable: Cell<Option<u64>>,
     /// Whether the log waits for a snapshot that cannot begin while the tree is sent to a learner.
-    is_delayed: Cell<bool>,
+    waits_for_transfer: Cell<bool>,
     /// Whether a snapshot fitted when one was last needed. If not, its failure is no reason to delay the next.
-    did_fit: Cell<bool>,
+    last_snapshot_fitted: Cell<bool>,
     host: PhantomData<H>,
 }
 
@@ -93,9 +93,9 @@ impl<H: Host> SpaceKeeper<H> {
             control: Rc::clone(replica.snapshots()),
             shared: Arc::clone(&context.shared),
             has_written,
-            unreadable: Cell::new(None),
-            is_delayed: Cell::new(false),
-            did_fit: Cell::new(true),
+            newest_unreadable: Cell::new(None),
+            waits_for_transfer: Cell::new(false),
+            last_snapshot_fitted: Cell::new(true),
             host: PhantomData,
         };
         runtime::spawn(keeper.run()).detach();
@@ -104,8 +104,8 @@ impl<H: Host> SpaceKeeper<H> {
     async fn run(self) {
         let mut request = None;
         loop {
-            let may_take = self.make_room(&mut request).await;
-            answer(&mut request, may_take);
+            let may_allocate = self.make_room(&mut request).await;
+            reply_to_log(&mut request, may_allocate);
             let is_due = async {
                 future::or(sleep(CHECK_INTERVAL), self.control.space.until_check_is_due()).await;
                 None
@@ -131,13 +131,18 @@ impl<H: Host> SpaceKeeper<H> {
             space.is_short.set(survey.is_tight());
             space.log_bytes_max.set(Some(survey.log_bytes_max()));
             if survey.has_room() || space.awaits_log.get() {
-                answer(request, true);
+                reply_to_log(request, true);
             }
 
             let step = self.step(&survey).await;
-            let is_obstacle = matches!(step, Step::Blocked | Step::Stuck(_));
+            let is_obstacle = matches!(step, Step::Blocked | Step::NeedsOperator(_));
             // The purge after a snapshot may have run meanwhile.
-            if is_obstacle && self.survey(bytes).await.is_some_and(|now| now.has_more_than(&survey)) {
+            if is_obstacle
+                && self
+                    .survey(bytes)
+                    .await
+                    .is_some_and(|latest| latest.has_more_than(&survey))
+            {
                 continue;
             }
 
@@ -147,15 +152,15 @@ impl<H: Host> SpaceKeeper<H> {
                 space.end_check();
             }
 
-            self.report(step, &survey);
+            self.publish_obstacle(step, &survey);
             match step {
                 Step::Freed => {}
                 Step::Waiting if request.is_some() => sleep(WAIT_INTERVAL).await,
                 // A later snapshot can still free the disk.
-                Step::Blocked | Step::Stuck(WriteRefusal::PurgingOff | WriteRefusal::HeldByBackup) => {
+                Step::Blocked | Step::NeedsOperator(WriteRefusal::PurgingOff | WriteRefusal::HeldByBackup) => {
                     return !survey.would_displace_snapshot();
                 }
-                Step::Idle | Step::Waiting | Step::Stuck(_) => return true,
+                Step::Idle | Step::Waiting | Step::NeedsOperator(_) => return true,
             }
         }
     }
@@ -201,7 +206,7 @@ impl<H: Host> SpaceKeeper<H> {
         }
         let config = self.reloads.latest().unwrap_or_else(|| Arc::clone(&self.config));
         if config.local.storage.retention.purge == Purge::Never {
-            return Step::Stuck(WriteRefusal::PurgingOff);
+            return Step::NeedsOperator(WriteRefusal::PurgingOff);
         }
         if H::disk().is_reclaiming() {
             return Step::Waiting;
@@ -210,14 +215,14 @@ impl<H: Host> SpaceKeeper<H> {
             return Step::Idle;
         };
 
-        self.free(survey, &guard).await.unwrap_or_else(|error| {
+        self.free_space(survey, &guard).await.unwrap_or_else(|error| {
             tracing::warn!("cannot free disk space: {error}");
-            Step::Stuck(WriteRefusal::DiskFull)
+            Step::NeedsOperator(WriteRefusal::DiskFull)
         })
     }
 
     /// Takes the first of the steps in this module's header that helps.
-    async fn free(&self, survey: &Survey, guard: &TrimGuard<'_>) -> std::io::Result<Step> {
+    async fn free_space(&self, survey: &Survey, guard: &TrimGuard<'_>) -> std::io::Result<Step> {
         let disk = H::disk();
         let dir = guard.dir();
         let snapshots = list(&disk, &dir).await?;
@@ -235,39 +240,39 @@ impl<H: Host> SpaceKeeper<H> {
             return Ok(Step::Freed);
         }
         if purged.is_held && !survey.lacks_snapshot_reserve() {
-            return Ok(Step::Stuck(WriteRefusal::HeldByBackup));
+            return Ok(Step::NeedsOperator(WriteRefusal::HeldByBackup));
         }
 
         let newest = snapshots.first().map(|(seq, _)| *seq);
-        if snapshots.len() > 1 && self.unreadable.get() != newest {
+        if snapshots.len() > 1 && self.newest_unreadable.get() != newest {
             let Some((_, path)) = oldest else { return Ok(Step::Idle) };
             if self.is_newest_intact() || is_purge_safe(&disk, &dir, snapshots.len() - 1).await {
-                remove(&disk, &dir, path).await?;
+                remove_snapshot(&disk, &dir, path).await?;
                 return Ok(Step::Freed);
             }
-            self.unreadable.set(newest);
+            self.newest_unreadable.set(newest);
         }
 
-        let useless_upto = purged.oldest_end.map(|end| end.max(newest.unwrap_or(0)));
-        Ok(self.request_snapshot(survey, guard, useless_upto))
+        let zxid_to_exceed = purged.oldest_end.map(|end| end.max(newest.unwrap_or(0)));
+        Ok(self.request_snapshot(survey, guard, zxid_to_exceed))
     }
 
     fn is_newest_intact(&self) -> bool {
         self.has_written.get() && self.shared.scrubbing.damaged_snapshots().is_empty()
     }
 
-    /// Requests a snapshot if that fits, and if the tree is beyond `useless_upto`. `None` means that none would free
+    /// Requests a snapshot if that fits, and if the tree is beyond `zxid_to_exceed`. `None` means that none would free
     /// any log.
-    fn request_snapshot(&self, survey: &Survey, guard: &TrimGuard<'_>, useless_upto: Option<u64>) -> Step {
+    fn request_snapshot(&self, survey: &Survey, guard: &TrimGuard<'_>, zxid_to_exceed: Option<u64>) -> Step {
         if guard.is_snapshot_in_progress() {
             return Step::Waiting;
         }
         let is_tree_beyond = |zxid| self.tree.borrow().last_zxid().to_u64() > zxid;
-        let is_useful = survey.is_tight() && useless_upto.is_some_and(is_tree_beyond);
+        let is_useful = survey.is_tight() && zxid_to_exceed.is_some_and(is_tree_beyond);
         let fits = survey.free_for_snapshots() >= self.snapshot_len();
         let space = &self.control.space;
-        let did_fit = self.did_fit.replace(fits);
-        if fits && !did_fit {
+        let last_snapshot_fitted = self.last_snapshot_fitted.replace(fits);
+        if fits && !last_snapshot_fitted {
             space.failed_at.set(None);
         }
 
@@ -275,15 +280,15 @@ impl<H: Host> SpaceKeeper<H> {
         // Blocks that are reserved for root, or compression, can provide more than the reported space.
         let may_fit = fits || survey.is_exhausted();
         if !is_useful {
-            return Step::Stuck(WriteRefusal::DiskFull);
+            return Step::NeedsOperator(WriteRefusal::DiskFull);
         }
         if has_failed || !may_fit {
             return Step::Blocked;
         }
 
-        let is_delayed = self.control.is_lent() && !survey.has_room();
-        let was_delayed = self.is_delayed.replace(is_delayed);
-        if is_delayed && !was_delayed {
+        let waits_for_transfer = self.control.is_lent() && !survey.has_room();
+        let waited_for_transfer = self.waits_for_transfer.replace(waits_for_transfer);
+        if waits_for_transfer && !waited_for_transfer {
             tracing::warn!("writes wait for disk space until a member has received its snapshot; enlarge the volume");
         }
         self.control.request_for_space();
@@ -291,10 +296,10 @@ impl<H: Host> SpaceKeeper<H> {
     }
 
     /// Publishes why the reserve cannot be kept, and logs that when it begins.
-    fn report(&self, step: Step, survey: &Survey) {
+    fn publish_obstacle(&self, step: Step, survey: &Survey) {
         let obstacle = match step {
             _ if survey.has_room() && !survey.lacks_snapshot_reserve() => None,
-            Step::Stuck(obstacle) => Some(obstacle),
+            Step::NeedsOperator(obstacle) => Some(obstacle),
             Step::Blocked => Some(WriteRefusal::DiskFull),
             Step::Idle | Step::Freed | Step::Waiting => return,
         };
@@ -314,15 +319,15 @@ impl<H: Host> SpaceKeeper<H> {
 }
 
 /// Tells the log whether it may create its next segment, if it is waiting for that.
-fn answer(request: &mut Option<QueuedRequest<u64, bool>>, may_take: bool) {
+fn reply_to_log(request: &mut Option<QueuedRequest<u64, bool>>, may_allocate: bool) {
     if let Some(request) = request.take() {
         // The log no longer waits if the server is stopping.
-        _ = request.reply.send(may_take);
+        _ = request.reply.send(may_allocate);
     }
 }
 
 /// Durably removes a snapshot, before its log is purged.
-async fn remove(disk: &impl storage::Disk, dir: &Path, path: &Path) -> std::io::Result<()> {
+async fn remove_snapshot(disk: &impl storage::Disk, dir: &Path, path: &Path) -> std::io::Result<()> {
     // Shrinking it step by step would break a backup's download.
     match disk.remove(path).await {
         // The purge after a snapshot was faster.

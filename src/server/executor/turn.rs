@@ -45,7 +45,7 @@ pub struct Roles {
     from_replica: Option<Inlet<ToFrontend>>,
     links: Option<Rc<Links>>,
     /// One per frontend on another executor. Notified when the replica can take that frontend's messages again.
-    has_room: RefCell<Vec<Rc<Notify>>>,
+    congestion_waiters: RefCell<Vec<Rc<Notify>>>,
     gate: Rc<ClientGate>,
     times: TurnTimes,
     /// Whether the replica had work left after its last slice.
@@ -78,7 +78,7 @@ impl Roles {
             from_frontend: near_frontend.into_iter().next(),
             from_replica: near_replica,
             links,
-            has_room: RefCell::default(),
+            congestion_waiters: RefCell::default(),
             gate: Rc::default(),
             has_backlog: Cell::new(false),
             times: TurnTimes::default(),
@@ -87,7 +87,7 @@ impl Roles {
         runtime::spawn(Rc::clone(&roles).resume_after_backpressure(mailbox_room)).detach();
         if let Some(log) = log {
             runtime::spawn(Rc::clone(&roles).receive_from_log(log)).detach();
-            runtime::spawn(Rc::clone(&roles).work_off_backlog()).detach();
+            runtime::spawn(Rc::clone(&roles).process_backlog()).detach();
         }
 
         for inlet in far_frontends {
@@ -110,24 +110,24 @@ impl Roles {
     }
 
     /// Like [`serve`](Roles::serve), for the task of a client connection.
-    pub(crate) fn serve_client<R>(&self, now: Now, act: impl FnOnce(&mut Frontend) -> R) -> R {
-        self.turn(Cause::Client, now, || act(&mut self.frontend()))
+    pub(crate) fn serve_client<R>(&self, now: Now, action: impl FnOnce(&mut Frontend) -> R) -> R {
+        self.turn(Cause::Client, now, || action(&mut self.frontend()))
     }
 
-    /// Runs `act` on the frontend, then completes the turn.
+    /// Runs `action` on the frontend, then completes the turn.
     ///
     /// # Panics
     /// If the frontend is not on this executor.
-    pub fn serve<R>(&self, now: Now, act: impl FnOnce(&mut Frontend) -> R) -> R {
-        self.turn(Cause::Frontend, now, || act(&mut self.frontend()))
+    pub fn serve<R>(&self, now: Now, action: impl FnOnce(&mut Frontend) -> R) -> R {
+        self.turn(Cause::Frontend, now, || action(&mut self.frontend()))
     }
 
-    /// Runs `act` on the replica, then completes the turn.
+    /// Runs `action` on the replica, then completes the turn.
     ///
     /// # Panics
     /// If the replica is not on this executor.
-    pub fn with_replica<R>(&self, now: Now, act: impl FnOnce(&mut Replica) -> R) -> R {
-        self.turn(Cause::Housekeeping, now, || act(&mut self.replica()))
+    pub fn with_replica<R>(&self, now: Now, action: impl FnOnce(&mut Replica) -> R) -> R {
+        self.turn(Cause::Housekeeping, now, || action(&mut self.replica()))
     }
 
     /// Borrows the frontend without starting a turn.
@@ -167,10 +167,10 @@ impl Roles {
         self.turn(Cause::Replies, now, || ());
     }
 
-    /// Runs `act` and the rest of its turn, and measures both.
-    fn turn<R>(&self, cause: Cause, now: Now, act: impl FnOnce() -> R) -> R {
+    /// Runs `action` and the rest of its turn, and measures both.
+    fn turn<R>(&self, cause: Cause, now: Now, action: impl FnOnce() -> R) -> R {
         let work = Slice::begin();
-        let result = act();
+        let result = action();
         self.deliver_messages(now);
         // The replica may post while it sends its output, for example that the log has caught up.
         while self.drain_to_frontend(now) {
@@ -224,9 +224,9 @@ impl Roles {
         if let Some(replica) = &self.replica {
             let replica = &mut *replica.borrow_mut();
             replica.dispatch(now);
-            let has_room = self.has_room.borrow();
-            if !has_room.is_empty() && !replica.is_congested() {
-                for waiting in has_room.iter() {
+            let congestion_waiters = self.congestion_waiters.borrow();
+            if !congestion_waiters.is_empty() && !replica.is_congested() {
+                for waiting in congestion_waiters.iter() {
                     waiting.notify();
                 }
             }
@@ -241,7 +241,7 @@ impl Roles {
         let Some(messages) = self.from_frontend.as_ref().and_then(Inlet::drain) else {
             return false;
         };
-        handle_all(&mut self.replica(), messages, now);
+        handle_frontend_messages(&mut self.replica(), messages, now);
         true
     }
 
@@ -295,27 +295,27 @@ impl Roles {
         }
     }
 
-    /// Works off the replica's backlog, with one turn after each poll for events. The tasks that receive messages and
+    /// Processes the replica's backlog, with one turn after each poll for events. The tasks that receive messages and
     /// run timers leave this to it, because heartbeats would wait for them.
-    async fn work_off_backlog(self: Rc<Self>) {
-        let work = Rc::clone(self.replica().backlog());
+    async fn process_backlog(self: Rc<Self>) {
+        let backlog = Rc::clone(self.replica().backlog());
         loop {
-            work.wait().await;
+            backlog.wait().await;
             if self.has_backlog.get() {
                 runtime::yield_now().await;
             }
-            work.take();
+            backlog.take();
             self.announce(Replica::announce);
         }
     }
 
-    /// Does one `slice` of the replica's pending work, and leaves the rest to `work_off_backlog`.
-    fn announce(&self, slice: impl FnOnce(&mut Replica, Now) -> bool) {
+    /// Does one slice of the replica's pending work, and leaves the rest to `process_backlog`.
+    fn announce(&self, run_slice: impl FnOnce(&mut Replica, Now) -> bool) {
         if !self.replica().may_announce() {
             return self.has_backlog.set(false);
         }
         let now = Now::read();
-        let has_backlog = self.turn(Cause::Commits, now, || slice(&mut self.replica(), now));
+        let has_backlog = self.turn(Cause::Commits, now, || run_slice(&mut self.replica(), now));
         self.has_backlog.set(has_backlog);
         if has_backlog {
             self.replica().backlog().notify();
@@ -330,26 +330,26 @@ impl Roles {
     /// This is not a client task. It carries the requests and session heartbeats of a whole frontend, which would
     /// otherwise get the share of one local client.
     async fn receive_from_far_frontend(self: Rc<Self>, inlet: Inlet<ToReplica>) {
-        let has_room = Rc::new(Notify::default());
-        self.has_room.borrow_mut().push(Rc::clone(&has_room));
+        let congestion_ended = Rc::new(Notify::default());
+        self.congestion_waiters.borrow_mut().push(Rc::clone(&congestion_ended));
         let mut yielded_at = Duration::ZERO;
-        let mut taken = 0;
+        let mut handled_since_yield = 0;
         loop {
             if self.replica().is_congested() {
-                has_room.wait().await;
+                congestion_ended.wait().await;
             }
             let Some(messages) = inlet.receive().await else { return };
             let now = Now::read();
-            taken += messages.len();
+            handled_since_yield += messages.len();
             self.replica().prefetch_requests(&messages);
             self.turn(Cause::Requests, now, || {
-                handle_all(&mut self.replica(), messages.into_iter(), now);
+                handle_frontend_messages(&mut self.replica(), messages.into_iter(), now);
             });
 
             // Let a link or a log on this executor start, but not after each small batch: the log would conclude that
             // the server is idle, and block the thread for its sync.
-            if taken >= BATCH_LEN_MAX {
-                taken = 0;
+            if handled_since_yield >= BATCH_LEN_MAX {
+                handled_since_yield = 0;
                 future::yield_now().await;
             }
             self.yield_if_due(&mut yielded_at).await;
@@ -377,7 +377,7 @@ impl Roles {
 }
 
 /// Lets the replica handle a frontend's messages, and records how long the writes among them waited and took.
-fn handle_all(replica: &mut Replica, messages: impl Iterator<Item = ToReplica>, now: Now) {
+fn handle_frontend_messages(replica: &mut Replica, messages: impl Iterator<Item = ToReplica>, now: Now) {
     let mut count = 0;
     let mut writes = 0;
     let mut waited = Duration::ZERO;

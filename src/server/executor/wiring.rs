@@ -133,10 +133,10 @@ pub struct LogEnds {
     pub deliveries: Vec<oneshot::Sender<RecoveredData>>,
 }
 
-/// Returns the wiring of the heartbeat thread, and connects it to the link's in `all`. To the thread, the link's
+/// Returns the wiring of the heartbeat thread, and connects it to the link's in `wirings`. To the thread, the link's
 /// executor looks like a replica. Returns `None` if the plan has no link role.
-pub fn wire_heartbeat(plan: &Plan, all: &mut [Wiring]) -> Option<Wiring> {
-    let link = &mut all[plan.holders(Role::Link).next()?];
+pub fn wire_heartbeat(plan: &Plan, wirings: &mut [Wiring]) -> Option<Wiring> {
+    let link = &mut wirings[plan.holders(Role::Link).next()?];
     let (to_thread, commands) = MailboxEnds::between_executors();
     let (events, from_thread) = MailboxEnds::between_executors();
     link.to_heartbeat.push(to_thread);
@@ -154,41 +154,46 @@ pub fn wire(plan: &Plan) -> Vec<Wiring> {
     let replica = holder(Role::Replica);
     let log = holder(Role::Log);
     let frontends: Vec<usize> = plan.holders(Role::Serve).collect();
-    let mut all: Vec<Wiring> = plan.executors.iter().map(|_| Wiring::default()).collect();
+    let mut wirings: Vec<Wiring> = plan.executors.iter().map(|_| Wiring::default()).collect();
     for (number, &executor) in frontends.iter().enumerate() {
-        all[executor].frontend = Some(u16::try_from(number).expect("a machine has fewer than 65536 CPUs"));
-        join(&mut all, executor, replica, |wiring| &mut wiring.to_replica);
-        join(&mut all, replica, executor, |wiring| &mut wiring.to_frontends);
+        wirings[executor].frontend = Some(u16::try_from(number).expect("a machine has fewer than 65536 CPUs"));
+        add_mailbox(&mut wirings, executor, replica, |wiring| &mut wiring.to_replica);
+        add_mailbox(&mut wirings, replica, executor, |wiring| &mut wiring.to_frontends);
         if number > 0 {
-            join(&mut all, frontends[0], executor, |wiring| &mut wiring.accepted);
+            add_mailbox(&mut wirings, frontends[0], executor, |wiring| &mut wiring.accepted);
         }
     }
 
-    join(&mut all, replica, log, |wiring| &mut wiring.to_log);
-    join(&mut all, log, replica, |wiring| &mut wiring.from_log);
+    add_mailbox(&mut wirings, replica, log, |wiring| &mut wiring.to_log);
+    add_mailbox(&mut wirings, log, replica, |wiring| &mut wiring.from_log);
     if let Some(link) = plan.holders(Role::Link).next() {
-        join(&mut all, replica, link, |wiring| &mut wiring.to_link);
-        join(&mut all, link, replica, |wiring| &mut wiring.from_link);
+        add_mailbox(&mut wirings, replica, link, |wiring| &mut wiring.to_link);
+        add_mailbox(&mut wirings, link, replica, |wiring| &mut wiring.from_link);
     }
 
-    for executor in 0..all.len() {
-        if executor == replica || all[executor].frontend.is_some() {
+    for executor in 0..wirings.len() {
+        if executor == replica || wirings[executor].frontend.is_some() {
             let (delivery, loaded) = oneshot::channel();
-            all[executor].loaded = Some(loaded);
-            all[log].deliveries.push(delivery);
+            wirings[executor].loaded = Some(loaded);
+            wirings[log].deliveries.push(delivery);
         }
     }
-    all
+    wirings
 }
 
 /// Creates a mailbox from one executor to another, or within one.
-fn join<T: Send>(all: &mut [Wiring], from: usize, to: usize, kind: fn(&mut Wiring) -> &mut Vec<MailboxEnds<T>>) {
+fn add_mailbox<T: Send>(
+    wirings: &mut [Wiring],
+    from: usize,
+    to: usize,
+    mailboxes_of: fn(&mut Wiring) -> &mut Vec<MailboxEnds<T>>,
+) {
     if from == to {
-        kind(&mut all[from]).push(MailboxEnds::Both);
+        mailboxes_of(&mut wirings[from]).push(MailboxEnds::Both);
     } else {
         let (outlet, inlet) = MailboxEnds::between_executors();
-        kind(&mut all[from]).push(outlet);
-        kind(&mut all[to]).push(inlet);
+        mailboxes_of(&mut wirings[from]).push(outlet);
+        mailboxes_of(&mut wirings[to]).push(inlet);
     }
 }
 
@@ -199,10 +204,10 @@ struct Connected<T: Send + 'static> {
 }
 
 /// Connects the mailboxes of one kind.
-async fn connect<T: Send + Weigh>(all: Vec<MailboxEnds<T>>, mailbox_room: &Rc<Notify>) -> Connected<T> {
+async fn connect<T: Send + Weigh>(mailboxes: Vec<MailboxEnds<T>>, mailbox_room: &Rc<Notify>) -> Connected<T> {
     let mut outlets = Vec::new();
     let mut inlets = Vec::new();
-    for ends in all {
+    for ends in mailboxes {
         let (outlet, inlet) = ends.connect(mailbox_room).await;
         if let Some(outlet) = outlet {
             outlets.push(outlet);
@@ -295,7 +300,7 @@ mod tests {
         let connect = |wiring: Wiring| {
             thread::spawn(|| {
                 let executor = Executor::new(None).unwrap();
-                let wired = async { shape(&wiring.connect(&Rc::default()).await) };
+                let wired = async { describe_roles(&wiring.connect(&Rc::default()).await) };
                 executor.run(wired)
             })
         };
@@ -307,7 +312,7 @@ mod tests {
     }
 
     /// Lists each role with the roles it receives from. Roles on other executors are in capitals.
-    fn shape(wired: &Wired) -> String {
+    fn describe_roles(wired: &Wired) -> String {
         fn from<T: Send>(name: &str, inlet: &Inlet<T>) -> String {
             if inlet.is_near() {
                 name.to_owned()

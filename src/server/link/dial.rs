@@ -33,24 +33,24 @@ pub(super) struct DialTarget {
 /// If cancelled, no connection remains.
 pub(super) async fn dial(
     target: &DialTarget,
-    names: &Resolver,
+    resolver: &Resolver,
     options: ConnectionOptions,
     pool: &Rc<Pool>,
 ) -> Result<Connection, LinkError> {
     let deadline = runtime::now() + target.timeout;
-    let too_late = async {
+    let timed_out = async {
         sleep(target.timeout).await;
         Err(LookupError::Unavailable("timed out".into()))
     };
-    let addresses = future::or(names.resolve(&target.host, target.port), too_late).await?;
+    let addresses = future::or(resolver.resolve(&target.host, target.port), timed_out).await?;
     let mut last_error = LinkError::TIMED_OUT;
     for (tried, address) in addresses.iter().enumerate() {
-        let left = deadline.saturating_duration_since(runtime::now());
-        let share = left / u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
-        if share.is_zero() {
+        let time_left = deadline.saturating_duration_since(runtime::now());
+        let attempt_timeout = time_left / u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
+        if attempt_timeout.is_zero() {
             return Err(LinkError::TIMED_OUT);
         }
-        match Connection::connect(canonical(*address), share, options, pool).await {
+        match Connection::connect(canonical(*address), attempt_timeout, options, pool).await {
             Ok(connection) => return Ok(connection),
             Err(error) => last_error = error.into(),
         }
@@ -68,9 +68,9 @@ fn canonical(mut address: SocketAddr) -> SocketAddr {
 pub(super) async fn with_handshake_timeout<T>(
     work: impl Future<Output = Result<T, LinkError>>,
 ) -> Result<T, LinkError> {
-    let too_late = async {
+    let timed_out = async {
         sleep(HANDSHAKE_TIMEOUT).await;
         Err(LinkError::HandshakeTimedOut)
     };
-    future::or(work, too_late).await
+    future::or(work, timed_out).await
 }

@@ -51,11 +51,11 @@ async fn watch_pulse(links: &Rc<Links>) {
             continue;
         };
         let ticked_at = heartbeat.pulse.get();
-        let due_ms = ticked_at.plus(heartbeat.timing.after_ms).to_i64() - clock::monotonic().to_i64();
-        if due_ms > 0 {
-            sleep(Duration::from_millis(due_ms.unsigned_abs())).await;
+        let due_in_ms = ticked_at.plus(heartbeat.timing.after_ms).to_i64() - clock::monotonic().to_i64();
+        if due_in_ms > 0 {
+            sleep(Duration::from_millis(due_in_ms.unsigned_abs())).await;
         } else {
-            bridge_stall(links, &heartbeat, ticked_at, &mut series).await;
+            send_during_stall(links, &heartbeat, ticked_at, &mut series).await;
         }
     }
 }
@@ -63,18 +63,18 @@ async fn watch_pulse(links: &Rc<Links>) {
 /// Sends heartbeats up to the time limit, and returns when the replica ticks again.
 ///
 /// A stall is logged only once it would have cost this member its place, because short ones are common on a busy host.
-async fn bridge_stall(links: &Rc<Links>, heartbeat: &Heartbeat, ticked_at: Millis, series: &mut StallSeries) {
+async fn send_during_stall(links: &Rc<Links>, heartbeat: &Heartbeat, ticked_at: Millis, series: &mut StallSeries) {
     let timing = &heartbeat.timing;
     let stall = series.begin(ticked_at, timing);
     // If the whole process was paused, the replica is about to tick, and there is nothing to report.
-    let long_from = clock::monotonic().plus(timing.suspect_ms - timing.after_ms);
+    let long_stall_at = clock::monotonic().plus(timing.suspect_ms - timing.after_ms);
     let mut has_warned = false;
     let mut has_given_up = false;
 
     while heartbeat.pulse.get() == ticked_at {
         let now = clock::monotonic();
         let stalled_ms = now.to_i64() - ticked_at.to_i64();
-        let is_long = now >= long_from;
+        let is_long = now >= long_stall_at;
         if stall.has_budget(now, timing) {
             if let Some(current) = links.heartbeat().get() {
                 let (_, epoch) = current.term;

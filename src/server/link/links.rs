@@ -177,7 +177,7 @@ impl Links {
     }
 
     /// Passes a command to the heartbeat thread, if there is one. The thread ignores sockets that are not its own.
-    fn forward(&self, message: ToLink) {
+    fn forward_to_heartbeat(&self, message: ToLink) {
         if let Some(relay) = &self.election_relay {
             relay.post(message);
         }
@@ -219,15 +219,15 @@ impl Links {
                 ToLink::Dial {
                     member_port: MemberPort::Election,
                     ..
-                } if self.election_relay.is_some() => self.forward(message),
-                ToLink::Heartbeat(_) if self.election_relay.is_some() => self.forward(message),
+                } if self.election_relay.is_some() => self.forward_to_heartbeat(message),
+                ToLink::Heartbeat(_) if self.election_relay.is_some() => self.forward_to_heartbeat(message),
                 ToLink::Listen => {
                     self.ports.open_all(self);
-                    self.forward(message);
+                    self.forward_to_heartbeat(message);
                 }
                 ToLink::Rebind(ref address) => {
                     self.ports.rebind(self, address);
-                    self.forward(message);
+                    self.forward_to_heartbeat(message);
                 }
                 ToLink::RouteObservers(route) => self.route_observers(route),
                 ToLink::Tick(pulse, at) => pulse.set(at),
@@ -244,17 +244,17 @@ impl Links {
                 }
                 ToLink::Send { socket, bytes } => self.send(socket, bytes),
                 ToLink::Taken { socket, len } => match self.sockets.get_open(socket) {
-                    Some(socket) => socket.taken(len),
-                    None => self.forward(message),
+                    Some(socket) => socket.on_taken(len),
+                    None => self.forward_to_heartbeat(message),
                 },
                 ToLink::Close { socket, finish } => self.close(socket, finish),
                 ToLink::Hosts(ref hosts) => {
                     self.peers.set_hosts(hosts.clone());
-                    self.forward(message);
+                    self.forward_to_heartbeat(message);
                 }
                 ToLink::End => {
                     self.end();
-                    self.forward(message);
+                    self.forward_to_heartbeat(message);
                 }
             }
         }
@@ -322,8 +322,8 @@ impl Links {
             if is_election {
                 dialling.set_reported_open();
                 self.report(FromLink::Opened(id));
-                let introduction = dialling.first_bytes().await;
-                connection.outbox().raw_shared(introduction);
+                let initial_message = dialling.first_bytes().await;
+                connection.outbox().raw_shared(initial_message);
             }
             self.peers.log_in(&connection, &self.blocks, credentials).await
         };
@@ -349,7 +349,7 @@ impl Links {
         if !dialling.is_reported_open() {
             self.to_replica.post(FromLink::Opened(id));
         }
-        let socket = self.start(id, connection, None);
+        let socket = self.spawn_socket(id, connection, None);
         self.forward_received(&socket, received);
 
         let waiting = dialling.take_waiting();
@@ -365,7 +365,7 @@ impl Links {
     /// Forwards bytes that were read before the connection was handed to the replica.
     fn forward_received(&self, socket: &Socket, received: Bytes) {
         if !received.is_empty() {
-            socket.note_unread(received.len());
+            socket.add_in_flight(received.len());
             self.to_replica.post(FromLink::Bytes(socket.id, received));
         }
         self.to_replica.dispatch();
@@ -386,7 +386,7 @@ impl Links {
     }
 
     /// Adds an established connection, and spawns its task. `incoming` is its slot if it was accepted.
-    fn start(self: &Rc<Self>, id: SocketId, connection: Connection, incoming: Option<Slot>) -> Rc<Socket> {
+    fn spawn_socket(self: &Rc<Self>, id: SocketId, connection: Connection, incoming: Option<Slot>) -> Rc<Socket> {
         let socket = Rc::new(Socket::new(id, connection));
         self.sockets.insert(Rc::clone(&socket));
 
@@ -407,7 +407,7 @@ impl Links {
         loop {
             match socket.read(&self.blocks, || self.to_replica.is_full()).await {
                 ReadOutcome::Bytes(bytes) => self.report(FromLink::Bytes(socket.id, bytes)),
-                ReadOutcome::Gone(reason) => {
+                ReadOutcome::Lost(reason) => {
                     self.on_lost(socket.id, reason);
                     return socket.connection.close();
                 }
@@ -431,7 +431,7 @@ impl Links {
                 }
             }
             Some(SocketState::Dialling(dialling)) => dialling.close(finish),
-            None => self.forward(ToLink::Close { socket: id, finish }),
+            None => self.forward_to_heartbeat(ToLink::Close { socket: id, finish }),
         }
     }
 

@@ -34,10 +34,10 @@ use super::messages::MemberPort;
 use super::peers::Peers;
 use super::{Endpoint, LinkError};
 
-/// The first retry delay, which doubles up to [`PAUSE_MAX`].
-const PAUSE_FIRST: Duration = Duration::from_millis(20);
+/// The first retry delay, which doubles up to [`BACKOFF_MAX`].
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// The longest retry delay.
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The interval between lookups of the member's own host name.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
@@ -92,17 +92,20 @@ impl Drop for ListeningGuard<'_> {
     }
 }
 
-/// Listens on a port. Returns only if it could not be bound within `patience`, and then stops the server.
+/// Listens on a port. Returns only if it could not be bound within `bind_timeout`, and then stops the server.
 pub(super) async fn run(
     acceptor: Rc<impl Acceptor>,
     member_port: MemberPort,
-    at: Endpoint,
-    patience: Option<Duration>,
+    endpoint: Endpoint,
+    bind_timeout: Option<Duration>,
     stop: Stop,
 ) {
-    let error = listen_with_retries(&acceptor, member_port, &at, patience).await;
-    let advice = port::advice(at.port, &error);
-    let reason = format!("cannot listen on {at} for {}: {error}{advice}", name(member_port));
+    let error = listen_with_retries(&acceptor, member_port, &endpoint, bind_timeout).await;
+    let advice = port::advice(endpoint.port, &error);
+    let reason = format!(
+        "cannot listen on {endpoint} for {}: {error}{advice}",
+        purpose(member_port)
+    );
     stop.set(StopReason::Fatal(reason));
 }
 
@@ -117,7 +120,7 @@ pub(super) fn log_rejection(peers: &Peers, from: SocketAddr, reason: &LinkError)
 }
 
 /// Returns the port's purpose, for log messages.
-fn name(member_port: MemberPort) -> &'static str {
+fn purpose(member_port: MemberPort) -> &'static str {
     match member_port {
         MemberPort::Election => "elections",
         MemberPort::Quorum => "the quorum",
@@ -132,30 +135,33 @@ fn name(member_port: MemberPort) -> &'static str {
 async fn listen_with_retries(
     acceptor: &Rc<impl Acceptor>,
     member_port: MemberPort,
-    at: &Endpoint,
-    patience: Option<Duration>,
+    endpoint: &Endpoint,
+    bind_timeout: Option<Duration>,
 ) -> io::Error {
-    let mut pause = PAUSE_FIRST;
+    let mut backoff = BACKOFF_MIN;
     let failing_since = Cell::new(None);
     loop {
-        let error = match accept(acceptor, member_port, at, &failing_since).await {
+        let error = match accept(acceptor, member_port, endpoint, &failing_since).await {
             Ok(never) => match never {},
             Err(error) => error,
         };
         let since = match failing_since.get() {
             Some(since) => since,
             None => {
-                tracing::warn!("cannot listen on {at} for {}: {error}; trying again", name(member_port));
-                pause = PAUSE_FIRST;
+                tracing::warn!(
+                    "cannot listen on {endpoint} for {}: {error}; trying again",
+                    purpose(member_port)
+                );
+                backoff = BACKOFF_MIN;
                 runtime::now()
             }
         };
         failing_since.set(Some(since));
-        if patience.is_some_and(|patience| runtime::since(since) >= patience) {
+        if bind_timeout.is_some_and(|bind_timeout| runtime::since(since) >= bind_timeout) {
             return error;
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        sleep(backoff).await;
+        backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
 
@@ -163,11 +169,11 @@ async fn listen_with_retries(
 async fn accept(
     acceptor: &Rc<impl Acceptor>,
     member_port: MemberPort,
-    at: &Endpoint,
+    endpoint: &Endpoint,
     failing_since: &Cell<Option<Instant>>,
 ) -> io::Result<Infallible> {
     let peers = acceptor.peers();
-    let mut listener = bind(peers, address(peers, at).await?)?;
+    let mut listener = bind(peers, resolve_endpoint(peers, endpoint).await?)?;
     let mut listeners = VecDeque::new();
     loop {
         if listeners.len() == ADDRESSES_MAX {
@@ -186,7 +192,7 @@ async fn accept(
             }
             Poll::Pending
         });
-        let moved = async { Ok(bind_when_moved(peers, member_port, at, &bound).await) };
+        let moved = async { Ok(bind_when_moved(peers, member_port, endpoint, &bound).await) };
         listener = future::or(failed, moved).await?;
     }
 }
@@ -199,7 +205,7 @@ async fn accept_on(
     failing_since: &Cell<Option<Instant>>,
 ) -> io::Result<Infallible> {
     let bound = listener.local_addr()?;
-    tracing::info!(address = %bound, "listening for {}", name(member_port));
+    tracing::info!(address = %bound, "listening for {}", purpose(member_port));
     let _listed = acceptor.addresses().list(member_port, bound);
     loop {
         let accepted = listener.accept_any().await?;
@@ -211,13 +217,18 @@ async fn accept_on(
 }
 
 /// Waits until the host name has none of the addresses in `bound`, and returns a listener on its new one.
-async fn bind_when_moved(peers: &Peers, member_port: MemberPort, at: &Endpoint, bound: &[SocketAddr]) -> Listener {
+async fn bind_when_moved(
+    peers: &Peers,
+    member_port: MemberPort,
+    endpoint: &Endpoint,
+    bound: &[SocketAddr],
+) -> Listener {
     let is_name = |host: &&str| host.trim_matches(['[', ']']).parse::<IpAddr>().is_err();
-    let Some(host) = at.host.as_deref().filter(is_name) else {
+    let Some(host) = endpoint.host.as_deref().filter(is_name) else {
         return future::pending().await;
     };
 
-    let mut unusable = None;
+    let mut last_failed = None;
     loop {
         sleep(LOOKUP_INTERVAL).await;
         let Ok(addresses) = peers.names.resolve(host, bound[0].port()).await else {
@@ -232,13 +243,13 @@ async fn bind_when_moved(peers: &Peers, member_port: MemberPort, at: &Endpoint, 
         let moved = addresses[0];
         match bind(peers, ListenAddress::At(moved)) {
             Ok(listener) => return listener,
-            Err(_) if unusable == Some(moved) => {}
+            Err(_) if last_failed == Some(moved) => {}
             Err(error) => {
-                unusable = Some(moved);
+                last_failed = Some(moved);
                 tracing::warn!(
                     "cannot listen on {moved}, the new address of {host}, for {}: {error}. Check that DNS has \
                      an address of this host",
-                    name(member_port)
+                    purpose(member_port)
                 );
             }
         }
@@ -254,11 +265,11 @@ fn bind(peers: &Peers, address: ListenAddress) -> io::Result<Listener> {
 }
 
 /// Resolves the endpoint. Uses the host's first address, because peers will pick that one too.
-async fn address(peers: &Peers, at: &Endpoint) -> io::Result<ListenAddress> {
-    let Some(host) = &at.host else {
-        return Ok(ListenAddress::Any { port: at.port });
+async fn resolve_endpoint(peers: &Peers, endpoint: &Endpoint) -> io::Result<ListenAddress> {
+    let Some(host) = &endpoint.host else {
+        return Ok(ListenAddress::Any { port: endpoint.port });
     };
-    let addresses = peers.names.resolve(host, at.port).await;
+    let addresses = peers.names.resolve(host, endpoint.port).await;
     let addresses = addresses.map_err(io::Error::other)?;
     Ok(ListenAddress::At(addresses[0]))
 }

@@ -30,7 +30,7 @@ use super::peers::Peers;
 /// If authentication is optional, a peer that is silent for this long is assumed not to authenticate.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// The maximum size of one read. Enough for an initial message or a SASL packet.
-const PIECE_LEN_MAX: usize = 8 << 10;
+const READ_LEN_MAX: usize = 8 << 10;
 
 /// The credentials with which this member authenticates on one connection.
 pub(super) enum MemberCredentials<'l> {
@@ -56,7 +56,7 @@ pub(super) enum SaslInput {
 impl SaslConnection<'_> {
     /// Waits for more bytes. Returns `false` at the end of the connection.
     async fn receive(&mut self) -> Result<bool, LinkError> {
-        let bytes = self.connection.receive_bytes(self.blocks, PIECE_LEN_MAX).await?;
+        let bytes = self.connection.receive_bytes(self.blocks, READ_LEN_MAX).await?;
         self.received.extend_from_slice(&bytes);
         Ok(!bytes.is_empty())
     }
@@ -90,19 +90,20 @@ impl SaslConnection<'_> {
     /// Authenticates to the peer with DIGEST-MD5.
     async fn log_in_with_password(&mut self, user: &str, password: &Secret) -> Result<(), LinkError> {
         self.send(Status::InProgress, b"").await?;
-        let refused = || format!("the peer rejected our login as {user}: check QuorumLearner in the login file").into();
+        let rejected =
+            || format!("the peer rejected our login as {user}: check QuorumLearner in the login file").into();
         let SaslInput::Packet(Status::InProgress, challenge) = self.next().await? else {
-            return Err(refused());
+            return Err(rejected());
         };
 
         let cnonce = random::nonce()?;
-        let (answer, expected) = digest_md5::answer(MEMBERS, &challenge, user, password.reveal(), &cnonce)
+        let (response, expected_proof) = digest_md5::answer(MEMBERS, &challenge, user, password.reveal(), &cnonce)
             .ok_or("the peer does not use DIGEST-MD5")?;
-        self.send(Status::InProgress, answer.as_bytes()).await?;
+        self.send(Status::InProgress, response.as_bytes()).await?;
         match self.next().await? {
-            SaslInput::Packet(Status::Done, proof) if proof == expected.as_bytes() => Ok(()),
+            SaslInput::Packet(Status::Done, proof) if proof == expected_proof.as_bytes() => Ok(()),
             SaslInput::Packet(Status::Done, _) => Err("the peer failed to prove that it knows the password".into()),
-            _ => Err(refused()),
+            _ => Err(rejected()),
         }
     }
 
@@ -138,10 +139,14 @@ impl SaslConnection<'_> {
         }
     }
 
-    /// Runs the DIGEST-MD5 challenge for a peer whose first token was `first`. Returns the token that proves that we
+    /// Runs the DIGEST-MD5 challenge for a peer whose first token was `first_token`. Returns the token that proves that we
     /// know the password too.
-    async fn verify_password(&mut self, users: &BTreeMap<Box<str>, Secret>, first: &[u8]) -> Result<String, LinkError> {
-        if !first.is_empty() {
+    async fn verify_password(
+        &mut self,
+        users: &BTreeMap<Box<str>, Secret>,
+        first_token: &[u8],
+    ) -> Result<String, LinkError> {
+        if !first_token.is_empty() {
             return Err(
                 "the peer sent a Kerberos ticket, but QuorumServer in our login file is configured for passwords"
                     .into(),
@@ -154,8 +159,8 @@ impl SaslConnection<'_> {
             SaslInput::Packet(_, token) => exchange.verify(token, |user| users.get(user).map(Secret::reveal)),
             SaslInput::Other => None,
         };
-        let refused = "the user is not in the QuorumServer section of our login file, or the password is wrong";
-        verified.map(|verified| verified.token).ok_or_else(|| refused.into())
+        let rejected = "the user is not in the QuorumServer section of our login file, or the password is wrong";
+        verified.map(|verified| verified.token).ok_or_else(|| rejected.into())
     }
 
     /// Waits for the initial message of an election connection, and removes it from the received bytes.

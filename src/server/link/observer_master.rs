@@ -28,7 +28,7 @@ use super::peers::Peers;
 use super::{LinkError, ObserverMasterSettings};
 
 /// The maximum size of one read.
-const PIECE_LEN_MAX: usize = 64 << 10;
+const READ_LEN_MAX: usize = 64 << 10;
 
 /// The connections of the observer master port.
 pub(super) struct ObserverMaster {
@@ -83,16 +83,16 @@ impl ObserverMaster {
 
     /// Returns the start of an observer's first packet, or `None` if the peer closes first, as a TCP health check does.
     async fn identify(&self, observer: &Connection, blocks: &Blocks) -> Result<Option<Bytes>, LinkError> {
-        const EXPECTED: [u8; 4] = kind::OBSERVER_INFO.to_be_bytes();
+        const OBSERVER_INFO: [u8; 4] = kind::OBSERVER_INFO.to_be_bytes();
         let mut received = BytesMut::from(self.peers.admit(MemberPort::Quorum, observer, blocks).await?);
-        while received.len() < EXPECTED.len() {
-            match observer.receive_bytes(blocks, PIECE_LEN_MAX).await? {
+        while received.len() < OBSERVER_INFO.len() {
+            match observer.receive_bytes(blocks, READ_LEN_MAX).await? {
                 piece if piece.is_empty() => return Ok(None),
                 piece => received.extend_from_slice(&piece),
             }
         }
 
-        if !received.starts_with(&EXPECTED) {
+        if !received.starts_with(&OBSERVER_INFO) {
             let reason = "observerMasterPort accepts only observers: check the peer's port, sslQuorum and \
              quorum.auth settings";
             return Err(reason.into());
@@ -169,7 +169,7 @@ async fn copy(
         };
         let flushed = async { to.flush().await.map_err(LinkError::from) };
         future::or(flushed, stalled).await?;
-        piece = from.receive_bytes(blocks, PIECE_LEN_MAX).await?;
+        piece = from.receive_bytes(blocks, READ_LEN_MAX).await?;
         if piece.is_empty() {
             return Ok(());
         }

@@ -13,7 +13,7 @@ use process::signals::Stop;
 use runtime::notify::Notify;
 use zab::config::MemberAddress;
 
-use super::listen::{self, Acceptor, PAUSE_MAX};
+use super::listen::{self, Acceptor, BACKOFF_MAX};
 use super::messages::MemberPort;
 use super::{Endpoint, LinkSettings};
 
@@ -21,7 +21,7 @@ use super::{Endpoint, LinkSettings};
 pub(super) struct Ports {
     ports: RefCell<Vec<Port>>,
     /// How long the first bind of a configured port is retried. `None` retries forever.
-    patience: Option<Duration>,
+    bind_timeout: Option<Duration>,
     /// Stops the server after that time.
     stop: Stop,
 }
@@ -29,24 +29,24 @@ pub(super) struct Ports {
 /// A port on which this member listens, or will listen once the replica is ready.
 struct Port {
     member_port: MemberPort,
-    at: Endpoint,
+    endpoint: Endpoint,
     /// Notified to end the port's task. `None` while there is no task.
-    shut: Option<Rc<Notify>>,
+    shutdown: Option<Rc<Notify>>,
 }
 
 impl Ports {
     /// Creates the configured election and quorum ports, without opening them.
     pub(super) fn new(settings: &LinkSettings, stop: Stop) -> Ports {
         let mut ports = Vec::new();
-        for at in &settings.election {
-            ports.push(Port::new(MemberPort::Election, at.clone()));
+        for endpoint in &settings.election {
+            ports.push(Port::new(MemberPort::Election, endpoint.clone()));
         }
-        for at in &settings.quorum {
-            ports.push(Port::new(MemberPort::Quorum, at.clone()));
+        for endpoint in &settings.quorum {
+            ports.push(Port::new(MemberPort::Quorum, endpoint.clone()));
         }
         Ports {
             ports: RefCell::new(ports),
-            patience: settings.bind_retries.map(|retries| PAUSE_MAX * retries),
+            bind_timeout: settings.bind_retries.map(|retries| BACKOFF_MAX * retries),
             stop,
         }
     }
@@ -60,7 +60,7 @@ impl Ports {
     pub(super) fn open_all(&self, acceptor: &Rc<impl Acceptor>) {
         for port in self.ports.borrow_mut().iter_mut() {
             if !port.is_open() {
-                port.open(acceptor, self.patience, &self.stop);
+                port.open(acceptor, self.bind_timeout, &self.stop);
             }
         }
     }
@@ -75,7 +75,7 @@ impl Ports {
             return;
         };
 
-        let host = self.ports.borrow()[quorum].at.host.clone();
+        let host = self.ports.borrow()[quorum].endpoint.host.clone();
         let mut port = Port::new(MemberPort::ObserverMaster, Endpoint { host, port: number });
         port.open(acceptor, None, &self.stop);
         self.ports.borrow_mut().push(port);
@@ -91,9 +91,9 @@ impl Ports {
     /// Moves each port whose address has changed.
     pub(super) fn rebind(&self, acceptor: &Rc<impl Acceptor>, address: &MemberAddress) {
         for port in self.ports.borrow_mut().iter_mut() {
-            let at = port.endpoint_at(address);
-            let has_moved = at != port.at;
-            port.at = at;
+            let endpoint = port.endpoint_at(address);
+            let has_moved = endpoint != port.endpoint;
+            port.endpoint = endpoint;
             if has_moved && port.is_open() {
                 Probe::MemberPortMoves.reach();
                 port.close();
@@ -116,50 +116,50 @@ impl Ports {
 }
 
 impl Port {
-    fn new(member_port: MemberPort, at: Endpoint) -> Port {
+    fn new(member_port: MemberPort, endpoint: Endpoint) -> Port {
         Port {
             member_port,
-            at,
-            shut: None,
+            endpoint,
+            shutdown: None,
         }
     }
 
     fn is_open(&self) -> bool {
-        self.shut.is_some()
+        self.shutdown.is_some()
     }
 
-    /// Spawns the port's task. It stops the server if the port cannot be bound within `patience`.
-    fn open(&mut self, acceptor: &Rc<impl Acceptor>, patience: Option<Duration>, stop: &Stop) {
-        let shut = Rc::new(Notify::default());
-        self.shut = Some(Rc::clone(&shut));
+    /// Spawns the port's task. It stops the server if the port cannot be bound within `bind_timeout`.
+    fn open(&mut self, acceptor: &Rc<impl Acceptor>, bind_timeout: Option<Duration>, stop: &Stop) {
+        let shutdown = Rc::new(Notify::default());
+        self.shutdown = Some(Rc::clone(&shutdown));
         let listen = listen::run(
             Rc::clone(acceptor),
             self.member_port,
-            self.at.clone(),
-            patience,
+            self.endpoint.clone(),
+            bind_timeout,
             stop.clone(),
         );
-        runtime::spawn(future::or(listen, async move { shut.wait().await })).detach();
+        runtime::spawn(future::or(listen, async move { shutdown.wait().await })).detach();
     }
 
     /// Ends the port's task, if it has one.
     fn close(&mut self) {
-        if let Some(shut) = self.shut.take() {
-            shut.notify();
+        if let Some(shutdown) = self.shutdown.take() {
+            shutdown.notify();
         }
     }
 
     /// Returns this port's endpoint on a member with `address`. A port that listens on all addresses keeps doing so.
     fn endpoint_at(&self, address: &MemberAddress) -> Endpoint {
         let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
-        let host = match &self.at.host {
+        let host = match &self.endpoint.host {
             Some(host) if !is_wildcard(host) => Some(address.host.clone()),
             all_addresses => all_addresses.clone(),
         };
         let port = match self.member_port {
             MemberPort::Election => address.election_port,
             MemberPort::Quorum => address.quorum_port,
-            MemberPort::ObserverMaster => self.at.port,
+            MemberPort::ObserverMaster => self.endpoint.port,
         };
         Endpoint { host, port }
     }

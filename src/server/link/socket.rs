@@ -32,9 +32,9 @@ pub(super) struct Socket {
     pub(super) connection: Connection,
     phase: Cell<Phase>,
     /// Bytes in flight to the replica.
-    unread: Cell<usize>,
+    in_flight: Cell<usize>,
     /// Whether the reader is waiting for the replica to catch up.
-    is_full: Cell<bool>,
+    is_reader_paused: Cell<bool>,
     /// Wakes the reader so that it rechecks its state.
     wake_reader: Notify,
     /// Whether the socket is in the list of sockets to flush.
@@ -42,7 +42,7 @@ pub(super) struct Socket {
     /// Whether a task is sending the bytes left over from an earlier flush.
     pub(super) is_flushing: Cell<bool>,
     /// The reason of the first failed send.
-    broken: RefCell<Option<LinkError>>,
+    send_error: RefCell<Option<LinkError>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +53,7 @@ enum Phase {
         finish: bool,
     },
     /// Closed by the peer or by an error.
-    Gone,
+    Lost,
 }
 
 /// The result of one read.
@@ -63,7 +63,7 @@ pub(super) enum ReadOutcome {
     /// The replica closed the socket. `finish` is set if queued bytes are to be sent first.
     Closed { finish: bool },
     /// The connection was lost for the given reason.
-    Gone(LinkError),
+    Lost(LinkError),
 }
 
 impl Socket {
@@ -73,12 +73,12 @@ impl Socket {
             id,
             connection,
             phase: Cell::new(Phase::Open),
-            unread: Cell::new(0),
-            is_full: Cell::new(false),
+            in_flight: Cell::new(0),
+            is_reader_paused: Cell::new(false),
             wake_reader: Notify::default(),
             is_listed: Cell::new(false),
             is_flushing: Cell::new(false),
-            broken: RefCell::new(None),
+            send_error: RefCell::new(None),
         }
     }
 
@@ -96,14 +96,14 @@ impl Socket {
             if let Phase::Closed { finish } = self.phase.get() {
                 return ReadOutcome::Closed { finish };
             }
-            let room = UNREAD_MAX_BYTES - self.unread.get();
+            let room = UNREAD_MAX_BYTES - self.in_flight.get();
             if room == 0 || is_congested() {
-                if let Some(reason) = self.broken.take() {
-                    return self.gone(reason);
+                if let Some(reason) = self.send_error.take() {
+                    return self.mark_lost(reason);
                 }
-                self.is_full.set(true);
+                self.is_reader_paused.set(true);
                 self.wake_reader.wait().await;
-                self.is_full.set(false);
+                self.is_reader_paused.set(false);
                 continue;
             }
 
@@ -120,51 +120,51 @@ impl Socket {
             }
 
             match received {
-                Ok(bytes) if bytes.is_empty() => return self.gone(LinkError::Closed),
+                Ok(bytes) if bytes.is_empty() => return self.mark_lost(LinkError::Closed),
                 Ok(bytes) => {
-                    self.unread.set(self.unread.get() + bytes.len());
+                    self.in_flight.set(self.in_flight.get() + bytes.len());
                     return ReadOutcome::Bytes(bytes);
                 }
-                Err(error) => return self.gone(error.into()),
+                Err(error) => return self.mark_lost(error.into()),
             }
         }
     }
 
     /// Marks the connection as lost. An earlier send error takes precedence over `reason`.
-    fn gone(&self, reason: LinkError) -> ReadOutcome {
-        self.phase.set(Phase::Gone);
-        ReadOutcome::Gone(self.broken.borrow_mut().take().unwrap_or(reason))
+    fn mark_lost(&self, reason: LinkError) -> ReadOutcome {
+        self.phase.set(Phase::Lost);
+        ReadOutcome::Lost(self.send_error.borrow_mut().take().unwrap_or(reason))
     }
 
     /// Counts bytes that were read during the handshake as in flight to the replica.
-    pub(super) fn note_unread(&self, len: usize) {
-        self.unread.set(self.unread.get() + len);
+    pub(super) fn add_in_flight(&self, len: usize) {
+        self.in_flight.set(self.in_flight.get() + len);
     }
 
     /// Records that the replica has handled `len` bytes.
     ///
     /// # Panics
     /// If fewer bytes were in flight.
-    pub(super) fn taken(&self, len: usize) {
-        let unread = self.unread.get();
+    pub(super) fn on_taken(&self, len: usize) {
+        let in_flight = self.in_flight.get();
         assert!(
-            len <= unread,
-            "the replica took {len} bytes of a connection that had given it {unread}"
+            len <= in_flight,
+            "the replica took {len} bytes of a connection that had given it {in_flight}"
         );
-        self.unread.set(unread - len);
+        self.in_flight.set(in_flight - len);
         self.resume_reading();
     }
 
     /// Wakes the reader if it is waiting for the replica to catch up.
     pub(super) fn resume_reading(&self) {
-        if self.is_full.get() {
+        if self.is_reader_paused.get() {
             self.wake_reader.notify();
         }
     }
 
     /// Queues bytes for sending. They are dropped if a send has already failed.
     pub(super) fn push(&self, bytes: Bytes) {
-        if self.broken.borrow().is_none() {
+        if self.send_error.borrow().is_none() {
             self.connection.outbox().raw_shared(bytes);
         }
     }
@@ -172,15 +172,15 @@ impl Socket {
     /// Sends what the socket accepts without blocking. Returns `None` if a task is already sending, or if a send has
     /// failed.
     pub(super) fn flush(&self) -> Option<io::Result<Flushed>> {
-        if self.is_flushing.get() || self.broken.borrow().is_some() {
+        if self.is_flushing.get() || self.send_error.borrow().is_some() {
             return None;
         }
         Some(self.connection.try_flush())
     }
 
     /// Records a failed send.
-    pub(super) fn note_broken(&self, error: io::Error) {
-        self.broken.borrow_mut().get_or_insert_with(|| error.into());
+    pub(super) fn record_send_error(&self, error: io::Error) {
+        self.send_error.borrow_mut().get_or_insert_with(|| error.into());
         self.wake_reader.notify();
     }
 

@@ -56,7 +56,7 @@ pub struct Stall {
 impl Stall {
     /// Whether the budget allows a heartbeat at `now`.
     pub fn has_budget(&self, now: Millis, timing: &HeartbeatTiming) -> bool {
-        self.used_ms + since(self.began_at, now) < timing.until_ms
+        self.used_ms + elapsed_ms(self.began_at, now) < timing.until_ms
     }
 }
 
@@ -71,10 +71,10 @@ impl StallSeries {
     /// Returns the stall that follows the tick at `ticked_at`.
     pub fn begin(&self, ticked_at: Millis, timing: &HeartbeatTiming) -> Stall {
         match self.last {
-            Some((last, ended_at)) if since(ended_at, ticked_at) < timing.suspect_ms => Stall {
+            Some((last, ended_at)) if elapsed_ms(ended_at, ticked_at) < timing.suspect_ms => Stall {
                 id: last.id,
                 began_at: ticked_at,
-                used_ms: last.used_ms + since(last.began_at, ended_at),
+                used_ms: last.used_ms + elapsed_ms(last.began_at, ended_at),
             },
             _ => Stall {
                 id: ticked_at,
@@ -86,7 +86,7 @@ impl StallSeries {
 
     /// Records the tick that ends `stall`. A short stall uses no budget, because it needed no heartbeats.
     pub fn end(&mut self, stall: Stall, ticked_at: Millis, timing: &HeartbeatTiming) {
-        if since(stall.began_at, ticked_at) > timing.suspect_ms {
+        if elapsed_ms(stall.began_at, ticked_at) > timing.suspect_ms {
             self.last = Some((stall, ticked_at));
         }
     }
@@ -119,7 +119,7 @@ impl StallFilter {
     /// Whether the stall `id` postpones suspicion. It must have begun within `suspect_ms` of the last received bytes.
     pub fn accepts(&mut self, stalled: Stalled, id: Millis, now: Millis, timing: &HeartbeatTiming) -> bool {
         let accepted = &mut self.accepted[stalled as usize];
-        if since(self.received_at, now) <= timing.suspect_ms + timing.after_ms {
+        if elapsed_ms(self.received_at, now) <= timing.suspect_ms + timing.after_ms {
             *accepted = Some(id);
         }
         *accepted == Some(id)
@@ -136,7 +136,7 @@ pub struct ExpiryDelay {
 impl ExpiryDelay {
     /// Records that the member has made no progress between `running_at` and `now`.
     pub fn observe(&mut self, running_at: Millis, now: Millis, timing: &HeartbeatTiming) {
-        if since(running_at, now) > timing.suspect_ms.max(EXPIRY_STALL_MIN_MS) {
+        if elapsed_ms(running_at, now) > timing.suspect_ms.max(EXPIRY_STALL_MIN_MS) {
             self.last = Some((running_at, now));
         }
     }
@@ -148,13 +148,13 @@ impl ExpiryDelay {
     pub fn horizon(&self, now: Millis, ping_ms: i64, timing: &HeartbeatTiming) -> Millis {
         let grace_ms = ping_ms + timing.suspect_ms.max(EXPIRY_STALL_MIN_MS);
         match self.last {
-            Some((began_at, seen_at)) if since(seen_at, now) <= grace_ms => began_at.plus(-timing.sync_ms),
+            Some((began_at, seen_at)) if elapsed_ms(seen_at, now) <= grace_ms => began_at.plus(-timing.sync_ms),
             _ => now,
         }
     }
 }
 
-fn since(then: Millis, now: Millis) -> i64 {
+fn elapsed_ms(then: Millis, now: Millis) -> i64 {
     now.to_i64() - then.to_i64()
 }
 
@@ -166,14 +166,14 @@ mod tests {
         Millis::new(ms)
     }
 
-    fn usual() -> HeartbeatTiming {
+    fn default_timing() -> HeartbeatTiming {
         HeartbeatTiming::new(30, 500, 10_000)
     }
 
     /// Runs turns of the given lengths with one tick between them. Returns whether heartbeats lasted to the end of
     /// each.
-    fn bridged(turns_ms: &[i64]) -> Vec<bool> {
-        let timing = usual();
+    fn budget_lasts(turns_ms: &[i64]) -> Vec<bool> {
+        let timing = default_timing();
         let mut series = StallSeries::default();
         let mut now = at(0);
         let mut lasted = Vec::new();
@@ -198,27 +198,30 @@ mod tests {
             }
         }
 
-        assert_eq!(usual().until_ms, 9000);
+        assert_eq!(default_timing().until_ms, 9000);
         assert_eq!(HeartbeatTiming::new(30, 500, 1000).until_ms, 250);
     }
 
     #[test]
     fn only_regular_ticks_restore_the_budget() {
-        assert_eq!(bridged(&[8000, 8000]), [true, false]);
-        assert_eq!(bridged(&[4000, 200, 4000, 200, 4000]), [true, true, true, true, false]);
-        assert_eq!(bridged(&[8000, 200, 200, 200, 8000]), [true; 5]);
+        assert_eq!(budget_lasts(&[8000, 8000]), [true, false]);
+        assert_eq!(
+            budget_lasts(&[4000, 200, 4000, 200, 4000]),
+            [true, true, true, true, false]
+        );
+        assert_eq!(budget_lasts(&[8000, 200, 200, 200, 8000]), [true; 5]);
     }
 
     #[test]
     fn a_busy_member_keeps_its_whole_budget() {
         let mut turns_ms = vec![200; 100];
         turns_ms.push(8900);
-        assert!(!bridged(&turns_ms).contains(&false));
+        assert!(!budget_lasts(&turns_ms).contains(&false));
     }
 
     #[test]
     fn only_the_stalls_of_a_series_share_an_id() {
-        let timing = usual();
+        let timing = default_timing();
         let mut series = StallSeries::default();
         let short = series.begin(at(0), &timing);
         series.end(short, at(200), &timing);
@@ -232,13 +235,14 @@ mod tests {
     #[test]
     fn repeated_stalls_do_not_keep_a_dead_connection_alive() {
         let mut filter = StallFilter::default();
-        let accepts = |filter: &mut StallFilter, id, now| filter.accepts(Stalled::Partner, at(id), at(now), &usual());
+        let accepts =
+            |filter: &mut StallFilter, id, now| filter.accepts(Stalled::Partner, at(id), at(now), &default_timing());
         for (id, is_accepted) in [(0, true), (300, true), (600, false), (900, false)] {
             assert_eq!(accepts(&mut filter, id, id + 125), is_accepted, "stall {id}");
         }
         filter.on_received(at(1200));
         assert!(accepts(&mut filter, 1200, 1325));
-        assert!(filter.accepts(Stalled::OwnLink, at(7), at(1400), &usual()));
+        assert!(filter.accepts(Stalled::OwnLink, at(7), at(1400), &default_timing()));
         assert!(accepts(&mut filter, 1200, 9000), "one continuous stall");
     }
 
@@ -253,17 +257,17 @@ mod tests {
     #[test]
     fn expiry_waits_for_the_reply_to_the_next_ping() {
         let mut delay = ExpiryDelay::default();
-        delay.observe(at(20_000), at(25_000), &usual());
-        assert!(delay.horizon(at(26_500), 1000, &usual()) < at(20_000));
-        assert_eq!(delay.horizon(at(26_501), 1000, &usual()), at(26_501));
+        delay.observe(at(20_000), at(25_000), &default_timing());
+        assert!(delay.horizon(at(26_500), 1000, &default_timing()) < at(20_000));
+        assert_eq!(delay.horizon(at(26_501), 1000, &default_timing()), at(26_501));
     }
 
     #[test]
     fn repeated_stalls_postpone_expiry_by_a_bounded_time() {
         let mut delay = ExpiryDelay::default();
         for now in (20_000..60_000).step_by(600) {
-            delay.observe(at(now - 600), at(now), &usual());
-            assert_eq!(delay.horizon(at(now), 0, &usual()), at(now - 10_600));
+            delay.observe(at(now - 600), at(now), &default_timing());
+            assert_eq!(delay.horizon(at(now), 0, &default_timing()), at(now - 10_600));
         }
     }
 }

@@ -147,11 +147,11 @@ impl Member {
 
     async fn recv_within(&mut self, time: Duration) -> Option<FromLink> {
         if self.received.is_empty() {
-            let too_late = async {
+            let timed_out = async {
                 sleep(time).await;
                 None
             };
-            self.received.extend(future::or(self.inlet.receive(), too_late).await?);
+            self.received.extend(future::or(self.inlet.receive(), timed_out).await?);
         }
         self.received.pop_front()
     }

@@ -17,17 +17,17 @@ use super::login::{SaslConnection, SaslInput};
 impl SaslConnection<'_> {
     /// Authenticates to the peer with a ticket.
     pub(super) async fn log_in_with_ticket(&mut self, context: GssContext) -> Result<(), LinkError> {
-        let refused =
+        let rejected =
             || "the peer rejected our Kerberos ticket: check its log, and that its member list names our host".into();
         self.send(Status::InProgress, &context.ticket).await?;
         let SaslInput::Packet(Status::InProgress, offer) = self.next().await? else {
-            return Err(refused());
+            return Err(rejected());
         };
         let choice = context.accept_offer(&offer).map_err(LinkError::other)?;
         self.send(Status::InProgress, &choice).await?;
         match self.next().await? {
             SaslInput::Packet(Status::Done, _) => Ok(()),
-            _ => Err(refused()),
+            _ => Err(rejected()),
         }
     }
 
@@ -49,7 +49,7 @@ impl SaslConnection<'_> {
             let hosts = self.peers.hosts.borrow().clone();
             let verify = move || {
                 let answer = match exchange.step(&verifier.keytab, &token) {
-                    Ok(GssStep::Authenticated(peer)) if !names_one_of(&peer, &hosts, verifier.is_canonical) => {
+                    Ok(GssStep::Authenticated(peer)) if !is_principal_of(&peer, &hosts, verifier.is_canonical) => {
                         Err(format!("principal {peer} names no host in the member list").into())
                     }
                     answer => answer.map_err(LinkError::other),
@@ -73,16 +73,16 @@ impl SaslConnection<'_> {
 }
 
 /// Whether `principal` is a service principal of one of `hosts`.
-fn names_one_of(principal: &str, hosts: &[Box<str>], is_canonical: bool) -> bool {
+fn is_principal_of(principal: &str, hosts: &[Box<str>], is_canonical: bool) -> bool {
     // A service principal is `service/host@REALM`.
     let Some((name, _realm)) = principal.split_once('@') else {
         return false;
     };
-    let Some((_service, named)) = name.split_once('/') else {
+    let Some((_service, principal_host)) = name.split_once('/') else {
         return false;
     };
 
-    let is_named = |host: &str| named.eq_ignore_ascii_case(host);
+    let is_named = |host: &str| principal_host.eq_ignore_ascii_case(host);
     hosts
         .iter()
         .any(|host| is_named(host) || (is_canonical && is_named(&canonical(host))))
@@ -102,8 +102,8 @@ mod tests {
             ("one.example@REALM", false),
             ("zk/localhost@REALM", false),
         ] {
-            assert_eq!(names_one_of(principal, &hosts, false), is_member, "{principal}");
+            assert_eq!(is_principal_of(principal, &hosts, false), is_member, "{principal}");
         }
-        assert!(names_one_of("zk/localhost@REALM", &hosts, true));
+        assert!(is_principal_of("zk/localhost@REALM", &hosts, true));
     }
 }

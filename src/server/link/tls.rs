@@ -34,8 +34,8 @@ impl Peers {
         let address = connection.peer_addr().ip();
         let name = ServerName::try_from(host.to_owned()).unwrap_or(ServerName::IpAddress(address.into()));
         let session = Session::client(tls.certificates.client(), name).map_err(LinkError::other)?;
-        let first = ReceiveBuffer::new(&self.pool);
-        self.tls_handshake(connection, session, first).await?;
+        let received = ReceiveBuffer::new(&self.pool);
+        self.tls_handshake(connection, session, received).await?;
 
         let chain = connection.peer_certificates();
         tls.certificates
@@ -55,21 +55,21 @@ impl Peers {
         let Some(tls) = &self.settings.tls else {
             return Ok(Bytes::new());
         };
-        let mut first = ReceiveBuffer::new(&self.pool);
-        if connection.receive(&mut first).await? == 0 {
+        let mut received = ReceiveBuffer::new(&self.pool);
+        if connection.receive(&mut received).await? == 0 {
             return Err(LinkError::Closed);
         }
 
-        if first.bytes().first() != Some(&FIRST_BYTE) {
+        if received.bytes().first() != Some(&FIRST_BYTE) {
             if tls.rules.takes_plain {
-                return Ok(Bytes::copy_from_slice(first.bytes()));
+                return Ok(Bytes::copy_from_slice(received.bytes()));
             }
             let reason = "the peer does not use TLS: check sslQuorum on the peer, or set portUnification=true here";
             return Err(reason.into());
         }
 
-        let session = Session::server(tls.certificates.server(first.bytes())).map_err(LinkError::other)?;
-        self.tls_handshake(connection, session, first).await?;
+        let session = Session::server(tls.certificates.server(received.bytes())).map_err(LinkError::other)?;
+        self.tls_handshake(connection, session, received).await?;
         tls.certificates
             .check(connection.peer_certificates())
             .await
@@ -94,16 +94,16 @@ impl Peers {
         let Some(certificate) = chain.first() else {
             return Ok(());
         };
-        let names = |host: &str| name::is_for(certificate, host);
+        let is_valid_for = |host: &str| name::is_for(certificate, host);
 
         let address = connection.peer_addr().ip().to_canonical();
-        if names(&address.to_string()) || hosts.iter().any(|host| names(host)) {
+        if is_valid_for(&address.to_string()) || hosts.iter().any(|host| is_valid_for(host)) {
             return Ok(());
         }
 
         if reverse_dns != ReverseDns::Off
             && let Some(reverse_name) = self.names.confirmed_name(address).await
-            && names(&reverse_name)
+            && is_valid_for(&reverse_name)
         {
             for host in hosts {
                 if reverse_dns == ReverseDns::All || self.names.has_address(host, address).await {
@@ -124,9 +124,9 @@ impl Peers {
         &self,
         connection: &Connection,
         session: Session,
-        first: ReceiveBuffer,
+        received: ReceiveBuffer,
     ) -> Result<(), LinkError> {
-        let Err(error) = self.handshakes.secure(connection, session, first).await else {
+        let Err(error) = self.handshakes.secure(connection, session, received).await else {
             return Ok(());
         };
         match error.get_ref().and_then(|cause| cause.downcast_ref()) {

@@ -58,7 +58,7 @@ impl<D: Disk> Scrubber<D> {
         if settings.rate_kib_per_s == 0 || settings.pause_ms == 0 {
             return;
         }
-        let this = Rc::new(Scrubber {
+        let scrubber = Rc::new(Scrubber {
             disk,
             settings,
             store,
@@ -68,18 +68,18 @@ impl<D: Disk> Scrubber<D> {
             healing_wanted: Notify::default(),
             is_healing: Cell::new(false),
         });
-        runtime::spawn(Rc::clone(&this).heal()).detach();
-        runtime::spawn(this.make_passes()).detach();
+        runtime::spawn(Rc::clone(&scrubber).heal()).detach();
+        runtime::spawn(scrubber.scrub_periodically()).detach();
     }
 
     /// Starts with a pause, because recovery has just read the files that matter most.
-    async fn make_passes(self: Rc<Self>) {
+    async fn scrub_periodically(self: Rc<Self>) {
         loop {
-            let was_open = self.segments().pop().map(|segment| segment.id);
+            let open_before_pause = self.segments().pop().map(|segment| segment.id);
             sleep(Duration::from_millis(self.settings.pause_ms.into())).await;
             let scrubbing = &self.shared.scrubbing;
             scrubbing.set_running(true);
-            let result = self.pass(was_open).await;
+            let result = self.scrub_all(open_before_pause).await;
             scrubbing.set_running(false);
             match result {
                 Ok(()) => {
@@ -92,7 +92,7 @@ impl<D: Disk> Scrubber<D> {
     }
 
     /// Verifies every file once. Returns the first error that kept a file from being verified.
-    async fn pass(&self, was_open: Option<SegmentId>) -> io::Result<()> {
+    async fn scrub_all(&self, open_before_pause: Option<SegmentId>) -> io::Result<()> {
         let was_healing = self.is_healing.get();
         let snapshots = retention::list(&self.disk, &self.store.paths().snapshots()).await?;
         // A truncation may have removed the snapshot that covered a damaged segment.
@@ -105,7 +105,7 @@ impl<D: Disk> Scrubber<D> {
         for (seq, path) in snapshots {
             result = result.and(self.scrub_snapshot(seq, path).await);
         }
-        result.and(self.scrub_segments(was_open).await)
+        result.and(self.scrub_segments(open_before_pause).await)
     }
 
     async fn scrub_snapshot(&self, seq: u64, path: PathBuf) -> io::Result<()> {
@@ -131,9 +131,9 @@ impl<D: Disk> Scrubber<D> {
         Ok(())
     }
 
-    /// Verifies the segments in order. The open one is included only if it is `was_open`, which was open before the
+    /// Verifies the segments in order. The open one is included only if it is `open_before_pause`, which was open before the
     /// pause.
-    async fn scrub_segments(&self, was_open: Option<SegmentId>) -> io::Result<()> {
+    async fn scrub_segments(&self, open_before_pause: Option<SegmentId>) -> io::Result<()> {
         let segments = self.segments();
         if !segments.is_empty() {
             let is_in_log = |id: &SegmentId| segments.iter().any(|segment| segment.id == *id);
@@ -147,7 +147,7 @@ impl<D: Disk> Scrubber<D> {
             let previous = previous_end.take();
             // A read delays appends to the same file. A log that fills a segment within a pause soon closes this one
             // too.
-            let is_busy = segment.is_open() && was_open != Some(id);
+            let is_busy = segment.is_open() && open_before_pause != Some(id);
             if is_busy || self.is_damaged(id) {
                 continue;
             }

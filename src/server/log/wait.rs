@@ -21,14 +21,14 @@ const ENTRIES_MAX: u64 = 16;
 const BYTES_MAX: u64 = 64 << 10;
 
 /// Blocking is allowed if, on average, at most one non-write request arrives during this many syncs.
-const SYNCS_PER_OTHER: u32 = 4;
+const SYNCS_PER_NON_WRITE: u32 = 4;
 
 /// The longest average sync time at which blocking is allowed. On a slower disk only writers should wait, and they
 /// would not notice the saved wake-ups.
 const SYNC_TIME_MAX: Duration = Duration::from_millis(2);
 
 /// Each new value contributes `1 / WEIGHT` to a moving average.
-const WEIGHT: u32 = 8;
+const SMOOTHING: u32 = 8;
 
 /// How the log waits for its syncs.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub struct RecentLoad {
     /// The average time between two syncs.
     interval: Duration,
     /// The average number of non-write requests in that time.
-    others: f64,
+    non_writes: f64,
     /// The time of the last sync, and the total of non-write requests then.
     last: Option<(Instant, u64)>,
 }
@@ -58,39 +58,39 @@ impl Default for RecentLoad {
         RecentLoad {
             sync_time: SYNC_TIME_MAX * 2,
             interval: Duration::ZERO,
-            others: 0.0,
+            non_writes: 0.0,
             last: None,
         }
     }
 }
 
 impl WaitRule {
-    /// Chooses how to wait for the sync of `batch`. `others` is the total number of non-write requests since startup.
-    pub fn choose(&mut self, batch: AppendTotals, others: u64, now: Instant) -> Wait {
+    /// Chooses how to wait for the sync of `batch`. `non_writes` is the total number of non-write requests since startup.
+    pub fn choose(&mut self, batch: AppendTotals, non_writes: u64, now: Instant) -> Wait {
         match self {
             WaitRule::Always(wait) => *wait,
-            WaitRule::Adaptive(load) => load.choose(batch, others, now),
+            WaitRule::Adaptive(load) => load.choose(batch, non_writes, now),
         }
     }
 
     /// Records the duration of a completed sync.
     pub fn on_synced(&mut self, took: Duration) {
         if let WaitRule::Adaptive(load) = self {
-            load.sync_time = average(load.sync_time, took);
+            load.sync_time = moving_average(load.sync_time, took);
         }
     }
 }
 
 impl RecentLoad {
-    fn choose(&mut self, batch: AppendTotals, others: u64, now: Instant) -> Wait {
-        if let Some((then, before)) = self.last.replace((now, others)) {
-            self.interval = average(self.interval, now.saturating_duration_since(then));
-            let arrived = others.saturating_sub(before) as f64;
-            self.others += (arrived - self.others) / f64::from(WEIGHT);
+    fn choose(&mut self, batch: AppendTotals, non_writes: u64, now: Instant) -> Wait {
+        if let Some((then, before)) = self.last.replace((now, non_writes)) {
+            self.interval = moving_average(self.interval, now.saturating_duration_since(then));
+            let arrived = non_writes.saturating_sub(before) as f64;
+            self.non_writes += (arrived - self.non_writes) / f64::from(SMOOTHING);
         }
-        let has_few_others = self.sync_time.mul_f64(self.others) * SYNCS_PER_OTHER <= self.interval;
+        let has_few_non_writes = self.sync_time.mul_f64(self.non_writes) * SYNCS_PER_NON_WRITE <= self.interval;
         let is_small = batch.entries <= ENTRIES_MAX && batch.bytes <= BYTES_MAX;
-        if is_small && has_few_others && self.sync_time <= SYNC_TIME_MAX {
+        if is_small && has_few_non_writes && self.sync_time <= SYNC_TIME_MAX {
             Wait::Blocking
         } else {
             Wait::Async
@@ -98,8 +98,8 @@ impl RecentLoad {
     }
 }
 
-fn average(before: Duration, next: Duration) -> Duration {
-    (before * (WEIGHT - 1) + next) / WEIGHT
+fn moving_average(before: Duration, next: Duration) -> Duration {
+    (before * (SMOOTHING - 1) + next) / SMOOTHING
 }
 
 #[cfg(test)]
@@ -110,7 +110,7 @@ mod tests {
     struct Load {
         batch: AppendTotals,
         /// Non-write requests between two syncs.
-        others: u64,
+        non_writes: u64,
         pause_us: u64,
         sync_us: u64,
     }
@@ -121,7 +121,7 @@ mod tests {
         let mut choices = Vec::new();
         for number in 0..100 {
             let now = begin + Duration::from_micros(number * load.pause_us);
-            choices.push(rule.choose(load.batch, number * load.others, now));
+            choices.push(rule.choose(load.batch, number * load.non_writes, now));
             rule.on_synced(Duration::from_micros(load.sync_us));
         }
         choices
@@ -144,7 +144,7 @@ mod tests {
 
     const WRITER: Load = Load {
         batch: AppendTotals { entries: 1, bytes: 200 },
-        others: 0,
+        non_writes: 0,
         pause_us: 250,
         sync_us: 150,
     };
@@ -156,7 +156,7 @@ mod tests {
 
         // One get every 10 ms, with 100 sets per second.
         let rare_reads = Load {
-            others: 1,
+            non_writes: 1,
             pause_us: 10_000,
             ..WRITER
         };
@@ -165,13 +165,19 @@ mod tests {
 
     #[test]
     fn the_sync_is_async_with_other_requests_or_a_large_batch() {
-        assert_eq!(settled(&Load { others: 1, ..WRITER }), Wait::Async);
+        assert_eq!(
+            settled(&Load {
+                non_writes: 1,
+                ..WRITER
+            }),
+            Wait::Async
+        );
         assert_eq!(settled(&writer_of(ENTRIES_MAX + 1, 200)), Wait::Async);
         assert_eq!(settled(&writer_of(1, BYTES_MAX + 1)), Wait::Async);
 
         // 9,000 gets and 100 sets per second.
         let mostly_reads = Load {
-            others: 90,
+            non_writes: 90,
             pause_us: 10_000,
             ..WRITER
         };

@@ -25,7 +25,7 @@ impl Weigh for Weighed {
 }
 
 /// Runs one task on each of two executors, whose drivers differ.
-fn on_two<A, B>(left: impl FnOnce() -> A + Send + 'static, right: impl FnOnce() -> B + Send + 'static)
+fn run_on_two_executors<A, B>(left: impl FnOnce() -> A + Send + 'static, right: impl FnOnce() -> B + Send + 'static)
 where
     A: Future<Output = ()> + 'static,
     B: Future<Output = ()> + 'static,
@@ -63,20 +63,20 @@ fn a_near_mailbox_delivers_in_order_within_the_turn() {
         "a mailbox that is drained in the same turn is never full"
     );
 
-    let taken: Vec<usize> = inlet
+    let received: Vec<usize> = inlet
         .drain()
         .expect("they are there")
         .map(|message| message.number)
         .collect();
-    assert_eq!(taken, [0, 1, 2, 3, 4]);
+    assert_eq!(received, [0, 1, 2, 3, 4]);
 }
 
 /// The receiver waits until the sender reports that it is full. That must happen at the documented bound, and all
 /// messages must still arrive in order.
-fn fills_up(weight_bytes: usize, per_batch: usize) {
+fn assert_fills_and_recovers(weight_bytes: usize, per_batch: usize) {
     let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
     let (filled, until_filled) = oneshot::channel();
-    on_two(
+    run_on_two_executors(
         move || async move {
             let mailbox_room = Rc::new(Notify::default());
             let outlet = connect_outlet(outlet, &mailbox_room).await;
@@ -100,13 +100,13 @@ fn fills_up(weight_bytes: usize, per_batch: usize) {
         move || async move {
             let inlet = connect_inlet(inlet).await;
             let posted = until_filled.await.unwrap();
-            let mut taken = 0;
-            while taken <= posted {
+            let mut received = 0;
+            while received <= posted {
                 let batch = inlet.receive().await.unwrap();
                 assert!(batch.len() <= BATCH_LEN_MAX);
                 for message in batch {
-                    assert_eq!(message.number, taken, "out of order");
-                    taken += 1;
+                    assert_eq!(message.number, received, "out of order");
+                    received += 1;
                 }
             }
         },
@@ -115,18 +115,18 @@ fn fills_up(weight_bytes: usize, per_batch: usize) {
 
 #[test]
 fn a_far_mailbox_is_full_at_its_bound_of_messages_and_recovers() {
-    fills_up(0, BATCH_LEN_MAX);
+    assert_fills_and_recovers(0, BATCH_LEN_MAX);
 }
 
 #[test]
 fn a_far_mailbox_is_full_at_its_bound_of_bytes_and_recovers() {
-    fills_up(BATCH_MAX_BYTES / 4, 4);
+    assert_fills_and_recovers(BATCH_MAX_BYTES / 4, 4);
 }
 
 #[test]
 fn one_turn_of_any_size_leaves_in_bounded_batches() {
     let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
-    on_two(
+    run_on_two_executors(
         move || async move {
             let outlet = connect_outlet(outlet, &Rc::default()).await;
             for number in 0..1000 {
@@ -137,13 +137,13 @@ fn one_turn_of_any_size_leaves_in_bounded_batches() {
         },
         move || async move {
             let inlet = connect_inlet(inlet).await;
-            let mut taken = 0;
-            while taken < 1000 {
+            let mut received = 0;
+            while received < 1000 {
                 let batch = inlet.receive().await.unwrap();
                 assert!(batch.len() <= BATCH_LEN_MAX);
                 let batch_bytes: usize = batch.iter().map(|message| message.bytes).sum();
                 assert!(batch_bytes < BATCH_MAX_BYTES + 1000);
-                taken += batch.len();
+                received += batch.len();
             }
         },
     );
@@ -153,7 +153,7 @@ fn one_turn_of_any_size_leaves_in_bounded_batches() {
 fn messages_for_a_stopped_receiver_are_dropped() {
     let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
     let (ended, until_ended) = oneshot::channel();
-    on_two(
+    run_on_two_executors(
         move || async move {
             let outlet = connect_outlet(outlet, &Rc::default()).await;
             until_ended.await.unwrap();

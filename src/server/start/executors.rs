@@ -33,7 +33,7 @@ pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump:
     let mut threads = Vec::new();
     let mut results = Vec::new();
     for (planned, wiring) in plan.executors.iter().zip(wirings) {
-        let roles = roles(planned);
+        let roles = role_names(planned);
         let planned = planned.clone();
         let context = context.clone();
         let dump = dump.clone();
@@ -41,7 +41,7 @@ pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump:
         let name = roles.clone();
         let driver = context.config.local.driver;
         let main = move || run_executor::<H>(context, wiring, dump.register(roles));
-        match start(&name, &stop, move || create_executor(&planned, driver), main) {
+        match spawn_executor(&name, &stop, move || create_executor(&planned, driver), main) {
             Ok(thread) => threads.push(thread),
             Err(error) => results.push(Err(error)),
         }
@@ -54,7 +54,7 @@ pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump:
     if let Some(thread) = heartbeat {
         results.push(thread.join().await);
     }
-    finish(results)
+    combine_results(results)
 }
 
 /// Starts the heartbeat thread, which runs until the sender of `finished` is dropped. It is not pinned, so that a busy
@@ -72,11 +72,11 @@ fn start_heartbeat(
         heartbeat::run(settings, ends, own_stop, async { _ = finished.await }).await;
         Ok(())
     };
-    start("heartbeat", stop, || Ok(Executor::new(Some(Driver::Epoll))?), main)
+    spawn_executor("heartbeat", stop, || Ok(Executor::new(Some(Driver::Epoll))?), main)
 }
 
 /// Starts an executor whose failure stops the others.
-fn start<F: Future<Output = Result<(), RunError>> + 'static>(
+fn spawn_executor<F: Future<Output = Result<(), RunError>> + 'static>(
     name: &str,
     stop: &Stop,
     create: impl FnOnce() -> Result<Executor, RunError> + Send + 'static,
@@ -100,13 +100,13 @@ fn create_executor(planned: &tuning::Executor, driver: Option<Driver>) -> Result
         Some(_) => RunError::Runtime(format!("{error}; set ringkeeper.runtime=auto to use another driver").into()),
         None => error.into(),
     })?;
-    tracing::info!(roles = roles(planned), driver = %executor.driver(), reason = executor.reason(), "runtime chosen");
+    tracing::info!(roles = role_names(planned), driver = %executor.driver(), reason = executor.reason(), "runtime chosen");
     Ok(executor)
 }
 
 /// Combines the results of all executors. An executor that stopped because another failed returns `Fatal`, so other
 /// errors take precedence: they have the original cause.
-fn finish(results: Vec<Result<(), RunError>>) -> Result<(), RunError> {
+fn combine_results(results: Vec<Result<(), RunError>>) -> Result<(), RunError> {
     let (fatal, others): (Vec<_>, Vec<_>) = results
         .into_iter()
         .filter_map(Result::err)
@@ -121,7 +121,7 @@ fn finish(results: Vec<Result<(), RunError>>) -> Result<(), RunError> {
 }
 
 /// Returns the names of an executor's roles, such as `replica+log`.
-fn roles(executor: &tuning::Executor) -> String {
+fn role_names(executor: &tuning::Executor) -> String {
     let roles: Vec<&str> = executor.roles.iter().map(|role| role.name()).collect();
     roles.join("+")
 }

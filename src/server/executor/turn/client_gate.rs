@@ -40,12 +40,12 @@ const WOKEN_TOGETHER_MAX: usize = 128;
 #[derive(Default)]
 pub struct ClientGate {
     /// The duration of the clients' turns in this round.
-    used: Cell<Duration>,
+    client_time: Cell<Duration>,
     /// The number of those turns.
     turns: Cell<usize>,
     /// The duration of all other turns in this round, and in the previous one.
-    others: Cell<Duration>,
-    others_before: Cell<Duration>,
+    other_time: Cell<Duration>,
+    previous_other_time: Cell<Duration>,
     /// Whether a client task is being polled.
     is_client_running: Cell<bool>,
     /// The tasks that wait for a later round, by position.
@@ -60,7 +60,7 @@ impl ClientGate {
         let mut task = pin!(make());
         let mut position = None;
         poll_fn(|cx| {
-            if !self.admits(&mut position, cx.waker()) {
+            if !self.admit_or_enqueue(&mut position, cx.waker()) {
                 return Poll::Pending;
             }
             let was_running = self.is_client_running.replace(true);
@@ -74,14 +74,14 @@ impl ClientGate {
     /// Records a turn. Returns whether that closed the gate.
     pub fn on_turn(&self, took: Duration) -> bool {
         if !self.is_client_running.get() {
-            self.others.update(|others| others + took);
+            self.other_time.update(|other_time| other_time + took);
             return false;
         }
         let was_open = self.is_open();
-        self.used.update(|used| used + took);
+        self.client_time.update(|client_time| client_time + took);
         self.turns.update(|turns| turns + 1);
         // Ask early. An executor that polls often enough by itself then starts a new round before any task must wait.
-        if self.used.get() >= self.length() / 2 {
+        if self.client_time.get() >= self.round_length() / 2 {
             self.round_wanted.notify();
         }
         was_open && !self.is_open()
@@ -92,11 +92,11 @@ impl ClientGate {
         loop {
             self.round_wanted.wait().await;
             runtime::yield_now().await;
-            self.others_before.set(self.others.take());
+            self.previous_other_time.set(self.other_time.take());
 
             // Estimate from the last round how many turns fit into the next one.
             let turns = self.turns.take() as f64;
-            let fitting = turns * self.length().div_duration_f64(self.used.take());
+            let fitting = turns * self.round_length().div_duration_f64(self.client_time.take());
             let woken_together = (fitting.ceil() as usize).clamp(1, WOKEN_TOGETHER_MAX);
 
             self.round_wanted.take();
@@ -108,16 +108,16 @@ impl ClientGate {
     }
 
     /// Returns the length of the current round.
-    fn length(&self) -> Duration {
-        (self.others_before.get() * CLIENT_SHARE).clamp(ROUND_MIN, ROUND_MAX)
+    fn round_length(&self) -> Duration {
+        (self.previous_other_time.get() * CLIENT_SHARE).clamp(ROUND_MIN, ROUND_MAX)
     }
 
     fn is_open(&self) -> bool {
-        self.used.get() < self.length()
+        self.client_time.get() < self.round_length()
     }
 
     /// Returns whether a task may run now, and queues it otherwise. `position` is its place, if it has been waiting.
-    fn admits(&self, position: &mut Option<u64>, waker: &Waker) -> bool {
+    fn admit_or_enqueue(&self, position: &mut Option<u64>, waker: &Waker) -> bool {
         let waiting = &mut *self.waiting.borrow_mut();
         let is_next = match position {
             // A task leaves the queue when it is woken.
@@ -215,7 +215,7 @@ mod tests {
         Executor::new(None).unwrap().run(async {
             let gate = Rc::new(ClientGate::default());
             let _rounds = runtime::spawn(Rc::clone(&gate).start_rounds());
-            for (other_work, length) in [
+            for (other_work, round_length) in [
                 (ROUND_MIN, ROUND_MIN * CLIENT_SHARE),
                 (ROUND_MAX, ROUND_MAX),
                 (Duration::ZERO, ROUND_MIN),
@@ -224,8 +224,8 @@ mod tests {
                 let has_closed = Rc::clone(&gate).run(async || gate.on_turn(ROUND_MAX)).await;
                 assert!(has_closed, "the gate closes");
 
-                let next_length = Rc::clone(&gate).run(async || gate.length()).await;
-                assert_eq!(next_length, length);
+                let next_length = Rc::clone(&gate).run(async || gate.round_length()).await;
+                assert_eq!(next_length, round_length);
             }
         });
     }

@@ -100,7 +100,7 @@ impl TurnTimes {
         let took_ms = turn.took.as_millis() as u64;
         metrics.record(Summary::TurnTime, took_ms);
         metrics.record(Summary::TurnWork, turn.work);
-        if self.should_log(turn) {
+        if self.claim_warning(turn) {
             tracing::warn!(
                 took_ms,
                 cause = turn.cause.description(),
@@ -111,7 +111,7 @@ impl TurnTimes {
         }
     }
 
-    fn should_log(&self, turn: Turn) -> bool {
+    fn claim_warning(&self, turn: Turn) -> bool {
         let is_worth_repeating = |last: Turn| turn.began - last.began >= WARNING_INTERVAL || turn.took >= 2 * last.took;
         let is_logged = turn.took >= LOGGED_MIN && self.last_logged.get().is_none_or(is_worth_repeating);
         if is_logged {
@@ -136,8 +136,8 @@ mod tests {
     fn a_long_turn_is_logged_once_a_minute_unless_it_is_twice_as_long() {
         let times = TurnTimes::default();
         let start = Instant::now();
-        let logs = |second, took_ms| {
-            times.should_log(Turn {
+        let is_logged = |second, took_ms| {
+            times.claim_warning(Turn {
                 cause: Cause::Client,
                 began: start + Duration::from_secs(second),
                 took: Duration::from_millis(took_ms),
@@ -145,11 +145,11 @@ mod tests {
             })
         };
 
-        assert!(!logs(0, 99), "too short");
-        assert!(logs(1, 100));
-        assert!(!logs(2, 199), "not twice as long");
-        assert!(logs(3, 200));
-        assert!(!logs(62, 100), "less than a minute later");
-        assert!(logs(63, 100));
+        assert!(!is_logged(0, 99), "too short");
+        assert!(is_logged(1, 100));
+        assert!(!is_logged(2, 199), "not twice as long");
+        assert!(is_logged(3, 200));
+        assert!(!is_logged(62, 100), "less than a minute later");
+        assert!(is_logged(63, 100));
     }
 }

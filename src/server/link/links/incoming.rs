@@ -51,7 +51,7 @@ impl Acceptor for Links {
             member_port,
             from,
         });
-        self.start(id, connection, Some(slot));
+        self.spawn_socket(id, connection, Some(slot));
     }
 }
 
@@ -89,7 +89,7 @@ impl Links {
             member_port,
             from,
         });
-        let socket = self.start(id, connection, Some(slot));
+        let socket = self.spawn_socket(id, connection, Some(slot));
         self.forward_received(&socket, received);
     }
 

@@ -16,7 +16,7 @@ impl Links {
     /// Queues bytes for the next flush, or passes them to the heartbeat thread if the socket is not this link's.
     pub(super) fn send(&self, id: SocketId, bytes: Bytes) {
         if let Err(bytes) = self.sockets.push(id, bytes) {
-            self.forward(ToLink::Send { socket: id, bytes });
+            self.forward_to_heartbeat(ToLink::Send { socket: id, bytes });
         }
     }
 
@@ -53,7 +53,7 @@ impl Links {
             Some(Ok(Flushed::All)) => self.report_if_drained(socket),
             Some(Ok(Flushed::Remainder)) => {
                 socket.is_flushing.set(true);
-                runtime::spawn(Rc::clone(self).flush_rest(Rc::clone(socket))).detach();
+                runtime::spawn(Rc::clone(self).flush_remainder(Rc::clone(socket))).detach();
             }
             Some(Err(error)) => self.on_send_error(socket, error),
             Some(Ok(Flushed::InProgress)) | None => {}
@@ -61,7 +61,7 @@ impl Links {
     }
 
     /// Sends the bytes that the socket did not accept during a turn.
-    async fn flush_rest(self: Rc<Self>, socket: Rc<Socket>) {
+    async fn flush_remainder(self: Rc<Self>, socket: Rc<Socket>) {
         let flushed = socket.connection.flush().await;
         socket.is_flushing.set(false);
         match flushed {
@@ -81,7 +81,7 @@ impl Links {
     /// Handles a send error. The socket stays open for a short time, so that the reader can get what the peer already
     /// sent.
     fn on_send_error(&self, socket: &Rc<Socket>, error: std::io::Error) {
-        socket.note_broken(error);
+        socket.record_send_error(error);
         let socket = Rc::clone(socket);
         runtime::spawn(async move {
             sleep(READ_GRACE).await;

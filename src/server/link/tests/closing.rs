@@ -73,7 +73,7 @@ fn queued_bytes_are_sent_before_a_graceful_close() {
 fn a_finish_waits_a_second_for_a_peer_that_does_not_read() {
     run(|| async {
         let mut member = Member::listening().await;
-        let _deaf = TcpStream::connect(member.address(MemberPort::Election)).unwrap();
+        let _stalled_peer = TcpStream::connect(member.address(MemberPort::Election)).unwrap();
         let socket = member.expect_accepted().await;
         member.send(socket, vec![1; FLOOD_BYTES]);
         let begun = Instant::now();
@@ -99,7 +99,7 @@ fn a_reset_closes_the_connection() {
         drop(peer);
         assert_eq!(member.expect_closed(socket).await, "reset by the peer");
 
-        member.send(socket, "nobody hears");
+        member.send(socket, "ignored");
         member.expect_nothing().await;
         assert!(member.links.has_no_connections());
     });

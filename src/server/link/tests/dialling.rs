@@ -6,8 +6,8 @@ use super::*;
 fn a_failed_dial_reports_the_reason() {
     run(|| async {
         let mut member = Member::listening().await;
-        let (deaf, _socket) = unlistened_port();
-        let socket = member.dial(1, deaf);
+        let (unlistened, _socket) = unlistened_port();
+        let socket = member.dial(1, unlistened);
         assert_eq!(member.expect_closed(socket).await, "refused");
 
         let socket = SocketId::dialled(2);
@@ -25,7 +25,7 @@ fn a_failed_dial_reports_the_reason() {
         assert_eq!(member.expect_closed(socket).await, "timed out");
         // None of these connections exists any more.
         for number in 1..5 {
-            member.send(SocketId::dialled(number), "nobody hears");
+            member.send(SocketId::dialled(number), "ignored");
             member.finish(SocketId::dialled(number));
         }
         member.expect_nothing().await;

@@ -7,7 +7,7 @@ use super::*;
 use crate::link::ObserverMasterSettings;
 use crate::link::messages::ObserverRoute;
 
-const HELLO: &[u8] = &kind::OBSERVER_INFO.to_be_bytes();
+const OBSERVER_INFO_START: &[u8] = &kind::OBSERVER_INFO.to_be_bytes();
 
 fn settings(port: u16, stall_max: Duration) -> LinkSettings {
     let observer_master = Some(ObserverMasterSettings {
@@ -22,7 +22,7 @@ fn settings(port: u16, stall_max: Duration) -> LinkSettings {
 }
 
 /// Returns settings with which no test reaches the stall limit.
-fn patient() -> LinkSettings {
+fn default_settings() -> LinkSettings {
     settings(0, TIMEOUT * 10)
 }
 
@@ -54,7 +54,10 @@ async fn connect(voter: &Member, first: &[u8]) -> (Member, SocketId) {
 
 async fn expect_observer(leader: &mut Member) -> SocketId {
     let socket = leader.expect_accepted().await;
-    assert_eq!(leader.expect_bytes(socket, HELLO.len()).await, HELLO);
+    assert_eq!(
+        leader.expect_bytes(socket, OBSERVER_INFO_START.len()).await,
+        OBSERVER_INFO_START
+    );
     socket
 }
 
@@ -66,10 +69,10 @@ async fn expect_refused(voter: &Member, first: &[u8]) {
 #[test]
 fn a_leader_serves_an_observer_whose_first_packet_arrives_in_parts() {
     run(|| async {
-        let mut leader = voter(patient(), ObserverRoute::Serve).await;
-        let (observer, socket) = connect(&leader, &HELLO[..3]).await;
+        let mut leader = voter(default_settings(), ObserverRoute::Serve).await;
+        let (observer, socket) = connect(&leader, &OBSERVER_INFO_START[..3]).await;
         leader.expect_nothing().await;
-        observer.send(socket, &HELLO[3..]);
+        observer.send(socket, &OBSERVER_INFO_START[3..]);
         expect_observer(&mut leader).await;
     });
 }
@@ -79,8 +82,8 @@ fn a_follower_relays_both_directions_until_any_party_leaves() {
     run(|| async {
         for leaving in ["observer", "leader", "term", "follower"] {
             let mut leader = Member::listening().await;
-            let follower = voter(patient(), relay_to(&leader)).await;
-            let (mut observer, dialled) = connect(&follower, HELLO).await;
+            let follower = voter(default_settings(), relay_to(&leader)).await;
+            let (mut observer, dialled) = connect(&follower, OBSERVER_INFO_START).await;
             let accepted = expect_observer(&mut leader).await;
 
             // A reconfiguration repeats the route.
@@ -112,7 +115,7 @@ fn a_relay_does_not_buffer_for_an_observer_that_stops_reading() {
     run(|| async {
         let mut leader = Member::listening().await;
         let follower = voter(settings(0, SILENCE), relay_to(&leader)).await;
-        let _observer = connect(&follower, HELLO).await;
+        let _observer = connect(&follower, OBSERVER_INFO_START).await;
         let socket = expect_observer(&mut leader).await;
         leader.send(socket, vec![0; FLOOD_BYTES * 2]);
         let received = leader.recv().await;
@@ -123,20 +126,27 @@ fn a_relay_does_not_buffer_for_an_observer_that_stops_reading() {
 #[test]
 fn only_an_authenticated_observer_of_a_serving_voter_reaches_the_leader() {
     run(|| async {
-        let mut leader = voter(patient(), ObserverRoute::Serve).await;
-        let follower = voter(patient(), relay_to(&leader)).await;
+        let mut leader = voter(default_settings(), ObserverRoute::Serve).await;
+        let follower = voter(default_settings(), relay_to(&leader)).await;
         for member in [&leader, &follower] {
             expect_refused(member, &kind::FOLLOWER_INFO.to_be_bytes()).await;
         }
-        let leaderless = voter(patient(), ObserverRoute::Refuse).await;
-        expect_refused(&leaderless, HELLO).await;
+        let leaderless = voter(default_settings(), ObserverRoute::Refuse).await;
+        expect_refused(&leaderless, OBSERVER_INFO_START).await;
         let login = Some(MemberLogin {
             own: None,
             others: MemberVerifier::Users(BTreeMap::new()),
             is_required: true,
         });
-        let guarded = voter(LinkSettings { login, ..patient() }, relay_to(&leader)).await;
-        expect_refused(&guarded, &HELLO.repeat(4)).await;
+        let requiring_login = voter(
+            LinkSettings {
+                login,
+                ..default_settings()
+            },
+            relay_to(&leader),
+        )
+        .await;
+        expect_refused(&requiring_login, &OBSERVER_INFO_START.repeat(4)).await;
         leader.expect_nothing().await;
     });
 }
@@ -147,12 +157,12 @@ fn relays_are_limited_separately_from_the_quorum_port() {
         let mut leader = Member::listening().await;
         let one_connection = LinkSettings {
             accepted_max: 1,
-            ..patient()
+            ..default_settings()
         };
         let mut follower = voter(one_connection, relay_to(&leader)).await;
-        let _observer = connect(&follower, HELLO).await;
+        let _observer = connect(&follower, OBSERVER_INFO_START).await;
         expect_observer(&mut leader).await;
-        expect_refused(&follower, HELLO).await;
+        expect_refused(&follower, OBSERVER_INFO_START).await;
         let _learner = TcpStream::connect(follower.address(MemberPort::Quorum)).unwrap();
         follower.expect_accepted().await;
     });
@@ -161,7 +171,7 @@ fn relays_are_limited_separately_from_the_quorum_port() {
 #[test]
 fn a_voter_waits_for_the_port_until_its_owner_stops_voting() {
     run(|| async {
-        let owner = voter(patient(), ObserverRoute::Refuse).await;
+        let owner = voter(default_settings(), ObserverRoute::Refuse).await;
         let mut other = Member::new(settings(owner.address(MemberPort::ObserverMaster).port(), TIMEOUT));
         other.command([ToLink::RouteObservers(ObserverRoute::Refuse)]);
         other.expect_nothing().await;

@@ -8,27 +8,27 @@ const FLOODING_PEERS: usize = 40;
 fn bytes_arrive_complete_and_in_order_in_both_directions_at_once() {
     run(|| async {
         let (mut left, dialled, mut right, accepted) = pair().await;
-        let (there, there_all) = pieces(1, 8 << 20);
-        let (back, back_all) = pieces(2, 8 << 20);
-        let turns = there.chunks(20).zip(back.chunks(20)).count();
+        let (left_pieces, left_bytes) = pieces(1, 8 << 20);
+        let (right_pieces, right_bytes) = pieces(2, 8 << 20);
+        let turns = left_pieces.chunks(20).zip(right_pieces.chunks(20)).count();
         assert!(turns > 10, "sent in many turns");
 
         let send = |socket, bytes: &Bytes| ToLink::Send {
             socket,
             bytes: bytes.clone(),
         };
-        for turn in there.chunks(20) {
+        for turn in left_pieces.chunks(20) {
             left.command(turn.iter().map(|bytes| send(dialled, bytes)));
         }
-        for turn in back.chunks(20) {
+        for turn in right_pieces.chunks(20) {
             right.command(turn.iter().map(|bytes| send(accepted, bytes)));
         }
 
-        let at_right = right.expect_bytes(accepted, there_all.len());
-        let at_left = left.expect_bytes(dialled, back_all.len());
+        let at_right = right.expect_bytes(accepted, left_bytes.len());
+        let at_left = left.expect_bytes(dialled, right_bytes.len());
         let (at_right, at_left) = future::zip(at_right, at_left).await;
-        assert!(at_right == there_all, "what has arrived is what was sent");
-        assert!(at_left == back_all, "what has arrived is what was sent");
+        assert!(at_right == left_bytes, "what has arrived is what was sent");
+        assert!(at_left == right_bytes, "what has arrived is what was sent");
     });
 }
 
@@ -102,9 +102,9 @@ fn no_more_is_read_than_the_replica_takes() {
 fn a_peer_that_does_not_read_blocks_no_other_connection() {
     run(|| async {
         let (mut left, dialled, mut right, accepted) = pair().await;
-        let _deaf = TcpStream::connect(left.address(MemberPort::Election)).unwrap();
-        let deaf = left.expect_accepted().await;
-        left.send(deaf, vec![1; FLOOD_BYTES]);
+        let _stalled_peer = TcpStream::connect(left.address(MemberPort::Election)).unwrap();
+        let stalled = left.expect_accepted().await;
+        left.send(stalled, vec![1; FLOOD_BYTES]);
         for round in 0..100_u8 {
             left.send(dialled, vec![round; 3]);
             assert_eq!(right.expect_bytes(accepted, 3).await, [round; 3]);
