@@ -32,6 +32,7 @@ use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::member_store::MemberStore;
 use data_dir::recovery::data_paths::DataPaths;
+use data_dir::recovery::generation::RecoveryStats;
 use data_dir::recovery::{self, Recovery};
 use data_dir::server_log::ServerLog;
 use process::dump::DumpEntry;
@@ -49,7 +50,9 @@ use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
 use storage::{Disk, Strategy, Wait};
 use tree::code::Code;
+use tree::tree::Tree;
 use tuning::{Plan, Role};
+use zab::outbox::Epochs;
 
 use crate::frontend::four_letter::TRACE_MASK_DEFAULT;
 use crate::link::LinkSettings;
@@ -159,6 +162,7 @@ pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dum
         links: None,
         requests: Rc::default(),
     };
+
     if let Some(ends) = log {
         let is_dedicated = loaded.is_none();
         executor.start_log(ends, is_dedicated).await?;
@@ -172,6 +176,7 @@ pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dum
         let Ok(loaded) = loaded.await else { return Ok(()) };
         executor.start_roles(loaded, frontend, replica, mailbox_room).await?;
     }
+
     executor.serve_thread_dumps(dump);
     let reason = executor.context.stop.wait().await;
     executor.end(reason).await
@@ -198,8 +203,9 @@ struct LogRole<D: Disk> {
 }
 
 impl<H: Host> ExecutorState<H> {
-    /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks. `is_dedicated` is set if
-    /// this executor has neither the replica nor a frontend.
+    /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks.
+    ///
+    /// `is_dedicated` is set if this executor has neither the replica nor a frontend.
     async fn start_log(&mut self, ends: LogEnds, is_dedicated: bool) -> Result<(), RunError> {
         let config = &self.context.config;
         let disk = H::disk();
@@ -213,37 +219,9 @@ impl<H: Host> ExecutorState<H> {
         } = recovered;
         let epochs = founder::take_marker(&disk, config, &store, epochs).await?;
 
-        let mut committed = None;
-        if config.membership.is_some() && config.ensemble.reconfig_enabled {
-            committed = store.committed_members().await?;
-        } else {
-            store.remove_members().await?;
-        }
+        let member = self.recover_member(&disk, &store, &mut tree, epochs, cost).await?;
+        monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, store.paths().generation, member.is_damaged));
 
-        let is_damaged = store.is_damaged();
-        let mut superseded_config = 0;
-        if is_damaged {
-            self.context.shared.observations.set_damaged(true);
-            // An edit is recorded at a later start, when it is known which lists the data has.
-            committed = member_list::unless_replaced(&disk, config, committed);
-        } else {
-            tracing::info!(
-                zxid = %tree.last_zxid(),
-                znodes = tree.node_count(),
-                sessions = tree.sessions().len(),
-                took = ?cost.took,
-                "data loaded"
-            );
-            superseded_config = member_list::apply_edits(&disk, config, &self.paths, &mut tree, &mut committed).await?;
-        }
-        monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, store.paths().generation, is_damaged));
-
-        let member = RecoveredMember {
-            epochs,
-            committed,
-            superseded_config,
-            is_damaged,
-        };
         let record_len_max = store.log().log().options().record_len_max;
         let tree = Arc::new(tree);
         let snapshot_dir = store.paths().snapshots();
@@ -263,6 +241,48 @@ impl<H: Host> ExecutorState<H> {
         let tasks = self.log_tasks(store, ends.to_replica, is_dedicated);
         self.log = Some(self.spawn_log_tasks(tasks, disk, ends.from_replica));
         Ok(())
+    }
+
+    /// Determines the committed member list, taking the operator's edits into account, and reports what was loaded.
+    async fn recover_member(
+        &self,
+        disk: &H::Disk,
+        store: &MemberStore<H::Disk>,
+        tree: &mut Tree,
+        epochs: Epochs,
+        cost: RecoveryStats,
+    ) -> Result<RecoveredMember, RunError> {
+        let config = &self.context.config;
+        let mut committed = None;
+        if config.membership.is_some() && config.ensemble.reconfig_enabled {
+            committed = store.committed_members().await?;
+        } else {
+            store.remove_members().await?;
+        }
+
+        let is_damaged = store.is_damaged();
+        let mut superseded_config = 0;
+        if is_damaged {
+            self.context.shared.observations.set_damaged(true);
+            // Damaged data does not show which member lists it held, so a later start records any edit.
+            committed = member_list::unless_replaced(disk, config, committed);
+        } else {
+            tracing::info!(
+                zxid = %tree.last_zxid(),
+                znodes = tree.node_count(),
+                sessions = tree.sessions().len(),
+                took = ?cost.took,
+                "data loaded"
+            );
+            superseded_config = member_list::apply_edits(disk, config, &self.paths, tree, &mut committed).await?;
+        }
+
+        Ok(RecoveredMember {
+            epochs,
+            committed,
+            superseded_config,
+            is_damaged,
+        })
     }
 
     /// Spawns the tasks that write the log, serve backups and verify the files.
@@ -306,9 +326,10 @@ impl<H: Host> ExecutorState<H> {
         }
     }
 
-    /// Chooses how the log is written. On a member's shared executor, one direct operation needs no worker thread, and
-    /// does not block on a slow disk. It cannot be retried, so it is the default only where a full disk cannot make it
-    /// fail.
+    /// Chooses how the log is written.
+    ///
+    /// On a member's shared executor, `DirectDsync` needs no worker thread and does not block on a slow disk. Its write
+    /// cannot be retried, so it is the default only where a full disk cannot make it fail.
     fn write_strategy(&self, is_dedicated: bool) -> Strategy {
         let is_shared = self.context.has_peers && !is_dedicated;
         match self.context.config.local.storage.strategy {
@@ -346,29 +367,32 @@ impl<H: Host> ExecutorState<H> {
         let roles = self.roles.clone();
         let log = self.log.as_ref().map(|role| Rc::clone(&role.log));
         let links = self.links.clone();
-        let describe = move || {
-            let mut parts = Vec::new();
-            if let Some(roles) = &roles {
-                if roles.has_frontend() {
-                    parts.push(format!("serve: {}", roles.frontend().describe(Now::read())));
-                }
-                if roles.has_replica() {
-                    parts.push(format!("replica: {}", roles.replica().status_line()));
-                }
-            }
-            if let Some(log) = &log {
-                let log = log.log();
-                let pending = log.pending();
-                let durable = log.durable_seq();
-                parts.push(format!(
-                    "log: {pending} bytes awaiting sync, durable up to 0x{durable:x}"
-                ));
-            }
-            if let Some(links) = &links {
-                parts.push(format!("link: {} connections to members", links.connections()));
-            }
-            parts.join("; ")
-        };
+        let describe = move || describe_roles(roles.as_deref(), log.as_deref(), links.as_deref());
         runtime::spawn(entry.answer(describe)).detach();
     }
+}
+
+/// Returns one line about the state of the given roles, for a thread dump.
+fn describe_roles<D: Disk>(roles: Option<&Roles>, log: Option<&ServerLog<D>>, links: Option<&Links>) -> String {
+    let mut parts = Vec::new();
+    if let Some(roles) = roles {
+        if roles.has_frontend() {
+            parts.push(format!("serve: {}", roles.frontend().describe(Now::read())));
+        }
+        if roles.has_replica() {
+            parts.push(format!("replica: {}", roles.replica().status_line()));
+        }
+    }
+    if let Some(log) = log {
+        let log = log.log();
+        let pending = log.pending();
+        let durable = log.durable_seq();
+        parts.push(format!(
+            "log: {pending} bytes awaiting sync, durable up to 0x{durable:x}"
+        ));
+    }
+    if let Some(links) = links {
+        parts.push(format!("link: {} connections to members", links.connections()));
+    }
+    parts.join("; ")
 }

@@ -130,6 +130,7 @@ where
         }
     }
 
+    /// Decides whether the sync of the pending entries blocks the thread.
     fn choose_wait(&self, now: Instant) -> Wait {
         let taken = self.log.taken();
         let synced = self.log.synced().taken;

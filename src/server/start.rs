@@ -66,13 +66,7 @@ pub fn run(
         })?;
     }
 
-    let tls = config.local.tls.as_ref();
-    let certificates = tls.map(|tls| load_certificates(&tls.stores, "clients")).transpose()?;
-    if config.local.client_port == 0
-        && let Some(certificates) = certificates.clone()
-    {
-        transport::enable(move || certificates.client(), explain_to_client);
-    }
+    let certificates = start_client_tls(&config)?;
 
     let dump = ThreadDump::default();
     let reloads = reloader.as_ref().map_or_else(Reloads::default, Reloader::reloads);
@@ -84,9 +78,11 @@ pub fn run(
         certificates,
         ..context
     };
+
     let restore_gate = RestoreGate::default();
     admin::start(admin_state(&context, settings, restore_gate.clone())?);
     systemd::notify_when_ready(context.status_queries.clone());
+
     let ended = claim_data(&context.config).and_then(|_locks| block_on(run_executors::<OsHost>(plan, context, &dump)));
     restore_gate.on_stopped();
     if let Some(audit) = &audit {
@@ -98,6 +94,18 @@ pub fn run(
         Some(StopReason::Restored) => Ok(Ended::Restored),
         _ => Ok(Ended::Stopped),
     }
+}
+
+/// Loads the certificates of the client port. Without a plaintext port, this process's own clients use them too.
+fn start_client_tls(config: &Config) -> Result<Option<Certificates>, RunError> {
+    let tls = config.local.tls.as_ref();
+    let certificates = tls.map(|tls| load_certificates(&tls.stores, "clients")).transpose()?;
+    if config.local.client_port == 0
+        && let Some(certificates) = certificates.clone()
+    {
+        transport::enable(move || certificates.client(), explain_to_client);
+    }
+    Ok(certificates)
 }
 
 /// Disables core dumps, which would write private keys, passwords and user data to disk. The hard limit is unchanged,

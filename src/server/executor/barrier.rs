@@ -25,6 +25,7 @@ pub async fn serve(roles: Rc<Roles>, channel: RequestChannel<(), Zxid>) {
     }
 }
 
+/// Replies with the zxid of a completed sync, unless the caller gives up first.
 async fn serve_request(roles: Rc<Roles>, mut caller: Sender<Zxid>) {
     let timed_out = async {
         caller.cancellation().await;
@@ -36,6 +37,7 @@ async fn serve_request(roles: Rc<Roles>, mut caller: Sender<Zxid>) {
     }
 }
 
+/// Syncs with the leader, waiting until the replica can start a sync. Returns `None` if the sync is abandoned.
 async fn sync(roles: &Roles) -> Option<Zxid> {
     loop {
         let now = Now::read();

@@ -112,6 +112,7 @@ impl Connections {
         .await
     }
 
+    /// Accepts connections on one socket, and assigns each to the frontend that has the fewest.
     async fn accept_from(
         self: &Rc<Self>,
         listener: &ClientListener,
@@ -153,10 +154,12 @@ impl Connections {
         }
     }
 
+    /// Registers an accepted connection, after reading its PROXY protocol header if it needs one.
     fn start_serving(self: &Rc<Self>, incoming: IncomingConnection) {
         let IncomingConnection { accepted, tls_mode } = incoming;
         let Ok(connection) = accepted.bind(&self.pool) else {
-            return self.shared.connections.unassign(self.frontend_index);
+            self.shared.connections.unassign(self.frontend_index);
+            return;
         };
         if proxy_port::expects_header(&connection, &self.roles.frontend().context().settings.config.local) {
             runtime::spawn(Rc::clone(self).read_header(connection, tls_mode)).detach();
@@ -206,7 +209,8 @@ impl Connections {
             .serve(now, |frontend| frontend.connect(connection.clone(), now))
         else {
             connection.close();
-            return self.shared.connections.unassign(self.frontend_index);
+            self.shared.connections.unassign(self.frontend_index);
+            return;
         };
 
         if let Some((balancer, header)) = forwarded {
@@ -225,7 +229,7 @@ impl Connections {
         match tls_mode {
             None => roles.spawn_client(move || serve(Rc::clone(&this.roles), connection, id, resume_reader, inbox)),
             Some(tls_mode) => {
-                roles.spawn_client(move || this.serve_tls(connection, id, resume_reader, inbox, tls_mode))
+                roles.spawn_client(move || this.serve_tls(connection, id, resume_reader, inbox, tls_mode));
             }
         }
     }
@@ -256,7 +260,7 @@ impl Connections {
         // Box the handshake future, which needs several KiB, so that the long-lived task stays small.
         if let Err(rejection) = Box::pin(self.tls_handshake(&connection, id, &mut inbox, tls_mode)).await {
             self.roles.frontend().authenticate(id, Now::read(), |auth, client| {
-                auth.on_tls_rejection(client, &rejection)
+                auth.on_tls_rejection(client, &rejection);
             });
             if let TlsRejection::Reported(_) = rejection {
                 connection.finish(&mut inbox, CLOSE_TIMEOUT).await;
@@ -266,6 +270,7 @@ impl Connections {
         serve(Rc::clone(&self.roles), connection, id, resume_reader, inbox).await;
     }
 
+    /// Performs the TLS handshake, and adds the client's certificate to its identities.
     async fn tls_handshake(
         &self,
         connection: &Connection,
@@ -290,7 +295,8 @@ impl Connections {
     }
 }
 
-/// Passes a connection's bytes to the frontend until it closes. `resume_reader` is notified when a paused reader may continue.
+/// Passes a connection's bytes to the frontend until it closes. `resume_reader` is notified when a paused reader may
+/// continue.
 async fn serve(
     roles: Rc<Roles>,
     connection: Rc<Connection>,
@@ -383,24 +389,34 @@ async fn listen_at(
             keepalive: local.client_tcp_keep_alive,
         },
     };
-    let deadline = runtime::now() + BIND_RETRY_TIMEOUT;
-    let bound = loop {
-        let bound = match &endpoints[..] {
-            [] => Listener::bind(ListenAddress::Any { port }, &options, pool).map(|listener| vec![listener]),
-            endpoints => Listener::bind_each(endpoints, &options, pool),
-        };
-        match bound {
-            Err(error) if error.kind() == ErrorKind::AddrInUse && runtime::now() < deadline => {
-                sleep(BIND_RETRY_PAUSE).await;
-            }
-            bound => break bound,
-        }
-    };
+    let bound = bind_with_retries(&endpoints, port, &options, pool).await;
     bound.map_err(|source| RunError::Listen {
         address: describe_addresses(addresses),
         port,
         source,
     })
+}
+
+/// Binds each of `endpoints`, or `port` on every address if there are none. Retries while an address is in use.
+async fn bind_with_retries(
+    endpoints: &[SocketAddr],
+    port: u16,
+    options: &ListenOptions,
+    pool: &Rc<Pool>,
+) -> io::Result<Vec<Listener>> {
+    let deadline = runtime::now() + BIND_RETRY_TIMEOUT;
+    loop {
+        let bound = match endpoints {
+            [] => Listener::bind(ListenAddress::Any { port }, options, pool).map(|listener| vec![listener]),
+            endpoints => Listener::bind_each(endpoints, options, pool),
+        };
+        match bound {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && runtime::now() < deadline => {
+                sleep(BIND_RETRY_PAUSE).await;
+            }
+            bound => return bound,
+        }
+    }
 }
 
 fn describe_addresses(addresses: &[IpAddr]) -> String {

@@ -46,8 +46,8 @@ pub async fn check_connections(roles: Rc<Roles>) {
         sleep(CHECK_INTERVAL).await;
         let now = Now::read();
         roles.serve(now, |frontend| frontend.check_connections(now));
-        let is_calm = roles.frontend().should_release_memory(now);
-        if is_calm {
+        let should_release = roles.frontend().should_release_memory(now);
+        if should_release {
             // If no thread can be started, the allocator keeps the memory for reuse.
             drop(pool.run(memory::release).await);
         }
@@ -87,9 +87,9 @@ pub async fn serve_node_queries(roles: Rc<Roles>, channel: RequestChannel<NodeQu
 
 /// Applies reloaded settings.
 pub async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
-    let mut seen = 0;
+    let mut seen_version = 0;
     loop {
-        let config = reloads.next(&mut seen).await;
+        let config = reloads.next(&mut seen_version).await;
         roles.frontend().reload(Config::clone(&config));
     }
 }
@@ -97,6 +97,7 @@ pub async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
 /// Times out status queries that wait for an unresponsive frontend.
 pub async fn time_out_status_queries(roles: Rc<Roles>) {
     let wakeups = Rc::clone(&roles.frontend().context().wakeups);
+    // Returns whether any query is still pending.
     let expire = |now| roles.serve(now, |frontend| frontend.expire_status_queries(now));
     loop {
         wakeups.status_query.wait().await;

@@ -36,8 +36,8 @@ use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
 use crate::replica::member::Member;
 use crate::replica::snapshots::{self, RETRY_DELAY, SnapshotControl, WriteError};
 
-/// With purging on, a snapshot is due when the log has grown by its volume divided by this, at the latest. The log that
-/// the retained snapshots need then fits.
+/// With purging on, a snapshot is due at the latest when the log has grown by 1/8 of its volume. This leaves room for
+/// the log that the retained snapshots need.
 const VOLUME_DIVISOR: u64 = 8;
 
 /// A snapshot is not due until the log has grown by the snapshot's estimated size divided by this.
@@ -51,6 +51,7 @@ const SWEEP_NODES: usize = 256;
 
 const MICROS_PER_MINUTE: u64 = 60_000_000;
 const SECONDS_PER_HOUR: u64 = 3600;
+
 /// How an attempt to write a snapshot has ended.
 enum SnapshotAttempt {
     /// It was written, or its tree is being replaced.
@@ -100,6 +101,7 @@ impl<H: Host> Housekeeping<H> {
             host: PhantomData,
         });
         drop(replica);
+
         runtime::spawn(Rc::clone(&housekeeping).expire_sessions()).detach();
         runtime::spawn(Rc::clone(&housekeeping).reap_expired_nodes()).detach();
         runtime::spawn(Rc::clone(&housekeeping).save_config_changes()).detach();
@@ -175,11 +177,13 @@ impl<H: Host> Housekeeping<H> {
             .map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX));
         loop {
             sleep(interval).await;
+
             let mut due = Vec::new();
             let mut sweep = ReaperSweep::new(Now::read().wall.to_i64(), never_used_ms);
             while sweep.step(&self.tree.borrow(), SWEEP_NODES, &mut due) {
                 runtime::yield_now().await;
             }
+
             for path in due {
                 let now = Now::read();
                 self.roles
@@ -201,17 +205,7 @@ impl<H: Host> Housekeeping<H> {
         // The size of the replayed log is unknown, so the transaction count alone can trigger the first snapshot.
         let mut skips_size_check = self.recovered_records > 0;
         loop {
-            let config = self.config();
-            let bytes = log_bytes_between_snapshots::<H>(&config)
-                .await
-                .map_or(u64::MAX, randomise);
-            let txns = randomise(config.local.storage.snap_count.into());
-            self.snapshot_control.wait_until_due(txns, bytes).await;
-            let is_wanted = !self.snapshot_requests.borrow().is_empty() || self.snapshot_control.space.is_wanted.get();
-            if !skips_size_check && !is_wanted {
-                let bytes_min = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE;
-                self.snapshot_control.wait_until_due(u64::MAX, bytes_min).await;
-            }
+            self.wait_until_snapshot_due(skips_size_check).await;
             skips_size_check = false;
             self.take_snapshot().await;
 
@@ -223,6 +217,23 @@ impl<H: Host> Housekeeping<H> {
                 self.purge().await;
                 purged_at = runtime::now();
             }
+        }
+    }
+
+    /// Waits until enough has been logged, or a snapshot is requested. Unless `skips_size_check` is set or there is a
+    /// request, it also waits until the log is large in relation to the tree.
+    async fn wait_until_snapshot_due(&self, skips_size_check: bool) {
+        let config = self.config();
+        let bytes = log_bytes_between_snapshots::<H>(&config)
+            .await
+            .map_or(u64::MAX, randomise);
+        let txns = randomise(config.local.storage.snap_count.into());
+        self.snapshot_control.wait_until_due(txns, bytes).await;
+
+        let is_wanted = !self.snapshot_requests.borrow().is_empty() || self.snapshot_control.space.is_wanted.get();
+        if !skips_size_check && !is_wanted {
+            let bytes_min = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE;
+            self.snapshot_control.wait_until_due(u64::MAX, bytes_min).await;
         }
     }
 
@@ -255,7 +266,8 @@ impl<H: Host> Housekeeping<H> {
         }
     }
 
-    /// Triggers the snapshots that heal damage. A member's tree may be behind its log, until a leader commits the rest.
+    /// Triggers the snapshots that heal damage. A request is dropped if the tree has not reached its zxid: a member's
+    /// tree may be behind its log until a leader commits the rest.
     async fn serve_scrubber(self: Rc<Self>) {
         loop {
             let request = self.shared.scrubbing.snapshots.next().await;
@@ -313,20 +325,30 @@ impl<H: Host> Housekeeping<H> {
                 return SnapshotAttempt::Failed;
             }
         };
+
         let took = runtime::since(started);
         tracing::info!(zxid = %head.zxid, znodes = head.nodes, ?took, "snapshot written");
-        self.roles
-            .replica()
-            .metrics
-            .record(Summary::Snapshot, took.as_millis() as u64);
+        let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
+        self.on_snapshot_written(path, took, snapshot_requests).await;
+        SnapshotAttempt::Finished
+    }
+
+    /// Records a new snapshot, sets the damaged ones aside, and sends its path to the requesters.
+    async fn on_snapshot_written(
+        &self,
+        path: PathBuf,
+        took: Duration,
+        requests: Vec<oneshot::Sender<Option<PathBuf>>>,
+    ) {
+        let took_ms = took.as_millis() as u64;
+        self.roles.replica().metrics.record(Summary::Snapshot, took_ms);
         self.has_written.set(true);
         set_aside_damaged(&H::disk(), &self.shared.scrubbing).await;
-        let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
-        // The requester may have timed out.
-        for reply in snapshot_requests {
+
+        for reply in requests {
+            // The requester may have timed out.
             drop(reply.send(Some(path.clone())));
         }
-        SnapshotAttempt::Finished
     }
 
     /// Makes a member reload its tree from disk, and stops a standalone server, which reloads it at its next start.
@@ -359,7 +381,7 @@ impl<H: Host> Housekeeping<H> {
     }
 }
 
-/// Returns the most log between two snapshots, if there is a limit.
+/// Returns the maximum number of log bytes between two snapshots, if there is a limit.
 async fn log_bytes_between_snapshots<H: Host>(config: &Config) -> Option<u64> {
     let storage = &config.local.storage;
     let configured = storage.snap_size_limit_kib.map(|kib| kib.saturating_mul(1024));

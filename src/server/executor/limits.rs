@@ -1,6 +1,7 @@
 //! Keeps the server's limits current. They follow reloaded settings, the container's memory and the size of the volume.
 //!
-//! It also keeps the file that tells the next process that the data has been under `ringkeeper.dataMemoryMb=auto`.
+//! It also maintains a marker file, which records across restarts that the data has been within the limit of
+//! `ringkeeper.dataMemoryMb=auto`.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MARKER_TEXT: &str =
     "This data has been under ringkeeper.dataMemoryMb=auto, so that limit is enforced at any size.\n";
 
-/// The state of the task.
+/// The task that recomputes the limits every second and after a reload.
 pub struct LimitTracker<H> {
     context: ExecutorContext,
     /// The latest settings.
@@ -86,7 +87,7 @@ impl<H: Host> LimitTracker<H> {
         }
     }
 
-    /// Creates or removes the file. A failure is retried at the next check.
+    /// Creates or removes the marker file. A failure is retried at the next check.
     async fn update_marker(&mut self) {
         let is_wanted = self.context.shared.data_limit.was_under_auto();
         if is_wanted == self.has_marker {

@@ -41,8 +41,8 @@ use crate::replica::{Replica, ReplicaParts};
 /// The id that a standalone server puts into its sessions' top byte, as ZooKeeper's does.
 const STANDALONE_SID: u8 = 1;
 
-/// Clients are not read while more than a log segment divided by this waits for a sync. The log itself buffers up to
-/// half a segment.
+/// Reading from clients pauses while more than 1/8 of a log segment waits for a sync. The log itself buffers up to half
+/// a segment.
 const BEHIND_SEGMENT_DIVISOR: u64 = 8;
 
 /// A frontend's number, and the mailboxes through which it exchanges accepted sockets. See [`FrontendEnds`].
@@ -187,6 +187,7 @@ impl<H: Host> ExecutorState<H> {
         }
     }
 
+    /// Returns the replica's ensemble settings, or `None` on a standalone server.
     fn member_parts(&self, recovered: RecoveredMember, link: Outlet<ToLink>) -> Option<MemberParts> {
         let config = &self.context.config;
         let membership = config.membership.as_ref()?;
@@ -199,36 +200,24 @@ impl<H: Host> ExecutorState<H> {
     /// Starts accepting connections, from the listening socket or from the frontend that owns it.
     async fn start_serving(&mut self, roles: &Rc<Roles>, sockets: SocketEnds) -> Result<(), RunError> {
         let pool = Pool::new();
-        let listeners = match sockets.take_over {
-            Some(_) => None,
-            None => Some(listen(&self.context.config, &pool).await?),
+        let is_listener = sockets.take_over.is_none();
+        let listeners = if is_listener {
+            Some(listen(&self.context.config, &pool).await?)
+        } else {
+            None
         };
         self.spawn_frontend_tasks(roles, sockets.number);
 
-        let context = &self.context;
-        let acceptor = match (&context.config.local.tls, &context.certificates) {
-            (Some(tls), Some(certificates)) => Some(ClientTlsAcceptor::new(tls.clone(), certificates.clone())),
-            _ => None,
-        };
-        let shared = Arc::clone(&context.shared);
-        let connections = Rc::new(Connections::new(
-            Rc::clone(roles),
-            shared,
-            sockets.number,
-            pool,
-            acceptor,
-        ));
-        let timeout_ms = i64::from(context.config.local.sessionless_timeout_ms);
-        runtime::spawn(Rc::clone(&connections).expire_handshakes(timeout_ms)).detach();
+        let connections = self.start_connections(roles, sockets.number, pool);
         if let Some(inlet) = sockets.take_over {
             runtime::spawn(Rc::clone(&connections).take_over(inlet)).detach();
         }
 
         // The frontend that listens also answers the other threads.
         let Some(listeners) = listeners else { return Ok(()) };
-        let status_queries = context.status_queries.clone();
+        let status_queries = self.context.status_queries.clone();
         runtime::spawn(frontend_tasks::serve_status_queries(Rc::clone(roles), status_queries)).detach();
-        let node_queries = context.node_queries.clone();
+        let node_queries = self.context.node_queries.clone();
         runtime::spawn(frontend_tasks::serve_node_queries(Rc::clone(roles), node_queries)).detach();
 
         roles.frontend().open();
@@ -238,6 +227,21 @@ impl<H: Host> ExecutorState<H> {
             drop(ThreadPool::serial("greeting").spawn(move || outln!("{greeting}")));
         }
         Ok(())
+    }
+
+    /// Creates the connection state of frontend `number`, and spawns the task that expires slow handshakes.
+    fn start_connections(&self, roles: &Rc<Roles>, number: u16, pool: Rc<Pool>) -> Rc<Connections> {
+        let context = &self.context;
+        let acceptor = match (&context.config.local.tls, &context.certificates) {
+            (Some(tls), Some(certificates)) => Some(ClientTlsAcceptor::new(tls.clone(), certificates.clone())),
+            _ => None,
+        };
+        let shared = Arc::clone(&context.shared);
+        let connections = Rc::new(Connections::new(Rc::clone(roles), shared, number, pool, acceptor));
+
+        let timeout_ms = i64::from(context.config.local.sessionless_timeout_ms);
+        runtime::spawn(Rc::clone(&connections).expire_handshakes(timeout_ms)).detach();
+        connections
     }
 
     /// Spawns the background tasks that every frontend has.

@@ -104,8 +104,8 @@ struct SaturationDetector {
 }
 
 impl SaturationDetector {
-    /// Returns `None` if there is no room for another frontend. It also does if frontends poll, because polling
-    /// cannot be told from work by the CPU time.
+    /// Creates a detector. Returns `None` if there is no CPU for another frontend, or if frontends busy-poll, because
+    /// CPU time does not distinguish polling from work.
     fn new(frontends: usize, frontends_max: usize, spin_us: Option<u32>, first: Sample) -> Option<SaturationDetector> {
         let polls = spin_us.is_some_and(|spin_us| spin_us > 0);
         if frontends >= frontends_max || polls {
@@ -153,6 +153,7 @@ mod tests {
         connections: usize,
     }
 
+    /// A load that just meets every condition for the hint.
     const READS: Load = Load {
         cpu_ms: 4_500,
         requests: 1_000_000,
@@ -192,7 +193,8 @@ mod tests {
 
     #[test]
     fn sustained_reads_cause_one_hint_per_hour() {
-        assert_eq!(hints(&[READS; 1500]), [15, 3615, 7215]);
+        let over_two_hours = [READS; 1500];
+        assert_eq!(hints(&over_two_hours), [15, 15 + 3600, 15 + 2 * 3600]);
     }
 
     #[test]

@@ -36,8 +36,9 @@ impl<H: Host> ExecutorState<H> {
             StopReason::Signal(name) => name,
             StopReason::Restored => "restore",
         };
-        let drain_timeout = self.context.config.local.request_throttle.shutdown_timeout_ms;
-        let drain_timeout = Duration::from_millis(drain_timeout.into());
+        let timeout_ms = self.context.config.local.request_throttle.shutdown_timeout_ms;
+        let drain_timeout = Duration::from_millis(timeout_ms.into());
+
         if let Some(roles) = &self.roles
             && roles.has_replica()
         {
@@ -136,6 +137,7 @@ impl<H: Host> ExecutorState<H> {
         Ok(())
     }
 
+    /// Fails if any executor has reported a fatal error.
     fn check_fatal(&self) -> Result<(), RunError> {
         match self.context.stop.reason() {
             Some(StopReason::Fatal(reason)) => Err(RunError::Fatal(reason)),

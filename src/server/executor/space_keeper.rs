@@ -61,7 +61,7 @@ enum Step {
     NeedsOperator(WriteRefusal),
 }
 
-/// The state of the task.
+/// The task that frees disk space, and approves the log's new segments.
 pub struct SpaceKeeper<H> {
     /// The configuration at the start, unless there was a reload.
     config: Arc<Config>,
@@ -72,8 +72,8 @@ pub struct SpaceKeeper<H> {
     shared: Arc<Shared>,
     /// Whether this process has written the newest snapshot.
     has_written: Rc<Cell<bool>>,
-    /// The newest snapshot at a time when only the oldest was intact. They are not read again until there is a newer
-    /// one.
+    /// The zxid of the newest snapshot when all but the oldest were found unreadable. They are not verified again until
+    /// a newer snapshot exists.
     newest_unreadable: Cell<Option<u64>>,
     /// Whether the log waits for a snapshot that cannot begin while the tree is sent to a learner.
     waits_for_transfer: Cell<bool>,
@@ -120,16 +120,14 @@ impl<H: Host> SpaceKeeper<H> {
     async fn make_room(&self, request: &mut Option<QueuedRequest<u64, bool>>) -> bool {
         loop {
             let space = &self.control.space;
-            let bytes = request.as_ref().map(|request| request.body);
+            let segment_bytes = request.as_ref().map(|request| request.body);
             let is_check_due = space.is_check_due();
-            let Some(survey) = self.survey(bytes).await else {
+            let Some(survey) = self.survey(segment_bytes).await else {
                 space.end_check();
                 return true;
             };
 
-            self.shared.disk_space.set_ample_bytes(survey.ample_bytes());
-            space.is_short.set(survey.is_tight());
-            space.log_bytes_max.set(Some(survey.log_bytes_max()));
+            self.publish_survey(&survey);
             if survey.has_room() || space.awaits_log.get() {
                 reply_to_log(request, true);
             }
@@ -138,10 +136,8 @@ impl<H: Host> SpaceKeeper<H> {
             let is_obstacle = matches!(step, Step::Blocked | Step::NeedsOperator(_));
             // The purge after a snapshot may have run meanwhile.
             if is_obstacle
-                && self
-                    .survey(bytes)
-                    .await
-                    .is_some_and(|latest| latest.has_more_than(&survey))
+                && let Some(latest) = self.survey(segment_bytes).await
+                && latest.has_more_than(&survey)
             {
                 continue;
             }
@@ -165,11 +161,19 @@ impl<H: Host> SpaceKeeper<H> {
         }
     }
 
-    /// Returns `None` if the space on the log's volume is unknown or unlimited.
+    /// Shares the limits that follow from `survey` with the log and the snapshot writer.
+    fn publish_survey(&self, survey: &Survey) {
+        let space = &self.control.space;
+        self.shared.disk_space.set_ample_bytes(survey.ample_bytes());
+        space.is_short.set(survey.is_tight());
+        space.log_bytes_max.set(Some(survey.log_bytes_max()));
+    }
+
+    /// Measures the free space. Returns `None` if the space on the log's volume is unknown or unlimited.
     async fn survey(&self, next_segment_bytes: Option<u64>) -> Option<Survey> {
         let disk = H::disk();
         let space = &self.control.space;
-        // A figure that is read earlier than the free space can only make the reserve larger.
+        // Read the snapshot's progress before the free space. A stale value then only makes the reserve larger.
         let written_bytes = space.written_bytes.get();
         let log_volume = disk.free_async(&self.paths.log_base).await?;
         let snapshot_volume_bytes = self.free_on_snapshot_volume(&disk).await;
@@ -221,7 +225,7 @@ impl<H: Host> SpaceKeeper<H> {
         })
     }
 
-    /// Takes the first of the steps in this module's header that helps.
+    /// Purges old log, or else removes the oldest snapshot, or else requests a new snapshot.
     async fn free_space(&self, survey: &Survey, guard: &TrimGuard<'_>) -> std::io::Result<Step> {
         let disk = H::disk();
         let dir = guard.dir();
@@ -257,12 +261,13 @@ impl<H: Host> SpaceKeeper<H> {
         Ok(self.request_snapshot(survey, guard, zxid_to_exceed))
     }
 
+    /// Whether the newest snapshot is known to be intact without reading it.
     fn is_newest_intact(&self) -> bool {
         self.has_written.get() && self.shared.scrubbing.damaged_snapshots().is_empty()
     }
 
-    /// Requests a snapshot if that fits, and if the tree is beyond `zxid_to_exceed`. `None` means that none would free
-    /// any log.
+    /// Requests a snapshot if it fits and would free log. It frees log only if the tree is past `zxid_to_exceed`, and
+    /// never if that is `None`.
     fn request_snapshot(&self, survey: &Survey, guard: &TrimGuard<'_>, zxid_to_exceed: Option<u64>) -> Step {
         if guard.is_snapshot_in_progress() {
             return Step::Waiting;

@@ -67,11 +67,16 @@ impl Roles {
             Some(inlet) if inlet.is_near() => (Some(inlet), None),
             inlet => (None, inlet),
         };
-        let (log, from_link, from_frontends) = match inlets {
-            Some(inlets) => (Some(inlets.log), inlets.link, inlets.frontends),
-            None => (None, None, Vec::new()),
-        };
+        let mut from_log = None;
+        let mut from_link = None;
+        let mut from_frontends = Vec::new();
+        if let Some(inlets) = inlets {
+            from_log = Some(inlets.log);
+            from_link = inlets.link;
+            from_frontends = inlets.frontends;
+        }
         let (near_frontend, far_frontends) = from_frontends.into_iter().partition::<Vec<_>, _>(Inlet::is_near);
+
         let roles = Rc::new(Roles {
             frontend: frontend.map(RefCell::new),
             replica: replica.map(RefCell::new),
@@ -83,10 +88,11 @@ impl Roles {
             has_backlog: Cell::new(false),
             times: TurnTimes::default(),
         });
+
         runtime::spawn(Rc::clone(&roles.gate).start_rounds()).detach();
         runtime::spawn(Rc::clone(&roles).resume_after_backpressure(mailbox_room)).detach();
-        if let Some(log) = log {
-            runtime::spawn(Rc::clone(&roles).receive_from_log(log)).detach();
+        if let Some(inlet) = from_log {
+            runtime::spawn(Rc::clone(&roles).receive_from_log(inlet)).detach();
             runtime::spawn(Rc::clone(&roles).process_backlog()).detach();
         }
 
@@ -181,6 +187,7 @@ impl Roles {
         result
     }
 
+    /// Charges a finished turn to the client gate, and records it in the metrics if it was long or closed the gate.
     fn measure_turn(&self, cause: Cause, now: Now, work: Slice) {
         let turn = self.times.end_turn(cause, now.instant, work);
         let pauses_clients = self.gate.on_turn(turn.took);
@@ -312,7 +319,8 @@ impl Roles {
     /// Does one slice of the replica's pending work, and leaves the rest to `process_backlog`.
     fn announce(&self, run_slice: impl FnOnce(&mut Replica, Now) -> bool) {
         if !self.replica().may_announce() {
-            return self.has_backlog.set(false);
+            self.has_backlog.set(false);
+            return;
         }
         let now = Now::read();
         let has_backlog = self.turn(Cause::Commits, now, || run_slice(&mut self.replica(), now));

@@ -155,6 +155,7 @@ pub fn wire(plan: &Plan) -> Vec<Wiring> {
     let log = holder(Role::Log);
     let frontends: Vec<usize> = plan.holders(Role::Serve).collect();
     let mut wirings: Vec<Wiring> = plan.executors.iter().map(|_| Wiring::default()).collect();
+
     for (number, &executor) in frontends.iter().enumerate() {
         wirings[executor].frontend = Some(u16::try_from(number).expect("a machine has fewer than 65536 CPUs"));
         add_mailbox(&mut wirings, executor, replica, |wiring| &mut wiring.to_replica);
@@ -313,13 +314,15 @@ mod tests {
 
     /// Lists each role with the roles it receives from. Roles on other executors are in capitals.
     fn describe_roles(wired: &Wired) -> String {
-        fn from<T: Send>(name: &str, inlet: &Inlet<T>) -> String {
+        /// Returns the name of the sending role, in capitals if it is on another executor.
+        fn sender<T: Send>(name: &str, inlet: &Inlet<T>) -> String {
             if inlet.is_near() {
                 name.to_owned()
             } else {
                 name.to_uppercase()
             }
         }
+
         let mut roles = Vec::new();
         if let Some(ends) = &wired.frontend {
             let number = ends.number;
@@ -331,28 +334,33 @@ mod tests {
             let hands_over = ends.hand_over.len();
             roles.push(format!(
                 "serve {number} < {}, {accepts}, {hands_over}",
-                from("replica", &ends.from_replica)
+                sender("replica", &ends.from_replica)
             ));
         }
         if let Some(ends) = &wired.replica {
             assert_eq!(ends.to_frontends.len(), ends.inlets.frontends.len());
             assert_eq!(ends.to_link.is_some(), ends.inlets.link.is_some());
-            let mut senders: Vec<_> = ends.inlets.frontends.iter().map(|inlet| from("serve", inlet)).collect();
-            senders.push(from("log", &ends.inlets.log));
+            let mut senders: Vec<_> = ends
+                .inlets
+                .frontends
+                .iter()
+                .map(|inlet| sender("serve", inlet))
+                .collect();
+            senders.push(sender("log", &ends.inlets.log));
             if let Some(inlet) = &ends.inlets.link {
-                senders.push(from("link", inlet));
+                senders.push(sender("link", inlet));
             }
             roles.push(format!("replica < {}", senders.join(" ")));
         }
         if let Some(ends) = &wired.log {
             roles.push(format!(
                 "log < {}, {} trees",
-                from("replica", &ends.from_replica),
+                sender("replica", &ends.from_replica),
                 ends.deliveries.len()
             ));
         }
         if let Some(ends) = &wired.link {
-            roles.push(format!("link < {}", from("replica", &ends.from_replica)));
+            roles.push(format!("link < {}", sender("replica", &ends.from_replica)));
         }
         roles.join("; ")
     }

@@ -25,6 +25,7 @@ pub fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> 
         }
         None => None,
     };
+
     let me = membership.me();
     let host = (!membership.listen.on_all_addresses).then(|| me.host.clone());
     let endpoint = |port| {
@@ -33,6 +34,7 @@ pub fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> 
             port,
         }]
     };
+
     Ok(LinkSettings {
         tls,
         election: endpoint(me.election_port),
@@ -49,7 +51,7 @@ pub fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> 
 /// Like [`link_settings`], with the observer master port, which only a running server needs.
 pub(crate) fn server_link_settings(membership: &Membership, port: Option<u16>) -> Result<LinkSettings, RunError> {
     let connect_timeout = Duration::from_millis(membership.election.connect_timeout_ms.into());
-    // Neither a leader nor an observer waits longer for the other.
+    // After this time, the leader and the observer have given up on each other anyway.
     let stall_max = Duration::from_millis(membership.init_limit_ms.max(membership.sync_limit_ms));
     let observer_master = port.map(|port| ObserverMasterSettings {
         port,

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use super::messages::SocketId;
 
-/// Keeps a connection counted.
+/// A token that a connection holds while it is open. The reference count, less one, is the number of connections.
 pub type Slot = Rc<()>;
 
 /// The counters of one port or of a whole link. A count is the number of slots that have been handed out.

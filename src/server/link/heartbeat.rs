@@ -109,11 +109,13 @@ async fn send_keepalives(links: &Rc<Links>) {
     loop {
         sleep(KEEPALIVE_INTERVAL).await;
         if let Some(heartbeat) = links.heartbeat().get() {
-            send_heartbeat(links, &heartbeat, Epoch::new(0), Millis::default());
+            let no_stall = Millis::default();
+            send_heartbeat(links, &heartbeat, Epoch::new(0), no_stall);
         }
     }
 }
 
+/// Sends one heartbeat on each idle election connection. `stall` identifies the stall that it excuses.
 fn send_heartbeat(links: &Rc<Links>, heartbeat: &Heartbeat, epoch: Epoch, stall: Millis) {
     let (leader, _) = heartbeat.term;
     let mut bytes = Vec::new();

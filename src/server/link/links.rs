@@ -19,6 +19,7 @@
 
 mod incoming;
 mod sending;
+
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -212,54 +213,62 @@ impl Links {
         self.flush_unsent();
     }
 
+    /// Executes commands without flushing the sockets. Those after `End` are ignored.
     fn execute(self: &Rc<Self>, messages: impl Iterator<Item = ToLink>) {
         for message in messages {
-            match message {
-                _ if self.is_ended.get() => {}
-                ToLink::Dial {
-                    member_port: MemberPort::Election,
-                    ..
-                } if self.election_relay.is_some() => self.forward_to_heartbeat(message),
-                ToLink::Heartbeat(_) if self.election_relay.is_some() => self.forward_to_heartbeat(message),
-                ToLink::Listen => {
-                    self.ports.open_all(self);
-                    self.forward_to_heartbeat(message);
-                }
-                ToLink::Rebind(ref address) => {
-                    self.ports.rebind(self, address);
-                    self.forward_to_heartbeat(message);
-                }
-                ToLink::RouteObservers(route) => self.route_observers(route),
-                ToLink::Tick(pulse, at) => pulse.set(at),
-                ToLink::Heartbeat(heartbeat) => self.heartbeat.set(heartbeat.into()),
-                ToLink::Dial {
-                    socket,
-                    member_port,
-                    host,
-                    port,
-                    timeout_ms,
-                } => {
-                    let timeout = Duration::from_millis(timeout_ms.into());
-                    self.dial(socket, member_port, DialTarget { host, port, timeout });
-                }
-                ToLink::Send { socket, bytes } => self.send(socket, bytes),
-                ToLink::Taken { socket, len } => match self.sockets.get_open(socket) {
-                    Some(socket) => socket.on_taken(len),
-                    None => self.forward_to_heartbeat(message),
-                },
-                ToLink::Close { socket, finish } => self.close(socket, finish),
-                ToLink::Hosts(ref hosts) => {
-                    self.peers.set_hosts(hosts.clone());
-                    self.forward_to_heartbeat(message);
-                }
-                ToLink::End => {
-                    self.end();
-                    self.forward_to_heartbeat(message);
-                }
+            if !self.is_ended.get() {
+                self.execute_one(message);
             }
         }
         if let Some(relay) = &self.election_relay {
             relay.dispatch();
+        }
+    }
+
+    /// Executes a command here, on the heartbeat thread, or in both places, depending on the ports it concerns.
+    #[inline]
+    fn execute_one(self: &Rc<Self>, message: ToLink) {
+        match message {
+            ToLink::Dial {
+                member_port: MemberPort::Election,
+                ..
+            } if self.election_relay.is_some() => self.forward_to_heartbeat(message),
+            ToLink::Heartbeat(_) if self.election_relay.is_some() => self.forward_to_heartbeat(message),
+            ToLink::Listen => {
+                self.ports.open_all(self);
+                self.forward_to_heartbeat(message);
+            }
+            ToLink::Rebind(ref address) => {
+                self.ports.rebind(self, address);
+                self.forward_to_heartbeat(message);
+            }
+            ToLink::RouteObservers(route) => self.route_observers(route),
+            ToLink::Tick(pulse, at) => pulse.set(at),
+            ToLink::Heartbeat(heartbeat) => self.heartbeat.set(heartbeat.into()),
+            ToLink::Dial {
+                socket,
+                member_port,
+                host,
+                port,
+                timeout_ms,
+            } => {
+                let timeout = Duration::from_millis(timeout_ms.into());
+                self.dial(socket, member_port, DialTarget { host, port, timeout });
+            }
+            ToLink::Send { socket, bytes } => self.send(socket, bytes),
+            ToLink::Taken { socket, len } => match self.sockets.get_open(socket) {
+                Some(socket) => socket.on_taken(len),
+                None => self.forward_to_heartbeat(message),
+            },
+            ToLink::Close { socket, finish } => self.close(socket, finish),
+            ToLink::Hosts(ref hosts) => {
+                self.peers.set_hosts(hosts.clone());
+                self.forward_to_heartbeat(message);
+            }
+            ToLink::End => {
+                self.end();
+                self.forward_to_heartbeat(message);
+            }
         }
     }
 

@@ -42,13 +42,13 @@ pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The interval between lookups of the member's own host name.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The most addresses of one port. A further one replaces the oldest.
+/// The maximum number of addresses on which one port listens. A further one replaces the oldest.
 const ADDRESSES_MAX: usize = 4;
 
 /// The listen backlog. It can be small, because there are few members.
 const BACKLOG: i32 = 256;
 
-/// The link, as far as a port's task needs it.
+/// What a port's task needs from the link that owns the port.
 pub(super) trait Acceptor: 'static {
     /// Returns the resolver and the socket options.
     fn peers(&self) -> &Peers;
@@ -223,6 +223,7 @@ async fn bind_when_moved(
     endpoint: &Endpoint,
     bound: &[SocketAddr],
 ) -> Listener {
+    // An IP address or the wildcard never moves.
     let is_name = |host: &&str| host.trim_matches(['[', ']']).parse::<IpAddr>().is_err();
     let Some(host) = endpoint.host.as_deref().filter(is_name) else {
         return future::pending().await;
@@ -243,6 +244,7 @@ async fn bind_when_moved(
         let moved = addresses[0];
         match bind(peers, ListenAddress::At(moved)) {
             Ok(listener) => return listener,
+            // This address has been logged already.
             Err(_) if last_failed == Some(moved) => {}
             Err(error) => {
                 last_failed = Some(moved);

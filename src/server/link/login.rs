@@ -123,6 +123,7 @@ impl SaslConnection<'_> {
             }
             return Err("the peer does not authenticate: check quorum.auth.learnerRequireSasl on the peer".into());
         };
+
         let verified = match &login.others {
             MemberVerifier::Users(users) => self.verify_password(users, &first_token).await,
             MemberVerifier::Tickets(verifier) => {
@@ -139,8 +140,8 @@ impl SaslConnection<'_> {
         }
     }
 
-    /// Runs the DIGEST-MD5 challenge for a peer whose first token was `first_token`. Returns the token that proves that we
-    /// know the password too.
+    /// Runs the DIGEST-MD5 challenge for a peer whose first token was `first_token`. Returns the token that proves
+    /// that we know the password too.
     async fn verify_password(
         &mut self,
         users: &BTreeMap<Box<str>, Secret>,

@@ -95,6 +95,7 @@ impl Peers {
                 has_names |= self.names.refresh(host);
             }
 
+            // If all hosts are IP addresses, there is nothing to refresh until the list changes.
             if has_names {
                 sleep(REFRESH_PAUSE_MIN).await;
                 future::or(self.names_outdated.wait(), sleep(REFRESH_PAUSE_MAX)).await;
@@ -145,7 +146,7 @@ impl Peers {
         })
     }
 
-    /// Whether this failure should be logged, because it was not logged recently.
+    /// Records a failure, and returns whether to log it. The same failure is not logged again for a while.
     pub(super) fn should_log(&self, peer: SocketAddr, reason: &LinkError) -> bool {
         self.should_log_for(&peer.ip().to_string(), reason)
     }

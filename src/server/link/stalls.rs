@@ -106,8 +106,10 @@ pub enum Stalled {
 #[derive(Debug, Default)]
 pub struct StallFilter {
     received_at: Millis,
-    /// The id of the accepted stall, for each variant of [`Stalled`].
-    accepted: [Option<Millis>; 2],
+    /// The id of the partner's stall that was last accepted.
+    partner_stall: Option<Millis>,
+    /// The id of the stall of this member's link that was last accepted.
+    own_link_stall: Option<Millis>,
 }
 
 impl StallFilter {
@@ -118,7 +120,10 @@ impl StallFilter {
 
     /// Whether the stall `id` postpones suspicion. It must have begun within `suspect_ms` of the last received bytes.
     pub fn accepts(&mut self, stalled: Stalled, id: Millis, now: Millis, timing: &HeartbeatTiming) -> bool {
-        let accepted = &mut self.accepted[stalled as usize];
+        let accepted = match stalled {
+            Stalled::Partner => &mut self.partner_stall,
+            Stalled::OwnLink => &mut self.own_link_stall,
+        };
         if elapsed_ms(self.received_at, now) <= timing.suspect_ms + timing.after_ms {
             *accepted = Some(id);
         }
@@ -129,15 +134,25 @@ impl StallFilter {
 /// Postpones session expiry during and after a stall, until the reports of active sessions have arrived.
 #[derive(Clone, Copy, Default)]
 pub struct ExpiryDelay {
-    /// When the last stall began, and when it was last observed.
-    last: Option<(Millis, Millis)>,
+    last: Option<ObservedStall>,
+}
+
+/// A stall, as session expiry sees it.
+#[derive(Clone, Copy)]
+struct ObservedStall {
+    began_at: Millis,
+    /// When the member was last found to be stalled.
+    seen_at: Millis,
 }
 
 impl ExpiryDelay {
     /// Records that the member has made no progress between `running_at` and `now`.
     pub fn observe(&mut self, running_at: Millis, now: Millis, timing: &HeartbeatTiming) {
         if elapsed_ms(running_at, now) > timing.suspect_ms.max(EXPIRY_STALL_MIN_MS) {
-            self.last = Some((running_at, now));
+            self.last = Some(ObservedStall {
+                began_at: running_at,
+                seen_at: now,
+            });
         }
     }
 
@@ -148,7 +163,7 @@ impl ExpiryDelay {
     pub fn horizon(&self, now: Millis, ping_ms: i64, timing: &HeartbeatTiming) -> Millis {
         let grace_ms = ping_ms + timing.suspect_ms.max(EXPIRY_STALL_MIN_MS);
         match self.last {
-            Some((began_at, seen_at)) if elapsed_ms(seen_at, now) <= grace_ms => began_at.plus(-timing.sync_ms),
+            Some(stall) if elapsed_ms(stall.seen_at, now) <= grace_ms => stall.began_at.plus(-timing.sync_ms),
             _ => now,
         }
     }
@@ -166,6 +181,7 @@ mod tests {
         Millis::new(ms)
     }
 
+    /// A heartbeat every 30 ms, suspicion after 500 ms, and a `syncLimit` of 10 s. The budget is then 9 s.
     fn default_timing() -> HeartbeatTiming {
         HeartbeatTiming::new(30, 500, 10_000)
     }
@@ -240,6 +256,7 @@ mod tests {
         for (id, is_accepted) in [(0, true), (300, true), (600, false), (900, false)] {
             assert_eq!(accepts(&mut filter, id, id + 125), is_accepted, "stall {id}");
         }
+
         filter.on_received(at(1200));
         assert!(accepts(&mut filter, 1200, 1325));
         assert!(filter.accepts(Stalled::OwnLink, at(7), at(1400), &default_timing()));
@@ -258,8 +275,12 @@ mod tests {
     fn expiry_waits_for_the_reply_to_the_next_ping() {
         let mut delay = ExpiryDelay::default();
         delay.observe(at(20_000), at(25_000), &default_timing());
-        assert!(delay.horizon(at(26_500), 1000, &default_timing()) < at(20_000));
-        assert_eq!(delay.horizon(at(26_501), 1000, &default_timing()), at(26_501));
+
+        let ping_ms = 1000;
+        let grace_end = at(25_000 + ping_ms + default_timing().suspect_ms);
+        assert!(delay.horizon(grace_end, ping_ms, &default_timing()) < at(20_000));
+        let later = grace_end.plus(1);
+        assert_eq!(delay.horizon(later, ping_ms, &default_timing()), later);
     }
 
     #[test]
@@ -267,7 +288,10 @@ mod tests {
         let mut delay = ExpiryDelay::default();
         for now in (20_000..60_000).step_by(600) {
             delay.observe(at(now - 600), at(now), &default_timing());
-            assert_eq!(delay.horizon(at(now), 0, &default_timing()), at(now - 10_600));
+            assert_eq!(
+                delay.horizon(at(now), 0, &default_timing()),
+                at(now - 600 - default_timing().sync_ms)
+            );
         }
     }
 }

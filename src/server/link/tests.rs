@@ -229,14 +229,28 @@ fn dial_command(socket: SocketId, host: &str, port: u16, timeout: Duration) -> T
     }
 }
 
-/// Returns two connected members, each with its id for the connection. The first is the one that dialled.
-async fn pair() -> (Member, SocketId, Member, SocketId) {
+/// Two members with a connection that `left` has dialled.
+struct Pair {
+    left: Member,
+    /// The id of the connection on `left`.
+    dialled: SocketId,
+    right: Member,
+    /// The id of the connection on `right`.
+    accepted: SocketId,
+}
+
+async fn connected_pair() -> Pair {
     let mut left = Member::listening().await;
     let mut right = Member::listening().await;
     let dialled = left.dial(1, right.address(MemberPort::Quorum));
     left.expect_opened(dialled).await;
     let accepted = right.expect_accepted().await;
-    (left, dialled, right, accepted)
+    Pair {
+        left,
+        dialled,
+        right,
+        accepted,
+    }
 }
 
 fn on_thread<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) -> thread::JoinHandle<()> {
@@ -260,6 +274,7 @@ fn pieces(seed: u32, total_bytes: usize) -> (Vec<Bytes>, Vec<u8>) {
     let mut pieces = Vec::new();
     let mut all = Vec::new();
     while all.len() < total_bytes {
+        // Mostly small pieces, with a few medium and large ones.
         let len = match next() % 16 {
             0 => next() % 200_000,
             1..3 => next() % 20_000,
@@ -272,7 +287,8 @@ fn pieces(seed: u32, total_bytes: usize) -> (Vec<Bytes>, Vec<u8>) {
     (pieces, all)
 }
 
-/// Returns a listening socket whose backlog is full, so that the kernel drops new connection attempts.
+/// Returns a listening socket whose backlog is full, so that the kernel drops new connection attempts. The caller must
+/// keep the socket and the queued connections alive.
 fn full_listener() -> (SocketAddr, OwnedFd, Vec<TcpStream>) {
     let (address, socket) = unlistened_port();
     rustix::net::listen(&socket, 0).unwrap();

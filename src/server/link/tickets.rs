@@ -48,28 +48,39 @@ impl SaslConnection<'_> {
             let verifier = verifier.clone();
             let hosts = self.peers.hosts.borrow().clone();
             let verify = move || {
-                let answer = match exchange.step(&verifier.keytab, &token) {
-                    Ok(GssStep::Authenticated(peer)) if !is_principal_of(&peer, &hosts, verifier.is_canonical) => {
-                        Err(format!("principal {peer} names no host in the member list").into())
-                    }
-                    answer => answer.map_err(LinkError::other),
-                };
-                (exchange, answer)
+                let step = verify_token(&mut exchange, &token, &verifier, &hosts);
+                (exchange, step)
             };
             let verified = self.peers.ticket_checks.run(verify).await;
-            let (next, answer) = verified.map_err(LinkError::other)?;
-            exchange = next;
-            match answer? {
+            let (returned_exchange, step) = verified.map_err(LinkError::other)?;
+            exchange = returned_exchange;
+            match step? {
                 GssStep::Authenticated(_) => return Ok(()),
-                GssStep::Challenge(answer) => self.send(Status::InProgress, &answer).await?,
+                GssStep::Challenge(challenge) => self.send(Status::InProgress, &challenge).await?,
             }
 
-            let SaslInput::Packet(_, answer) = self.next().await? else {
+            let SaslInput::Packet(_, response) = self.next().await? else {
                 return Err("the peer abandoned its login".into());
             };
-            token = answer;
+            token = response;
         }
     }
+}
+
+/// Advances `exchange` with the peer's next token, and rejects a principal that belongs to none of `hosts`. May block.
+fn verify_token(
+    exchange: &mut Exchange,
+    token: &[u8],
+    verifier: &TicketVerifier,
+    hosts: &[Box<str>],
+) -> Result<GssStep, LinkError> {
+    let step = exchange.step(&verifier.keytab, token).map_err(LinkError::other)?;
+    if let GssStep::Authenticated(peer) = &step
+        && !is_principal_of(peer, hosts, verifier.is_canonical)
+    {
+        return Err(format!("principal {peer} names no host in the member list").into());
+    }
+    Ok(step)
 }
 
 /// Whether `principal` is a service principal of one of `hosts`.

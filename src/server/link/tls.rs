@@ -120,6 +120,7 @@ impl Peers {
         .into())
     }
 
+    /// Runs the handshake, and explains a TLS failure in terms of the settings. `received` holds the bytes read so far.
     async fn tls_handshake(
         &self,
         connection: &Connection,

@@ -32,6 +32,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 struct Requests(VecDeque<(BackupPosition, Instant)>);
 
 impl Requests {
+    /// Records the latest request of a backup, and drops the oldest backup if there are too many.
     fn insert(&mut self, position: BackupPosition, now: Instant) {
         self.0.retain(|(known, _)| known.backup != position.backup);
         if self.0.len() == BACKUPS_MAX {
@@ -100,16 +101,20 @@ mod tests {
         for backup in 0..=BACKUPS_MAX as u32 {
             requests.insert(position(backup, backup.into()), start);
         }
-        requests.insert(position(5, 99), start + CHECK_INTERVAL);
-        let held = requests.holds(1, start + CHECK_INTERVAL).running;
+        // Backup 5 makes a second request a little later.
+        let renewed_zxid = 99;
+        requests.insert(position(5, renewed_zxid), start + CHECK_INTERVAL);
+
+        let bytes_max = 1;
+        let held = requests.holds(bytes_max, start + CHECK_INTERVAL).running;
         assert_eq!(held.len(), BACKUPS_MAX);
         assert_eq!(held[0], Zxid::from_u64(1), "backup 0 was dropped");
 
-        let later = requests.holds(1, start + RUNNING_TIME);
-        assert_eq!(later.running, [Zxid::from_u64(99)]);
+        let later = requests.holds(bytes_max, start + RUNNING_TIME);
+        assert_eq!(later.running, [Zxid::from_u64(renewed_zxid)]);
         assert_eq!(later.idle.len(), BACKUPS_MAX - 1);
 
-        let much_later = requests.holds(1, start + HOLD_TIME);
-        assert_eq!(much_later.idle, [Zxid::from_u64(99)]);
+        let much_later = requests.holds(bytes_max, start + HOLD_TIME);
+        assert_eq!(much_later.idle, [Zxid::from_u64(renewed_zxid)]);
     }
 }

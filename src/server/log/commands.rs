@@ -8,8 +8,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use data_dir::member_store::MemberStoreError;
+use ids::Zxid;
 use storage::{Disk, Wait};
 use zab::config::EnsembleConfig;
+use zab::outbox::Epochs;
 
 use super::{LogTasks, NO_SPACE_PAUSE};
 use crate::mailbox::messages::{FromLog, ToLog};
@@ -25,24 +27,9 @@ where
     pub(super) async fn execute(&self, command: ToLog) -> Result<(), MemberStoreError> {
         let store = &self.store;
         match command {
-            ToLog::Save { epochs, adopt } => {
-                self.sync_and_report().await?;
-                let snapshot_dir = store.save(epochs, adopt).await?;
-                if snapshot_dir.is_some() {
-                    let store = Rc::clone(store);
-                    runtime::spawn(async move { store.remove_stale().await }).detach();
-                }
-                self.report(FromLog::Saved { snapshot_dir });
-            }
+            ToLog::Save { epochs, adopt } => self.save_epochs(epochs, adopt).await?,
             ToLog::SaveMembers { list, is_required } => self.save_members(&list, is_required).await?,
-            ToLog::Truncate { last, reload } => {
-                self.sync_and_report().await?;
-                let (kept, tree) = match store.truncate(last, reload).await? {
-                    Some(truncation) => (Some(truncation.kept), truncation.tree),
-                    None => (None, None),
-                };
-                self.report(FromLog::Truncated { kept, tree });
-            }
+            ToLog::Truncate { last, reload } => self.truncate(last, reload).await?,
             ToLog::BeginState { zxid } => {
                 self.sync_and_report().await?;
                 store.begin_state(zxid).await?;
@@ -77,6 +64,29 @@ where
                 unreachable!("the caller handles these")
             }
         }
+        Ok(())
+    }
+
+    /// Saves the epochs. With `adopt`, the staged generation becomes current, and the old one is removed.
+    async fn save_epochs(&self, epochs: Epochs, adopt: bool) -> Result<(), MemberStoreError> {
+        self.sync_and_report().await?;
+        let snapshot_dir = self.store.save(epochs, adopt).await?;
+        if snapshot_dir.is_some() {
+            let store = Rc::clone(&self.store);
+            runtime::spawn(async move { store.remove_stale().await }).detach();
+        }
+        self.report(FromLog::Saved { snapshot_dir });
+        Ok(())
+    }
+
+    /// Truncates the log after `last`. With `reload`, the report includes the tree at that zxid.
+    async fn truncate(&self, last: Zxid, reload: bool) -> Result<(), MemberStoreError> {
+        self.sync_and_report().await?;
+        let (kept, tree) = match self.store.truncate(last, reload).await? {
+            Some(truncation) => (Some(truncation.kept), truncation.tree),
+            None => (None, None),
+        };
+        self.report(FromLog::Truncated { kept, tree });
         Ok(())
     }
 

@@ -72,7 +72,7 @@ impl<D: Disk> Scrubber<D> {
         runtime::spawn(scrubber.scrub_periodically()).detach();
     }
 
-    /// Starts with a pause, because recovery has just read the files that matter most.
+    /// Verifies all files again and again. It pauses first, because recovery has just read the most important ones.
     async fn scrub_periodically(self: Rc<Self>) {
         loop {
             let open_before_pause = self.segments().pop().map(|segment| segment.id);
@@ -101,6 +101,7 @@ impl<D: Disk> Scrubber<D> {
         if !was_healing && self.last_damaged_segment().is_some_and(is_needed) {
             self.healing_wanted.notify();
         }
+
         let mut result = Ok(());
         for (seq, path) in snapshots {
             result = result.and(self.scrub_snapshot(seq, path).await);
@@ -108,6 +109,7 @@ impl<D: Disk> Scrubber<D> {
         result.and(self.scrub_segments(open_before_pause).await)
     }
 
+    /// Verifies one snapshot, unless it has been removed or is known to be damaged.
     async fn scrub_snapshot(&self, seq: u64, path: PathBuf) -> io::Result<()> {
         let file = match SnapshotFile::at(&self.disk, path).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -131,8 +133,7 @@ impl<D: Disk> Scrubber<D> {
         Ok(())
     }
 
-    /// Verifies the segments in order. The open one is included only if it is `open_before_pause`, which was open before the
-    /// pause.
+    /// Verifies the segments in order. The open segment is included only if it was already open before the pause.
     async fn scrub_segments(&self, open_before_pause: Option<SegmentId>) -> io::Result<()> {
         let segments = self.segments();
         if !segments.is_empty() {
@@ -145,8 +146,8 @@ impl<D: Disk> Scrubber<D> {
         for segment in segments {
             let id = segment.id;
             let previous = previous_end.take();
-            // A read delays appends to the same file. A log that fills a segment within a pause soon closes this one
-            // too.
+            // Reading the open segment would delay appends. If the log is busy, that segment will be closed soon, and
+            // the next pass verifies it.
             let is_busy = segment.is_open() && open_before_pause != Some(id);
             if is_busy || self.is_damaged(id) {
                 continue;
@@ -174,7 +175,8 @@ impl<D: Disk> Scrubber<D> {
         Ok(())
     }
 
-    /// Runs `verify` on the scrubber's thread. It receives a callback that counts each read and keeps to the rate.
+    /// Runs `verify` on the scrubber's thread. `verify` passes the length of each read to its callback, which
+    /// counts the bytes and sleeps to keep to the rate.
     async fn run_paced<T: Send + 'static>(
         &self,
         verify: impl FnOnce(&mut dyn FnMut(u64)) -> T + Send + 'static,
@@ -203,6 +205,7 @@ impl<D: Disk> Scrubber<D> {
         Ok(())
     }
 
+    /// Retries healing whenever damage is reported, until a restart no longer needs the damaged files.
     async fn heal(self: Rc<Self>) {
         loop {
             self.healing_wanted.wait().await;
@@ -217,7 +220,7 @@ impl<D: Disk> Scrubber<D> {
         }
     }
 
-    /// Returns whether a restart is independent of the damaged files afterwards.
+    /// Requests a snapshot that covers all damaged segments. Returns whether it was written.
     async fn try_heal(&self) -> bool {
         if let Some(open) = self.last_damaged_segment().filter(DurableSegment::is_open) {
             Probe::ScrubberClosesDamagedSegment.reach();

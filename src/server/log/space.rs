@@ -63,6 +63,7 @@ where
         }
     }
 
+    /// Purges the log when the space keeper requests it.
     async fn serve_urgent_purges(self) {
         loop {
             let request = self.shared.disk_space.purges.next().await;
@@ -97,7 +98,8 @@ where
         }
     }
 
-    /// Returns `None` if the log was replaced or preparation was stopped in the meantime.
+    /// Waits until the next segment is needed, and creates it. Returns `None` if the log was replaced or preparation
+    /// was stopped in the meantime.
     async fn prepare_segment(&self) -> Option<Result<(), NoSegment>> {
         self.log.until_next_wanted().await?;
         if !self.may_allocate().await {

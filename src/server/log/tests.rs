@@ -16,6 +16,8 @@ use zab::outbox::Epochs;
 use super::*;
 use crate::mailbox::near;
 
+const SEED: u64 = 7;
+
 /// A log role, with the test acting as its replica.
 struct Harness {
     commands: Outlet<ToLog>,
@@ -32,21 +34,23 @@ impl Harness {
             base,
             generation: 0,
         };
+
         let log = LogOptions {
             record_len_max: 64 << 10,
-            ..LogOptions::new("", 7)
+            ..LogOptions::new("", SEED)
         }
         .with_segment_len(1 << 20);
         let options = StoreOptions {
             log,
             tree: TreeOptions::default(),
-            seed: 7,
+            seed: SEED,
             threads: LoadThreads::Two,
             part_max_bytes: 1 << 20,
             short_log_bytes: 4 << 20,
         };
         let opened = MemberStore::open(OsDisk::new(), paths, options).await;
         let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
+
         let (commands, entries) = near(Rc::default());
         let (outlet, reports) = near(Rc::default());
         let tasks = LogTasks {
@@ -60,6 +64,7 @@ impl Harness {
             wait: Rc::new(RefCell::new(WaitRule::Always(Wait::Async))),
             requests: Rc::default(),
         };
+
         tasks.spawn();
         runtime::spawn(tasks.take_entries(entries, Rc::default())).detach();
         Harness {
@@ -115,7 +120,7 @@ fn first_epoch() -> Epochs {
 
 /// Returns the body and the metadata of a snapshot whose only transaction is `last`.
 fn snapshot_at(last: Zxid) -> (Vec<u8>, Vec<u8>) {
-    let mut tree = Tree::new(7, TreeOptions::default());
+    let mut tree = Tree::new(SEED, TreeOptions::default());
     tree.apply(&txn(last), &mut tree::effects::Effects::without_changes());
 
     let head = tree.begin_snapshot();
@@ -131,6 +136,8 @@ fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
     Executor::new(None).unwrap().run(async {
         let log = Harness::start().await;
         let epochs = first_epoch();
+
+        // A save first syncs the entries before it.
         for counter in 1..=3 {
             log.append(zxid(counter));
         }
@@ -143,6 +150,7 @@ fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
             "{reports:?}"
         );
 
+        // A truncation also syncs first, and keeps the entries that are appended after it.
         for counter in 4..=6 {
             log.append(zxid(counter));
         }
@@ -165,6 +173,7 @@ fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
         assert_eq!(*kept, Some(zxid(5)));
         assert_eq!(tree.last_zxid(), zxid(5));
 
+        // A read skips the truncated entry.
         log.commands.post(ToLog::Read {
             link: LinkId(7),
             after: zxid(4),

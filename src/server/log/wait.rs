@@ -65,7 +65,7 @@ impl Default for RecentLoad {
 }
 
 impl WaitRule {
-    /// Chooses how to wait for the sync of `batch`. `non_writes` is the total number of non-write requests since startup.
+    /// Chooses how to wait for the sync of `batch`. `non_writes` is the number of non-write requests since startup.
     pub fn choose(&mut self, batch: AppendTotals, non_writes: u64, now: Instant) -> Wait {
         match self {
             WaitRule::Always(wait) => *wait,
@@ -83,11 +83,13 @@ impl WaitRule {
 
 impl RecentLoad {
     fn choose(&mut self, batch: AppendTotals, non_writes: u64, now: Instant) -> Wait {
-        if let Some((then, before)) = self.last.replace((now, non_writes)) {
+        let previous = self.last.replace((now, non_writes));
+        if let Some((then, before)) = previous {
             self.interval = moving_average(self.interval, now.saturating_duration_since(then));
             let arrived = non_writes.saturating_sub(before) as f64;
             self.non_writes += (arrived - self.non_writes) / f64::from(SMOOTHING);
         }
+
         let has_few_non_writes = self.sync_time.mul_f64(self.non_writes) * SYNCS_PER_NON_WRITE <= self.interval;
         let is_small = batch.entries <= ENTRIES_MAX && batch.bytes <= BYTES_MAX;
         if is_small && has_few_non_writes && self.sync_time <= SYNC_TIME_MAX {
@@ -165,13 +167,11 @@ mod tests {
 
     #[test]
     fn the_sync_is_async_with_other_requests_or_a_large_batch() {
-        assert_eq!(
-            settled(&Load {
-                non_writes: 1,
-                ..WRITER
-            }),
-            Wait::Async
-        );
+        let one_read_per_sync = Load {
+            non_writes: 1,
+            ..WRITER
+        };
+        assert_eq!(settled(&one_read_per_sync), Wait::Async);
         assert_eq!(settled(&writer_of(ENTRIES_MAX + 1, 200)), Wait::Async);
         assert_eq!(settled(&writer_of(1, BYTES_MAX + 1)), Wait::Async);
 

@@ -410,7 +410,7 @@ pub enum ToLog {
     },
     /// Discard any staged generation, and load the tree from disk. Answered with `Reloaded`.
     Reload,
-    /// The current generation is wrong. Keep its files when it is replaced.
+    /// The current generation is damaged. Keep its files when it is replaced.
     Damaged,
     /// The last message.
     End,

@@ -25,23 +25,17 @@ use crate::link::{LinkSettings, heartbeat};
 pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump: &ThreadDump) -> Result<(), RunError> {
     publish_first_limits::<H>(&context);
     let mut wirings = wiring::wire(plan);
+    // The heartbeat thread ends when `running` is dropped, after all executors.
     let (running, finished) = oneshot::channel();
     let heartbeat = match (wiring::wire_heartbeat(plan, &mut wirings), context.link.clone()) {
         (Some(wiring), Some(link)) => Some(start_heartbeat(wiring, link, &context.stop, finished)?),
         _ => None,
     };
+
     let mut threads = Vec::new();
     let mut results = Vec::new();
     for (planned, wiring) in plan.executors.iter().zip(wirings) {
-        let roles = role_names(planned);
-        let planned = planned.clone();
-        let context = context.clone();
-        let dump = dump.clone();
-        let stop = context.stop.clone();
-        let name = roles.clone();
-        let driver = context.config.local.driver;
-        let main = move || run_executor::<H>(context, wiring, dump.register(roles));
-        match spawn_executor(&name, &stop, move || create_executor(&planned, driver), main) {
+        match start_planned::<H>(planned, wiring, &context, dump) {
             Ok(thread) => threads.push(thread),
             Err(error) => results.push(Err(error)),
         }
@@ -55,6 +49,24 @@ pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump:
         results.push(thread.join().await);
     }
     combine_results(results)
+}
+
+/// Starts one executor of the plan on its own thread.
+fn start_planned<H: Host>(
+    planned: &tuning::Executor,
+    wiring: Wiring,
+    context: &ExecutorContext,
+    dump: &ThreadDump,
+) -> Result<ExecutorThread<RunError>, RunError> {
+    let roles = role_names(planned);
+    let planned = planned.clone();
+    let context = context.clone();
+    let dump = dump.clone();
+    let stop = context.stop.clone();
+    let name = roles.clone();
+    let driver = context.config.local.driver;
+    let main = move || run_executor::<H>(context, wiring, dump.register(roles));
+    spawn_executor(&name, &stop, move || create_executor(&planned, driver), main)
 }
 
 /// Starts the heartbeat thread, which runs until the sender of `finished` is dropped. It is not pinned, so that a busy
@@ -100,7 +112,8 @@ fn create_executor(planned: &tuning::Executor, driver: Option<Driver>) -> Result
         Some(_) => RunError::Runtime(format!("{error}; set ringkeeper.runtime=auto to use another driver").into()),
         None => error.into(),
     })?;
-    tracing::info!(roles = role_names(planned), driver = %executor.driver(), reason = executor.reason(), "runtime chosen");
+    let roles = role_names(planned);
+    tracing::info!(roles, driver = %executor.driver(), reason = executor.reason(), "runtime chosen");
     Ok(executor)
 }
 

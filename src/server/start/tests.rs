@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -27,34 +28,43 @@ fn connect(port: u16) -> TcpStream {
     }
 }
 
+/// Writes and loads the configuration of member 1, whose two peers are not running.
+fn member_config(directory: &Path, quorum_port: u16, election_port: u16) -> Config {
+    let path = directory.join("zoo.cfg");
+    let others = "server.2=127.0.0.1:1:2\nserver.3=127.0.0.1:3:4";
+    let own = format!("server.1=127.0.0.1:{quorum_port}:{election_port}");
+    let text = format!(
+        "dataDir={}\nclientPort=1\ninitLimit=5\nsyncLimit=5\n{own}\n{others}\n",
+        directory.display()
+    );
+    std::fs::write(&path, text).unwrap();
+    std::fs::write(directory.join("myid"), "1").unwrap();
+
+    let mut config = config::load(Some(&path), &[]).unwrap().config;
+    config.local.client_port = 0;
+    config
+}
+
 /// Starts a member with `layout`, connects to its member ports, and stops it.
 fn starts_and_stops(layout: &str) {
     let directory = tempfile::tempdir().unwrap();
     let election_port = free_port();
     let quorum_port = free_port();
-    let path = directory.path().join("zoo.cfg");
-    let others = "server.2=127.0.0.1:1:2\nserver.3=127.0.0.1:3:4";
-    let own = format!("server.1=127.0.0.1:{quorum_port}:{election_port}");
-    let text = format!(
-        "dataDir={}\nclientPort=1\ninitLimit=5\nsyncLimit=5\n{own}\n{others}\n",
-        directory.path().display()
-    );
-    std::fs::write(&path, text).unwrap();
-    std::fs::write(directory.path().join("myid"), "1").unwrap();
-    let mut config = config::load(Some(&path), &[]).unwrap().config;
-    config.local.client_port = 0;
+    let config = member_config(directory.path(), quorum_port, election_port);
     let options = PlanOptions {
         has_peers: true,
         layout: layout.parse().unwrap(),
         ..PlanOptions::default()
     };
     let plan = tuning::plan(&Machine::read(), &options).unwrap();
+
     let stop = Stop::default();
     let context = ExecutorContext::new(config, AddedSettings::new(&[]), &plan, stop.clone()).unwrap();
     let server = thread::spawn(move || {
         let _locks = claim_data(&context.config)?;
         block_on(run_executors::<OsHost>(&plan, context, &ThreadDump::default()))
     });
+
     let mut peers = [election_port, quorum_port].map(connect);
     for peer in &mut peers {
         peer.write_all(b"hello").unwrap();
@@ -66,6 +76,7 @@ fn starts_and_stops(layout: &str) {
         );
         peer.set_read_timeout(None).unwrap();
     }
+
     let begun = Instant::now();
     stop.set(StopReason::Signal("a test's signal"));
     for mut peer in peers {

@@ -28,6 +28,7 @@ pub fn start(roles: &Rc<Roles>) {
     }
 }
 
+/// Builds the reports that are queued in `lane`, one at a time.
 async fn serve(roles: Rc<Roles>, lane: Rc<Lane>) {
     let pool = ThreadPool::serial("status");
     loop {
@@ -42,8 +43,8 @@ async fn serve(roles: Rc<Roles>, lane: Rc<Lane>) {
         };
 
         if !report.is_complete {
-            // A core does not respond. Waiting for it once per request would take longer than the next ones need to
-            // arrive.
+            // A core is unresponsive. Give all queued requests this report: if each waited for its own timeout, the
+            // queue would grow faster than it is served.
             for other in lane.take_all(command) {
                 answer(&roles, &pool, other, command, report.clone()).await;
             }
@@ -60,7 +61,7 @@ async fn answer(
     command: FourLetterCommand,
     report: StatusReport,
 ) {
-    // Sessions and ephemerals have other slots after an election, or in another tree.
+    // An election or a new tree moves sessions and ephemerals to other slots, which invalidates a scan.
     let generation = |frontend: &Frontend| (frontend.context().mode_since, frontend.tree_replacements());
     let began_in = generation(&roles.frontend());
     let collector = Box::new(Collector::new(command, report));
@@ -101,13 +102,13 @@ async fn collect(
             };
             collector = off_executor(pool, add).await;
         }
-        // Neither the page nor the thread has necessarily made this task wait.
+        // Both awaits above may have completed immediately, so yield explicitly.
         runtime::yield_now().await;
     }
     collector
 }
 
-/// Returns `None` if the requester or the table is gone, or if the table's owner does not respond.
+/// Reads one page of a table. Returns `None` if the requester or the table is gone, or if the owner does not respond.
 async fn read_page(roles: &Roles, requester: &Requester, frontend: u16, scan: Scan) -> Option<Page> {
     let page = roles.serve(Now::read(), |local| {
         if local.is_gone(requester) {

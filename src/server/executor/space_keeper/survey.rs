@@ -94,6 +94,7 @@ impl Survey {
         self.snapshot_volume_bytes.is_none()
     }
 
+    /// Returns the space that is kept free for the next snapshot.
     fn reserve(&self) -> u64 {
         self.snapshot_bytes + RESERVE_SEGMENTS * self.segment_bytes
     }
@@ -126,18 +127,24 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_due_first_then_old_ones_go_and_then_the_log_waits() {
-        let shrinking = [1030, 1029, 549, 529].map(|free| survey(free, None));
+        // The reserve is 520 bytes: the snapshot and two segments. Each threshold adds the next segment to it.
+        let tight_below = 520 + 10 + 500;
+        let trim_below = 520 + 10 + 2 * 10;
+        let no_room_below = 520 + 10;
+        let shrinking =
+            [tight_below, tight_below - 1, trim_below - 1, no_room_below - 1].map(|free| survey(free, None));
         assert_eq!(shrinking.map(|survey| survey.is_tight()), [false, true, true, true]);
         assert_eq!(shrinking.map(|survey| survey.must_trim()), [false, false, true, true]);
         assert_eq!(shrinking.map(|survey| survey.has_room()), [true, true, true, false]);
 
-        assert!(survey(499, None).would_displace_snapshot());
-        assert!(survey(529, None).would_displace_snapshot());
-        assert!(!survey(530, None).would_displace_snapshot());
+        let less_than_a_snapshot = survey(499, None);
+        assert!(less_than_a_snapshot.would_displace_snapshot());
+        assert!(survey(no_room_below - 1, None).would_displace_snapshot());
+        assert!(!survey(no_room_below, None).would_displace_snapshot());
 
         let too_much_data = Survey {
             snapshot_bytes: 7000,
-            ..survey(499, None)
+            ..less_than_a_snapshot
         };
         assert!(!too_much_data.would_displace_snapshot());
     }

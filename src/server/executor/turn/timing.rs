@@ -15,7 +15,7 @@ const RECORDED_MIN: Duration = Duration::from_millis(1);
 /// A turn of this length is logged. It is a fifth of the default `ringkeeper.suspectAfterMs`.
 const LOGGED_MIN: Duration = Duration::from_millis(100);
 
-/// The time after a warning in which only a turn of twice that length is logged.
+/// For this long after a warning, a turn is logged only if it took twice as long as the last logged one.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What started a turn.
@@ -111,6 +111,7 @@ impl TurnTimes {
         }
     }
 
+    /// Returns whether to warn about `turn`. If so, records it to throttle the next warnings.
     fn claim_warning(&self, turn: Turn) -> bool {
         let is_worth_repeating = |last: Turn| turn.began - last.began >= WARNING_INTERVAL || turn.took >= 2 * last.took;
         let is_logged = turn.took >= LOGGED_MIN && self.last_logged.get().is_none_or(is_worth_repeating);

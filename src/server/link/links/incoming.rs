@@ -30,6 +30,7 @@ impl Acceptor for Links {
         let Ok(connection) = accepted.bind(&self.peers.pool) else {
             return;
         };
+
         let from = connection.peer_addr();
         let master = self.observer_master_at(member_port);
         let counts = master.map_or(&self.counts, |master| &master.counts);
@@ -45,6 +46,7 @@ impl Acceptor for Links {
             runtime::spawn(Rc::clone(self).admit(member_port, connection, slot)).detach();
             return;
         }
+
         let id = self.counts.next_id();
         self.report(FromLink::Accepted {
             socket: id,

@@ -20,7 +20,7 @@ impl Links {
         }
     }
 
-    /// Sends bytes that are not the replica's, unless earlier bytes are still queued.
+    /// Sends the link's own bytes, such as a heartbeat, unless earlier bytes are still queued.
     pub(in crate::link) fn send_if_idle(self: &Rc<Self>, id: SocketId, bytes: &Bytes) {
         if let Some(socket) = self.sockets.get_open(id)
             && socket.connection.pending_bytes() == 0

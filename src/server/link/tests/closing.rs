@@ -6,7 +6,12 @@ use super::*;
 fn nothing_is_reported_after_the_replica_closes_a_connection() {
     run(|| async {
         for finish in [false, true] {
-            let (mut left, dialled, mut right, accepted) = pair().await;
+            let Pair {
+                mut left,
+                dialled,
+                mut right,
+                accepted,
+            } = connected_pair().await;
             left.send(dialled, vec![1; 100_000]);
             left.expect_drained(dialled).await;
 
@@ -30,6 +35,7 @@ fn nothing_is_reported_after_the_replica_closes_a_connection() {
                     finish,
                 },
             ]);
+
             while let Some(received) = right.received.pop_front() {
                 assert!(matches!(received, FromLink::Bytes(..)), "{received:?}");
             }
@@ -45,9 +51,16 @@ fn nothing_is_reported_after_the_replica_closes_a_connection() {
 #[test]
 fn closing_ends_a_reader_under_backpressure() {
     run(|| async {
-        let (left, dialled, mut right, accepted) = pair().await;
+        let Pair {
+            left,
+            dialled,
+            mut right,
+            accepted,
+        } = connected_pair().await;
         left.send(dialled, vec![7; FLOOD_BYTES]);
+
         while right.recv_within(SILENCE).await.is_some() {}
+
         right.abort(accepted);
         right.until(Links::has_no_connections).await;
         left.until(Links::has_no_connections).await;
@@ -58,7 +71,12 @@ fn closing_ends_a_reader_under_backpressure() {
 #[test]
 fn queued_bytes_are_sent_before_a_graceful_close() {
     run(|| async {
-        let (mut left, dialled, mut right, accepted) = pair().await;
+        let Pair {
+            mut left,
+            dialled,
+            mut right,
+            accepted,
+        } = connected_pair().await;
         let (sent, all) = pieces(3, 12 << 20);
         left.command(sent.into_iter().map(|bytes| ToLink::Send { socket: dialled, bytes }));
         left.finish(dialled);
@@ -76,6 +94,7 @@ fn a_finish_waits_a_second_for_a_peer_that_does_not_read() {
         let _stalled_peer = TcpStream::connect(member.address(MemberPort::Election)).unwrap();
         let socket = member.expect_accepted().await;
         member.send(socket, vec![1; FLOOD_BYTES]);
+
         let begun = Instant::now();
         member.finish(socket);
         member.until(Links::has_no_connections).await;
@@ -128,10 +147,16 @@ fn what_a_peer_sent_before_it_closed_arrives_though_nothing_can_be_sent_to_it() 
 #[test]
 fn end_flushes_and_closes_everything() {
     run(|| async {
-        let (left, dialled, mut right, accepted) = pair().await;
+        let Pair {
+            left,
+            dialled,
+            mut right,
+            accepted,
+        } = connected_pair().await;
         let (full, _socket, _queued) = full_listener();
         left.dial(2, full);
         let ports = [left.address(MemberPort::Election), left.address(MemberPort::Quorum)];
+
         let last = vec![9; 3 << 20];
         left.command([
             ToLink::Send {
@@ -145,6 +170,7 @@ fn end_flushes_and_closes_everything() {
         assert_eq!(right.expect_closed(accepted).await, "closed by the peer");
 
         left.until(Links::has_no_connections).await;
+        // Commands after `End` are ignored.
         left.command([dial_command(
             SocketId::dialled(3),
             "127.0.0.1",

@@ -23,6 +23,7 @@ fn a_failed_dial_reports_the_reason() {
 
         let socket = member.dial_for(4, full, Duration::ZERO);
         assert_eq!(member.expect_closed(socket).await, "timed out");
+
         // None of these connections exists any more.
         for number in 1..5 {
             member.send(SocketId::dialled(number), "ignored");
@@ -60,11 +61,15 @@ fn an_aborted_dial_reports_nothing() {
     run(|| async {
         let mut member = Member::listening().await;
         let (full, listener, queued) = full_listener();
+
+        // Close one dial while it connects, one before it starts, and one before its host name is resolved.
         let socket = member.dial(1, full);
         sleep(Duration::from_millis(20)).await;
         member.abort(socket);
+
         let at_once = member.dial(2, full);
         member.finish(at_once);
+
         let by_name = SocketId::dialled(3);
         member.command([
             dial_command(by_name, "localhost", full.port(), TIMEOUT),
@@ -73,6 +78,7 @@ fn an_aborted_dial_reports_nothing() {
                 finish: false,
             },
         ]);
+
         sleep(Duration::from_millis(20)).await;
         drop(queued);
         drop(listener);

@@ -21,6 +21,7 @@ fn turns_that_are_ready_together_share_one_flush() {
             received: VecDeque::new(),
             stop,
         };
+
         let mut right = Member::listening().await;
         let socket = left.dial(1, right.address(MemberPort::Quorum));
         left.expect_opened(socket).await;
@@ -33,7 +34,7 @@ fn turns_that_are_ready_together_share_one_flush() {
             });
             left.links.receive_from_near_replica();
         }
-        assert_eq!(right.expect_bytes(accepted, 11).await, b"firstsecond");
+        assert_eq!(right.expect_bytes(accepted, "firstsecond".len()).await, b"firstsecond");
 
         // Each flush reports `Drained` once.
         left.expect_drained(socket).await;

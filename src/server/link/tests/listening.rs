@@ -10,6 +10,7 @@ fn a_port_that_stays_taken_stops_the_server() {
         let mut settings = loopback();
         settings.election[0].port = port;
         let member = Member::new(settings);
+
         let StopReason::Fatal(reason) = member.stop.wait().await else {
             panic!("no signal was sent")
         };
@@ -48,6 +49,7 @@ fn a_silent_peer_is_accepted_if_login_is_optional() {
             });
             let mut member = Member::new(LinkSettings { login, ..loopback() });
             member.until(|links| links.listening().len() == 2).await;
+
             let mut peer = TcpStream::connect(member.address(MemberPort::Quorum)).unwrap();
             if is_required {
                 peer.write_all(b"no login").unwrap();
@@ -75,6 +77,7 @@ fn incoming_connections_are_limited() {
         let _second = TcpStream::connect(address).unwrap();
         let first_socket = member.expect_accepted().await;
         let _ = member.expect_accepted().await;
+
         let mut third = TcpStream::connect(address).unwrap();
         member.expect_nothing().await;
         assert_eq!(third.read(&mut [0; 1]).unwrap(), 0, "it was closed");

@@ -9,6 +9,18 @@ use crate::link::messages::ObserverRoute;
 
 const OBSERVER_INFO_START: &[u8] = &kind::OBSERVER_INFO.to_be_bytes();
 
+/// What ends a relay.
+#[derive(Clone, Copy, PartialEq)]
+enum RelayEnd {
+    ObserverStops,
+    LeaderStops,
+    FollowerLosesLeader,
+    FollowerStops,
+}
+
+/// Lets the kernel choose the port.
+const ANY_PORT: u16 = 0;
+
 fn settings(port: u16, stall_max: Duration) -> LinkSettings {
     let observer_master = Some(ObserverMasterSettings {
         port,
@@ -23,7 +35,7 @@ fn settings(port: u16, stall_max: Duration) -> LinkSettings {
 
 /// Returns settings with which no test reaches the stall limit.
 fn default_settings() -> LinkSettings {
-    settings(0, TIMEOUT * 10)
+    settings(ANY_PORT, TIMEOUT * 10)
 }
 
 /// Starts a link with an open observer master port.
@@ -80,7 +92,12 @@ fn a_leader_serves_an_observer_whose_first_packet_arrives_in_parts() {
 #[test]
 fn a_follower_relays_both_directions_until_any_party_leaves() {
     run(|| async {
-        for leaving in ["observer", "leader", "term", "follower"] {
+        for end in [
+            RelayEnd::ObserverStops,
+            RelayEnd::LeaderStops,
+            RelayEnd::FollowerLosesLeader,
+            RelayEnd::FollowerStops,
+        ] {
             let mut leader = Member::listening().await;
             let follower = voter(default_settings(), relay_to(&leader)).await;
             let (mut observer, dialled) = connect(&follower, OBSERVER_INFO_START).await;
@@ -95,16 +112,17 @@ fn a_follower_relays_both_directions_until_any_party_leaves() {
             assert!(leader.expect_bytes(accepted, up.len()).await == up);
             assert!(observer.expect_bytes(dialled, down.len()).await == down);
 
-            match leaving {
-                "observer" => observer.command([ToLink::End]),
-                "leader" => leader.command([ToLink::End]),
-                "term" => follower.command([ToLink::RouteObservers(ObserverRoute::Refuse)]),
-                _ => follower.command([ToLink::End]),
+            match end {
+                RelayEnd::ObserverStops => observer.command([ToLink::End]),
+                RelayEnd::LeaderStops => leader.command([ToLink::End]),
+                RelayEnd::FollowerLosesLeader => follower.command([ToLink::RouteObservers(ObserverRoute::Refuse)]),
+                RelayEnd::FollowerStops => follower.command([ToLink::End]),
             }
-            for (name, member, socket) in [("observer", &mut observer, dialled), ("leader", &mut leader, accepted)] {
-                if name != leaving {
-                    member.expect_closed(socket).await;
-                }
+            if end != RelayEnd::ObserverStops {
+                observer.expect_closed(dialled).await;
+            }
+            if end != RelayEnd::LeaderStops {
+                leader.expect_closed(accepted).await;
             }
         }
     });
@@ -114,7 +132,7 @@ fn a_follower_relays_both_directions_until_any_party_leaves() {
 fn a_relay_does_not_buffer_for_an_observer_that_stops_reading() {
     run(|| async {
         let mut leader = Member::listening().await;
-        let follower = voter(settings(0, SILENCE), relay_to(&leader)).await;
+        let follower = voter(settings(ANY_PORT, SILENCE), relay_to(&leader)).await;
         let _observer = connect(&follower, OBSERVER_INFO_START).await;
         let socket = expect_observer(&mut leader).await;
         leader.send(socket, vec![0; FLOOD_BYTES * 2]);
@@ -131,8 +149,10 @@ fn only_an_authenticated_observer_of_a_serving_voter_reaches_the_leader() {
         for member in [&leader, &follower] {
             expect_refused(member, &kind::FOLLOWER_INFO.to_be_bytes()).await;
         }
+
         let leaderless = voter(default_settings(), ObserverRoute::Refuse).await;
         expect_refused(&leaderless, OBSERVER_INFO_START).await;
+
         let login = Some(MemberLogin {
             own: None,
             others: MemberVerifier::Users(BTreeMap::new()),
@@ -162,7 +182,9 @@ fn relays_are_limited_separately_from_the_quorum_port() {
         let mut follower = voter(one_connection, relay_to(&leader)).await;
         let _observer = connect(&follower, OBSERVER_INFO_START).await;
         expect_observer(&mut leader).await;
+
         expect_refused(&follower, OBSERVER_INFO_START).await;
+
         let _learner = TcpStream::connect(follower.address(MemberPort::Quorum)).unwrap();
         follower.expect_accepted().await;
     });
@@ -175,6 +197,7 @@ fn a_voter_waits_for_the_port_until_its_owner_stops_voting() {
         let mut other = Member::new(settings(owner.address(MemberPort::ObserverMaster).port(), TIMEOUT));
         other.command([ToLink::RouteObservers(ObserverRoute::Refuse)]);
         other.expect_nothing().await;
+
         owner.command([ToLink::RouteObservers(ObserverRoute::PortClosed)]);
         other.until(|links| links.listening().len() == 3).await;
         assert!(other.stop.reason().is_none());

@@ -7,7 +7,12 @@ const FLOODING_PEERS: usize = 40;
 #[test]
 fn bytes_arrive_complete_and_in_order_in_both_directions_at_once() {
     run(|| async {
-        let (mut left, dialled, mut right, accepted) = pair().await;
+        let Pair {
+            mut left,
+            dialled,
+            mut right,
+            accepted,
+        } = connected_pair().await;
         let (left_pieces, left_bytes) = pieces(1, 8 << 20);
         let (right_pieces, right_bytes) = pieces(2, 8 << 20);
         let turns = left_pieces.chunks(20).zip(right_pieces.chunks(20)).count();
@@ -67,7 +72,12 @@ fn small_sends_leave_in_the_same_turn_and_report_drained() {
 #[test]
 fn no_more_is_read_than_the_replica_takes() {
     run(|| async {
-        let (mut left, dialled, mut right, accepted) = pair().await;
+        let Pair {
+            mut left,
+            dialled,
+            mut right,
+            accepted,
+        } = connected_pair().await;
         left.send(dialled, vec![7; FLOOD_BYTES]);
         let mut in_flight = 0;
         while let Some(received) = right.recv_within(SILENCE).await {
@@ -101,7 +111,12 @@ fn no_more_is_read_than_the_replica_takes() {
 #[test]
 fn a_peer_that_does_not_read_blocks_no_other_connection() {
     run(|| async {
-        let (mut left, dialled, mut right, accepted) = pair().await;
+        let Pair {
+            mut left,
+            dialled,
+            mut right,
+            accepted,
+        } = connected_pair().await;
         let _stalled_peer = TcpStream::connect(left.address(MemberPort::Election)).unwrap();
         let stalled = left.expect_accepted().await;
         left.send(stalled, vec![1; FLOOD_BYTES]);
