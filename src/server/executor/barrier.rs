@@ -21,11 +21,12 @@ use crate::log::backup_source::POLL_INTERVAL;
 pub async fn serve(roles: Rc<Roles>, channel: RequestChannel<(), Zxid>) {
     loop {
         let request = channel.next().await;
-        runtime::spawn(answer(Rc::clone(&roles), request.reply)).detach();
+        runtime::spawn(serve_request(Rc::clone(&roles), request.reply)).detach();
     }
 }
 
-async fn answer(roles: Rc<Roles>, mut caller: Sender<Zxid>) {
+/// Replies with the zxid of a completed sync, unless the caller gives up first.
+async fn serve_request(roles: Rc<Roles>, mut caller: Sender<Zxid>) {
     let timed_out = async {
         caller.cancellation().await;
         None
@@ -36,6 +37,7 @@ async fn answer(roles: Rc<Roles>, mut caller: Sender<Zxid>) {
     }
 }
 
+/// Syncs with the leader, waiting until the replica can start a sync. Returns `None` if the sync is abandoned.
 async fn sync(roles: &Roles) -> Option<Zxid> {
     loop {
         let now = Now::read();

@@ -1,6 +1,7 @@
 //! Keeps the server's limits current. They follow reloaded settings, the container's memory and the size of the volume.
 //!
-//! It also keeps the file that tells the next process that the data has been under `ringkeeper.dataMemoryMb=auto`.
+//! It also maintains a marker file, which records across restarts that the data has been within the limit of
+//! `ringkeeper.dataMemoryMb=auto`.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MARKER_TEXT: &str =
     "This data has been under ringkeeper.dataMemoryMb=auto, so that limit is enforced at any size.\n";
 
-/// The state of the task.
+/// The task that recomputes the limits every second and after a reload.
 pub struct LimitTracker<H> {
     context: ExecutorContext,
     /// The latest settings.
@@ -76,8 +77,8 @@ impl<H: Host> LimitTracker<H> {
             }
 
             let config = Arc::clone(&self.config);
-            let read = H::resources;
-            let resources = match pool.run(move || read(&config.local)).await {
+            let read_resources = H::resources;
+            let resources = match pool.run(move || read_resources(&config.local)).await {
                 Ok(resources) => resources,
                 // No thread can be started.
                 Err(_) => H::resources(&self.config.local),
@@ -86,7 +87,7 @@ impl<H: Host> LimitTracker<H> {
         }
     }
 
-    /// Creates or removes the file. A failure is retried at the next check.
+    /// Creates or removes the marker file. A failure is retried at the next check.
     async fn update_marker(&mut self) {
         let is_wanted = self.context.shared.data_limit.was_under_auto();
         if is_wanted == self.has_marker {
@@ -112,13 +113,13 @@ impl<H: Host> LimitTracker<H> {
 fn publish(context: &ExecutorContext, config: &Config, added: &AddedSettings, resources: Resources) {
     let shared = &context.shared;
     let limits = Limits::new(config, added, context.copies, resources);
-    let before = shared.client_limits.get();
+    let previous_limits = shared.client_limits.get();
     shared.client_limits.set(limits);
     shared
         .data_limit
         .set_auto(limits.auto_data_bytes, limits.is_data_bound_by_volume);
     shared.data_limit.set(added.data_limit_bytes);
-    if before.is_some_and(|before| before.auto_data_bytes != limits.auto_data_bytes) {
+    if previous_limits.is_some_and(|previous_limits| previous_limits.auto_data_bytes != limits.auto_data_bytes) {
         tracing::info!(
             memory_mib = resources.memory_bytes >> 20,
             volume_mib = resources.volume_bytes.map(|bytes| bytes >> 20),

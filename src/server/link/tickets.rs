@@ -17,17 +17,17 @@ use super::login::{SaslConnection, SaslInput};
 impl SaslConnection<'_> {
     /// Authenticates to the peer with a ticket.
     pub(super) async fn log_in_with_ticket(&mut self, context: GssContext) -> Result<(), LinkError> {
-        let refused =
+        let rejected =
             || "the peer rejected our Kerberos ticket: check its log, and that its member list names our host".into();
         self.send(Status::InProgress, &context.ticket).await?;
         let SaslInput::Packet(Status::InProgress, offer) = self.next().await? else {
-            return Err(refused());
+            return Err(rejected());
         };
         let choice = context.accept_offer(&offer).map_err(LinkError::other)?;
         self.send(Status::InProgress, &choice).await?;
         match self.next().await? {
             SaslInput::Packet(Status::Done, _) => Ok(()),
-            _ => Err(refused()),
+            _ => Err(rejected()),
         }
     }
 
@@ -48,41 +48,52 @@ impl SaslConnection<'_> {
             let verifier = verifier.clone();
             let hosts = self.peers.hosts.borrow().clone();
             let verify = move || {
-                let answer = match exchange.step(&verifier.keytab, &token) {
-                    Ok(GssStep::Authenticated(peer)) if !names_one_of(&peer, &hosts, verifier.is_canonical) => {
-                        Err(format!("principal {peer} names no host in the member list").into())
-                    }
-                    answer => answer.map_err(LinkError::other),
-                };
-                (exchange, answer)
+                let step = verify_token(&mut exchange, &token, &verifier, &hosts);
+                (exchange, step)
             };
             let verified = self.peers.ticket_checks.run(verify).await;
-            let (next, answer) = verified.map_err(LinkError::other)?;
-            exchange = next;
-            match answer? {
+            let (returned_exchange, step) = verified.map_err(LinkError::other)?;
+            exchange = returned_exchange;
+            match step? {
                 GssStep::Authenticated(_) => return Ok(()),
-                GssStep::Challenge(answer) => self.send(Status::InProgress, &answer).await?,
+                GssStep::Challenge(challenge) => self.send(Status::InProgress, &challenge).await?,
             }
 
-            let SaslInput::Packet(_, answer) = self.next().await? else {
+            let SaslInput::Packet(_, response) = self.next().await? else {
                 return Err("the peer abandoned its login".into());
             };
-            token = answer;
+            token = response;
         }
     }
 }
 
+/// Advances `exchange` with the peer's next token, and rejects a principal that belongs to none of `hosts`. May block.
+fn verify_token(
+    exchange: &mut Exchange,
+    token: &[u8],
+    verifier: &TicketVerifier,
+    hosts: &[Box<str>],
+) -> Result<GssStep, LinkError> {
+    let step = exchange.step(&verifier.keytab, token).map_err(LinkError::other)?;
+    if let GssStep::Authenticated(peer) = &step
+        && !is_principal_of(peer, hosts, verifier.is_canonical)
+    {
+        return Err(format!("principal {peer} names no host in the member list").into());
+    }
+    Ok(step)
+}
+
 /// Whether `principal` is a service principal of one of `hosts`.
-fn names_one_of(principal: &str, hosts: &[Box<str>], is_canonical: bool) -> bool {
+fn is_principal_of(principal: &str, hosts: &[Box<str>], is_canonical: bool) -> bool {
     // A service principal is `service/host@REALM`.
     let Some((name, _realm)) = principal.split_once('@') else {
         return false;
     };
-    let Some((_service, named)) = name.split_once('/') else {
+    let Some((_service, principal_host)) = name.split_once('/') else {
         return false;
     };
 
-    let is_named = |host: &str| named.eq_ignore_ascii_case(host);
+    let is_named = |host: &str| principal_host.eq_ignore_ascii_case(host);
     hosts
         .iter()
         .any(|host| is_named(host) || (is_canonical && is_named(&canonical(host))))
@@ -102,8 +113,8 @@ mod tests {
             ("one.example@REALM", false),
             ("zk/localhost@REALM", false),
         ] {
-            assert_eq!(names_one_of(principal, &hosts, false), is_member, "{principal}");
+            assert_eq!(is_principal_of(principal, &hosts, false), is_member, "{principal}");
         }
-        assert!(names_one_of("zk/localhost@REALM", &hosts, true));
+        assert!(is_principal_of("zk/localhost@REALM", &hosts, true));
     }
 }

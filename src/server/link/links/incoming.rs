@@ -30,6 +30,7 @@ impl Acceptor for Links {
         let Ok(connection) = accepted.bind(&self.peers.pool) else {
             return;
         };
+
         let from = connection.peer_addr();
         let master = self.observer_master_at(member_port);
         let counts = master.map_or(&self.counts, |master| &master.counts);
@@ -45,13 +46,14 @@ impl Acceptor for Links {
             runtime::spawn(Rc::clone(self).admit(member_port, connection, slot)).detach();
             return;
         }
+
         let id = self.counts.next_id();
         self.report(FromLink::Accepted {
             socket: id,
             member_port,
             from,
         });
-        self.start(id, connection, Some(slot));
+        self.spawn_socket(id, connection, Some(slot));
     }
 }
 
@@ -89,7 +91,7 @@ impl Links {
             member_port,
             from,
         });
-        let socket = self.start(id, connection, Some(slot));
+        let socket = self.spawn_socket(id, connection, Some(slot));
         self.forward_received(&socket, received);
     }
 
