@@ -47,7 +47,7 @@ use crate::mailbox::messages::{ConnId, ToReplica};
 use backpressure::Pause;
 use budget::MemoryUse;
 use client_link::ClientLink;
-use credentials::{Credentials, Gain};
+use credentials::{AddOutcome, Credentials};
 use notifications::Notifications;
 use restoration::Restoration;
 use route::Route;
@@ -246,11 +246,11 @@ impl Conn {
 
     /// Adds the identities that the connection does not have yet. Returns false if that would exceed the size limit.
     pub fn add_identities(&mut self, added: Vec<Identity>) -> bool {
-        let gain = self.credentials.add_identities(added);
-        if gain == Gain::NewIdentities {
+        let outcome = self.credentials.add_identities(added);
+        if outcome == AddOutcome::Added {
             self.notifications.withheld.on_authenticated();
         }
-        gain != Gain::OverLimit
+        outcome != AddOutcome::OverLimit
     }
 
     /// Returns the state of the client's authentication.

@@ -44,11 +44,11 @@ pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: Req
     let context = client.context;
     let settings = &context.settings;
     let caller = caller_of(client.conn);
-    let needed = match record {
+    let needed_perms = match record {
         ControlRequest::Status { .. } => perms::READ,
         _ => perms::WRITE,
     };
-    if !is_allowed(&caller, needed, &context.tree.borrow(), &settings.schemes) {
+    if !is_allowed(&caller, needed_perms, &context.tree.borrow(), &settings.schemes) {
         let auditor = &mut client.output.audit;
         audit_control(auditor, settings, &record, &caller, AuditOutcome::Failure);
         let peer = client.conn.peer();
@@ -88,7 +88,7 @@ pub fn log_execution(
     auditor: &mut Auditor,
     settings: &FrontendSettings,
 ) {
-    let Some((operation, target)) = change(request) else {
+    let Some((operation, target)) = describe_change(request) else {
         return;
     };
     let identities = identities(caller);
@@ -103,7 +103,7 @@ pub fn log_execution(
 /// Logs the result of a change, even if the client has disconnected meanwhile.
 pub fn log_result(call: &ControlCall, reply: &ControlReply, auditor: &mut Auditor, settings: &FrontendSettings) {
     let ControlCall { request, caller, .. } = call;
-    let Some((operation, target)) = change(request) else {
+    let Some((operation, target)) = describe_change(request) else {
         return;
     };
     let ip = &caller.ip;
@@ -137,7 +137,7 @@ fn audit_control(
     let Some(audit) = &settings.audit else {
         return;
     };
-    let Some((operation, target)) = change(request) else {
+    let Some((operation, target)) = describe_change(request) else {
         return;
     };
     let user = user_names(&identities(caller), audit, &settings.schemes);
@@ -158,7 +158,7 @@ fn audit_control(
 #[derive(Clone, Copy)]
 pub struct StatusScope {
     /// The session whose connection is listed, or `NONE` for all.
-    wanted: SessionId,
+    listed_session: SessionId,
     /// Whether that session exists.
     has_session: bool,
     /// Whether the caller may see session ids.
@@ -168,17 +168,17 @@ pub struct StatusScope {
 impl StatusScope {
     /// Reads the scope of the status request in `envelope` from the current tree.
     pub fn new(context: &Context, envelope: &ControlEnvelope) -> StatusScope {
-        let mut wanted = SessionId::NONE;
+        let mut listed_session = SessionId::NONE;
         let mut shows_ids = false;
         if let ControlMessage::Request { request, caller } = &envelope.message
             && let ControlRequest::Status { session, .. } = request
         {
-            wanted = SessionId::new(*session);
+            listed_session = SessionId::new(*session);
             shows_ids = shows_session_ids(context, caller);
         }
         StatusScope {
-            wanted,
-            has_session: context.tree.borrow().has_session(wanted),
+            listed_session,
+            has_session: context.tree.borrow().has_session(listed_session),
             shows_ids,
         }
     }
@@ -187,7 +187,7 @@ impl StatusScope {
         let Some(session) = &conn.session else {
             return false;
         };
-        self.wanted == SessionId::NONE || session.id == self.wanted
+        self.listed_session == SessionId::NONE || session.id == self.listed_session
     }
 }
 
@@ -268,7 +268,7 @@ fn cons_line(conn: &ConnStatus, shows_id: bool) -> String {
 }
 
 /// Returns the name and the target of a request for the logs, or `None` if it changes nothing.
-fn change(request: &ControlRequest) -> Option<(&'static str, String)> {
+fn describe_change(request: &ControlRequest) -> Option<(&'static str, String)> {
     match *request {
         ControlRequest::TransferLeader {
             successor,

@@ -161,7 +161,7 @@ impl Dispatcher<'_> {
             conn.extensions().frame_len_max(inbox.bytes(), configured_max)
         };
 
-        if let Some(cause) = self.intake.backpressure.cause(conn, inbox, pass, context, budget) {
+        if let Some(cause) = self.intake.backpressure.pause_cause(conn, inbox, pass, context, budget) {
             return Some(self.pause(cause, *pass));
         }
         if is_first && let Some(command) = four_letter::peek_command(inbox) {

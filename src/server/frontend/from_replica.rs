@@ -85,8 +85,8 @@ impl Frontend {
         work::charge(committed.work_units());
         let context = &self.context;
         let effects = &mut self.effects;
-        let keeps_results = replay::keeps_results(context, &mut self.results);
-        effects.set_skips_changes(self.watches.is_empty() && !keeps_results);
+        let is_recording = replay::ensure_recording(context, &mut self.results);
+        effects.set_skips_changes(self.watches.is_empty() && !is_recording);
         // Every frontend applies every transaction, and their metrics and audit lines are added up.
         if context.is_first_frontend() {
             self.metrics.namespaces.written(&txn.op);
@@ -102,7 +102,7 @@ impl Frontend {
             sizes.on_applied(txn, before_bytes, effects, context, &mut self.metrics, now.monotonic);
         }
         self.digests.on_applied(txn.zxid, effects, context, &mut self.metrics);
-        if keeps_results {
+        if is_recording {
             self.results.record(txn, &result, effects);
         }
 

@@ -83,7 +83,7 @@ impl Frontend {
             let Some(conn) = self.conns.in_slot(slot) else {
                 continue;
             };
-            let is_closed = shed::close_if_in(conn, order, outcome, &self.context, now);
+            let is_closed = shed::close_if_covered(conn, order, outcome, &self.context, now);
             if is_closed {
                 self.metrics.count(Counter::ConnectionsShed, 1);
             }

@@ -36,7 +36,7 @@ const SCANNED_PER_UNIT: u64 = 8;
 
 /// Returns whether the ring records the next transaction. It starts once any frontend has served a proxy.
 #[inline]
-pub(super) fn keeps_results(context: &Context, results: &mut ResultRing) -> bool {
+pub(super) fn ensure_recording(context: &Context, results: &mut ResultRing) -> bool {
     context.shared.observations.has_proxy() && results.start(context.tree.borrow().last_zxid())
 }
 
@@ -49,7 +49,7 @@ pub(super) fn welcome(
 ) -> Vec<u8> {
     context.shared.observations.set_has_proxy();
     // The floor below is known only once the ring has started.
-    keeps_results(context, results);
+    ensure_recording(context, results);
 
     let local = &context.settings.config.local;
     let proxy_protocol_port = match local.proxy_protocol.port {

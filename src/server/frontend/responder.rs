@@ -111,7 +111,7 @@ impl Responder<'_> {
     /// Answers the oldest request, which is a read. Returns false if that is deferred instead.
     #[inline]
     fn answer_or_defer(&mut self) -> bool {
-        let lacks_memory = self.budget.is_short() && self.budget.is_too_much(self.conn.link().pending_bytes());
+        let lacks_memory = self.budget.is_short() && self.budget.must_pause_at(self.conn.link().pending_bytes());
         if lacks_memory {
             self.deferred.wait_for_memory(self.conn);
             return false;

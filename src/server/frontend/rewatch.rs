@@ -61,7 +61,7 @@ pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[
             persistent_recursive_watches: Some(Vec::new()),
         })
     };
-    queue(client.conn, request, record, body.len());
+    store_pending(client.conn, request, record, body.len());
 }
 
 /// Decodes a proxy's resume request.
@@ -71,7 +71,7 @@ pub fn begin_resume(conn: &mut Conn, request: RequestContext, body: &[u8]) {
         replay.add_request(&record)?;
         Ok(record.watches)
     });
-    queue(conn, request, watches, body.len());
+    store_pending(conn, request, watches, body.len());
 }
 
 /// Returns whether [`step`] must run before the connection's next request is read.
@@ -139,7 +139,7 @@ fn pause_cause(client: &Responder<'_>) -> Option<PauseCause> {
     };
     if !conn.pipeline().is_empty() || replayed_bytes > OUTBOX_HIGH_BYTES {
         Some(PauseCause::OwnBacklog)
-    } else if client.budget.is_too_much(replayed_bytes) {
+    } else if client.budget.must_pause_at(replayed_bytes) {
         Some(PauseCause::Memory)
     } else {
         None
@@ -147,11 +147,11 @@ fn pause_cause(client: &Responder<'_>) -> Option<PauseCause> {
 }
 
 /// Stores the watches of a request of `body_len` bytes in its connection, until they are restored.
-fn queue(conn: &mut Conn, request: RequestContext, record: Result<SetWatches2<'_>, Code>, body_len: usize) {
+fn store_pending(conn: &mut Conn, request: RequestContext, record: Result<SetWatches2<'_>, Code>, body_len: usize) {
     let relative_zxid = record.as_ref().map_or(0, |record| record.relative_zxid);
     let mut pending = PendingRewatch::new(request, relative_zxid, body_len);
     let outcome = match record {
-        Ok(record) => in_order(&record, |list, path| pending.add_watch(list, path)),
+        Ok(record) => for_each_watch(&record, |list, path| pending.add_watch(list, path)),
         Err(code) => Err(code),
     };
     if let Err(code) = outcome {
@@ -226,7 +226,7 @@ fn send_or_withhold(client: &mut Responder<'_>, tree: &Tree, event: EventKind, p
 
 /// Iterates over the lists as ZooKeeper does (`DataTree.setWatches`). Fails at a null list, or at a null path whose
 /// node must be looked up.
-fn in_order<'r>(request: &'r SetWatches2<'_>, mut rewatch: impl FnMut(Rewatch, &'r str)) -> Result<(), Code> {
+fn for_each_watch<'r>(request: &'r SetWatches2<'_>, mut rewatch: impl FnMut(Rewatch, &'r str)) -> Result<(), Code> {
     let lists: [(Rewatch, &WatchList<'_>); 5] = [
         (Rewatch::Data, &request.data_watches),
         (Rewatch::Exist, &request.exist_watches),
@@ -267,10 +267,10 @@ mod tests {
         }
     }
 
-    /// Returns the watches that `in_order` visits, and its result.
+    /// Returns the watches that `for_each_watch` visits, and its result.
     fn visit(request: &SetWatches2<'_>) -> (Vec<(Rewatch, String)>, Result<(), Code>) {
         let mut visited = Vec::new();
-        let outcome = in_order(request, |list, path| visited.push((list, path.to_owned())));
+        let outcome = for_each_watch(request, |list, path| visited.push((list, path.to_owned())));
         (visited, outcome)
     }
 

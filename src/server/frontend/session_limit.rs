@@ -64,7 +64,7 @@ impl SessionLimit {
         let attempts = self.count(address, now);
         let opens_many = attempts > FEW_SESSIONS;
         let is_refused = percent >= WITH_RESERVE_PERCENT || (percent >= 100 && opens_many);
-        let state = match (is_refused, opens_many) {
+        let message = match (is_refused, opens_many) {
             (false, false) => return true,
             (false, true) => "the sessions are near their limit, and this address opens many",
             (true, true) => {
@@ -72,10 +72,10 @@ impl SessionLimit {
             }
             (true, false) => "refusing a session, because the sessions have reached their limit",
         };
-        if self.warnings.on_failed(&address.to_string(), state, now) {
+        if self.warnings.on_failed(&address.to_string(), message, now) {
             tracing::warn!(
                 %address, sessions, limit,
-                "{state}; stop the client that leaks sessions and let them expire, or raise ringkeeper.maxSessions"
+                "{message}; stop the client that leaks sessions and let them expire, or raise ringkeeper.maxSessions"
             );
         }
         !is_refused

@@ -74,7 +74,7 @@ impl SizeWarnings {
 
         let limit = &context.shared.data_limit;
         let is_enforced = limit.enforced(&tree).is_some();
-        let state = if is_rejected(&txn.op) {
+        let message = if is_refused_at_limit(&txn.op) {
             metrics.count(Counter::WritesRefusedDataLimit, 1);
             limit.on_refused(&tree, now);
             "writes fail because the data has reached the leader's memory limit"
@@ -85,7 +85,7 @@ impl SizeWarnings {
         } else {
             "the memory limit is suspended, because the data was above it at the start"
         };
-        self.warn_of_tree(state, context, now);
+        self.warn_of_tree(message, context, now);
     }
 
     /// Counts and logs a child list of `len` bytes for which [`is_long_list`] is true.
@@ -119,8 +119,8 @@ impl SizeWarnings {
     }
 
     #[cold]
-    fn warn_of_tree(&mut self, state: &str, context: &Context, now: Millis) {
-        if !self.throttle.on_failed("tree", state, now) {
+    fn warn_of_tree(&mut self, message: &str, context: &Context, now: Millis) {
+        if !self.throttle.on_failed("tree", message, now) {
             return;
         }
         let limit = &context.shared.data_limit;
@@ -135,7 +135,7 @@ impl SizeWarnings {
             growing = largest.map(|subtree| &*subtree.top),
             used_mib = context.tree.borrow().memory_bytes() >> 20,
             limit_mib = limit.bytes() >> 20,
-            "{state}; delete znodes, which `ringkeeper cli du /` helps to find, or {remedy}"
+            "{message}; delete znodes, which `ringkeeper cli du /` helps to find, or {remedy}"
         );
     }
 }
@@ -148,10 +148,10 @@ pub fn is_long_list(len: usize, context: &Context) -> bool {
 }
 
 /// Returns whether the leader rejected a write at its limit. No other transaction has this error.
-fn is_rejected(op: &TxnOp) -> bool {
+fn is_refused_at_limit(op: &TxnOp) -> bool {
     match op {
         TxnOp::Error(code) => *code == Code::SystemError.to_i32(),
-        TxnOp::Multi(ops) => ops.iter().any(is_rejected),
+        TxnOp::Multi(ops) => ops.iter().any(is_refused_at_limit),
         _ => false,
     }
 }

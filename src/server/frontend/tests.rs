@@ -80,7 +80,7 @@ impl ClientLink for FakeLink {
         Ok(Flushed::All)
     }
 
-    fn flush_rest(self: Rc<Self>, _resume: Rc<Notify>) {
+    fn flush_rest(self: Rc<Self>, _reader: Rc<Notify>) {
         unreachable!("try_flush sends everything");
     }
 
@@ -149,7 +149,7 @@ struct Harness {
     to_replica: Inlet<ToReplica>,
     pool: Rc<Pool>,
     /// The zxid of the last transaction.
-    committed: u64,
+    last_zxid: u64,
 }
 
 impl Harness {
@@ -173,7 +173,7 @@ impl Harness {
             frontend: Frontend::new(context),
             to_replica,
             pool: Pool::new(),
-            committed: 0,
+            last_zxid: 0,
         }
     }
 
@@ -285,8 +285,8 @@ impl Harness {
 
     /// Commits `op` with the next zxid.
     fn commit(&mut self, session: SessionId, reply_to: Option<ReplyTo>, op: TxnOp) {
-        self.committed += 1;
-        let zxid = Zxid::from_wire(self.committed as i64);
+        self.last_zxid += 1;
+        let zxid = Zxid::from_wire(self.last_zxid as i64);
         let txn = Txn {
             session,
             cxid: Xid::new(1),

@@ -68,7 +68,7 @@ struct Sender<'a> {
     /// The notifications about its parent's children.
     of_children: u64,
     /// How often bytes were added to a connection. A run of shared events counts once.
-    encoded: u64,
+    appends: u64,
     bytes: u64,
     /// The connections that were closed because they got too many.
     disconnected: u64,
@@ -114,11 +114,11 @@ impl Notifier<'_> {
     fn fire(&mut self, change: &NodeChange<'_>, zxid: Zxid, mut events: Option<&mut SharedEvents>) {
         let mut sender = Sender::new(self.output, self.limit_bytes);
         let visits_before = self.watches.visits();
-        let mut late_watchers = Vec::new();
-        let is_late = sender.output.visits() > VISITS_MAX;
+        let mut watchers_to_drop = Vec::new();
+        let exceeds_visits_max = sender.output.visits() > VISITS_MAX;
         self.watches.fire(change, |notification| {
-            if is_late {
-                late_watchers.push(notification.watcher);
+            if exceeds_visits_max {
+                watchers_to_drop.push(notification.watcher);
             }
             let Some(conn) = self.conns.in_slot(notification.watcher.0) else {
                 return;
@@ -133,7 +133,7 @@ impl Notifier<'_> {
         let visits = self.watches.visits() - visits_before;
         if visits >= MANY_VISITS {
             self.output.count_visits(visits);
-            self.drop_watchers(late_watchers);
+            self.drop_watchers(watchers_to_drop);
         }
     }
 
@@ -158,7 +158,7 @@ impl<'a> Sender<'a> {
             copied_max_bytes: limit_bytes.min(COPIED_MAX_BYTES),
             of_node: 0,
             of_children: 0,
-            encoded: 0,
+            appends: 0,
             bytes: 0,
             disconnected: 0,
         }
@@ -176,7 +176,7 @@ impl<'a> Sender<'a> {
             return None;
         }
         let len = send_notification(conn, notification, zxid, schemes)?;
-        self.encoded += 1;
+        self.appends += 1;
         self.output.on_notification(conn, len);
         self.on_copied(conn, len);
         Some(len)
@@ -198,7 +198,7 @@ impl<'a> Sender<'a> {
             conn.link().outbox().raw(&frames);
         }
 
-        self.encoded += 1;
+        self.appends += 1;
         count_unsent(conn, len, is_held);
         self.output.on_notification(conn, len);
         if is_held || delivery == Delivery::Copied {
@@ -229,7 +229,7 @@ impl<'a> Sender<'a> {
     fn record(self, kind: ChangeKind, metrics: &mut Metrics) {
         let sent = self.of_node + self.of_children;
         metrics.count(Counter::ConnectionsLetGo, self.disconnected);
-        work::charge(self.encoded + sent / SHARED_PER_UNIT);
+        work::charge(self.appends + sent / SHARED_PER_UNIT);
         metrics.packets_sent += sent;
         metrics.count(Counter::WatchBytes, self.bytes);
 

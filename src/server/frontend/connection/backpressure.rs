@@ -67,15 +67,15 @@ type WaitQueue = BTreeMap<WaitPosition, ConnId>;
 pub struct Backpressure {
     queues: [WaitQueue; PauseCause::COUNT],
     /// The highest position that has been given out.
-    last: WaitPosition,
+    last_position: WaitPosition,
     /// This frontend's share of `globalOutstandingLimit`.
     outstanding_max: usize,
     /// The expected requests of the connections that have been admitted, but have not run yet.
-    reserved: usize,
+    reserved_requests: usize,
     /// The number of those connections.
-    woken: usize,
+    woken_conns: usize,
     /// The spared requests that have passed the queue since it last advanced.
-    overtaken: usize,
+    overtaking_requests: usize,
 }
 
 /// A connection's standing at `globalOutstandingLimit`.
@@ -83,7 +83,7 @@ pub struct Backpressure {
 enum Admission {
     /// It may send a request if it has none outstanding.
     #[default]
-    Spared,
+    SingleRequest,
     /// It waits in the queue.
     Queued,
     /// It has reached the front of the queue, and has been woken.
@@ -166,11 +166,11 @@ impl Backpressure {
         let outstanding_max = context.settings.global_outstanding_limit.div_ceil(context.count);
         Backpressure {
             queues: Default::default(),
-            last: 0,
+            last_position: 0,
             outstanding_max,
-            reserved: 0,
-            woken: 0,
-            overtaken: 0,
+            reserved_requests: 0,
+            woken_conns: 0,
+            overtaking_requests: 0,
         }
     }
 
@@ -190,11 +190,11 @@ impl Backpressure {
 
         let admission = match mem::take(&mut pause.admission) {
             Admission::Reserved => {
-                self.reserved -= pause.burst;
-                self.woken -= 1;
+                self.reserved_requests -= pause.burst;
+                self.woken_conns -= 1;
                 Admission::Admitted
             }
-            Admission::Admitted if outstanding < pause.burst => Admission::Spared,
+            Admission::Admitted if outstanding < pause.burst => Admission::SingleRequest,
             admission => admission,
         };
         ReadPass {
@@ -220,7 +220,7 @@ impl Backpressure {
                     pause.admission = Admission::Admitted;
                     pause.burst = outstanding;
                 }
-                Admission::Spared if pass.is_served => self.overtaken += 1,
+                Admission::SingleRequest if pass.is_served => self.overtaking_requests += 1,
                 _ => {}
             }
         }
@@ -234,7 +234,7 @@ impl Backpressure {
 
     /// Returns why the next frame in `inbox` must wait, if it must.
     #[inline]
-    pub(crate) fn cause(
+    pub(crate) fn pause_cause(
         &self,
         conn: &Conn,
         inbox: &ReceiveBuffer,
@@ -253,7 +253,7 @@ impl Backpressure {
             Some(PauseCause::Election)
         } else if self.waits_for_limit(conn, inbox, pass, context) {
             Some(PauseCause::Limit)
-        } else if budget.is_too_much(conn.memory().without_received()) {
+        } else if budget.must_pause_at(conn.memory().without_received()) {
             Some(PauseCause::Memory)
         } else if conn.phase() == Phase::Serving && self.waits_for_log(next_op, pass, context) {
             Some(PauseCause::Log)
@@ -271,8 +271,8 @@ impl Backpressure {
         metrics: &mut Metrics,
         now: Now,
     ) {
-        self.last += 1;
-        let position = pass.position.unwrap_or(self.last);
+        self.last_position += 1;
+        let position = pass.position.unwrap_or(self.last_position);
         self.queue_mut(cause).insert(position, conn.id());
         assert!(conn.pause.place.is_none(), "a connection has at most one position");
         conn.pause.place = Some(Place { cause, position });
@@ -326,7 +326,7 @@ impl Backpressure {
                 continue;
             };
             if conn.pause.admission == Admission::Queued && conn.pipeline().is_empty() {
-                conn.pause.admission = Admission::Spared;
+                conn.pause.admission = Admission::SingleRequest;
                 conn.wake_reader();
             }
 
@@ -356,8 +356,8 @@ impl Backpressure {
             }
         }
         assert_eq!(queued, self.count());
-        assert_eq!(woken, self.woken);
-        assert_eq!(reserved, self.reserved);
+        assert_eq!(woken, self.woken_conns);
+        assert_eq!(reserved, self.reserved_requests);
     }
 
     fn queue(&self, cause: PauseCause) -> &WaitQueue {
@@ -376,9 +376,9 @@ impl Backpressure {
             };
             let conn = conns.get(id).expect("a removed connection has left its queue");
             conn.pause.admission = Admission::Reserved;
-            self.reserved += conn.pause.burst;
-            self.woken += 1;
-            self.overtaken = 0;
+            self.reserved_requests += conn.pause.burst;
+            self.woken_conns += 1;
+            self.overtaking_requests = 0;
             conn.wake_reader();
         }
     }
@@ -394,14 +394,14 @@ impl Backpressure {
     }
 
     fn has_room(&self, context: &Context) -> bool {
-        context.backlog.get().requests + self.reserved <= self.outstanding_max
+        context.backlog.get().requests + self.reserved_requests <= self.outstanding_max
     }
 
     /// Returns whether the queue must advance without room, because spared requests alone can fill the limit. Every
     /// waiting connection is then admitted once for each limit's worth of them.
     fn is_overdue(&self) -> bool {
         let waiting = self.queue(PauseCause::Limit).len();
-        self.overtaken.saturating_mul(waiting) > self.outstanding_max
+        self.overtaking_requests.saturating_mul(waiting) > self.outstanding_max
     }
 
     /// Returns whether the next frame must wait because too many requests are outstanding.
@@ -413,7 +413,7 @@ impl Backpressure {
         {
             pass.admission = Admission::Admitted;
         }
-        pass.keeps_position = pass.admission == Admission::Spared;
+        pass.keeps_position = pass.admission == Admission::SingleRequest;
 
         let excess = context.backlog.get().requests.saturating_sub(self.outstanding_max);
         let waits = match pass.admission {
@@ -429,13 +429,13 @@ impl Backpressure {
     #[inline]
     fn is_throttled(&self, context: &Context) -> bool {
         let limit = context.settings.config.local.request_throttle.max_requests;
-        limit.is_some_and(|limit| context.backlog.get().requests + self.woken >= limit as usize)
+        limit.is_some_and(|limit| context.backlog.get().requests + self.woken_conns >= limit as usize)
     }
 
     /// Returns whether the next frame must wait for the log. Clients that only read are not delayed by writers.
     fn waits_for_log(&self, next_op: impl Fn() -> Option<OpCode>, pass: &mut ReadPass, context: &Context) -> bool {
-        let is_held_up = are_writes_paused(context);
-        if !is_held_up && self.queue(PauseCause::Log).is_empty() {
+        let writes_paused = are_writes_paused(context);
+        if !writes_paused && self.queue(PauseCause::Log).is_empty() {
             return false;
         }
         match next_op() {
@@ -444,7 +444,7 @@ impl Backpressure {
                     pass.may_write = true;
                 }
                 let was_woken_to_write = mem::take(&mut pass.is_woken_to_write);
-                !was_woken_to_write && (is_held_up || !pass.may_write)
+                !was_woken_to_write && (writes_paused || !pass.may_write)
             }
             Some(OpCode::Sync) => context.to_replica.is_full(),
             _ => false,

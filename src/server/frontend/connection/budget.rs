@@ -65,7 +65,7 @@ pub(crate) struct MemoryUse {
     /// The part of `received_bytes` that has actually arrived.
     arrived_bytes: usize,
     /// The connection's memory usage in bytes, as last computed.
-    weight: usize,
+    used_bytes: usize,
     /// Maintained only while memory is short.
     stall: Stall,
 }
@@ -85,7 +85,7 @@ pub type Stall = Option<(Instant, Progress)>;
 impl MemoryUse {
     /// Returns whether the connection used no memory when that was last computed.
     pub fn is_zero(&self) -> bool {
-        self.weight == 0
+        self.used_bytes == 0
     }
 
     /// Returns whether bytes have arrived that are not handled yet.
@@ -95,7 +95,7 @@ impl MemoryUse {
 
     /// Returns the usage without a partly received frame, which must be able to complete.
     pub fn without_received(&self) -> usize {
-        self.weight.saturating_sub(self.received_bytes)
+        self.used_bytes.saturating_sub(self.received_bytes)
     }
 
     /// Returns whether another block of a large request has arrived.
@@ -147,7 +147,7 @@ impl MemoryBudget {
     }
 
     /// Returns whether a connection that uses `bytes` may not be read now.
-    pub(crate) fn is_too_much(&self, bytes: usize) -> bool {
+    pub(crate) fn must_pause_at(&self, bytes: usize) -> bool {
         bytes > LIGHT_BYTES && self.is_short()
     }
 
@@ -158,7 +158,7 @@ impl MemoryBudget {
 
     /// Recomputes a connection's memory usage.
     pub(crate) fn update(&mut self, conn: &mut Conn) {
-        self.set_weight(weight_of(conn), conn);
+        self.set_used_bytes(used_bytes_of(conn), conn);
     }
 
     /// Called when all complete frames are handled. Returns whether there is memory to receive the next one.
@@ -176,7 +176,7 @@ impl MemoryBudget {
         let queued_bytes = conn.pipeline().backlog().held_bytes;
         let memory = &mut conn.memory;
         // This is the usual case after a read, and takes only one branch.
-        let uses_nothing = (claimed | memory.received_bytes | memory.weight | queued_bytes) == 0;
+        let uses_nothing = (claimed | memory.received_bytes | memory.used_bytes | queued_bytes) == 0;
         if uses_nothing {
             return true;
         }
@@ -217,10 +217,10 @@ impl MemoryBudget {
                     repeated_bytes += len;
                 }
             }
-            self.set_weight(weight_of(conn).saturating_sub(repeated_bytes), conn);
+            self.set_used_bytes(used_bytes_of(conn).saturating_sub(repeated_bytes), conn);
         }
 
-        conns.sort_unstable_by_key(|conn| conn.memory.weight);
+        conns.sort_unstable_by_key(|conn| conn.memory.used_bytes);
         while self.is_short()
             && let Some(largest) = conns.pop()
         {
@@ -266,15 +266,15 @@ impl MemoryBudget {
 
     /// Asserts that the total is the sum over the connections.
     pub(crate) fn check(&self, conns: &ConnTable) {
-        let sum_bytes: usize = conns.iter().map(|conn| conn.memory.weight).sum();
+        let sum_bytes: usize = conns.iter().map(|conn| conn.memory.used_bytes).sum();
         assert_eq!(self.held_bytes, sum_bytes);
     }
 
     fn warn_of_largest(&mut self, conns: &ConnTable, now: Now) {
-        let Some(conn) = conns.iter().max_by_key(|conn| conn.memory.weight) else {
+        let Some(conn) = conns.iter().max_by_key(|conn| conn.memory.used_bytes) else {
             return;
         };
-        let bytes = conn.memory.weight;
+        let bytes = conn.memory.used_bytes;
         if bytes <= LIGHT_BYTES {
             return;
         }
@@ -289,9 +289,9 @@ impl MemoryBudget {
     }
 
     /// Sets a connection's usage, and publishes the total if it has changed by a step.
-    fn set_weight(&mut self, weight: usize, conn: &mut Conn) {
-        self.held_bytes = self.held_bytes - conn.memory.weight + weight;
-        conn.memory.weight = weight;
+    fn set_used_bytes(&mut self, used_bytes: usize, conn: &mut Conn) {
+        self.held_bytes = self.held_bytes - conn.memory.used_bytes + used_bytes;
+        conn.memory.used_bytes = used_bytes;
         self.peak_bytes = self.peak_bytes.max(self.held_bytes);
         if self.held_bytes.abs_diff(self.published_bytes) >= self.share_bytes / PUBLISH_STEPS {
             self.shared
@@ -310,7 +310,7 @@ impl MemoryBudget {
     pub(crate) fn evict(&mut self, conn: &mut Conn, reason: &str, metrics: &mut Metrics) {
         tracing::warn!(
             peer = %conn.peer(), session = %conn.session(),
-            bytes = conn.memory.weight, limit_mib = self.limit_bytes >> 20,
+            bytes = conn.memory.used_bytes, limit_mib = self.limit_bytes >> 20,
             "closing a connection because ringkeeper.connectionMemoryMb is nearly exhausted and {reason}; the \
              client can reconnect"
         );
@@ -322,7 +322,7 @@ impl MemoryBudget {
 }
 
 /// Returns the bytes that a connection uses. A closed one counts as 0, because it is dropped within a few turns.
-fn weight_of(conn: &Conn) -> usize {
+fn used_bytes_of(conn: &Conn) -> usize {
     if conn.link().is_closed() {
         return 0;
     }

@@ -22,10 +22,10 @@ pub(crate) struct Credentials {
 
 /// The result of adding identities.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Gain {
-    NewIdentities,
+pub(super) enum AddOutcome {
+    Added,
     /// The client had all of them already.
-    Nothing,
+    AlreadyPresent,
     /// They would exceed the size limit, so none was added.
     OverLimit,
 }
@@ -51,16 +51,16 @@ impl Credentials {
     }
 
     /// Adds the identities that the client does not have yet, unless that would exceed the size limit.
-    pub(super) fn add_identities(&mut self, mut added: Vec<Identity>) -> Gain {
+    pub(super) fn add_identities(&mut self, mut added: Vec<Identity>) -> AddOutcome {
         added.retain(|identity| !self.identities.contains(identity));
         if size_bytes(&self.identities) + size_bytes(&added) > IDENTITIES_MAX_BYTES {
-            return Gain::OverLimit;
+            return AddOutcome::OverLimit;
         }
         if added.is_empty() {
-            return Gain::Nothing;
+            return AddOutcome::AlreadyPresent;
         }
         self.identities = self.identities.iter().cloned().chain(added).collect();
-        Gain::NewIdentities
+        AddOutcome::Added
     }
 
     /// Removes all identities, including the client's address.

@@ -20,7 +20,13 @@ const MOVABLE_AGE_MIN_MS: u64 = 2_000;
 const CLOSE_UNITS: u64 = 8;
 
 /// Closes a connection if the order covers it, and returns whether it did.
-pub fn close_if_in(conn: &mut Conn, order: ShedOrder, outcome: &mut ShedOutcome, context: &Context, now: Now) -> bool {
+pub fn close_if_covered(
+    conn: &mut Conn,
+    order: ShedOrder,
+    outcome: &mut ShedOutcome,
+    context: &Context,
+    now: Now,
+) -> bool {
     if !is_in_group(&context.tree.borrow(), order.group, conn, now) {
         return false;
     }

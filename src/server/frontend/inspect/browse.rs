@@ -37,8 +37,8 @@ struct FirstNames<'w> {
 
 impl FirstNames<'_> {
     fn offer(&mut self, name: &str) {
-        let is_early = self.names.len() <= CHILDREN_MAX || self.names.last().is_some_and(|last| name < &**last);
-        if !is_early || !self.is_wanted(name) {
+        let is_among_first = self.names.len() <= CHILDREN_MAX || self.names.last().is_some_and(|last| name < &**last);
+        if !is_among_first || !self.is_wanted(name) {
             return;
         }
         self.names.insert(name.into());
@@ -61,13 +61,13 @@ struct FirstInSequence(BTreeSet<(u64, Box<str>)>);
 impl FirstInSequence {
     fn offer(&mut self, name: &str) {
         let number = sequence_number(name).unwrap_or(u64::MAX);
-        let is_early = match self.0.last() {
+        let is_among_first = match self.0.last() {
             Some((last_number, last_name)) if self.0.len() >= CHILDREN_MAX => {
                 (number, name) < (*last_number, &**last_name)
             }
             _ => true,
         };
-        if !is_early {
+        if !is_among_first {
             return;
         }
         self.0.insert((number, name.into()));

@@ -28,7 +28,7 @@ const PATH_MAX: usize = 200;
 #[derive(Debug, Default)]
 pub(crate) struct SlowLog {
     /// The start of the current second.
-    since: Option<Instant>,
+    second_start: Option<Instant>,
     /// The lines that were logged in it.
     lines: u32,
     /// Slow requests that were not logged.
@@ -51,7 +51,7 @@ impl SlowLog {
         if limit_ms == 0 || took_ms < limit_ms {
             return None;
         }
-        let suppressed = self.take(now.instant)?;
+        let suppressed = self.take_line(now.instant)?;
         Some(SlowRequest { took_ms, suppressed })
     }
 
@@ -104,12 +104,12 @@ impl SlowLog {
     }
 
     /// If a line may be logged now, returns how many were suppressed since the last one.
-    fn take(&mut self, now: Instant) -> Option<u64> {
+    fn take_line(&mut self, now: Instant) -> Option<u64> {
         let is_new_second = self
-            .since
-            .is_none_or(|since| now.saturating_duration_since(since) >= SECOND);
+            .second_start
+            .is_none_or(|second_start| now.saturating_duration_since(second_start) >= SECOND);
         if is_new_second {
-            self.since = Some(now);
+            self.second_start = Some(now);
             self.lines = 0;
         }
         if self.lines == LINES_MAX {
@@ -141,13 +141,13 @@ mod tests {
         let start = Instant::now();
 
         for _ in 0..ALLOWED {
-            assert!(log.take(start).is_some());
+            assert!(log.take_line(start).is_some());
         }
         for _ in 0..SUPPRESSED {
-            assert_eq!(log.take(start), None);
+            assert_eq!(log.take_line(start), None);
         }
 
-        assert_eq!(log.take(start + SECOND), Some(SUPPRESSED));
-        assert_eq!(log.take(start + SECOND), Some(0));
+        assert_eq!(log.take_line(start + SECOND), Some(SUPPRESSED));
+        assert_eq!(log.take_line(start + SECOND), Some(0));
     }
 }

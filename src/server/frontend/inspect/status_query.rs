@@ -72,7 +72,7 @@ impl Lane {
 #[derive(Default)]
 pub(crate) struct StatusQueries {
     /// The number of the last query.
-    last: u32,
+    last_number: u32,
     open: Vec<(Requester, StatusQuery)>,
     /// Separate lanes keep metrics and lists of connections from waiting for a list of a million watches.
     pub lanes: [Rc<Lane>; 3],
@@ -139,9 +139,9 @@ impl StatusQueries {
 
     /// Asks every role for its part of a new query.
     pub fn begin(&mut self, requester: Requester, command: FourLetterCommand, context: &Context, now: Now) {
-        self.last = self.last.wrapping_add(1);
+        self.last_number = self.last_number.wrapping_add(1);
         let query = StatusQuery {
-            number: self.last,
+            number: self.last_number,
             began: now.instant,
             command,
             // One part comes from each frontend, and one from the replica.
@@ -154,7 +154,7 @@ impl StatusQueries {
 
         let id = StatusQueryId {
             frontend: context.index,
-            number: self.last,
+            number: self.last_number,
         };
         context.to_replica.post(ToReplica::QueryStatus(id, command));
         context.wakeups.status_query.notify();

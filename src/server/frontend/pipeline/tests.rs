@@ -87,16 +87,16 @@ fn empty_long_reply() -> LongReply {
 }
 
 /// A pipeline and its model, which get the same events.
-struct Pair {
+struct ModelledPipeline {
     pipeline: Pipeline,
     /// The xids of the pipeline's replies.
     replies: Vec<i32>,
     model: Vec<State>,
 }
 
-impl Pair {
-    fn new(totals: &Rc<Cell<Backlog>>) -> Pair {
-        Pair {
+impl ModelledPipeline {
+    fn new(totals: &Rc<Cell<Backlog>>) -> ModelledPipeline {
+        ModelledPipeline {
             pipeline: Pipeline::new(totals),
             replies: Vec::new(),
             model: Vec::new(),
@@ -225,18 +225,18 @@ proptest! {
     #[test]
     fn replies_are_those_of_a_sequential_server(events in events()) {
         let totals = Rc::default();
-        let mut pair = Pair::new(&totals);
+        let mut subject = ModelledPipeline::new(&totals);
         for event in events {
-            pair.step(event);
-            pair.answer_ready();
+            subject.step(event);
+            subject.answer_ready();
 
-            let answered = pair.answered();
-            prop_assert_eq!(&pair.replies, &Vec::from_iter(1..=answered as i32));
-            prop_assert_eq!(pair.pipeline.has_ended(), pair.model.get(answered) == Some(&State::Dropped));
-            prop_assert_eq!(totals.get().requests, pair.model.len() - answered);
-            Pipeline::check([&pair.pipeline].into_iter(), totals.get());
+            let answered = subject.answered();
+            prop_assert_eq!(&subject.replies, &Vec::from_iter(1..=answered as i32));
+            prop_assert_eq!(subject.pipeline.has_ended(), subject.model.get(answered) == Some(&State::Dropped));
+            prop_assert_eq!(totals.get().requests, subject.model.len() - answered);
+            Pipeline::check([&subject.pipeline].into_iter(), totals.get());
         }
-        drop(pair);
+        drop(subject);
         prop_assert_eq!(totals.get(), Backlog::default());
     }
 }

@@ -44,7 +44,7 @@ pub struct PendingListing {
     stat: Option<Stat>,
     filter: ListFilter,
     /// The tree's listing of the children that existed when this one began, until it ends.
-    current: Option<ListingId>,
+    tree_listing: Option<ListingId>,
     /// Names that are yet to be looked up in the read view. `None` if exactly the current children belong to the list.
     candidates: Option<Vec<Box<str>>>,
     /// Set if only one page is wanted. Its names are written after all children have been visited.
@@ -64,14 +64,14 @@ impl PendingListing {
             Some(_) => Some(Vec::new()),
             None => Some(tree.deleted_children(point.view, path).collect()),
         };
-        let current = tree.listing_begin(path).map(|(id, _)| id);
+        let tree_listing = tree.listing_begin(path).map(|(id, _)| id);
 
         PendingListing {
             point,
             path: path.into(),
             stat,
             filter,
-            current,
+            tree_listing,
             candidates,
             page: None,
             names: ChunkedReply::default(),
@@ -114,24 +114,24 @@ impl PendingListing {
     /// read.
     pub(crate) fn step(&mut self, tree: &mut Tree, schemes: &Schemes) -> Result<bool, Code> {
         let slice_len = work::slice_len(SLICE_NAMES);
-        if let Some(id) = self.current {
+        if let Some(id) = self.tree_listing {
             let has_more = tree.listing_step(id, slice_len, |name| self.on_found(name));
             if !has_more {
-                self.current = None;
+                self.tree_listing = None;
             }
         }
 
-        let mut spent = 0;
-        while spent < slice_len
+        let mut visited_units = 0;
+        while visited_units < slice_len
             && let Some(name) = self.next_found()
         {
-            spent += 1 + name.len() / NAME_UNIT_BYTES;
+            visited_units += 1 + name.len() / NAME_UNIT_BYTES;
             if self.is_page() || self.includes(&name, tree, schemes)? {
                 self.write_name(&name);
             }
         }
         self.names.end_slice();
-        Ok(self.current.is_some() || spent >= slice_len)
+        Ok(self.tree_listing.is_some() || visited_units >= slice_len)
     }
 
     /// Returns the record of the reply.
@@ -153,7 +153,7 @@ impl PendingListing {
 
     /// Ends the tree's listing, if it is still in progress.
     pub(super) fn cancel(&self, tree: &mut Tree) {
-        if let Some(id) = self.current {
+        if let Some(id) = self.tree_listing {
             tree.listing_cancel(id);
         }
     }
@@ -178,7 +178,7 @@ impl PendingListing {
     fn next_found(&mut self) -> Option<Box<str>> {
         match (&mut self.candidates, &mut self.page) {
             (Some(candidates), _) => candidates.pop(),
-            (None, Some(page)) if self.current.is_none() => page.pop(),
+            (None, Some(page)) if self.tree_listing.is_none() => page.pop(),
             (None, _) => None,
         }
     }

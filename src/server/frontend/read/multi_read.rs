@@ -82,12 +82,12 @@ fn next_read<'a>(reader: &mut Reader<'a>, extensions: Extensions) -> Result<Opti
 }
 
 /// Subtracts one read that returns `len` bytes of data or names from the limits that are `left`.
-fn spend(left: &mut MultiReadLimits, len: usize) -> Result<(), Code> {
-    spend_limit(&mut left.reads, 1, "multiRead.maxOps")?;
-    spend_limit(&mut left.bytes, len as u64, "multiRead.maxResponseBytes")
+fn count_read(left: &mut MultiReadLimits, len: usize) -> Result<(), Code> {
+    subtract_from_limit(&mut left.reads, 1, "multiRead.maxOps")?;
+    subtract_from_limit(&mut left.bytes, len as u64, "multiRead.maxResponseBytes")
 }
 
-fn spend_limit(left: &mut Option<u64>, used: u64, setting: &str) -> Result<(), Code> {
+fn subtract_from_limit(left: &mut Option<u64>, used: u64, setting: &str) -> Result<(), Code> {
     let Some(left) = left else { return Ok(()) };
     if used > *left {
         tracing::warn!(
@@ -105,7 +105,7 @@ impl TreeView<'_> {
         &self,
         body: &[u8],
         extensions: Extensions,
-        mut left: MultiReadLimits,
+        mut limits_left: MultiReadLimits,
         out: &mut ReplyFrame<'_>,
         traffic: &mut Namespaces,
     ) -> Result<(), Unanswered> {
@@ -122,7 +122,7 @@ impl TreeView<'_> {
             let Some(len) = self.answer(ReadView::CURRENT, &op, out, Some(traffic)) else {
                 return Err(Unanswered::ManyReads(count));
             };
-            spend(&mut left, len)?;
+            count_read(&mut limits_left, len)?;
         }
         Err(Unanswered::ManyReads(slice_len(SLICE_READS)))
     }
@@ -183,21 +183,21 @@ pub struct PendingMultiRead {
     body: Bytes,
     extensions: Extensions,
     /// What the reads so far have left of the configured limits. Only the first pass has any.
-    left: MultiReadLimits,
+    limits_left: MultiReadLimits,
     /// The number of bytes of `body` that this pass has answered.
-    read_bytes: usize,
+    answered_bytes: usize,
     /// The number of further reads that the metrics already include.
-    recorded: usize,
+    recorded_reads: usize,
     /// The number of slices so far.
     slices: usize,
     /// The search for the common prefix of the paths, until it is complete. The tree then keeps only such nodes for
     /// this reply.
-    prefix: Option<PrefixSearch>,
+    prefix_search: Option<PrefixSearch>,
     /// Whether the reply has failed because of its length.
     pub(super) is_too_long: bool,
     pass: Pass,
     /// The results that have been neither sent nor discarded.
-    answer: ChunkedReply,
+    results: ChunkedReply,
 }
 
 /// The common prefix of the paths in the first `compared_bytes` of a request.
@@ -226,7 +226,7 @@ impl PendingMultiRead {
         extensions: Extensions,
         limits: MultiReadLimits,
         point: ReadPoint,
-        recorded: usize,
+        recorded_reads: usize,
         xid: Option<i32>,
     ) -> PendingMultiRead {
         PendingMultiRead {
@@ -234,20 +234,20 @@ impl PendingMultiRead {
             listing: None,
             body: Bytes::copy_from_slice(body),
             extensions,
-            left: limits,
-            read_bytes: 0,
-            recorded,
+            limits_left: limits,
+            answered_bytes: 0,
+            recorded_reads,
             slices: 0,
-            prefix: Some(PrefixSearch::default()),
+            prefix_search: Some(PrefixSearch::default()),
             is_too_long: false,
             pass: Pass::Buffering { xid },
-            answer: ChunkedReply::default(),
+            results: ChunkedReply::default(),
         }
     }
 
     /// Returns the memory used so far, in bytes.
     pub fn held_bytes(&self) -> usize {
-        self.body.len() + self.answer.held_bytes() + self.listing.as_ref().map_or(0, PendingListing::held_bytes)
+        self.body.len() + self.results.held_bytes() + self.listing.as_ref().map_or(0, PendingListing::held_bytes)
     }
 
     /// Returns whether all results so far are kept, so that the reply can be sent as a whole.
@@ -266,7 +266,9 @@ impl PendingMultiRead {
 
     /// Compares the next paths. After the last one, tells the tree which nodes this reply needs.
     pub(crate) fn narrow_view(&mut self, tree: &mut Tree) {
-        let Some(mut search) = self.prefix.take() else { return };
+        let Some(mut search) = self.prefix_search.take() else {
+            return;
+        };
         let mut reader = Reader::new(&self.body[search.compared_bytes..]);
         for _ in 0..slice_len(SLICE_PATHS) {
             // A malformed read ends the reply too.
@@ -282,7 +284,7 @@ impl PendingMultiRead {
             prefix.truncate(common_len);
         }
         search.compared_bytes = self.body.len() - reader.rest().len();
-        self.prefix = Some(search);
+        self.prefix_search = Some(search);
     }
 
     /// Writes one slice. Returns false when the reply is complete, and an error if it is too long or the request is
@@ -295,7 +297,7 @@ impl PendingMultiRead {
         traffic: &mut Namespaces,
     ) -> Result<bool, Code> {
         self.narrow_view(tree);
-        let buffered_bytes = self.answer.len_bytes();
+        let buffered_bytes = self.results.len_bytes();
         let has_more = self.read_slice(tree, schemes, traffic)?;
         self.slices += 1;
 
@@ -303,7 +305,7 @@ impl PendingMultiRead {
         let fail_above_bytes = buffered_max.min(BUFFERED_MAX_BYTES);
         match self.pass {
             Pass::Streaming { len, ref mut written } => {
-                *written += self.answer.len_bytes();
+                *written += self.results.len_bytes();
                 assert_eq!(*written == len, !has_more, "both passes have the same length");
                 Ok(has_more)
             }
@@ -320,14 +322,14 @@ impl PendingMultiRead {
     /// Takes the bytes that must be sent before the next step, if the reply is being streamed.
     pub(crate) fn take_streamed(&mut self) -> Option<ChunkedReply> {
         match self.pass {
-            Pass::Streaming { .. } => Some(mem::take(&mut self.answer)),
+            Pass::Streaming { .. } => Some(mem::take(&mut self.results)),
             Pass::Buffering { .. } | Pass::Measuring { .. } => None,
         }
     }
 
     /// Appends the results of a buffered reply to `frame`.
     pub(crate) fn append_to(self, frame: &mut ReplyFrame<'_>) {
-        self.answer.append_to(frame);
+        self.results.append_to(frame);
     }
 
     fn too_long(&mut self) -> Code {
@@ -337,8 +339,8 @@ impl PendingMultiRead {
 
     /// Adds the results to `len`, and discards them. After the last one, begins the second pass.
     fn measure(&mut self, xid: i32, len: usize, has_more: bool) -> Result<bool, Code> {
-        let len = len + self.answer.len_bytes();
-        self.answer = ChunkedReply::default();
+        let len = len + self.results.len_bytes();
+        self.results = ChunkedReply::default();
         if len > FRAME_LEN_MAX {
             return Err(self.too_long());
         }
@@ -357,41 +359,45 @@ impl PendingMultiRead {
             zxid: self.point.zxid,
             err: 0,
         };
-        self.answer.writer().count(Some(len));
-        header.encode(&mut self.answer.writer());
+        self.results.writer().count(Some(len));
+        header.encode(&mut self.results.writer());
         self.pass = Pass::Streaming {
             len,
             written: ReplyHeader::LEN_MIN,
         };
-        self.read_bytes = 0;
+        self.answered_bytes = 0;
         // The first pass has recorded every read, and has checked the limits.
-        self.recorded = usize::MAX;
-        self.left = MultiReadLimits::default();
+        self.recorded_reads = usize::MAX;
+        self.limits_left = MultiReadLimits::default();
     }
 
     /// Adds the next results to the answer. Returns false after the end marker.
     fn read_slice(&mut self, tree: &mut Tree, schemes: &Schemes, traffic: &mut Namespaces) -> Result<bool, Code> {
         let body = self.body.clone();
-        let end = self.answer.len_bytes() + SLICE_BYTES;
-        let mut reader = Reader::new(&body[self.read_bytes..]);
+        let end = self.results.len_bytes() + SLICE_BYTES;
+        let mut reader = Reader::new(&body[self.answered_bytes..]);
         for _ in 0..slice_len(SLICE_READS) {
             let Some(op) = next_read(&mut reader, self.extensions)? else {
-                encode_multi_end(&mut self.answer.writer());
+                encode_multi_end(&mut self.results.writer());
                 return Ok(false);
             };
-            if self.answer.len_bytes() >= end {
+            if self.results.len_bytes() >= end {
                 break;
             }
 
-            let unrecorded_traffic = if self.recorded == 0 { Some(&mut *traffic) } else { None };
+            let unrecorded_traffic = if self.recorded_reads == 0 {
+                Some(&mut *traffic)
+            } else {
+                None
+            };
             let is_answered = self.read(&op, tree, schemes, unrecorded_traffic)?;
             if !is_answered {
                 break;
             }
-            self.read_bytes = body.len() - reader.rest().len();
-            self.recorded = self.recorded.saturating_sub(1);
+            self.answered_bytes = body.len() - reader.rest().len();
+            self.recorded_reads = self.recorded_reads.saturating_sub(1);
         }
-        self.answer.end_slice();
+        self.results.end_slice();
         Ok(true)
     }
 
@@ -409,8 +415,8 @@ impl PendingMultiRead {
                 schemes,
                 identities: &self.point.identities,
             };
-            match view.answer(self.point.view, op, &mut self.answer, traffic) {
-                Some(len) => spend(&mut self.left, len)?,
+            match view.answer(self.point.view, op, &mut self.results, traffic) {
+                Some(len) => count_read(&mut self.limits_left, len)?,
                 None => self.listing = Some(PendingListing::new(tree, &op.path, op.kind, self.point.clone())),
             }
             return Ok(self.listing.is_none());
@@ -418,14 +424,14 @@ impl PendingMultiRead {
         match listing.step(tree, schemes) {
             Ok(true) => self.listing = Some(listing),
             Ok(false) => {
-                spend(&mut self.left, listing.names_len())?;
-                op.encode_header(0, &mut self.answer.writer());
-                self.answer.append(listing.finish(traffic));
+                count_read(&mut self.limits_left, listing.names_len())?;
+                op.encode_header(0, &mut self.results.writer());
+                self.results.append(listing.finish(traffic));
             }
             Err(code) => {
-                op.encode_header(code.to_i32(), &mut self.answer.writer());
+                op.encode_header(code.to_i32(), &mut self.results.writer());
                 listing.cancel(tree);
-                spend(&mut self.left, 0)?;
+                count_read(&mut self.limits_left, 0)?;
             }
         }
         Ok(self.listing.is_none())

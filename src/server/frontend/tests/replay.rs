@@ -34,7 +34,7 @@ impl Harness {
     /// Commits `count` creates whose paths have at least `len` bytes.
     fn create_nodes(&mut self, count: usize, len: usize) {
         for _ in 0..count {
-            let path = format!("/{}{}", self.committed, "x".repeat(len));
+            let path = format!("/{}{}", self.last_zxid, "x".repeat(len));
             self.commit(WRITER, None, create_txn(&path));
         }
     }
@@ -74,7 +74,7 @@ impl Harness {
 fn commits_during_a_replay_are_sent_once_and_in_order() {
     let mut harness = Harness::new();
     let mut client = harness.connect_proxy();
-    let last_seen = harness.committed;
+    let last_seen = harness.last_zxid;
     harness.create_nodes(5_000, SHORT_PATH_LEN);
 
     harness.send_resume(&mut client, last_seen);
@@ -83,7 +83,7 @@ fn commits_during_a_replay_are_sent_once_and_in_order() {
         harness.create_nodes(10, SHORT_PATH_LEN);
         slices += 1;
     }
-    let resumed = harness.committed as i64;
+    let resumed = harness.last_zxid as i64;
     harness.create_nodes(1, SHORT_PATH_LEN);
 
     assert!(slices >= 4, "{slices} slices");
@@ -103,7 +103,7 @@ fn commits_during_a_replay_are_sent_once_and_in_order() {
 fn a_replay_that_the_ring_overtakes_fails_and_leaves_its_slot_usable() {
     let mut harness = Harness::with(&["ringkeeper.resultBufferMb=1"]);
     let mut client = harness.connect_proxy();
-    let last_seen = harness.committed;
+    let last_seen = harness.last_zxid;
     harness.create_nodes(2_000, SHORT_PATH_LEN);
     harness.send_resume(&mut client, last_seen);
 
@@ -132,7 +132,7 @@ fn a_replay_waits_for_a_client_that_does_not_read() {
     const EVENTS: usize = 100;
     let mut harness = Harness::new();
     let mut client = harness.connect_proxy();
-    let last_seen = harness.committed;
+    let last_seen = harness.last_zxid;
     harness.create_nodes(EVENTS, LONG_PATH_LEN);
 
     harness.send_resume(&mut client, last_seen);
@@ -154,7 +154,7 @@ fn a_replay_waits_for_a_client_that_does_not_read() {
 fn the_ring_skips_the_catch_up_after_a_snapshot_but_not_one_from_the_log() {
     let mut harness = Harness::new();
     harness.connect_proxy();
-    let ring_started = harness.committed as i64;
+    let ring_started = harness.last_zxid as i64;
 
     // The member catches up from the leader's log.
     harness.set_mode(Mode::Idle);
@@ -167,7 +167,7 @@ fn the_ring_skips_the_catch_up_after_a_snapshot_but_not_one_from_the_log() {
     harness.set_mode(Mode::Idle);
     harness.deliver(ToFrontend::Replaced);
     harness.create_nodes(3, SHORT_PATH_LEN);
-    let caught_up = harness.committed as i64;
+    let caught_up = harness.last_zxid as i64;
     harness.set_mode(Mode::Follower);
     harness.create_nodes(1, SHORT_PATH_LEN);
     assert_eq!(harness.welcome().replays_after, caught_up);
