@@ -246,8 +246,9 @@ impl Frontend {
         while let Some(id) = self.long_replies.current(self.budget.is_short())
             && !slice.is_used_up()
         {
-            let stepped = self.respond(id, now, |client| client.step_long_reply());
-            if stepped.is_none() {
+            let outcome = self.respond(id, now, |client| client.step_long_reply());
+            let is_gone = outcome.is_none();
+            if is_gone {
                 self.long_replies.remove(id);
             }
         }

@@ -84,14 +84,24 @@ impl Authenticator {
         if scheme == "ensemble"
             && let Some(names) = &settings.ensemble_names
         {
-            let counter = match outcome {
-                _ if is_ensemble_unnamed(names, packet.auth) => Counter::EnsembleAuthSkip,
-                AuthOutcome::Added(_) | AuthOutcome::Cleared => Counter::EnsembleAuthSuccess,
-                AuthOutcome::Failed | AuthOutcome::Dropped => Counter::EnsembleAuthFail,
+            let counter = if is_ensemble_unnamed(names, packet.auth) {
+                Counter::EnsembleAuthSkip
+            } else {
+                ensemble_counter(&outcome)
             };
             client.metrics.count(counter, 1);
         }
+        self.answer_auth(client, request, scheme, outcome)
+    }
 
+    /// Applies the outcome of an auth packet to the client's identities, and replies or closes the connection.
+    fn answer_auth(
+        &mut self,
+        client: &mut Responder<'_>,
+        request: RequestContext,
+        scheme: &str,
+        outcome: AuthOutcome,
+    ) -> Option<ReaderAction> {
         match outcome {
             AuthOutcome::Added(identities) => {
                 let is_added = client.conn.add_identities(identities);
@@ -157,6 +167,7 @@ impl Authenticator {
             address: sender.ip(),
             terminates_tls: header.subject.is_some(),
         });
+        // Without the client's address, the only identity would be the sender's own address.
         if header.addresses.is_none() {
             client.conn.credentials_mut().clear_identities();
         }
@@ -263,6 +274,14 @@ pub(crate) fn add_certificate(
     let subject = name::of(certificate).ok_or(CertificateError::Malformed)?;
     add_subject(client, &subject)?;
     Ok(())
+}
+
+/// Returns the counter for an auth packet that names an ensemble.
+fn ensemble_counter(outcome: &AuthOutcome) -> Counter {
+    match outcome {
+        AuthOutcome::Added(_) | AuthOutcome::Cleared => Counter::EnsembleAuthSuccess,
+        AuthOutcome::Failed | AuthOutcome::Dropped => Counter::EnsembleAuthFail,
+    }
 }
 
 /// Gives a client the identity of a certificate's subject, and that of the superuser if the subject is configured so.

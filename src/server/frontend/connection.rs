@@ -83,7 +83,7 @@ pub(crate) struct Conn {
     extensions: Option<Extensions>,
     is_pinned: bool,
     pipeline: Pipeline,
-    /// Set while the replica has a batch that prunes a subtree: the most deletes in further batches.
+    /// The maximum number of deletes in further batches, while a batch that prunes a subtree is outstanding.
     pruning_deletes_left: Option<u32>,
     restoration: Restoration,
     notifications: Notifications,
@@ -308,7 +308,8 @@ impl Conn {
         self.pruning_deletes_left = Some(deletes_left);
     }
 
-    /// Ends the pruning batch, if the replica has one. Returns the most deletes in further batches.
+    /// Ends the outstanding pruning batch, and returns the maximum number of deletes in further batches. Returns
+    /// `None` if there is no such batch.
     pub fn end_pruning_batch(&mut self) -> Option<u32> {
         self.pruning_deletes_left.take()
     }
@@ -333,7 +334,7 @@ impl Conn {
         &mut self.notifications
     }
 
-    /// Returns the connection's standing in the wait queues.
+    /// Returns whether and since when backpressure has paused the connection.
     pub fn pause(&self) -> &Pause {
         &self.pause
     }

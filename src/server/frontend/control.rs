@@ -57,7 +57,7 @@ pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: Req
         return;
     }
 
-    let reply_to = client.submit(request, 0);
+    let reply_to = client.submit_without_body(request);
     client.conn.pipeline_mut().make_last_exclusive();
     let call = ControlCall {
         reply_to,
@@ -231,7 +231,8 @@ pub fn status(
     }
 }
 
-/// Whether a client may see session ids. A session's password follows from its id, so the id suffices to close it.
+/// Returns whether a client may see session ids. A session's password follows from its id, so the id suffices to close
+/// the session.
 fn shows_session_ids(context: &Context, caller: &ControlCaller) -> bool {
     context.settings.whitelist.allows("cons")
         || is_allowed(caller, perms::WRITE, &context.tree.borrow(), &context.settings.schemes)
@@ -240,12 +241,16 @@ fn shows_session_ids(context: &Context, caller: &ControlCaller) -> bool {
 /// Sorts connections by the better of two ranks: by their requests in total, and by their average rate. A list that is
 /// cut short then still has a busy client that has only just connected.
 fn busiest_first(mut conns: Vec<&ConnStatus>, now: Now) -> Vec<&ConnStatus> {
+    // Rank by total.
     conns.sort_unstable_by_key(|conn| Reverse(conn.received));
     let mut ranked: Vec<(usize, &ConnStatus)> = conns.into_iter().enumerate().collect();
+
+    // Rank by rate, and keep the lower of the two ranks.
     ranked.sort_by_cached_key(|(_, conn)| Reverse(average_rate(conn, now)));
     for (by_rate, (rank, _)) in ranked.iter_mut().enumerate() {
         *rank = by_rate.min(*rank);
     }
+
     ranked.sort_unstable_by_key(|(rank, _)| *rank);
     ranked.into_iter().map(|(_, conn)| conn).collect()
 }
@@ -259,6 +264,7 @@ fn average_rate(conn: &ConnStatus, now: Now) -> i64 {
     conn.received.cast_signed().saturating_mul(MS_PER_SECOND) / age_ms.max(MS_PER_SECOND)
 }
 
+/// Formats a connection as `cons` does. Unless `shows_id` is set, its session id is hidden.
 fn cons_line(conn: &ConnStatus, shows_id: bool) -> String {
     let mut conn = conn.clone();
     if !shows_id && let Some(session) = &mut conn.session {

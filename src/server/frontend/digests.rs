@@ -38,6 +38,7 @@ impl Digests {
             && has_clients(context)
         {
             metrics.count(Counter::DigestMismatches, 1);
+            // Only the first mismatch is logged, because all later transactions inherit the difference.
             if self.difference == 0 {
                 tracing::error!(
                     %zxid, ?mismatch,
@@ -46,6 +47,7 @@ impl Digests {
             }
             self.publish(context);
         } else if self.difference != 0 {
+            // The difference may have disappeared.
             self.publish(context);
         }
 

@@ -14,13 +14,12 @@ use metrics::{Counter, Latency};
 use net::buffer::{Frame, ReceiveBuffer, RequestCopier};
 use output::logging::log_throttle::LogThrottle;
 use proto::jute::decode;
-
 use proto::opcode::OpCode;
 use proto::record::{CONTROL_OP, ConnectRequest, RESUME_OP, RequestHeader, xid};
 use runtime::work::{self, Slice};
-
 use status::roles::Mode;
 use status::top::SampledClient;
+use tree::acl::Identity;
 use tree::code::Code;
 
 use super::auth::Authenticator;
@@ -83,7 +82,10 @@ impl Intake {
     }
 }
 
-/// The handler of one connection's received bytes. A method that returns `Some` stops the reader.
+/// The handler of one connection's received bytes.
+///
+/// A method that returns `Option<ReaderAction>` returns `None` to continue with the next frame. An action ends the
+/// pass, and the reader task takes it.
 pub struct Dispatcher<'a> {
     pub client: Responder<'a>,
     pub intake: &'a mut Intake,
@@ -105,27 +107,39 @@ impl Dispatcher<'_> {
             }
         };
 
-        let client = &mut self.client;
-        let backpressure = &mut self.intake.backpressure;
-        backpressure.end_pass(pass, client.conn, inbox, client.context);
+        self.end_pass(pass, next, inbox);
+        self.record_latencies();
+        next
+    }
+
+    /// Updates the backpressure and the memory usage of a connection whose reader takes the action `next`.
+    #[inline]
+    fn end_pass(&mut self, pass: ReadPass, next: ReaderAction, inbox: &mut ReceiveBuffer) {
+        let Responder {
+            conn, context, budget, ..
+        } = &mut self.client;
+        self.intake.backpressure.end_pass(pass, conn, inbox, context);
         if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
-            let unhandled_bytes = inbox.bytes().len();
-            client
-                .budget
-                .keep_received(client.conn, unhandled_bytes, pass.is_served);
+            budget.keep_received(conn, inbox.bytes().len(), pass.is_served);
             // A long multiRead may have enlarged the buffer, and the budget counts only the copy of that request.
-            if pass.is_served && inbox.held_bytes() > 2 * client.context.settings.frame_len_max_bytes {
+            if pass.is_served && inbox.held_bytes() > 2 * context.settings.frame_len_max_bytes {
                 inbox.release_idle_memory();
             }
         }
         self.intake.copier.clear();
+    }
 
+    /// Records the duration of a pass, which is also the latency of the reads that it has answered at once.
+    #[inline]
+    fn record_latencies(&mut self) {
+        let client = &mut self.client;
         let took = runtime::since(client.now.instant);
         client.metrics.time(Latency::StageDecode, took);
-        if let Some(reads @ 1..) = client.stats.immediate_reads.take() {
+
+        let immediate_reads = client.stats.immediate_reads.take();
+        if let Some(reads @ 1..) = immediate_reads {
             client.metrics.time_many(Latency::Read, took, reads);
         }
-        next
     }
 
     /// Handles the next frame in `inbox`, unless the connection's state or backpressure makes it wait.
@@ -141,19 +155,19 @@ impl Dispatcher<'_> {
         if slice.is_used_up() && !inbox.bytes().is_empty() {
             return Some(ReaderAction::Yield);
         }
+        if let Some(next) = action_if_unreadable(self.client.conn) {
+            return Some(next);
+        }
+        self.read_frame(inbox, pass)
+    }
 
+    /// Takes the next frame of a readable connection from `inbox` and handles it, unless backpressure makes it wait.
+    #[inline]
+    fn read_frame(&mut self, inbox: &mut ReceiveBuffer, pass: &mut ReadPass) -> Option<ReaderAction> {
         let Responder {
             conn, context, budget, ..
         } = &self.client;
-        let is_first = match conn.phase() {
-            Phase::Finished => return Some(ReaderAction::Finish),
-            // The connection may have been closed while its task was waiting for something other than the socket.
-            _ if conn.link().is_closed() => return Some(ReaderAction::Close),
-            Phase::Closing | Phase::Establishing => return Some(ReaderAction::Wait),
-            _ if conn.credentials().is_verifying() => return Some(ReaderAction::Wait),
-            Phase::Handshake => true,
-            Phase::Serving => false,
-        };
+        let is_first = conn.phase() == Phase::Handshake;
         let configured_max = context.settings.frame_len_max_bytes;
         let len_max = if is_first {
             configured_max.min(FIRST_FRAME_MAX)
@@ -161,7 +175,8 @@ impl Dispatcher<'_> {
             conn.extensions().frame_len_max(inbox.bytes(), configured_max)
         };
 
-        if let Some(cause) = self.intake.backpressure.pause_cause(conn, inbox, pass, context, budget) {
+        let pause_cause = self.intake.backpressure.pause_cause(conn, inbox, pass, context, budget);
+        if let Some(cause) = pause_cause {
             return Some(self.pause(cause, *pass));
         }
         if is_first && let Some(command) = four_letter::peek_command(inbox) {
@@ -191,7 +206,8 @@ impl Dispatcher<'_> {
         }
 
         let has_to_queue = self.intake.backpressure.has_to_queue(PauseCause::Memory, pass);
-        if client.budget.admit(client.conn, inbox, pass.is_served, has_to_queue) {
+        let is_admitted = client.budget.admit(client.conn, inbox, pass.is_served, has_to_queue);
+        if is_admitted {
             ReaderAction::Receive
         } else {
             self.pause(PauseCause::Memory, pass)
@@ -215,23 +231,14 @@ impl Dispatcher<'_> {
     #[inline]
     fn dispatch(&mut self, frame: Frame<'_>) -> Option<ReaderAction> {
         let bytes = frame.bytes();
-        let Responder {
-            conn,
-            context,
-            metrics,
-            now,
-            ..
-        } = &mut self.client;
-        work::charge(1);
-        let frame_len = proto::frame::HEADER_LEN + bytes.len();
-        metrics.count(Counter::BytesReceived, frame_len as u64);
-        metrics.packets_received += 1;
-        context.requests.update(|requests| requests + 1);
-        conn.stats_mut().received += 1;
-
-        if conn.phase() == Phase::Handshake {
+        self.count_frame(bytes.len());
+        if self.client.conn.phase() == Phase::Handshake {
             return Some(self.handshake(bytes));
         }
+
+        let Responder {
+            conn, context, metrics, ..
+        } = &mut self.client;
         let Ok(header) = decode::<RequestHeader>(bytes) else {
             return Some(ReaderAction::Close);
         };
@@ -245,15 +252,35 @@ impl Dispatcher<'_> {
         if throttle::refuses_large(bytes.len(), context, metrics) {
             return Some(ReaderAction::Close);
         }
+        self.dispatch_request(header, frame)
+    }
 
+    /// Counts a received frame with a body of `body_len` bytes.
+    #[inline]
+    fn count_frame(&mut self, body_len: usize) {
+        let client = &mut self.client;
+        let frame_len = proto::frame::HEADER_LEN + body_len;
+        work::charge(1);
+        client.metrics.count(Counter::BytesReceived, frame_len as u64);
+        client.metrics.packets_received += 1;
+        client.context.requests.update(|requests| requests + 1);
+        client.conn.stats_mut().received += 1;
+    }
+
+    /// Classifies a request. Authenticates the client with it, or starts it if the client is allowed to send it.
+    #[inline]
+    fn dispatch_request(&mut self, header: RequestHeader, frame: Frame<'_>) -> Option<ReaderAction> {
+        let Responder { conn, context, now, .. } = &self.client;
         let kind = classify(header.op, conn);
+        // The reply to a ping has the reserved xid, whichever the client has sent.
         let xid = match kind {
             RequestKind::PING => xid::PING,
             _ => header.xid,
         };
         let received = conn.pause().held_since().unwrap_or(now.instant);
         let request = RequestContext { xid, kind, received };
-        let body = &bytes[HEADER_LEN..];
+        let body = &frame.bytes()[HEADER_LEN..];
+
         match kind {
             RequestKind::Auth => self.intake.auth.on_auth(&mut self.client, request, body),
             RequestKind::Sasl => self.intake.auth.on_sasl(&mut self.client, request, body),
@@ -301,7 +328,7 @@ impl Dispatcher<'_> {
         self.client.stats.sampler.record(client, path, HEADER_LEN + body.len());
     }
 
-    /// Starts a request that keeps the session alive. `opcode` is the one in its header.
+    /// Touches the session, and executes a request unless it has waited too long. `opcode` is the one in its header.
     #[inline]
     fn start(&mut self, request: RequestContext, opcode: i32, frame: Frame<'_>) -> Option<ReaderAction> {
         let client = &mut self.client;
@@ -314,19 +341,27 @@ impl Dispatcher<'_> {
         client.conn.touch(client.context, client.now);
 
         let discovery_path = extensions::on_request(client.conn, request, body);
-        if request.received == client.now.instant {
-            client.metrics.time(Latency::ThrottleQueue, Duration::ZERO);
-        } else {
+        let was_held_back = request.received != client.now.instant;
+        if was_held_back {
             match throttle::check_wait(client, request) {
                 WaitVerdict::Execute => {}
                 WaitVerdict::Refused => return None,
                 WaitVerdict::Stale => return Some(ReaderAction::Close),
             }
+        } else {
+            client.metrics.time(Latency::ThrottleQueue, Duration::ZERO);
         }
         if let Some(path) = discovery_path {
             extensions::grant(client, path, &mut self.intake.warnings);
         }
+        self.execute(request, opcode, frame)
+    }
 
+    /// Passes a request that the throttles have admitted to the handler of its kind.
+    #[inline]
+    fn execute(&mut self, request: RequestContext, opcode: i32, frame: Frame<'_>) -> Option<ReaderAction> {
+        let client = &mut self.client;
+        let body = &frame.bytes()[HEADER_LEN..];
         match request.kind {
             RequestKind::Read(Op::ZooKeeper(OpCode::SetWatches | OpCode::SetWatches2)) => {
                 rewatch::set_watches(client, request, body);
@@ -345,7 +380,7 @@ impl Dispatcher<'_> {
                 return self.refuse_last(request, Code::Unimplemented);
             }
             RequestKind::Handshake | RequestKind::Auth | RequestKind::Sasl => {
-                unreachable!("`dispatch` handles the requests that need no session")
+                unreachable!("`dispatch_request` handles the requests that need no session")
             }
         }
         None
@@ -362,8 +397,8 @@ impl Dispatcher<'_> {
         }
 
         let body = self.intake.copier.body(frame, HEADER_LEN);
-        // `globalOutstandingLimit` counts only positive xids, so it would not bound the reads that a later write makes
-        // due at once.
+        // A later write makes all queued reads due at once. `globalOutstandingLimit` bounds only those with a positive
+        // xid, so the others count as long, which makes that write wait for them.
         let is_uncounted = request.xid <= 0 && request.kind != RequestKind::PING;
         let is_long = is_uncounted || read::is_long(&client.context.tree.borrow(), op, &body);
         let answer = Answer::Read {
@@ -413,7 +448,7 @@ impl Dispatcher<'_> {
     /// Asks the replica to close the session. No further request is read.
     fn close_session(&mut self, request: RequestContext) -> Option<ReaderAction> {
         let client = &mut self.client;
-        let reply_to = client.submit(request, 0);
+        let reply_to = client.submit_without_body(request);
         client.context.to_replica.post(ToReplica::Close {
             reply_to,
             session: client.conn.session(),
@@ -428,6 +463,19 @@ impl Dispatcher<'_> {
         self.client.conn.stop_reading();
         self.client.refuse_in_order(request, code);
         Some(ReaderAction::Wait)
+    }
+}
+
+/// Returns what the reader does instead of reading a frame, if the connection's state allows none.
+#[inline]
+fn action_if_unreadable(conn: &Conn) -> Option<ReaderAction> {
+    match conn.phase() {
+        Phase::Finished => Some(ReaderAction::Finish),
+        // The connection may have been closed while its task was waiting for something other than the socket.
+        _ if conn.link().is_closed() => Some(ReaderAction::Close),
+        Phase::Closing | Phase::Establishing => Some(ReaderAction::Wait),
+        _ if conn.credentials().is_verifying() => Some(ReaderAction::Wait),
+        Phase::Handshake | Phase::Serving => None,
     }
 }
 
@@ -458,9 +506,6 @@ fn classify(opcode: i32, conn: &Conn) -> RequestKind {
 #[inline]
 fn lacks_enforced_identity(conn: &Conn, context: &Context) -> bool {
     let enforced = &context.settings.auth.enforced_schemes;
-    !enforced.is_empty()
-        && !conn
-            .identities()
-            .iter()
-            .any(|identity| enforced.contains(&identity.scheme))
+    let is_enforced = |identity: &Identity| enforced.contains(&identity.scheme);
+    !enforced.is_empty() && !conn.identities().iter().any(is_enforced)
 }

@@ -24,7 +24,7 @@ use status::roles::{FrontendStatus, Mode};
 use status::status_report::StatusReport;
 use status::text::{INCOMPLETE, NOT_SERVING, TextOptions};
 use tree::acl::AclList;
-use tree::tree::CONFIG;
+use tree::tree::{CONFIG, Tree};
 use zab::origin::EnsembleId;
 
 use super::ReaderAction;
@@ -64,27 +64,29 @@ pub(super) fn run(
         return ReaderAction::Receive;
     }
 
-    // Two of Ringkeeper's own requests start with the letters of a command.
-    let member_list = if received.starts_with(roster::COMMAND.as_bytes()) {
-        reporter.member_list()
-    } else {
-        None
-    };
-    let ensemble_id = context.ensemble_id.map(EnsembleId::to_u64);
-    let identity = identity::respond(received, &context.settings.config, ensemble_id);
+    let own_response = reporter.own_request_output(received);
     inbox.skip(received.len());
     client.metrics.packets_received += 1;
     client.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);
     client.conn.stats_mut().received += 1;
 
-    let own_text = refusal.or(member_list).or(identity);
-    if let Some(text) = own_text.or_else(|| reporter.local_command_output(command, mask)) {
-        client.reply_with_text(text);
-        return ReaderAction::Finish;
+    let mut output = refusal.or(own_response);
+    if output.is_none() {
+        output = reporter.local_command_output(command, mask);
     }
+    match output {
+        Some(text) => {
+            client.reply_with_text(text);
+            ReaderAction::Finish
+        }
+        None => submit_query(client, command, queries),
+    }
+}
 
+/// Submits the status query for a command that needs the state of all roles. Replies at once if too many wait.
+fn submit_query(client: &mut Responder<'_>, command: FourLetterCommand, queries: &mut StatusQueries) -> ReaderAction {
     let requester = Requester::Client(client.conn.id());
-    match queries.submit(requester, command, context, client.now) {
+    match queries.submit(requester, command, client.context, client.now) {
         Ok(()) => {
             client.conn.stop_reading();
             ReaderAction::Wait
@@ -106,6 +108,18 @@ impl<'a> Reporter<'a> {
     /// Creates a reporter of one frontend's state.
     pub fn new(context: &'a Context, digests: &'a Digests) -> Reporter<'a> {
         Reporter { context, digests }
+    }
+
+    /// Returns the response if `received` is Ringkeeper's own request for the member list or for the server's identity.
+    /// Both start with the letters of an ordinary command.
+    fn own_request_output(&self, received: &[u8]) -> Option<String> {
+        if received.starts_with(roster::COMMAND.as_bytes())
+            && let Some(list) = self.member_list()
+        {
+            return Some(list);
+        }
+        let ensemble_id = self.context.ensemble_id.map(EnsembleId::to_u64);
+        identity::respond(received, &self.context.settings.config, ensemble_id)
     }
 
     /// Returns the output of a command that needs only this frontend's state, or `None` for other commands.
@@ -148,6 +162,7 @@ impl<'a> Reporter<'a> {
         text
     }
 
+    /// Returns the output of `isro`: whether this server accepts writes, only reads, or no clients.
     fn isro(&self) -> &'static str {
         if !self.context.serves_clients() || self.context.shared.shedding.is_draining() {
             "null"
@@ -180,7 +195,7 @@ impl<'a> Reporter<'a> {
             zxid: tree.last_zxid(),
             mode: self.context.mode.name(),
             is_read_only: self.context.mode == Mode::ReadOnly,
-            node_count: tree.node_count() as u64 + 1,
+            node_count: znode_count(&tree) as u64,
             proposals: (self.context.mode == Mode::Leader).then_some(query.metrics.proposals),
         }
     }
@@ -243,7 +258,7 @@ impl<'a> Reporter<'a> {
     /// Returns why this server refuses writes, if it does. Of several causes, it returns the one that refuses the most.
     fn write_refusal(&self, query: &StatusQuery, now: Now) -> Option<WriteRefusal> {
         let Context { mode, shared, tree, .. } = self.context;
-        // The figures of a part that is missing would read as a full disk.
+        // `has_room` is false by default, so it is reliable only if no part is missing.
         if !query.replica.has_room && query.missing == 0 {
             return Some(shared.disk_space.obstacle().unwrap_or(WriteRefusal::DiskFull));
         }
@@ -296,7 +311,7 @@ impl<'a> Reporter<'a> {
         let watch_limit = limits.map(|limits| limits.watches.bytes(tree.memory_bytes()));
         let session_limit = limits.map(|limits| limits.sessions);
 
-        gauge(out, "znode_count", tree.node_count() + 1);
+        gauge(out, "znode_count", znode_count(&tree));
         gauge(out, "watch_count", sum(query, |part| part.watch_count));
         gauge(out, "ephemerals_count", tree.ephemeral_count());
         gauge(out, "approximate_data_size", tree.approximate_data_size() as i64);
@@ -353,7 +368,13 @@ impl<'a> Reporter<'a> {
 
 /// Writes one line of `mntr` without a label.
 fn gauge(out: &mut String, name: &str, value: impl Display) {
-    line(out, "", name, value);
+    let no_label = "";
+    line(out, no_label, name, value);
+}
+
+/// Returns the number of znodes as ZooKeeper reports it, which counts the root twice.
+fn znode_count(tree: &Tree) -> usize {
+    tree.node_count() + 1
 }
 
 /// Returns a limit as `mntr` reports it, which is 0 if there is none.

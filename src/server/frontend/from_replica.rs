@@ -82,12 +82,32 @@ impl Frontend {
             self.respond(reply_to.origin.conn, now, |client| client.answer_before_write());
         }
 
+        let result = self.apply_to_tree(committed, now);
+        if !self.watches.is_empty() {
+            self.notify_watchers(txn);
+        }
+        self.effects.clear();
+
+        if let Some(reply_to) = reply_to {
+            self.answer_committed(reply_to, committed, &result, now);
+        }
+        if let TxnOp::CloseSession { .. } = txn.op {
+            self.on_session_closed(txn.session);
+        }
+    }
+
+    /// Applies a transaction to the tree, and records it in the metrics, the digests and the ring of results. Its
+    /// changes are left in `effects`.
+    #[inline]
+    fn apply_to_tree<'t>(&mut self, committed: &'t Committed, now: Now) -> OpResult<'t> {
+        let txn = &committed.txn;
         work::charge(committed.work_units());
         let context = &self.context;
         let effects = &mut self.effects;
         let is_recording = replay::ensure_recording(context, &mut self.results);
         effects.set_skips_changes(self.watches.is_empty() && !is_recording);
-        // Every frontend applies every transaction, and their metrics and audit lines are added up.
+
+        // Every frontend applies every transaction, so only one may count and audit it.
         if context.is_first_frontend() {
             self.metrics.namespaces.written(&txn.op);
             if let TxnOp::CloseSession { .. } = txn.op {
@@ -105,20 +125,16 @@ impl Frontend {
         if is_recording {
             self.results.record(txn, &result, effects);
         }
+        result
+    }
 
-        if !self.watches.is_empty() {
-            self.notify_watchers(txn);
-        }
-        self.effects.clear();
-
-        if let Some(reply_to) = reply_to {
-            self.answer_committed(reply_to, committed, &result, now);
-        }
+    /// Forgets a session that has ended, and closes its connection.
+    fn on_session_closed(&mut self, session: SessionId) {
+        let Some(conn) = self.conns.unbind(session) else {
+            return;
+        };
         // A connection that requested the close is still sending the reply.
-        if let TxnOp::CloseSession { .. } = txn.op
-            && let Some(conn) = self.conns.unbind(txn.session)
-            && conn.phase() != Phase::Finished
-        {
+        if conn.phase() != Phase::Finished {
             conn.close();
         }
     }
@@ -151,6 +167,7 @@ impl Frontend {
         let Some(conn) = self.conns.get(id) else {
             return;
         };
+        // The only transaction of a connection without a session is the one that creates it.
         if conn.session() == SessionId::NONE {
             self.end_handshake(id, committed.txn.session, HandshakeResult::Created(committed), now);
         } else {
@@ -158,8 +175,8 @@ impl Frontend {
         }
     }
 
-    /// Hurries the oldest long replies if the tree keeps many earlier states of nodes for them, and fails them at twice
-    /// as many.
+    /// Bounds the earlier states of nodes that the tree keeps for long replies. Above the limit, the oldest replies are
+    /// hurried. Above twice the limit, they fail.
     fn limit_read_views(&mut self, now: Now) {
         let limit_bytes = self.budget.reply_max_bytes();
         if !self.tree().borrow_mut().views_exceed(limit_bytes) {
@@ -169,19 +186,25 @@ impl Frontend {
         let mut readers = self.long_replies.with_views(&mut self.conns);
         while let Some(&oldest) = readers.last() {
             let has_ended = self.respond(oldest, now, |client| client.hurry_long_reply());
-            if has_ended == Some(false) {
+            // The reply of a connection that is gone has ended too.
+            if !has_ended.unwrap_or(true) {
                 break;
             }
             readers.pop();
         }
+        self.fail_oldest_replies(readers, 2 * limit_bytes, now);
+    }
 
+    /// Fails the long replies of `readers`, from the last one on, until the tree's earlier states fit `limit_bytes`.
+    fn fail_oldest_replies(&mut self, mut readers: Vec<ConnId>, limit_bytes: usize, now: Now) {
         // Each check visits all saved states, so the number of failures between two checks doubles.
-        let mut failures = 1;
-        while !readers.is_empty() && self.tree().borrow_mut().views_exceed(2 * limit_bytes) {
-            for id in readers.split_off(readers.len().saturating_sub(failures)) {
+        let mut failures_per_check = 1;
+        while !readers.is_empty() && self.tree().borrow_mut().views_exceed(limit_bytes) {
+            let remaining = readers.len().saturating_sub(failures_per_check);
+            for id in readers.split_off(remaining) {
                 self.respond(id, now, |client| client.fail_long_reply());
             }
-            failures *= 2;
+            failures_per_check *= 2;
         }
     }
 
@@ -322,7 +345,8 @@ impl Frontend {
         }
 
         if mode == Mode::Idle {
-            // A leader that turns its clients away still executes their writes, so it keeps them for the audit log.
+            // The outcomes of the pending writes will never arrive. That does not apply to a leader with
+            // `leaderServes=no`, which closes its connections but still executes their writes.
             self.output.audit.forget_all();
             self.digests.publish(&self.context);
         } else if mode != Mode::ReadOnly {

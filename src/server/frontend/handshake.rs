@@ -53,7 +53,11 @@ pub fn begin(
         .timeout_ms
         .clamp(settings.session_timeout_min_ms, settings.session_timeout_max_ms);
     client.metrics.count(Counter::ConnectionRequest, 1);
-    if !admits(client, record, timeout_ms, bucket) {
+    if !can_serve(client, record, timeout_ms) {
+        return ReaderAction::Close;
+    }
+    let is_admitted = admit(client, session, timeout_ms, bucket);
+    if !is_admitted {
         return ReaderAction::Close;
     }
 
@@ -64,13 +68,20 @@ pub fn begin(
             client.conn.decide_extensions(wanted.min(settings.extensions()));
         }
     }
+    submit(client, record, frame, timeout_ms);
+    ReaderAction::Wait
+}
 
+/// Adds a handshake to the pipeline, and asks the replica to open or resume its session.
+fn submit(client: &mut Responder<'_>, record: &ConnectRequest<'_>, frame: &[u8], timeout_ms: i32) {
+    let session = SessionId::new(record.session_id);
     let request = RequestContext {
+        // A handshake has no header, and so no xid.
         xid: 0,
         kind: RequestKind::Handshake,
         received: client.now.instant,
     };
-    let reply_to = client.submit(request, 0);
+    let reply_to = client.submit_without_body(request);
     // The replica checks whether the client has seen a later state, because this frontend may lag slightly behind it.
     let seen = Zxid::from_wire(record.last_zxid_seen);
     let message = if session == SessionId::NONE {
@@ -93,7 +104,6 @@ pub fn begin(
         })
     };
     client.context.to_replica.post(message);
-    ReaderAction::Wait
 }
 
 /// Sends the ConnectResponse. If the session is granted, the connection starts serving it.
@@ -105,10 +115,8 @@ pub fn respond(
     results: &mut ResultRing,
 ) {
     if let HandshakeResult::Created(committed) = result {
-        client
-            .stats
-            .slow
-            .on_write(*permit, committed, client.context, client.now);
+        let slow_log = &mut client.stats.slow;
+        slow_log.on_write(*permit, committed, client.context, client.now);
     }
 
     let conn = &mut *client.conn;
@@ -157,13 +165,8 @@ fn encode_for_proxy(
     ProxyExtensions(Some(offered)).append_to(welcome)
 }
 
-/// Returns whether this member accepts a handshake now. Otherwise the connection must be closed without a reply.
-fn admits(
-    client: &mut Responder<'_>,
-    record: &ConnectRequest<'_>,
-    timeout_ms: i32,
-    bucket: &mut HandshakeBucket,
-) -> bool {
+/// Returns whether this member is able to serve the session that a handshake asks for. Logs why if it is not.
+fn can_serve(client: &Responder<'_>, record: &ConnectRequest<'_>, timeout_ms: i32) -> bool {
     let context = client.context;
     let peer = client.conn.peer();
     let session = SessionId::new(record.session_id);
@@ -191,7 +194,12 @@ fn admits(
         );
         return false;
     }
+    true
+}
 
+/// Applies the connection throttle and load shedding to a handshake, and returns whether it passes both.
+fn admit(client: &mut Responder<'_>, session: SessionId, timeout_ms: i32, bucket: &mut HandshakeBucket) -> bool {
+    let context = client.context;
     let now = client.now.monotonic;
     let kind = HandshakeKind::of(session, &context.settings.config);
     if !bucket.admits(kind, client.metrics, now) {
@@ -205,9 +213,11 @@ fn admits(
         shedding.recent().admit(session, timeout_ms, now)
     };
     if admission == Admission::Refused {
+        let peer = client.conn.peer();
         tracing::debug!(%peer, "closing a connection: this member is draining, or has just shed the session");
         return false;
     }
+    // This client has come back after it was shed, so shedding it again would not move it.
     if admission == Admission::Returned {
         client.conn.pin();
     }

@@ -42,10 +42,10 @@ pub(crate) enum StatusAnswer {
 impl Frontend {
     /// Describes the connections, the queued requests and the last reply in one line, for the thread dump.
     pub fn describe(&self, now: Now) -> String {
-        let last = match self.stats.last {
-            Some(last) => {
-                let age_ms = now.monotonic.to_i64() - last.sent.to_i64();
-                format!("last answered {} {age_ms} ms ago", last.abbreviation)
+        let last_reply = match self.stats.last {
+            Some(reply) => {
+                let age_ms = now.monotonic.to_i64() - reply.sent.to_i64();
+                format!("last answered {} {age_ms} ms ago", reply.abbreviation)
             }
             None => "nothing answered yet".to_owned(),
         };
@@ -55,7 +55,7 @@ impl Frontend {
         let paused = self.intake.backpressure.count();
         format!(
             "mode {mode}, {conns} connections with {sessions} sessions, {queued} requests queued, {paused} \
-             connections paused, {last}"
+             connections paused, {last_reply}"
         )
     }
 
@@ -94,9 +94,11 @@ impl Frontend {
     /// Begins or queues a status query. If too many wait, a control request gets a refusal.
     pub(crate) fn query_status(&mut self, requester: Requester, command: FourLetterCommand, now: Now) {
         let queries = &mut self.intake.status_queries;
-        let submitted = queries.submit(requester, command, &self.context, now);
-        // A thread that is refused sees its channel close.
-        if let Err(Requester::Control(envelope)) = submitted {
+        let Err(refused) = queries.submit(requester, command, &self.context, now) else {
+            return;
+        };
+        // A thread that is refused needs no answer, because it sees its channel close.
+        if let Requester::Control(envelope) = refused {
             let refusal = envelope.answer(control::overloaded());
             self.send_answer(StatusAnswer::Control(Box::new(refusal)), now);
         }
@@ -160,6 +162,7 @@ impl Frontend {
         let (reply, page) = oneshot::channel();
         let is_own_table = frontend == self.context.index && !matches!(scan, Scan::Expiries(..));
         if is_own_table {
+            // The receiver is still here, so this cannot fail.
             drop(reply.send(self.read_page(scan)));
         } else {
             let request = Box::new(PageRequest { frontend, scan, reply });

@@ -61,7 +61,7 @@ impl Output {
         self.visits = 0;
     }
 
-    /// Returns the total of [`count_visits`](Output::count_visits) in this batch.
+    /// Returns the number of watches that this batch has fired, counting only changes that fire many.
     pub fn visits(&self) -> u64 {
         self.visits
     }
@@ -136,6 +136,7 @@ impl Output {
         match conn.link().try_flush() {
             Ok(Flushed::All) => {
                 conn.notifications_mut().on_all_sent();
+                // Sending can only lower the usage, so one of zero needs no update.
                 if conn.memory().is_zero() {
                     return;
                 }

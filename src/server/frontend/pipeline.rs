@@ -134,7 +134,7 @@ enum Wait {
     Ready(Answer),
     /// The remaining slices of its reply.
     Long(LongReply),
-    /// It gets no reply, and stays here so that no later request does.
+    /// Nothing can end this wait: the request gets no reply, and stays here so that no later request does.
     Forever,
 }
 
@@ -276,7 +276,7 @@ impl Pipeline {
         Some(entry.request)
     }
 
-    /// Makes a completed sync a read. It checks no ACL, so it needs no identities.
+    /// Turns a completed sync into a read that is ready. That read checks no ACL, so it needs no identities.
     pub fn on_synced(&mut self, id: u32) {
         if let Some(entry) = self.waiting_for_replica(id)
             && let Wait::Sync { body, .. } = &mut entry.wait
@@ -466,7 +466,7 @@ impl Pipeline {
         Some((ReplyPermit(entry.request), entry.wait))
     }
 
-    /// Updates the totals for an entry that is about to be added, or has been removed.
+    /// Updates the totals for an entry that is about to be added, or has been removed. `apply` adds or subtracts.
     #[inline]
     fn count(&mut self, entry: &Entry, apply: impl Fn(&mut Backlog, Backlog)) {
         let is_counted = entry.request.xid > 0;
@@ -474,6 +474,7 @@ impl Pipeline {
             requests: usize::from(is_counted),
             writes: usize::from(is_counted && entry.request.kind.counts_as_write()),
             long_reads: usize::from(entry.wait.is_long_read()),
+            // The entry is not in `entries` now, so it is the only one if that is empty.
             queues: usize::from(self.entries.is_empty()),
             held_bytes: entry.held_bytes as usize,
             large_bytes: entry.large_bytes as usize,

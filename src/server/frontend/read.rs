@@ -13,7 +13,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use codec::request::decoded;
-
 use metrics::namespaces::Namespaces;
 use net::buffer::ReplyFrame;
 use proto::jute::{Reader, Record as _};
@@ -153,16 +152,19 @@ impl Reading<'_> {
     fn exists(&mut self, request: &ExistsRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
         let view = self.view;
         let stat = view.tree.exists(&request.path, view.identities, view.schemes);
+        // A watch on a missing znode fires when that is created.
         if request.watch && matches!(stat, Ok(_) | Err(Code::NoNode)) {
             self.watch(&request.path, Watch::Data);
         }
         codec::reply::stat(&stat?).encode(&mut frame.writer());
-        self.traffic.read(&request.path, 0);
+        let data_len = 0;
+        self.traffic.read(&request.path, data_len);
         Ok(())
     }
 
     fn get_data(&mut self, request: &GetDataRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
-        // ClickHouse never resumes a session. Some of its versions read the flags below their chroot.
+        // Only ClickHouse reads the feature flags, in some versions below its chroot. It never resumes a session, so it
+        // must not be moved to another member.
         if request.path.ends_with(FLAGS_PATH) {
             self.pins_connection = true;
         }

@@ -27,11 +27,11 @@ const BATCH_DELETES_MAX: usize = 4096;
 const GROWTH_MAX: usize = 2;
 /// The length of a delete in a transaction, without its path.
 const LOGGED_DELETE_BYTES: usize = 12;
-/// Its length in a request.
+/// The length of a delete in a request, without its path.
 const REQUESTED_DELETE_BYTES: usize = 17;
 /// The assumed length of a delete with its path.
 const TYPICAL_DELETE_BYTES: usize = 128;
-/// The most that the recursive deletes of one request are assumed to add.
+/// The maximum estimate of what the recursive deletes of one request add to its transaction.
 const EXPANSION_MAX_BYTES: usize = 1 << 20;
 
 /// The limit of a recursive delete that has none.
@@ -44,7 +44,7 @@ const PRUNING_CXID_BITS: i32 = i32::MIN >> 1;
 /// A multi that deletes part of a subtree.
 pub struct Batch {
     pub body: Bytes,
-    /// The most deletes in later batches.
+    /// The maximum number of deletes in further batches.
     pub deletes_left: u32,
 }
 
@@ -90,12 +90,13 @@ impl<'a> KeeperWrite<'a> {
         self.as_prunable().is_some()
     }
 
-    /// Returns the next batch, if the deletes of the subtree exceed `room_bytes`. `deletes_left` is that of the
-    /// previous batch.
+    /// Returns the next batch, or `None` if the request itself must be sent, such as when its deletes fit `room_bytes`.
+    /// `deletes_left` bounds all further batches. It is `None` for the first, which derives it from the subtree's size.
     pub(super) fn next_batch(&self, view: TreeView<'_>, room_bytes: usize, deletes_left: Option<u32>) -> Option<Batch> {
         let Prunable { root, check } = self.as_prunable()?;
         let checked_path = match check {
             Some(check) => check.path.as_deref()?,
+            // The empty path is within no subtree.
             None => "",
         };
         let subtree_size = view.tree.get(root)?.descendant_count();
@@ -185,6 +186,7 @@ fn first_deletes(view: TreeView<'_>, root: &str, room_bytes: usize) -> Option<Ve
         return None;
     }
     let (parent_of_root, _) = path::split(root);
+    // The client must be allowed to delete the root itself.
     deletable_children(view, parent_of_root)?;
 
     // A depth-first walk. The stack has the path of each open node, and its children that are not visited yet.

@@ -29,12 +29,12 @@ use super::context::Context;
 use super::responder::Responder;
 use super::watching::{send_notification, watcher};
 use progress::Replay;
-use ring::{Reply, ResultRing};
+use ring::{Outcome, Reply, ResultRing};
 
 /// The number of transactions or changes whose comparison with a session's watches is one unit of work.
 const SCANNED_PER_UNIT: u64 = 8;
 
-/// Returns whether the ring records the next transaction. It starts once any frontend has served a proxy.
+/// Starts the ring if any frontend has served a proxy. Returns whether the ring records the next transaction.
 #[inline]
 pub(super) fn ensure_recording(context: &Context, results: &mut ResultRing) -> bool {
     context.shared.observations.has_proxy() && results.start(context.tree.borrow().last_zxid())
@@ -48,7 +48,7 @@ pub(super) fn welcome(
     response: ConnectResponse<'_>,
 ) -> Vec<u8> {
     context.shared.observations.set_has_proxy();
-    // The floor below is known only once the ring has started.
+    // The ring has a floor only once it has started.
     ensure_recording(context, results);
 
     let local = &context.settings.config.local;
@@ -124,21 +124,16 @@ fn replay_slice(
     results: &ResultRing,
     slice: Slice,
 ) -> Result<bool, Code> {
-    let session = client.conn.session();
     let applied = client.context.tree.borrow().last_zxid();
     let Some(after) = replay.position().filter(|after| *after < applied) else {
         return Ok(true);
     };
     let Some(outcomes) = results.after(after) else {
-        Probe::ReplayLacksHistory.reach();
-        tracing::info!(
-            %session, %after,
-            "cannot resume a proxy's session: ringkeeper.resultBufferMb does not reach back far enough"
-        );
-        client.metrics.count(Counter::ResumeGaps, 1);
+        report_gap(client, after);
         return Err(Code::RuntimeInconsistency);
     };
 
+    // The transactions and changes that have been scanned, but not yet charged as work.
     let mut scanned = 0;
     for outcome in outcomes {
         if slice.is_used_up() {
@@ -151,15 +146,11 @@ fn replay_slice(
                 send_events(client, &change, zxid);
             }
         }
-        if let Some(reply) = outcome.reply_to(session) {
-            let was_listed = replay.take_write(reply.header);
-            if was_listed {
-                send_reply(client, &reply);
-            }
-        }
-
+        send_missed_reply(client, replay, outcome);
         replay.advance(zxid);
-        if !replay.has_writes() && !client.watches.is_watching(watcher(client.conn.id())) {
+
+        let may_find_more = replay.has_writes() || client.watches.is_watching(watcher(client.conn.id()));
+        if !may_find_more {
             break;
         }
         scanned += 1;
@@ -167,6 +158,27 @@ fn replay_slice(
         scanned %= SCANNED_PER_UNIT;
     }
     Ok(true)
+}
+
+/// Logs and counts a replay that fails because the ring lacks some of the transactions that follow `after`.
+fn report_gap(client: &mut Responder<'_>, after: Zxid) {
+    Probe::ReplayLacksHistory.reach();
+    tracing::info!(
+        session = %client.conn.session(), %after,
+        "cannot resume a proxy's session: ringkeeper.resultBufferMb does not reach back far enough"
+    );
+    client.metrics.count(Counter::ResumeGaps, 1);
+}
+
+/// Sends the reply in `outcome`, if that is one of the writes that the proxy has listed.
+fn send_missed_reply(client: &mut Responder<'_>, replay: &mut Replay, outcome: Outcome<'_>) {
+    let Some(reply) = outcome.reply_to(client.conn.session()) else {
+        return;
+    };
+    let was_listed = replay.take_write(reply.header);
+    if was_listed {
+        send_reply(client, &reply);
+    }
 }
 
 /// Fires this connection's watches for an earlier change.

@@ -73,6 +73,11 @@ impl Responder<'_> {
         }
     }
 
+    /// Calls [`submit`](Responder::submit) for a request whose body is not kept while it waits.
+    pub fn submit_without_body(&mut self, request: RequestContext) -> ReplyTo {
+        self.submit(request, 0)
+    }
+
     /// Rejects a new request after the earlier ones are answered.
     pub fn refuse_in_order(&mut self, request: RequestContext, code: Code) {
         self.conn.pipeline_mut().push(request, Answer::Refusal(code));
@@ -127,8 +132,10 @@ impl Responder<'_> {
         true
     }
 
-    /// Answers the oldest request, a read, because a later write is about to be applied. Closes the connection if such
-    /// replies have exceeded the memory of all connections in this turn, and it has many unsent bytes itself.
+    /// Answers the oldest request, a read, without deferring it, because a later write is about to be applied.
+    ///
+    /// Such replies bypass backpressure. If those of this turn exceed the memory limit, a connection that already has
+    /// many unsent bytes is closed.
     fn answer_overdue_read(&mut self) {
         let before_bytes = self.conn.link().pending_bytes();
         let copied_bytes = match self.answer_next() {
@@ -209,6 +216,7 @@ impl Responder<'_> {
 
         match encoded {
             Ok(len) => {
+                // A getData does not copy a large value, so its length is no measure of its work.
                 if op != Op::ZooKeeper(OpCode::GetData) {
                     self.account_for_copied_reply(op, body, len);
                 }
@@ -271,10 +279,11 @@ impl Responder<'_> {
         let Some(request) = self.conn.pipeline_mut().resolve(request_id, answer) else {
             return;
         };
-        // A pruning batch is the only request, so this is its result if there is one.
+        // If a pruning batch is outstanding, it is the connection's only request, so this result ends it.
         self.conn.end_pruning_batch();
 
         if is_dropped {
+            // No later request can get a reply.
             self.conn.stop_reading();
         } else if request.is_handshake() {
             // A handshake has no error reply.
@@ -318,6 +327,7 @@ impl Responder<'_> {
         };
         match request.kind {
             RequestKind::Auth if code != Code::Ok => {
+                // Unlike the other cases, a rejection is recorded in the statistics of replies.
                 self.send_header(request, header.zxid, header.err);
                 return;
             }
@@ -355,13 +365,14 @@ impl Responder<'_> {
         }
     }
 
-    /// Returns the permit of a reply of `len` bytes that is in the outbox.
+    /// Gives the permit back to the pipeline, and records its reply of `len` bytes, which is in the outbox.
     #[inline]
     fn end_reply(&mut self, permit: ReplyPermit, zxid: i64, len: usize) {
         let request = self.conn.pipeline_mut().end(permit);
         stats::on_replied(self, request, zxid, len);
     }
 
+    /// Appends a reply without a record to the outbox, and records it.
     fn send_header(&mut self, request: RequestContext, zxid: i64, err: i32) {
         let header = ReplyHeader {
             xid: request.xid,

@@ -21,7 +21,8 @@ use tree::watch_fire::{EventKind, Rewatch};
 
 use super::connection::backpressure::{OUTBOX_HIGH_BYTES, PauseCause};
 use super::connection::{Conn, PendingRewatch, Phase};
-use super::pipeline::RequestContext;
+use super::pipeline::{ReplyPermit, RequestContext};
+use super::replay::progress::Replay;
 use super::replay::ring::ResultRing;
 use super::request::{Op, RequestKind};
 use super::responder::{NO_ZXID, Responder};
@@ -44,10 +45,8 @@ pub enum Step {
 /// Decodes a setWatches request. As in ZooKeeper, the watches before an invalid null still take effect.
 pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[u8]) {
     let session = client.conn.session();
-    client
-        .stats
-        .slow
-        .on_read(request, body, session, client.context, client.now);
+    let slow_log = &mut client.stats.slow;
+    slow_log.on_read(request, body, session, client.context, client.now);
 
     let record = if request.kind == RequestKind::Read(Op::ZooKeeper(OpCode::SetWatches2)) {
         decoded(body)
@@ -88,50 +87,82 @@ pub fn step(client: &mut Responder<'_>, results: &ResultRing, slice: Slice) -> S
     if let Some(cause) = pause_cause(client) {
         return Step::Pause(cause);
     }
-    let Some(mut pending) = client.conn.restoration_mut().take_pending() else {
+    let restoration = client.conn.restoration_mut();
+    let Some(pending) = restoration.take_pending() else {
         return release_withheld(client, slice);
     };
+    match restoration.take_replay() {
+        Some(replay) => step_resume(client, pending, replay, results, slice),
+        None => step_set_watches(client, pending, slice),
+    }
+}
 
-    let mut replay = client.conn.restoration_mut().take_replay();
-    let is_done = match &mut replay {
-        Some(replay) => replay::step(client, &mut pending, replay, results, slice),
-        None => Ok(restore(client, &mut pending, slice)),
-    };
-    if is_done == Ok(false) {
-        let restoration = client.conn.restoration_mut();
-        restoration.put_pending(pending);
-        if let Some(replay) = replay {
-            restoration.put_replay(replay);
+/// Executes one slice of a setWatches request, and answers it after the last.
+fn step_set_watches(client: &mut Responder<'_>, mut pending: Box<PendingRewatch>, slice: Slice) -> Step {
+    let is_done = restore(client, &mut pending, slice);
+    if !is_done {
+        return continue_later(client, pending);
+    }
+    let zxid = client.context.zxid();
+    answer(client, &pending, zxid)
+}
+
+/// Executes one slice of a proxy's resume request, and answers it after the last. A failure ends the connection.
+fn step_resume(
+    client: &mut Responder<'_>,
+    mut pending: Box<PendingRewatch>,
+    mut replay: Box<Replay>,
+    results: &ResultRing,
+    slice: Slice,
+) -> Step {
+    let is_done = match replay::step(client, &mut pending, &mut replay, results, slice) {
+        Ok(is_done) => is_done,
+        Err(code) => {
+            let permit = take_permit(client.conn, &pending);
+            client.reply_last(permit, NO_ZXID, code);
+            return Step::Stop(ReaderAction::Finish);
         }
-        client.output.on_reply(client.conn.id());
-        // The client's pings are not being read.
-        client.conn.touch(client.context, client.now);
-        return Step::Stop(ReaderAction::Yield);
+    };
+    if is_done && replay.is_complete() {
+        let zxid = client.context.zxid();
+        return answer(client, &pending, zxid);
     }
 
-    let permit = client.conn.pipeline_mut().begin(pending.request());
-    let permit = permit.expect("the earlier requests are answered");
-    if let Err(code) = is_done {
-        client.reply_last(permit, NO_ZXID, code);
-        return Step::Stop(ReaderAction::Finish);
+    client.conn.restoration_mut().put_replay(replay);
+    if is_done {
+        // More requests follow, and no event has been sent yet. A zxid would imply that none is missing.
+        answer(client, &pending, NO_ZXID)
+    } else {
+        continue_later(client, pending)
     }
-    let zxid = match replay {
-        Some(replay) if !replay.is_complete() => {
-            client.conn.restoration_mut().put_replay(replay);
-            // Before a proxy's last request, no event has been sent.
-            NO_ZXID
-        }
-        _ => client.context.zxid(),
-    };
+}
+
+/// Stores a request that needs another slice, and lets other tasks run first.
+fn continue_later(client: &mut Responder<'_>, pending: Box<PendingRewatch>) -> Step {
+    client.conn.restoration_mut().put_pending(pending);
+    client.output.on_reply(client.conn.id());
+    // The client's pings are not being read.
+    client.conn.touch(client.context, client.now);
+    Step::Stop(ReaderAction::Yield)
+}
+
+/// Replies to a request whose watches are all restored.
+fn answer(client: &mut Responder<'_>, pending: &PendingRewatch, zxid: i64) -> Step {
+    let permit = take_permit(client.conn, pending);
     let code = pending.outcome().err().unwrap_or(Code::Ok);
     client.reply_code(permit, zxid, code.to_i32());
     Step::Continue
 }
 
+fn take_permit(conn: &mut Conn, pending: &PendingRewatch) -> ReplyPermit {
+    let permit = conn.pipeline_mut().begin(pending.request());
+    permit.expect("the earlier requests are answered")
+}
+
 /// Returns why the next slice must wait, if it must.
 fn pause_cause(client: &Responder<'_>) -> Option<PauseCause> {
     let conn = &*client.conn;
-    // A replay's own request is excluded, because its memory is freed only when it completes.
+    // Only unsent bytes count. The memory of the request itself is freed when it completes, so it must not pause it.
     let replayed_bytes = if conn.restoration().is_replaying() {
         conn.link().pending_bytes()
     } else {
@@ -224,8 +255,8 @@ fn send_or_withhold(client: &mut Responder<'_>, tree: &Tree, event: EventKind, p
     client.metrics.packets_sent += 1;
 }
 
-/// Iterates over the lists as ZooKeeper does (`DataTree.setWatches`). Fails at a null list, or at a null path whose
-/// node must be looked up.
+/// Calls `rewatch` with the list and the path of each watch, in ZooKeeper's order (`DataTree.setWatches`). Fails at a
+/// null list, or at a null path whose node must be looked up.
 fn for_each_watch<'r>(request: &'r SetWatches2<'_>, mut rewatch: impl FnMut(Rewatch, &'r str)) -> Result<(), Code> {
     let lists: [(Rewatch, &WatchList<'_>); 5] = [
         (Rewatch::Data, &request.data_watches),

@@ -14,7 +14,7 @@ use super::context::Context;
 
 /// The share of the limit from which the new sessions of each address are counted.
 const WARN_PERCENT: u64 = 80;
-/// The share from which all new sessions are refused.
+/// The share of the limit from which all new sessions are refused. The part above 100% is the reserve.
 const WITH_RESERVE_PERCENT: u64 = 110;
 /// An address opens many sessions if it has opened more than this in the current period.
 const FEW_SESSIONS: u32 = 64;
@@ -22,7 +22,7 @@ const PERIOD_MS: i64 = 60_000;
 /// The most addresses that are counted in a period.
 const ADDRESSES_MAX: usize = 4096;
 
-/// One frontend's counts.
+/// One frontend's counts of new sessions, by address.
 pub struct SessionLimit {
     /// The attempts to open a session in the current period.
     opened: HashMap<IpAddr, u32>,
@@ -52,7 +52,7 @@ fn session_count(context: &Context) -> u64 {
 }
 
 impl SessionLimit {
-    /// Returns whether the client at `address` may open a session.
+    /// Counts an attempt to open a session from `address`, and returns whether it is allowed.
     pub fn admits(&mut self, address: IpAddr, context: &Context, now: Millis) -> bool {
         let sessions = session_count(context);
         let limit = context.shared.client_limits.sessions_max();

@@ -7,6 +7,7 @@ use output::logging::log_throttle::LogThrottle;
 use status::roles::Mode;
 use tree::code::Code;
 use tree::effects::Effects;
+use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 
 use super::connection::Conn;
@@ -19,7 +20,7 @@ const PATH_LEN_MAX: usize = 256;
 /// The time in which past growth loses half of its weight.
 const HALF_LIFE_MS: i64 = 600_000;
 
-/// The share of its limit on ephemerals from which a session is named.
+/// A warning names a session that has reached this share of its limit on ephemerals.
 const EPHEMERALS_WARN_PERCENT: u64 = 80;
 
 const LIST_ADVICE: &str =
@@ -68,17 +69,21 @@ impl SizeWarnings {
             metrics.count(Counter::WideZnodes, 1);
             self.warn_of_wide_parent(shortened(path), children, txn.session, now);
         }
-        if context.mode == Mode::Idle {
-            return;
+        if context.mode != Mode::Idle {
+            self.check_data_limit(txn, &tree, context, metrics, now);
         }
+    }
 
+    /// Counts a write that the leader has refused at the data limit, and warns of a tree that is at or near it.
+    #[inline]
+    fn check_data_limit(&mut self, txn: &Txn, tree: &Tree, context: &Context, metrics: &mut Metrics, now: Millis) {
         let limit = &context.shared.data_limit;
-        let is_enforced = limit.enforced(&tree).is_some();
+        let is_enforced = limit.enforced(tree).is_some();
         let message = if is_refused_at_limit(&txn.op) {
             metrics.count(Counter::WritesRefusedDataLimit, 1);
-            limit.on_refused(&tree, now);
+            limit.on_refused(tree, now);
             "writes fail because the data has reached the leader's memory limit"
-        } else if !limit.is_near(&tree) {
+        } else if !limit.is_near(tree) {
             return;
         } else if is_enforced {
             "the data is near its memory limit, at which writes that add data fail"
@@ -194,7 +199,7 @@ fn top_of(path: &str) -> &str {
 /// leak.
 #[derive(Default)]
 struct RecentGrowth {
-    /// The last one that changed is first.
+    /// The subtree that has changed last is first, because the next change is likely to be there too.
     by_top: Vec<Subtree>,
     /// The time of the last change, in half-lives.
     period: i64,
@@ -267,18 +272,23 @@ mod tests {
 
     #[test]
     fn a_slow_leak_stands_out_among_busy_znodes_and_old_growth() {
+        const MINUTE_MS: i64 = 60_000;
+        const OLD_BYTES: i64 = 1_000_000;
+        const LEAKED_BYTES: i64 = 101;
+        const QUEUED_BYTES: i64 = 50_000;
         let mut growth = RecentGrowth::default();
         let leaker = SessionId::new(1);
         let other = SessionId::new(2);
-        growth.add("/old/data", other, 1_000_000, Millis::new(0));
+        growth.add("/old/data", other, OLD_BYTES, Millis::new(0));
+
         // Hours later, each minute has a small leak, and a new queue that fills and drains.
         for minute in 200..270 {
             let busy = format!("/queue{minute}/item");
-            let now = Millis::new(minute * 60_000);
-            growth.add("/leak/a/b", leaker, 101, now);
+            let now = Millis::new(minute * MINUTE_MS);
+            growth.add("/leak/a/b", leaker, LEAKED_BYTES, now);
             growth.add("/leak/a/c", other, -1, now);
-            growth.add(&busy, other, 50_000, now);
-            growth.add(&busy, other, -50_000, now);
+            growth.add(&busy, other, QUEUED_BYTES, now);
+            growth.add(&busy, other, -QUEUED_BYTES, now);
         }
 
         let largest = growth.largest().unwrap();

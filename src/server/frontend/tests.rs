@@ -43,6 +43,7 @@ const SESSION_TIMEOUT_MS: i32 = 10_000;
 const FIRST_SESSION: i64 = 100;
 /// The error code of a successful reply.
 const OK: i32 = 0;
+const HASH_SEED: u64 = 7;
 
 /// A fake client connection that accepts and records everything sent to it.
 struct FakeLink {
@@ -165,10 +166,13 @@ impl Harness {
         let dir = Path::new("/nowhere");
         let settings = Rc::new(FrontendSettings::new(config, String::new(), dir, dir, Millis::new(0)));
 
-        let tree = Rc::new(RefCell::new(Tree::new(7, TreeOptions::default())));
+        let tree = Rc::new(RefCell::new(Tree::new(HASH_SEED, TreeOptions::default())));
         let (outlet, to_replica) = near(Rc::default());
-        let shared = Arc::new(Shared::new(1, 0));
-        let context = Context::new((0, 1), settings, tree, outlet, shared);
+        let frontend_index = 0;
+        let frontend_count = 1;
+        let trace_mask = 0;
+        let shared = Arc::new(Shared::new(frontend_count, trace_mask));
+        let context = Context::new((frontend_index, frontend_count), settings, tree, outlet, shared);
         Harness {
             frontend: Frontend::new(context),
             to_replica,
@@ -193,7 +197,12 @@ impl Harness {
             inbox: ReceiveBuffer::new(&self.pool),
             session: SessionId::NONE,
         };
+        self.open_session(&mut client);
+        client
+    }
 
+    /// Sends a client's handshake, and commits the transaction that creates its session.
+    fn open_session(&mut self, client: &mut Client) {
         let handshake = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: 0,
@@ -202,7 +211,7 @@ impl Harness {
             password: None,
             read_only: None,
         };
-        self.receive(&mut client, |writer| handshake.encode(writer));
+        self.receive(client, |writer| handshake.encode(writer));
         let Some(ToReplica::Open {
             reply_to, timeout_ms, ..
         }) = self.to_replica.pop()
@@ -210,11 +219,10 @@ impl Harness {
             panic!("expected a request to open a session");
         };
 
-        client.session = SessionId::new(FIRST_SESSION + i64::from(id.slot));
+        client.session = SessionId::new(FIRST_SESSION + i64::from(client.id.slot));
         self.commit(client.session, Some(reply_to), TxnOp::CreateSession { timeout_ms });
         let response = client.link.received.take();
         assert!(!response.is_empty(), "the client gets a ConnectResponse");
-        client
     }
 
     /// Lets the frontend receive a frame with the body that `write` encodes, in a turn of its own.

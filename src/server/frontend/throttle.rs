@@ -136,20 +136,20 @@ impl HandshakeBucket {
         }
     }
 
-    /// Returns whether a handshake is admitted. Otherwise its connection is closed without a reply.
+    /// Takes the tokens for a handshake, and returns whether it is admitted. If not, the caller closes its connection.
     pub(super) fn admits(&mut self, kind: HandshakeKind, metrics: &mut Metrics, now: Millis) -> bool {
-        let taken = if self.settings.tokens.is_some() {
+        let outcome = if self.settings.tokens.is_some() {
             let draw = random::bits() as f64 / u64::MAX as f64;
             self.take(kind, now, draw)
         } else {
             Ok(())
         };
-        let deficit = taken.err().unwrap_or(0);
+        let deficit = outcome.err().unwrap_or(0);
         metrics.record(Summary::ConnectionTokenDeficit, deficit.into());
-        if taken.is_err() {
+        if outcome.is_err() {
             metrics.count(Counter::ConnectionRejected, 1);
         }
-        taken.is_ok()
+        outcome.is_ok()
     }
 }
 
@@ -266,8 +266,14 @@ mod tests {
             assert_eq!(take_global(&mut bucket, 1, DRAW), Ok(()));
         }
 
-        assert_eq!(take_global(&mut bucket, 2, DRAW), Err(1), "one token is lacking");
-        assert_eq!(take_global(&mut bucket, 25, DRAW), Ok(()), "the fill time has passed");
+        let before_refill_ms = 2;
+        assert_eq!(
+            take_global(&mut bucket, before_refill_ms, DRAW),
+            Err(1),
+            "one token is lacking"
+        );
+        let after_two_fill_times_ms = 25;
+        assert_eq!(take_global(&mut bucket, after_two_fill_times_ms, DRAW), Ok(()));
     }
 
     #[test]
@@ -279,6 +285,7 @@ mod tests {
         let mut bucket = HandshakeBucket::new(weighted, Millis::new(0));
         let now = Millis::new(1);
 
+        // A global session leaves one of the four tokens: one too few for a renewal, but enough for a local session.
         assert_eq!(bucket.take(HandshakeKind::Global, now, DRAW), Ok(()));
         assert_eq!(bucket.take(HandshakeKind::Renewal, now, DRAW), Err(1));
         assert_eq!(bucket.take(HandshakeKind::Local, now, DRAW), Ok(()));

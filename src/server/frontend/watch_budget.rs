@@ -83,7 +83,8 @@ impl WatchBudget {
         self.published_bytes = own_bytes;
         self.due_above_bytes = own_bytes + share_bytes / STEPS;
 
-        // If every frontend stays within its share, the limit holds.
+        // The excess over `parts` of the limit's `PARTS`. A frontend is responsible only for what exceeds its own
+        // share, because the limit holds if each stays within that.
         let bytes_above = |parts| {
             let of_all = total_bytes.saturating_sub(limit_bytes / PARTS * parts);
             let of_own = own_bytes.saturating_sub(share_bytes / PARTS * parts);

@@ -1,7 +1,7 @@
 //! Notifies the watchers of a transaction's changes.
 //!
-//! That cannot be divided among turns, so it must be cheap: recursive watchers [share](shared_events) the events of a
-//! large transaction. If one batch of commits still copies too many, the connections that get the most are closed.
+//! This work cannot be divided among turns, so it must be cheap: recursive watchers [share](shared_events) the events
+//! of a large transaction. If one batch of commits still copies too many, the connections that get the most are closed.
 //!
 //! Invariant: a notification enters the outbox before any reply that reflects its transaction. A client without READ
 //! permission on the node is not notified, but a one-shot watch is still consumed (as in ZooKeeper since 3.9.2).
@@ -109,13 +109,16 @@ impl Notifier<'_> {
         }
     }
 
-    /// Fires the watches for one change. If the batch has already fired too many, also drops its watchers.
+    /// Fires the watches for one change. `events` has its notifications already encoded if the transaction is large.
+    ///
+    /// If the change has many watchers and the batch has exceeded [`VISITS_MAX`], those watchers are disconnected.
     #[inline]
     fn fire(&mut self, change: &NodeChange<'_>, zxid: Zxid, mut events: Option<&mut SharedEvents>) {
         let mut sender = Sender::new(self.output, self.limit_bytes);
         let visits_before = self.watches.visits();
         let mut watchers_to_drop = Vec::new();
         let exceeds_visits_max = sender.output.visits() > VISITS_MAX;
+
         self.watches.fire(change, |notification| {
             if exceeds_visits_max {
                 watchers_to_drop.push(notification.watcher);
@@ -130,6 +133,7 @@ impl Notifier<'_> {
             sender.count(notification.kind, len);
         });
         sender.record(change.kind, self.metrics);
+
         let visits = self.watches.visits() - visits_before;
         if visits >= MANY_VISITS {
             self.output.count_visits(visits);
@@ -164,7 +168,8 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Like [`send_notification`], and queues the connection for a flush.
+    /// Encodes a notification for one connection, and queues that for a flush. Returns its length, or `None` if the
+    /// connection is closed or its client may not read the node.
     fn encode(
         &mut self,
         conn: &mut Conn,
@@ -319,10 +324,11 @@ pub fn put_event(outbox: &mut ReplyBuffer, zxid: i64, kind: EventKind, path: &st
     frame.finish()
 }
 
-/// Like [`put_event`], for a plain buffer.
+/// Appends one notification frame to a plain buffer, and returns its length.
 fn encode_frame(out: &mut Vec<u8>, zxid: Zxid, kind: EventKind, path: &str) -> usize {
     let mut writer = Writer::new(out);
     let start = writer.position();
+    // A placeholder for the length, which is known only afterwards.
     writer.i32(0);
     encode_event(&mut writer, zxid.to_wire(), kind, path);
     let len = writer.position() - start;

@@ -118,7 +118,8 @@ impl Auditor {
             return;
         };
         let tree = context.tree.borrow();
-        for path in tree.ephemerals_of(session, "") {
+        let any_prefix = "";
+        for path in tree.ephemerals_of(session, any_prefix) {
             let event = AuditEvent {
                 session: Some(session),
                 user: &OWN_USER,
@@ -231,6 +232,7 @@ fn emit_request(request: &Request<'_>, executed: Option<&TxnOp>, emit: &mut dyn 
     };
     match (executed, request) {
         (None, _) => emit(fields, AuditOutcome::Failure),
+        // A request that has become a check has changed nothing.
         (Some(TxnOp::Check { .. }), _) => {}
         (Some(TxnOp::Multi(ops)), Request::Multi(parts)) => emit_multi(parts, ops, emit),
         (Some(op), _) => {
@@ -245,7 +247,7 @@ fn emit_request(request: &Request<'_>, executed: Option<&TxnOp>, emit: &mut dyn 
 
 /// Calls `emit` for each audit event of a successful multi, whose `parts` have become `ops`.
 fn emit_multi(parts: &[Request<'_>], ops: &[TxnOp], emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
-    // Apart from deletes, there is one operation for each part.
+    // A recursive delete becomes several deletes, so those are logged from `ops`. The rest is paired with `parts`.
     let mut other_parts = parts.iter().filter(|part| !matches!(part, Request::Delete { .. }));
     for op in ops {
         if let TxnOp::Delete { path } = op {

@@ -61,12 +61,12 @@ impl KerberosVerifier {
     /// Queues a token for the verification thread. Its result arrives at [`results`](KerberosVerifier::results).
     pub fn submit(&mut self, task: VerifyRequest) {
         let sender = self.sender.clone();
-        let spawned = self.pool.spawn(move || {
+        let job = move || {
             let result = verify(task);
             // The send fails only if the executor has already stopped.
             drop(sender.unbounded_send(result));
-        });
-        if let Err(error) = spawned {
+        };
+        if let Err(error) = self.pool.spawn(job) {
             // The client gets no response, and times out.
             tracing::error!("Kerberos authentication is unavailable: {error}");
         }

@@ -5,7 +5,8 @@
 //! turn wakes the next.
 //!
 //! At `globalOutstandingLimit`, as many connections are woken as their expected requests fit. Each may then send all
-//! that it has, so that a burst waits only once.
+//! that it has, so that a burst waits only once. A connection without an outstanding request may send a single one
+//! ahead of that queue, so that clients which do not pipeline are not delayed by those that do.
 //!
 //! Invariant: the queues are fair. A connection that arrives while others wait goes to the back, and one that is woken
 //! but cannot proceed keeps its position. Only sleeping connections are queued, each in at most one position. A session
@@ -72,13 +73,13 @@ pub struct Backpressure {
     outstanding_max: usize,
     /// The expected requests of the connections that have been admitted, but have not run yet.
     reserved_requests: usize,
-    /// The number of those connections.
+    /// The number of connections that have been admitted, but have not run yet.
     woken_conns: usize,
-    /// The spared requests that have passed the queue since it last advanced.
+    /// The single requests that have passed the queue at the limit since it last advanced.
     overtaking_requests: usize,
 }
 
-/// A connection's standing at `globalOutstandingLimit`.
+/// What a connection may send while `globalOutstandingLimit` is reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Admission {
     /// It may send a request if it has none outstanding.
@@ -99,16 +100,17 @@ struct Place {
     position: WaitPosition,
 }
 
-/// A connection's part of the state.
+/// The backpressure state of one connection.
 #[derive(Default)]
 pub(crate) struct Pause {
+    /// Since when the server's limits have held back the requests that it has received.
     held_since: Option<Instant>,
     /// Set while reading is paused.
     place: Option<Place>,
     /// The connection has been woken to write, but its task has not run yet.
     is_woken_to_write: bool,
     admission: Admission,
-    /// Its outstanding requests at the end of its last admission, or the waiting ones if those are more.
+    /// The number of requests that it is expected to send once admitted: as many as last time, or more if more wait.
     burst: usize,
     /// Unsent reply bytes at the last periodic check.
     unread_bytes: usize,
@@ -194,6 +196,7 @@ impl Backpressure {
                 self.woken_conns -= 1;
                 Admission::Admitted
             }
+            // A request of its burst has been answered, which ends the admission.
             Admission::Admitted if outstanding < pause.burst => Admission::SingleRequest,
             admission => admission,
         };
@@ -232,7 +235,7 @@ impl Backpressure {
         }
     }
 
-    /// Returns why the next frame in `inbox` must wait, if it must.
+    /// Returns why the next frame in `inbox` must wait, if it must. Records in `pass` which queues it has cleared.
     #[inline]
     pub(crate) fn pause_cause(
         &self,
@@ -393,18 +396,20 @@ impl Backpressure {
         }
     }
 
+    /// Returns whether the outstanding and the expected requests are within `globalOutstandingLimit`.
     fn has_room(&self, context: &Context) -> bool {
         context.backlog.get().requests + self.reserved_requests <= self.outstanding_max
     }
 
-    /// Returns whether the queue must advance without room, because spared requests alone can fill the limit. Every
-    /// waiting connection is then admitted once for each limit's worth of them.
+    /// Returns whether the queue must advance although there is no room. Single requests alone can fill the limit, and
+    /// would starve the queue. So each waiting connection is admitted once per `outstanding_max` such requests.
     fn is_overdue(&self) -> bool {
         let waiting = self.queue(PauseCause::Limit).len();
         self.overtaking_requests.saturating_mul(waiting) > self.outstanding_max
     }
 
-    /// Returns whether the next frame must wait because too many requests are outstanding.
+    /// Admits the pass if there is room and its turn has come. Then returns whether the next frame must wait because
+    /// too many requests are outstanding.
     #[inline]
     fn waits_for_limit(&self, conn: &Conn, inbox: &ReceiveBuffer, pass: &mut ReadPass, context: &Context) -> bool {
         if pass.admission != Admission::Admitted
@@ -424,8 +429,8 @@ impl Backpressure {
         (waits && !inbox.bytes().is_empty()) || self.is_throttled(context)
     }
 
-    /// Returns whether `request_throttle_max_requests` is reached, which spares no connection. Each woken connection
-    /// counts as one request, or the connection that was just answered would take its place.
+    /// Returns whether `request_throttle_max_requests` is reached, which stops single requests too. Each woken
+    /// connection counts as one request. Otherwise a connection that was just answered could take its place.
     #[inline]
     fn is_throttled(&self, context: &Context) -> bool {
         let limit = context.settings.config.local.request_throttle.max_requests;
@@ -452,8 +457,7 @@ impl Backpressure {
     }
 }
 
-/// Returns whether writes must wait. This includes writes still on their way to the log, which the log does not know
-/// yet.
+/// Returns whether writes must wait: because the log is behind, or because too many are still on their way to it.
 #[inline]
 fn are_writes_paused(context: &Context) -> bool {
     context.shared.log_pressure.is_behind()

@@ -66,7 +66,7 @@ pub(crate) struct MemoryUse {
     arrived_bytes: usize,
     /// The connection's memory usage in bytes, as last computed.
     used_bytes: usize,
-    /// Maintained only while memory is short.
+    /// Since when a large transfer has made no progress. It is updated only while memory is short.
     stall: Stall,
 }
 
@@ -146,7 +146,7 @@ impl MemoryBudget {
         self.held_by_all() > self.limit_bytes / PARTS * PRESSURE_PARTS
     }
 
-    /// Returns whether a connection that uses `bytes` may not be read now.
+    /// Returns whether a connection that uses `bytes` must pause, because that is much and memory is short.
     pub(crate) fn must_pause_at(&self, bytes: usize) -> bool {
         bytes > LIGHT_BYTES && self.is_short()
     }
@@ -161,7 +161,8 @@ impl MemoryBudget {
         self.set_used_bytes(used_bytes_of(conn), conn);
     }
 
-    /// Called when all complete frames are handled. Returns whether there is memory to receive the next one.
+    /// Charges the incomplete frame in `inbox` to its connection, and returns whether the rest of it may be received.
+    ///
     /// `is_served` is set if a frame was handled in this turn, and `has_to_queue` if another connection already waits
     /// for memory.
     pub(crate) fn admit(
@@ -182,6 +183,7 @@ impl MemoryBudget {
         }
 
         let is_small = claimed <= BLOCK_BYTES;
+        // If no frame was handled, this is the same frame as in the last call, which may have charged it in full.
         let was_admitted = !is_served && claimed <= memory.received_bytes;
         let is_admitted = is_small || was_admitted || (!self.is_short() && !has_to_queue);
         memory.received_bytes = if is_admitted { claimed } else { arrived };
@@ -190,7 +192,8 @@ impl MemoryBudget {
         is_admitted
     }
 
-    /// Accounts for the bytes that remain in the receive buffer of a paused connection.
+    /// Accounts for the bytes that remain in the receive buffer of a paused connection. Unless a frame was handled
+    /// (`is_served`), an admitted frame stays charged in full.
     pub(crate) fn keep_received(&mut self, conn: &mut Conn, arrived: usize, is_served: bool) {
         conn.memory.received_bytes = if is_served {
             arrived
@@ -233,7 +236,7 @@ impl MemoryBudget {
         }
     }
 
-    /// While memory is short, names the connection that uses the most, and closes stalled ones that use much.
+    /// While memory is short, logs the connection that uses the most, and closes those whose large transfer stalls.
     pub(crate) fn evict_stalled(&mut self, conns: &mut ConnTable, metrics: &mut Metrics, now: Now) {
         if !self.is_short() {
             return;

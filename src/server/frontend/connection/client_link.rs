@@ -19,7 +19,7 @@ pub trait ClientLink {
     /// Returns the client's address.
     fn peer_addr(&self) -> SocketAddr;
 
-    /// Returns whether the connection uses TLS.
+    /// Returns whether the connection is encrypted with TLS.
     fn is_sealed(&self) -> bool;
 
     /// Returns the buffer of outgoing replies. The borrow must end before another method is called.

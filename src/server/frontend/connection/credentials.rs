@@ -23,6 +23,7 @@ pub(crate) struct Credentials {
 /// The result of adding identities.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum AddOutcome {
+    /// The client has at least one new identity.
     Added,
     /// The client had all of them already.
     AlreadyPresent,

@@ -18,7 +18,7 @@ pub(crate) struct Notifications {
     held: Vec<u8>,
     /// The events that wait for the client to authenticate.
     pub withheld: Withheld,
-    /// While a large transaction notifies, the part of its shared events that has yet to enter the outbox.
+    /// The range of a large transaction's shared events that has yet to enter the outbox. See `shared_events.rs`.
     pub run: Option<Range<usize>>,
 }
 
@@ -38,7 +38,7 @@ impl Notifications {
         mem::take(&mut self.unflushed_bytes)
     }
 
-    /// Returns the most bytes of notifications that the client has yet to receive.
+    /// Returns an upper bound on the bytes of notifications that the client has yet to receive.
     pub fn unsent_bytes(&self) -> usize {
         self.unsent_bytes
     }

@@ -89,7 +89,7 @@ impl HeaderReader {
     }
 }
 
-/// Returns the port's TLS mode. It accepts what the other client ports accept from other hosts.
+/// Returns the port's TLS mode. It accepts plaintext only if another client port accepts that from other hosts.
 pub fn tls_mode(local: &LocalSettings) -> Option<PortTlsMode> {
     match local.tls {
         None => None,
@@ -119,7 +119,7 @@ async fn receive_header(link: &Connection, inbox: &mut ReceiveBuffer) -> Result<
     Err(HeaderRejection::TooLong)
 }
 
-/// Returns whether a new connection must start with a header. In doubt it must.
+/// Returns whether a new connection must start with a header. It must if its local port cannot be determined.
 pub fn expects_header(link: &Connection, local: &LocalSettings) -> bool {
     let Some(proxy_port) = local.proxy_protocol.port else {
         return false;

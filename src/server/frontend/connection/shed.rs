@@ -43,6 +43,7 @@ pub fn close_if_covered(
     true
 }
 
+/// Returns whether an open client connection belongs to `group`. For a percentage, that is decided at random.
 fn is_in_group(tree: &Tree, group: Group, conn: &Conn, now: Now) -> bool {
     let is_client = conn.session() != SessionId::NONE || conn.phase() == Phase::Establishing;
     if !is_client || conn.link().is_closed() {
@@ -60,10 +61,12 @@ fn is_in_group(tree: &Tree, group: Group, conn: &Conn, now: Now) -> bool {
 /// Returns whether a session survives a disconnection, and holds no lock that its client might give up meanwhile.
 fn is_movable(tree: &Tree, conn: &Conn, now: Now) -> bool {
     let is_global = tree.has_session(conn.session());
-    let owns_ephemerals = tree.ephemerals_of(conn.session(), "").next().is_some();
+    let any_prefix = "";
+    let owns_ephemerals = tree.ephemerals_of(conn.session(), any_prefix).next().is_some();
     let age_ms = now.wall.to_i64().abs_diff(conn.stats().established.to_i64());
     let is_new = age_ms < MOVABLE_AGE_MIN_MS;
     let survives = is_global && conn.timeout_ms() >= MOVABLE_TIMEOUT_MIN_MS;
+
     conn.phase() == Phase::Serving && survives && !conn.is_pinned() && !is_new && !owns_ephemerals
 }
 

@@ -5,6 +5,9 @@ use metrics::RequestLatency;
 
 use crate::frontend::request::NO_ABBREVIATION;
 
+/// What `cons` reports as the last zxid after `crst`, until the next reply.
+const ZXID_AFTER_RESET: i64 = -1;
+
 /// The statistics of one connection.
 #[derive(Debug)]
 pub struct ConnStats {
@@ -47,7 +50,7 @@ impl ConnStats {
     /// Resets everything except the time at which the connection was made.
     pub fn reset(&mut self) {
         *self = ConnStats {
-            last_zxid: -1,
+            last_zxid: ZXID_AFTER_RESET,
             ..ConnStats::new(self.established)
         };
     }

@@ -67,18 +67,23 @@ impl ClientTlsAcceptor {
             };
         }
 
-        let Some(_underway) = shared.connections.begin_handshake(self.tls.handshakes_max) else {
+        let Some(_handshake_slot) = shared.connections.begin_handshake(self.tls.handshakes_max) else {
             return Err(TlsRejection::TooManyHandshakes);
         };
         let config = self.certificates.server(inbox.bytes());
         let session = Session::server(config).map_err(|error| TlsRejection::Reported(error.to_string()))?;
-        let secured = self.handshakes.secure(link, session, inbox.take_all()).await;
-        secured.map_err(|error| handshake_rejection(&error))?;
+        self.handshakes
+            .secure(link, session, inbox.take_all())
+            .await
+            .map_err(|error| handshake_rejection(&error))?;
 
-        let checked = self.certificates.check(link.peer_certificates()).await;
-        checked.map_err(|reason| TlsRejection::Reported(reason.to_string()))
+        self.certificates
+            .check(link.peer_certificates())
+            .await
+            .map_err(|reason| TlsRejection::Reported(reason.to_string()))
     }
 
+    /// Returns the rejection of a plaintext client, which names the setting of the port that requires TLS.
     fn plaintext_rejection(&self, link: &Connection) -> TlsRejection {
         let port = link.local_addr().ok().map(|local| local.port());
         let is_secure_port = self.tls.port.as_ref().map(|(_, port)| *port) == port;

@@ -70,6 +70,7 @@ impl WrongProtocolLog {
     pub fn warn(&mut self, peer: SocketAddr, first: [u8; 4], now: Instant) {
         let protocol = WrongProtocol::of(first);
         if let Some(suppressed) = self.should_warn(protocol, now) {
+            // The key for the number of suppressed warnings is part of the log format.
             tracing::warn!(%peer, passed_over = suppressed, "{}", protocol.explain());
         }
     }

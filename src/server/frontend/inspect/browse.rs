@@ -36,6 +36,7 @@ struct FirstNames<'w> {
 }
 
 impl FirstNames<'_> {
+    /// Keeps `name` if it matches the query and sorts before the last one that is kept.
     fn offer(&mut self, name: &str) {
         let is_among_first = self.names.len() <= CHILDREN_MAX || self.names.last().is_some_and(|last| name < &**last);
         if !is_among_first || !self.is_wanted(name) {
@@ -59,6 +60,7 @@ impl FirstNames<'_> {
 struct FirstInSequence(BTreeSet<(u64, Box<str>)>);
 
 impl FirstInSequence {
+    /// Keeps `name` if it is among the first [`CHILDREN_MAX`] so far.
     fn offer(&mut self, name: &str) {
         let number = sequence_number(name).unwrap_or(u64::MAX);
         let is_among_first = match self.0.last() {
@@ -205,7 +207,8 @@ mod tests {
             query: &query,
             names: BTreeSet::new(),
         };
-        for number in (0..5000).rev() {
+        // In descending order, each matching name displaces one that was kept.
+        for number in (0..25 * CHILDREN_MAX).rev() {
             first.offer(&format!("n{number:04}"));
         }
 

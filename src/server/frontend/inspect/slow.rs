@@ -7,7 +7,8 @@
 //! answer    applying it, and waiting for the connection's earlier requests
 //! ```
 //!
-//! At most [`LINES_MAX`] lines are logged per second. When everything is slow, a few are enough to show why.
+//! At most [`LINES_MAX`] lines are logged per second. When everything is slow, a few are enough to show why. The key
+//! `untold` has the number of lines that were suppressed before this one.
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ use crate::frontend::context::Context;
 use crate::frontend::pipeline::RequestContext;
 use crate::mailbox::messages::Committed;
 
+/// Maximum number of lines per second.
 const LINES_MAX: u32 = 5;
 const SECOND: Duration = Duration::from_secs(1);
 /// Maximum number of characters of a path that are logged.
@@ -29,7 +31,7 @@ const PATH_MAX: usize = 200;
 pub(crate) struct SlowLog {
     /// The start of the current second.
     second_start: Option<Instant>,
-    /// The lines that were logged in it.
+    /// The lines that were logged in the current second.
     lines: u32,
     /// Slow requests that were not logged.
     suppressed: u64,
@@ -43,7 +45,7 @@ struct SlowRequest {
 }
 
 impl SlowLog {
-    /// Returns the figures for a request's line, if it is slow and the rate limit allows one.
+    /// Counts a request against the rate limit if it is slow. Returns the figures for its line, if it may have one.
     #[inline]
     fn admit(&mut self, received: Instant, context: &Context, now: Now) -> Option<SlowRequest> {
         let took_ms = ms_between(received, now.instant);
@@ -70,6 +72,7 @@ impl SlowLog {
             disk_ms = ms_between(stages.prepared, stages.synced),
             quorum_ms = ms_between(stages.synced, stages.committed),
             answer_ms = ms_between(stages.committed, now.instant),
+            // The number of suppressed lines. The key is part of the log format.
             untold = slow.suppressed,
             "slow write"
         );
@@ -98,6 +101,7 @@ impl SlowLog {
             path = ?truncated(path),
             %session,
             took_ms = slow.took_ms,
+            // The number of suppressed lines. The key is part of the log format.
             untold = slow.suppressed,
             "slow read"
         );
@@ -107,7 +111,7 @@ impl SlowLog {
     fn take_line(&mut self, now: Instant) -> Option<u64> {
         let is_new_second = self
             .second_start
-            .is_none_or(|second_start| now.saturating_duration_since(second_start) >= SECOND);
+            .is_none_or(|start| now.saturating_duration_since(start) >= SECOND);
         if is_new_second {
             self.second_start = Some(now);
             self.lines = 0;

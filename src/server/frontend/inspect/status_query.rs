@@ -74,7 +74,8 @@ pub(crate) struct StatusQueries {
     /// The number of the last query.
     last_number: u32,
     open: Vec<(Requester, StatusQuery)>,
-    /// Separate lanes keep metrics and lists of connections from waiting for a list of a million watches.
+    /// The lanes for metrics, for lists of connections, and for all other scans. They are separate so that the first
+    /// two do not wait for a list of a million watches.
     pub lanes: [Rc<Lane>; 3],
 }
 
@@ -120,7 +121,7 @@ impl StatusQueries {
         let [metrics, connections, others] = &self.lanes;
         let lane = match command {
             FourLetterCommand::Mntr => metrics,
-            // One frontend knows its totals.
+            // A single frontend knows the totals of its watches without a scan.
             FourLetterCommand::Wchs if context.count == 1 => metrics,
             FourLetterCommand::Cons | FourLetterCommand::Stat | FourLetterCommand::Crst => connections,
             _ if command.scans_clients() => others,
@@ -189,6 +190,7 @@ impl StatusQueries {
         let is_expired = |query: &StatusQuery| now.instant >= query.began + STATUS_QUERY_TIMEOUT;
         let at = self.open.iter().position(|(_, query)| is_expired(query))?;
         let (requester, query) = self.open.swap_remove(at);
+        // The key `word` is the four-letter command, and is part of the log format.
         tracing::warn!(
             word = ?query.command, missing = query.missing,
             "status query timed out: the result lacks the data of some cores"

@@ -14,8 +14,10 @@ use crate::frontend::request::Op;
 const SHORT_READ: RequestKind = RequestKind::Read(Op::ZooKeeper(OpCode::GetData));
 const LONG_READ: RequestKind = RequestKind::Read(Op::ZooKeeper(OpCode::MultiRead));
 const WRITE: RequestKind = RequestKind::Write(Op::ZooKeeper(OpCode::SetData));
+const WRITE_LEN: usize = 100;
 
-/// The state of a request in the model. Its xid is its position, counted from 1.
+/// The state of a request in the model. Its xid is its position, counted from 1. A request that waits for the replica
+/// has its id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Write(u32),
@@ -82,7 +84,9 @@ fn empty_long_reply() -> LongReply {
         identities: Arc::default(),
     };
     let limits = config::MultiReadLimits::default();
-    let reads = PendingMultiRead::new(&[], Extensions::Off, limits, point, 0, None);
+    let recorded_reads = 0;
+    let stream_xid = None;
+    let reads = PendingMultiRead::new(&[], Extensions::Off, limits, point, recorded_reads, stream_xid);
     LongReply::MultiRead(Box::new(reads))
 }
 
@@ -141,7 +145,7 @@ impl ModelledPipeline {
 
         let request = request(self.model.len() + 1, kind);
         let state = match kind {
-            WRITE => State::Write(self.pipeline.submit(request, large(100))),
+            WRITE => State::Write(self.pipeline.submit(request, large(WRITE_LEN))),
             RequestKind::Sync => State::Sync(self.pipeline.submit_sync(request, &Bytes::new())),
             RequestKind::Control => {
                 let id = self.pipeline.submit(request, RequestSize::ordinary(0));

@@ -61,7 +61,9 @@ impl PendingListing {
         let filter = kind.filter().expect("it is a list");
         let candidates = match node.unchanged {
             Some(_) if filter == ListFilter::All => None,
+            // The filter must look up each child.
             Some(_) => Some(Vec::new()),
+            // The list is of an earlier state, so it may include children that have been deleted since.
             None => Some(tree.deleted_children(point.view, path).collect()),
         };
         let tree_listing = tree.listing_begin(path).map(|(id, _)| id);
@@ -158,7 +160,7 @@ impl PendingListing {
         }
     }
 
-    /// Writes the name of a current child, or keeps it if that has to be decided later.
+    /// Writes the name of a current child, or stores it if a filter or a page has yet to select it.
     fn on_found(&mut self, name: &str) {
         if let Some(candidates) = &mut self.candidates {
             candidates.push(name.into());
@@ -174,7 +176,7 @@ impl PendingListing {
         self.count += 1;
     }
 
-    /// Takes a name that was found earlier, and can be written now.
+    /// Takes the next stored name. Those of a page are known only after all children have been visited.
     fn next_found(&mut self) -> Option<Box<str>> {
         match (&mut self.candidates, &mut self.page) {
             (Some(candidates), _) => candidates.pop(),

@@ -45,6 +45,9 @@ const SLICE_PATHS: usize = 4096;
 /// The number of reads that are one unit of work.
 const READS_PER_UNIT: u64 = 4;
 
+/// The error code in the header of a successful read.
+const OK: i32 = 0;
+
 /// The assumed size of a child's name in a reply, in bytes.
 const NAME_BYTES: usize = 32;
 
@@ -81,12 +84,13 @@ fn next_read<'a>(reader: &mut Reader<'a>, extensions: Extensions) -> Result<Opti
     ReadOp::next(reader, extensions).map_err(|_| Code::MarshallingError)
 }
 
-/// Subtracts one read that returns `len` bytes of data or names from the limits that are `left`.
+/// Counts a read that returns `len` bytes of data or names against what is `left` of the limits.
 fn count_read(left: &mut MultiReadLimits, len: usize) -> Result<(), Code> {
     subtract_from_limit(&mut left.reads, 1, "multiRead.maxOps")?;
     subtract_from_limit(&mut left.bytes, len as u64, "multiRead.maxResponseBytes")
 }
 
+/// Subtracts `used` from what is `left` of the limit `setting`, if that is set. Fails if too little is left.
 fn subtract_from_limit(left: &mut Option<u64>, used: u64, setting: &str) -> Result<(), Code> {
     let Some(left) = left else { return Ok(()) };
     if used > *left {
@@ -147,11 +151,11 @@ impl TreeView<'_> {
 
         let len = match op.kind {
             ReadKind::Stat => {
-                op.encode_header(0, &mut out.writer());
+                op.encode_header(OK, &mut out.writer());
                 0
             }
             ReadKind::Data => {
-                op.encode_header(0, &mut out.writer());
+                op.encode_header(OK, &mut out.writer());
                 put_data(node.data, out)
             }
             ReadKind::Children | ReadKind::ChildrenAndStat(_) => {
@@ -160,7 +164,7 @@ impl TreeView<'_> {
                 if listing::is_long(Some(parent), op.kind) {
                     return None;
                 }
-                op.encode_header(0, &mut out.writer());
+                op.encode_header(OK, &mut out.writer());
                 put_names(parent.children(), out)
             }
         };
@@ -186,12 +190,12 @@ pub struct PendingMultiRead {
     limits_left: MultiReadLimits,
     /// The number of bytes of `body` that this pass has answered.
     answered_bytes: usize,
-    /// The number of further reads that the metrics already include.
+    /// The number of upcoming reads that the metrics already include, because an earlier attempt has answered them.
     recorded_reads: usize,
     /// The number of slices so far.
     slices: usize,
-    /// The search for the common prefix of the paths, until it is complete. The tree then keeps only such nodes for
-    /// this reply.
+    /// The search for the common prefix of the paths, or `None` once it is complete. The tree then keeps earlier states
+    /// only of the nodes with that prefix.
     prefix_search: Option<PrefixSearch>,
     /// Whether the reply has failed because of its length.
     pub(super) is_too_long: bool,
@@ -207,11 +211,11 @@ struct PrefixSearch {
     compared_bytes: usize,
 }
 
-/// What happens to the results. The lengths are those of the frame's body.
+/// What happens to the results of the reads. The lengths are those of the frame's body.
 #[derive(Clone, Copy, Debug)]
 enum Pass {
-    /// They are kept. There is an xid if the reply may be streamed instead.
-    Buffering { xid: Option<i32> },
+    /// They are kept. `stream_xid` is the xid for the header of a streamed reply, or `None` if that is not allowed.
+    Buffering { stream_xid: Option<i32> },
     /// They are counted and discarded.
     Measuring { xid: i32, len: usize },
     /// They are sent after each slice.
@@ -219,15 +223,15 @@ enum Pass {
 }
 
 impl PendingMultiRead {
-    /// Begins a reply, which may be streamed if it has an `xid`. The metrics already include the first `recorded`
-    /// reads.
+    /// Begins a reply. It may be streamed only if `stream_xid` has the request's xid. The metrics already include the
+    /// first `recorded_reads` reads.
     pub(crate) fn new(
         body: &[u8],
         extensions: Extensions,
         limits: MultiReadLimits,
         point: ReadPoint,
         recorded_reads: usize,
-        xid: Option<i32>,
+        stream_xid: Option<i32>,
     ) -> PendingMultiRead {
         PendingMultiRead {
             point,
@@ -240,7 +244,7 @@ impl PendingMultiRead {
             slices: 0,
             prefix_search: Some(PrefixSearch::default()),
             is_too_long: false,
-            pass: Pass::Buffering { xid },
+            pass: Pass::Buffering { stream_xid },
             results: ChunkedReply::default(),
         }
     }
@@ -309,12 +313,12 @@ impl PendingMultiRead {
                 assert_eq!(*written == len, !has_more, "both passes have the same length");
                 Ok(has_more)
             }
-            _ if self.slices > SLICES_MAX => Err(self.too_long()),
+            _ if self.slices > SLICES_MAX => Err(self.fail_too_long()),
             Pass::Measuring { xid, len } => self.measure(xid, len, has_more),
-            Pass::Buffering { xid: Some(xid) } if buffered_bytes > stream_above_bytes => {
+            Pass::Buffering { stream_xid: Some(xid) } if buffered_bytes > stream_above_bytes => {
                 self.measure(xid, ReplyHeader::LEN_MIN, has_more)
             }
-            Pass::Buffering { .. } if buffered_bytes > fail_above_bytes => Err(self.too_long()),
+            Pass::Buffering { .. } if buffered_bytes > fail_above_bytes => Err(self.fail_too_long()),
             Pass::Buffering { .. } => Ok(has_more),
         }
     }
@@ -332,7 +336,8 @@ impl PendingMultiRead {
         self.results.append_to(frame);
     }
 
-    fn too_long(&mut self) -> Code {
+    /// Marks the reply as too long, and returns the error code with which it fails.
+    fn fail_too_long(&mut self) -> Code {
         self.is_too_long = true;
         Code::MarshallingError
     }
@@ -342,7 +347,7 @@ impl PendingMultiRead {
         let len = len + self.results.len_bytes();
         self.results = ChunkedReply::default();
         if len > FRAME_LEN_MAX {
-            return Err(self.too_long());
+            return Err(self.fail_too_long());
         }
         if has_more {
             self.pass = Pass::Measuring { xid, len };
@@ -371,17 +376,17 @@ impl PendingMultiRead {
         self.limits_left = MultiReadLimits::default();
     }
 
-    /// Adds the next results to the answer. Returns false after the end marker.
+    /// Adds the results of one slice of reads. Returns false after the end marker.
     fn read_slice(&mut self, tree: &mut Tree, schemes: &Schemes, traffic: &mut Namespaces) -> Result<bool, Code> {
         let body = self.body.clone();
-        let end = self.results.len_bytes() + SLICE_BYTES;
+        let slice_end_bytes = self.results.len_bytes() + SLICE_BYTES;
         let mut reader = Reader::new(&body[self.answered_bytes..]);
         for _ in 0..slice_len(SLICE_READS) {
             let Some(op) = next_read(&mut reader, self.extensions)? else {
                 encode_multi_end(&mut self.results.writer());
                 return Ok(false);
             };
-            if self.results.len_bytes() >= end {
+            if self.results.len_bytes() >= slice_end_bytes {
                 break;
             }
 
@@ -401,7 +406,7 @@ impl PendingMultiRead {
         Ok(true)
     }
 
-    /// Adds the result of one read to the answer. Returns false if it needs another slice.
+    /// Adds the result of one read. Returns false if it is a list that needs another slice.
     fn read(
         &mut self,
         op: &ReadOp<'_>,
@@ -409,23 +414,40 @@ impl PendingMultiRead {
         schemes: &Schemes,
         traffic: Option<&mut Namespaces>,
     ) -> Result<bool, Code> {
-        let Some(mut listing) = self.listing.take() else {
-            let view = TreeView {
-                tree,
-                schemes,
-                identities: &self.point.identities,
-            };
-            match view.answer(self.point.view, op, &mut self.results, traffic) {
-                Some(len) => count_read(&mut self.limits_left, len)?,
-                None => self.listing = Some(PendingListing::new(tree, &op.path, op.kind, self.point.clone())),
-            }
-            return Ok(self.listing.is_none());
+        if let Some(listing) = self.listing.take() {
+            return self.continue_listing(listing, op, tree, schemes, traffic);
+        }
+
+        let view = TreeView {
+            tree,
+            schemes,
+            identities: &self.point.identities,
         };
+        let Some(len) = view.answer(self.point.view, op, &mut self.results, traffic) else {
+            self.listing = Some(PendingListing::new(tree, &op.path, op.kind, self.point.clone()));
+            return Ok(false);
+        };
+        count_read(&mut self.limits_left, len)?;
+        Ok(true)
+    }
+
+    /// Advances the list of the read `op` by one slice. Returns whether its result or its error has been added.
+    fn continue_listing(
+        &mut self,
+        mut listing: PendingListing,
+        op: &ReadOp<'_>,
+        tree: &mut Tree,
+        schemes: &Schemes,
+        traffic: Option<&mut Namespaces>,
+    ) -> Result<bool, Code> {
         match listing.step(tree, schemes) {
-            Ok(true) => self.listing = Some(listing),
+            Ok(true) => {
+                self.listing = Some(listing);
+                return Ok(false);
+            }
             Ok(false) => {
                 count_read(&mut self.limits_left, listing.names_len())?;
-                op.encode_header(0, &mut self.results.writer());
+                op.encode_header(OK, &mut self.results.writer());
                 self.results.append(listing.finish(traffic));
             }
             Err(code) => {
@@ -434,6 +456,6 @@ impl PendingMultiRead {
                 count_read(&mut self.limits_left, 0)?;
             }
         }
-        Ok(self.listing.is_none())
+        Ok(true)
     }
 }

@@ -53,8 +53,7 @@ impl Replay {
 
     /// Notes a watch whose client has seen the events up to `relative_zxid`.
     pub(crate) fn add_watch(&mut self, tree: &Tree, path: &str, watch: Watch, relative_zxid: i64) {
-        let is_quiet = is_unchanged(tree, path, watch, relative_zxid);
-        let after = if is_quiet {
+        let after = if is_unchanged(tree, path, watch, relative_zxid) {
             tree.last_zxid()
         } else {
             to_zxid(relative_zxid)

@@ -20,8 +20,9 @@ use tree::txn::Txn;
 
 use crate::frontend::reply::encode_result;
 
-/// The size at which a chunk is closed, unless the ring would then have fewer than [`CHUNKS_MIN`].
+/// The size at which a chunk is closed.
 const CHUNK_BYTES: usize = 64 * 1024;
+/// A small ring has smaller chunks, so that it holds this many and dropping one loses little.
 const CHUNKS_MIN: usize = 16;
 
 /// How many of a chunk's latest ACLs are searched for an equal one.
@@ -104,12 +105,14 @@ impl ResultRing {
             return;
         }
         self.open.push(txn, result, effects);
+
         if self.open.held_bytes() >= CHUNK_BYTES.min(self.limit_bytes / CHUNKS_MIN) {
             let mut chunk = std::mem::take(&mut self.open);
             chunk.shrink_to_fit();
             self.closed_bytes += chunk.held_bytes();
             self.closed.push_back(chunk);
         }
+
         while self.held_bytes() > self.limit_bytes
             && let Some(oldest) = self.closed.pop_front()
         {
@@ -199,7 +202,9 @@ struct Entry {
 struct Change {
     kind: ChangeKind,
     path: Range<usize>,
+    /// The index of the node's ACL.
     acl: u32,
+    /// The index of its parent's ACL.
     parent_acl: u32,
 }
 

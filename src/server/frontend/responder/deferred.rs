@@ -40,7 +40,7 @@ impl DeferredReads {
         self.ready.pop_front_if(|_| !work::fills_slice(self.spent_units))
     }
 
-    /// Lets the connections continue that have waited for memory.
+    /// Moves the connections that have waited for memory to the queue for the next turns.
     pub fn retry_waiting(&mut self, context: &Context) {
         if !self.waiting.is_empty() {
             self.ready.extend(self.waiting.drain(..));
@@ -80,8 +80,8 @@ impl DeferredReads {
     /// Leaves a connection's reads until [`retry_waiting`](DeferredReads::retry_waiting), unless it is listed already.
     #[cold]
     pub(super) fn wait_for_memory(&mut self, conn: &mut Conn) {
-        let is_new = conn.pipeline_mut().defer_reads();
-        if is_new {
+        let is_newly_deferred = conn.pipeline_mut().defer_reads();
+        if is_newly_deferred {
             self.waiting.push(conn.id());
         }
     }
@@ -89,8 +89,8 @@ impl DeferredReads {
     /// Leaves a connection's reads for a later turn, unless it is listed already.
     #[cold]
     pub(super) fn wait_for_next_turn(&mut self, conn: &mut Conn, context: &Context) {
-        let is_new = conn.pipeline_mut().defer_reads();
-        if is_new {
+        let is_newly_deferred = conn.pipeline_mut().defer_reads();
+        if is_newly_deferred {
             self.ready.push_back(conn.id());
             context.wakeups.long_reply.notify();
         }

@@ -14,7 +14,6 @@ use std::cmp::Reverse;
 
 use proto::keeper::{Extensions, ListFilter};
 use runtime::work;
-
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::read_view::ReadView;
@@ -35,9 +34,9 @@ use crate::mailbox::messages::ConnId;
 
 /// The units of work for one slice of a long reply.
 const STEP_UNITS: u64 = 128;
-/// The most slices that a turn writes because of writes that commit: about 100 ms.
+/// The most slices that one turn writes to complete replies before their connections' writes: about 100 ms.
 const COMPLETED_SLICES_MAX: usize = 512;
-/// The most that it writes because of earlier states. The next turns can add more.
+/// The most slices that one turn writes to free earlier states of the tree. Later turns can continue that work.
 const HURRIED_SLICES_MAX: usize = 24;
 
 /// The connections that have a long reply, oldest first.
@@ -94,7 +93,7 @@ impl LongReplies {
         }
     }
 
-    /// Returns the connections whose reply reads an earlier state of the tree, the one with the oldest last.
+    /// Returns the connections whose reply reads an earlier state of the tree, from the newest state to the oldest.
     pub fn with_views(&self, conns: &mut ConnTable) -> Vec<ConnId> {
         let mut found = Vec::new();
         for &id in self.conns.iter().chain(&self.parked) {
@@ -113,7 +112,8 @@ impl LongReplies {
 impl Responder<'_> {
     /// Writes one slice of the current long reply, which is this connection's.
     pub fn step_long_reply(&mut self) {
-        if self.is_streaming() && self.conn.link().pending_bytes() > OUTBOX_HIGH_BYTES {
+        let waits_for_client = self.is_streaming() && self.conn.link().pending_bytes() > OUTBOX_HIGH_BYTES;
+        if waits_for_client {
             self.long_replies.remove(self.conn.id());
             self.long_replies.parked.push(self.conn.id());
             return;
@@ -127,12 +127,13 @@ impl Responder<'_> {
 
     /// Ends the long reply without a pause. It fails if this turn has no budget for that.
     pub fn complete_long_reply(&mut self) {
-        if !self.hurry(COMPLETED_SLICES_MAX) {
+        let has_ended = self.hurry(COMPLETED_SLICES_MAX);
+        if !has_ended {
             self.fail_long_reply();
         }
     }
 
-    /// Spends what this turn has left for replies that keep earlier states. Returns whether this one has ended.
+    /// Writes slices without a pause, so that the tree can drop earlier states. Returns whether the reply has ended.
     pub fn hurry_long_reply(&mut self) -> bool {
         self.hurry(HURRIED_SLICES_MAX)
     }
@@ -146,6 +147,7 @@ impl Responder<'_> {
                  ringkeeper.connectionMemoryMb"
             );
         }
+        // An error cannot follow a part of a frame that is already sent.
         if self.is_streaming() {
             self.conn.close();
         }
@@ -216,12 +218,8 @@ impl Responder<'_> {
     /// reply has ended.
     fn hurry(&mut self, slices_max: usize) -> bool {
         while self.long_replies.hurried_slices < slices_max {
-            if self
-                .conn
-                .pipeline()
-                .long_reply()
-                .is_some_and(LongReply::depends_on_client)
-            {
+            let reply = self.conn.pipeline().long_reply();
+            if reply.is_some_and(LongReply::depends_on_client) {
                 return false;
             }
             self.long_replies.hurried_slices += 1;
@@ -241,11 +239,8 @@ impl Responder<'_> {
         let has_more = self.write_slice();
         self.budget.update(self.conn);
 
-        let reply = self
-            .conn
-            .pipeline()
-            .long_reply()
-            .expect("a listed connection has a long reply");
+        let pipeline = self.conn.pipeline();
+        let reply = pipeline.long_reply().expect("a listed connection has a long reply");
         let exceeds_budget = has_more.is_ok() && !self.is_streaming() && self.budget.is_exceeded_by(reply.held_bytes());
         if !exceeds_budget && !reply.is_too_long() {
             return has_more;
@@ -272,7 +267,7 @@ impl Responder<'_> {
         match reply.expect("a listed connection has a long reply") {
             LongReply::Listing(listing) => {
                 let has_more = listing.step(tree, schemes);
-                // The client sends no further ping before its first is answered.
+                // Keep the session alive: the client sends no further ping while one waits for this reply.
                 self.conn.touch(self.context, self.now);
                 has_more
             }
@@ -303,8 +298,10 @@ impl Responder<'_> {
             return;
         }
 
-        let taken = self.conn.pipeline_mut().take_long_reply();
-        let (permit, reply) = taken.expect("a listed connection has a long reply");
+        let pipeline = self.conn.pipeline_mut();
+        let (permit, reply) = pipeline
+            .take_long_reply()
+            .expect("a listed connection has a long reply");
         match outcome {
             Ok(()) => self.send_long_reply(permit, reply),
             Err(code) => self.reply_code(permit, reply.point().zxid, code.to_i32()),
@@ -320,6 +317,7 @@ impl Responder<'_> {
         let zxid = reply.point().zxid;
         match reply {
             LongReply::MultiRead(reads) => match reads.streamed_len() {
+                // All slices of a streamed reply are in the outbox already.
                 Some(len) => self.end_reply(permit, zxid, len),
                 None => self.reply(permit, zxid, |frame| reads.append_to(frame)),
             },

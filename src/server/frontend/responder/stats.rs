@@ -1,12 +1,14 @@
 //! Records each reply in the metrics and in its connection's statistics.
 
+use std::time::Duration;
+
 use ids::Millis;
 use metrics::{Counter, Latency, Metrics, Summary};
-
 use status::roles::Mode;
 use status::top::RequestSampler;
 
 use super::Responder;
+use crate::frontend::connection::ConnStats;
 use crate::frontend::inspect::slow::SlowLog;
 use crate::frontend::pipeline::RequestContext;
 use crate::frontend::request::RequestKind;
@@ -17,8 +19,8 @@ use crate::frontend::sizes::SizeWarnings;
 pub struct ReplyStats {
     /// Reads answered in this turn.
     reads: u64,
-    /// While received bytes are handled: the number of reads among them that are answered at once. They are timed
-    /// together.
+    /// The reads that the current call of `on_bytes` has answered at once, and times together when it ends. `None`
+    /// outside such a call.
     pub immediate_reads: Option<u64>,
     /// Samples requests to find the busiest clients and paths.
     pub sampler: RequestSampler,
@@ -79,16 +81,22 @@ pub(super) fn on_replied(client: &mut Responder<'_>, request: RequestContext, zx
 
     let abbreviation = request.kind.abbreviation();
     let sent = client.now.monotonic;
-    client.stats.last = Some(LastReply { abbreviation, sent });
+    let reply = LastReply { abbreviation, sent };
+    client.stats.last = Some(reply);
+    record_in_conn(client.conn.stats_mut(), reply, request.xid, zxid, took);
+}
 
-    let stats = client.conn.stats_mut();
+/// Records a reply in the statistics that `cons` reports.
+#[inline]
+fn record_in_conn(stats: &mut ConnStats, reply: LastReply, xid: i32, zxid: i64, took: Duration) {
     stats.sent += 1;
-    stats.last_op = abbreviation;
+    stats.last_op = reply.abbreviation;
     stats.last_zxid = zxid;
-    stats.last_response = sent;
+    stats.last_response = reply.sent;
     stats.last_latency_ms = took.as_millis() as u64;
     stats.latency.add(stats.last_latency_ms, 1);
-    if request.xid >= 0 {
-        stats.last_cxid = Some(request.xid);
+    // Negative xids are reserved for pings, auth packets and setWatches.
+    if xid >= 0 {
+        stats.last_cxid = Some(xid);
     }
 }

@@ -20,11 +20,15 @@ use crate::frontend::reply::{encode_result, keeper_reply, restore_create2};
 use crate::frontend::request::{Op, RequestKind};
 use crate::mailbox::messages::{Committed, ReplyTo, ToReplica, Write};
 
-/// A pruning batch that has been applied.
-struct AppliedBatch<'a> {
-    result: &'a OpResult<'a>,
-    /// The most deletes in further batches.
-    deletes_left: u32,
+/// The protocol in which the record of a write's reply is encoded.
+#[derive(Clone, Copy)]
+enum ReplyFormat<'a> {
+    ZooKeeper,
+    /// ClickHouse Keeper's, whose record depends on the operations in the request's `body`.
+    Keeper {
+        op: KeeperOp,
+        body: &'a [u8],
+    },
 }
 
 impl Responder<'_> {
@@ -40,91 +44,127 @@ impl Responder<'_> {
         self.post_write(write);
     }
 
-    /// Starts one of ClickHouse Keeper's writes. If it may need pruning, it waits for the earlier requests, because
-    /// that depends on the tree.
+    /// Starts one of ClickHouse Keeper's writes. One that may need pruning first waits for the earlier requests,
+    /// because they can change its subtree.
     pub fn start_keeper_write(&mut self, request: RequestContext, op: KeeperOp, body: &Bytes) {
         let write = KeeperWrite::new(op, body);
         if write.is_prunable() {
-            self.conn
-                .pipeline_mut()
-                .push(request, Answer::ExclusiveWrite(body.clone()));
+            let answer = Answer::ExclusiveWrite(body.clone());
+            self.conn.pipeline_mut().push(request, answer);
             self.answer_ready();
         } else {
-            self.submit_keeper_write(request, &write, body, None);
+            self.submit_keeper_write(request, &write, body);
         }
     }
 
     /// Answers a write that has just been applied, and the requests that waited for it.
     pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
-        let body = self.conn.pipeline_mut().take_first_body();
-        if let Some(body) = &body
-            && let Some(deletes_left) = self.conn.end_pruning_batch()
-        {
-            let permit = self.conn.pipeline_mut().on_committed(request_id);
-            let permit = permit.expect("a pruning batch is the only request");
-            self.prune(permit, body, Some(AppliedBatch { result, deletes_left }));
-            return;
-        }
-
-        let restored = body.as_ref().and_then(|body| restore_create2(result, body));
-        let result = restored.as_ref().unwrap_or(result);
-        if let Some(permit) = self.conn.pipeline_mut().on_committed(request_id) {
-            self.conn.wake_reader();
-            self.stats.slow.on_write(*permit, committed, self.context, self.now);
-            let is_close = matches!(permit.kind, RequestKind::Close);
-            self.reply_to_write(permit, body.as_ref(), result);
-            if is_close {
-                self.conn.finish();
-            }
-        } else {
+        let kept_body = self.conn.pipeline_mut().take_first_body();
+        let Some(permit) = self.conn.pipeline_mut().on_committed(request_id) else {
+            // An earlier request is unanswered, so this reply cannot be sent in order. The connection closes when the
+            // pipeline reaches this write, and further requests would get no reply either.
             self.conn.stop_reading();
+            self.answer_ready();
+            return;
+        };
+
+        // Only a multi in an ensemble and Keeper's writes keep their body, because their replies depend on it.
+        match kept_body {
+            Some(body) => self.on_multi_committed(permit, committed, result, &body),
+            None => self.answer_write(permit, committed, result, ReplyFormat::ZooKeeper),
         }
-        self.answer_ready();
     }
 
     /// Submits the first batch of a recursive delete, or the request itself if its subtree is small enough.
     pub(super) fn begin_pruning(&mut self, permit: ReplyPermit, body: &Bytes) {
-        self.prune(permit, body, None);
-    }
-
-    /// Replies with the result of a write. `body` is that of the request, if it was kept.
-    #[inline]
-    fn reply_to_write(&mut self, permit: ReplyPermit, body: Option<&Bytes>, result: &OpResult<'_>) {
-        let zxid = self.context.zxid();
-        let code = result.header_code();
-        if code != 0 {
-            self.reply_code(permit, zxid, code);
-        } else if let Some(body) = body
-            && let RequestKind::Write(Op::Keeper(op)) = permit.kind
-        {
-            match keeper_reply(op, body, result) {
-                Ok(record) => self.reply(permit, zxid, |frame| frame.writer().raw(&record)),
-                Err(code) => self.reply_code(permit, zxid, code),
-            }
-        } else {
-            self.reply(permit, zxid, |frame| encode_result(result, &mut frame.writer()));
-        }
-    }
-
-    /// Submits the next batch of a recursive delete, or the request itself.
-    fn prune(&mut self, permit: ReplyPermit, body: &Bytes, previous: Option<AppliedBatch<'_>>) {
         let request = self.conn.pipeline_mut().end(permit);
-        let RequestKind::Write(Op::Keeper(op)) = request.kind else {
-            unreachable!("only a recursive delete is pruned");
-        };
-        // A client that has given up may be creating the subtree again.
-        let link = self.conn.link();
-        if link.is_closed() || (previous.is_some() && link.has_peer_closed()) {
+        if self.conn.link().is_closed() {
             self.conn.close();
             return;
         }
 
-        let write = KeeperWrite::new(op, body);
-        let deletes_left = match previous {
-            Some(batch) if write.may_prune_after(batch.result) => Some(batch.deletes_left),
-            Some(_) => Some(0),
-            None => None,
+        let write = decode_recursive_delete(request, body);
+        self.prune(request, &write, body, None);
+    }
+
+    /// Handles an applied multi, which is the request in `body` or one of its pruning batches.
+    fn on_multi_committed(&mut self, permit: ReplyPermit, committed: &Committed, result: &OpResult<'_>, body: &Bytes) {
+        let pruning_deletes_left = self.conn.end_pruning_batch();
+        if let Some(deletes_left) = pruning_deletes_left {
+            self.continue_pruning(permit, body, result, deletes_left);
+            return;
+        }
+
+        let with_create2_stats = restore_create2(result, body);
+        let result = with_create2_stats.as_ref().unwrap_or(result);
+        let format = match permit.kind {
+            RequestKind::Write(Op::Keeper(op)) => ReplyFormat::Keeper { op, body },
+            _ => ReplyFormat::ZooKeeper,
         };
+        self.answer_write(permit, committed, result, format);
+    }
+
+    /// Replies to an applied write, and then to the requests that waited for it.
+    #[inline]
+    fn answer_write(
+        &mut self,
+        permit: ReplyPermit,
+        committed: &Committed,
+        result: &OpResult<'_>,
+        format: ReplyFormat<'_>,
+    ) {
+        self.conn.wake_reader();
+        self.stats.slow.on_write(*permit, committed, self.context, self.now);
+
+        let closes_session = matches!(permit.kind, RequestKind::Close);
+        self.reply_with_result(permit, result, format);
+        if closes_session {
+            self.conn.finish();
+        }
+        self.answer_ready();
+    }
+
+    /// Replies with the error code of a write that has failed, or else with its record.
+    #[inline]
+    fn reply_with_result(&mut self, permit: ReplyPermit, result: &OpResult<'_>, format: ReplyFormat<'_>) {
+        let zxid = self.context.zxid();
+        let code = result.header_code();
+        if code != 0 {
+            self.reply_code(permit, zxid, code);
+            return;
+        }
+
+        match format {
+            ReplyFormat::ZooKeeper => self.reply(permit, zxid, |frame| encode_result(result, &mut frame.writer())),
+            ReplyFormat::Keeper { op, body } => match keeper_reply(op, body, result) {
+                Ok(record) => self.reply(permit, zxid, |frame| frame.writer().raw(&record)),
+                Err(code) => self.reply_code(permit, zxid, code),
+            },
+        }
+    }
+
+    /// Submits what follows an applied batch: another with at most `deletes_left` deletes, or the request itself.
+    fn continue_pruning(&mut self, permit: ReplyPermit, body: &Bytes, batch_result: &OpResult<'_>, deletes_left: u32) {
+        let request = self.conn.pipeline_mut().end(permit);
+        // A client that has given up may be creating the subtree again.
+        let link = self.conn.link();
+        if link.is_closed() || link.has_peer_closed() {
+            self.conn.close();
+            return;
+        }
+
+        let write = decode_recursive_delete(request, body);
+        let deletes_max = if write.may_prune_after(batch_result) {
+            deletes_left
+        } else {
+            0
+        };
+        self.prune(request, &write, body, Some(deletes_max));
+    }
+
+    /// Submits the next batch of a recursive delete, or the request itself if no batch is needed or allowed.
+    /// `deletes_left` is `None` before the first batch, when the size of the subtree has yet to set that bound.
+    fn prune(&mut self, request: RequestContext, write: &KeeperWrite<'_>, body: &Bytes, deletes_left: Option<u32>) {
         let settings = &self.context.settings;
         let room_bytes = settings.frame_len_max_bytes.saturating_sub(body.len());
         let tree = self.context.tree.borrow();
@@ -133,33 +173,37 @@ impl Responder<'_> {
             schemes: &settings.schemes,
             identities: self.conn.identities(),
         };
-        let batch = write.next_batch(view, room_bytes, deletes_left);
+        let next_batch = write.next_batch(view, room_bytes, deletes_left);
         drop(tree);
 
-        self.submit_keeper_write(request, &write, body, batch);
+        match next_batch {
+            Some(batch) => self.submit_batch(request, write, body, batch),
+            None => self.submit_keeper_write(request, write, body),
+        }
     }
 
-    /// Adds one of Keeper's writes to the pipeline. The replica gets `batch` if there is one, and otherwise the write.
-    fn submit_keeper_write(
-        &mut self,
-        request: RequestContext,
-        write: &KeeperWrite<'_>,
-        body: &Bytes,
-        batch: Option<Batch>,
-    ) {
+    /// Adds one of Keeper's writes to the pipeline, and sends it to the replica.
+    fn submit_keeper_write(&mut self, request: RequestContext, write: &KeeperWrite<'_>, body: &Bytes) {
+        let reply_to = self.queue_keeper_write(request, write, body);
+        let message = self.write_message(reply_to, request, Op::Keeper(write.op()), body.clone());
+        self.post_write(message);
+    }
+
+    /// Adds a recursive delete to the pipeline, but sends `batch` to the replica instead of it.
+    fn submit_batch(&mut self, request: RequestContext, write: &KeeperWrite<'_>, body: &Bytes, batch: Batch) {
+        let reply_to = self.queue_keeper_write(request, write, body);
+        self.conn.begin_pruning_batch(batch.deletes_left);
+
+        let mut multi = self.write_message(reply_to, request, Op::ZooKeeper(OpCode::Multi), batch.body);
+        multi.cxid = pruning_cxid(request.xid);
+        self.post_write(multi);
+    }
+
+    /// Adds one of Keeper's writes to the pipeline together with its body, and returns where the replica must reply.
+    fn queue_keeper_write(&mut self, request: RequestContext, write: &KeeperWrite<'_>, body: &Bytes) -> ReplyTo {
         let reply_to = self.submit(request, body.len() + write.expansion_bytes());
         self.conn.pipeline_mut().keep_last_body(body.clone());
-
-        let message = match batch {
-            Some(batch) => {
-                self.conn.begin_pruning_batch(batch.deletes_left);
-                let mut multi = self.write_message(reply_to, request, Op::ZooKeeper(OpCode::Multi), batch.body);
-                multi.cxid = pruning_cxid(request.xid);
-                multi
-            }
-            None => self.write_message(reply_to, request, Op::Keeper(write.op()), body.clone()),
-        };
-        self.post_write(message);
+        reply_to
     }
 
     #[inline]
@@ -187,4 +231,12 @@ impl Responder<'_> {
         }
         self.context.to_replica.post(ToReplica::Write(write));
     }
+}
+
+/// Decodes the body of a request that is being pruned.
+fn decode_recursive_delete(request: RequestContext, body: &[u8]) -> KeeperWrite<'_> {
+    let RequestKind::Write(Op::Keeper(op)) = request.kind else {
+        unreachable!("only a recursive delete is pruned");
+    };
+    KeeperWrite::new(op, body)
 }

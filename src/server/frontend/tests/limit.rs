@@ -92,32 +92,38 @@ impl Crowd {
 /// Regression: a connection that was just answered took the free places, ahead of those that had waited.
 #[test]
 fn clients_at_the_limit_get_equal_shares() {
-    let mut crowd = Crowd::new(4);
+    const CLIENTS: usize = 4;
+    const FAIR_SHARE: usize = 100;
+    const TOLERANCE: usize = 15;
+    let mut crowd = Crowd::new(CLIENTS);
 
-    let replies = crowd.run(400);
+    let replies = crowd.run(CLIENTS * FAIR_SHARE);
 
-    assert!(replies.iter().all(|count| (85..=115).contains(count)), "{replies:?}");
+    let is_fair = |count: &usize| count.abs_diff(FAIR_SHARE) <= TOLERANCE;
+    assert!(replies.iter().all(is_fair), "{replies:?}");
 }
 
 /// Regression: a client that pipelined kept all others from being served, and from connecting.
 #[test]
 fn clients_at_the_throttle_get_equal_shares() {
+    const CLIENTS: usize = 4;
+    const FAIR_SHARE: usize = 25;
+    const TOLERANCE: usize = 5;
     for limit in [1, 2, 10] {
-        let mut crowd = Crowd::with(&format!("zookeeper.request_throttle_max_requests={limit}"), 4);
+        let mut crowd = Crowd::with(&format!("zookeeper.request_throttle_max_requests={limit}"), CLIENTS);
 
-        let replies = crowd.run(100);
+        let replies = crowd.run(CLIENTS * FAIR_SHARE);
 
-        assert!(
-            replies.iter().all(|count| (20..=30).contains(count)),
-            "{limit}: {replies:?}"
-        );
+        let is_fair = |count: &usize| count.abs_diff(FAIR_SHARE) <= TOLERANCE;
+        assert!(replies.iter().all(is_fair), "{limit}: {replies:?}");
     }
 }
 
-/// Regression: their requests kept the backlog above the limit, so the queue never advanced.
+/// Regression: the single requests of many clients kept the backlog above the limit, so the queue never advanced.
 #[test]
 fn clients_that_do_not_pipeline_cannot_starve_one_that_does() {
     const OTHERS: usize = 19;
+    const REPLIES: usize = 2000;
     let mut crowd = Crowd::new(1);
     for _ in 0..OTHERS {
         let client = crowd.harness.connect();
@@ -127,16 +133,18 @@ fn clients_that_do_not_pipeline_cannot_starve_one_that_does() {
         crowd.send(client);
     }
 
-    let replies = crowd.run(2000);
+    let replies = crowd.run(REPLIES);
 
-    assert!(replies[0] > replies[1] / 2, "{replies:?}");
+    let to_pipelining_client = replies[0];
+    let to_other_client = replies[1];
+    assert!(to_pipelining_client > to_other_client / 2, "{replies:?}");
 }
 
 #[test]
 fn a_client_in_a_long_queue_sends_one_request_per_check() {
     const CLIENTS: usize = 4;
     let mut crowd = Crowd::new(CLIENTS);
-    let last_write = crowd.admitted.pop_back().expect("its first request is spared");
+    let last_write = crowd.admitted.pop_back().expect("a single request passes the queue");
     let answered_client = crowd.answer(last_write);
     assert_eq!(answered_client, CLIENTS - 1);
 

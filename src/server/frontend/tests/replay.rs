@@ -72,21 +72,24 @@ impl Harness {
 
 #[test]
 fn commits_during_a_replay_are_sent_once_and_in_order() {
+    const MISSED_COMMITS: usize = 5_000;
+    const COMMITS_PER_SLICE: usize = 10;
     let mut harness = Harness::new();
     let mut client = harness.connect_proxy();
     let last_seen = harness.last_zxid;
-    harness.create_nodes(5_000, SHORT_PATH_LEN);
+    harness.create_nodes(MISSED_COMMITS, SHORT_PATH_LEN);
 
     harness.send_resume(&mut client, last_seen);
     let mut slices = 1;
     while harness.read(&mut client) == ReaderAction::Yield {
-        harness.create_nodes(10, SHORT_PATH_LEN);
+        harness.create_nodes(COMMITS_PER_SLICE, SHORT_PATH_LEN);
         slices += 1;
     }
     let resumed = harness.last_zxid as i64;
     harness.create_nodes(1, SHORT_PATH_LEN);
 
     assert!(slices >= 4, "{slices} slices");
+
     let missed = last_seen as i64 + 1..=resumed;
     let mut expected: Vec<_> = missed.map(|zxid| (xid::NOTIFICATION, zxid)).collect();
     expected.push((RESUME_XID, resumed));
@@ -101,14 +104,18 @@ fn commits_during_a_replay_are_sent_once_and_in_order() {
 
 #[test]
 fn a_replay_that_the_ring_overtakes_fails_and_leaves_its_slot_usable() {
+    /// Too many to replay in one slice.
+    const MISSED_COMMITS: usize = 2_000;
+    /// Enough long paths to fill the ring.
+    const LARGE_COMMITS: usize = 10;
     let mut harness = Harness::with(&["ringkeeper.resultBufferMb=1"]);
     let mut client = harness.connect_proxy();
     let last_seen = harness.last_zxid;
-    harness.create_nodes(2_000, SHORT_PATH_LEN);
+    harness.create_nodes(MISSED_COMMITS, SHORT_PATH_LEN);
     harness.send_resume(&mut client, last_seen);
 
     // These push the rest of the replay out of the ring.
-    harness.create_nodes(10, LONG_PATH_LEN);
+    harness.create_nodes(LARGE_COMMITS, LONG_PATH_LEN);
     assert_eq!(harness.read(&mut client), ReaderAction::Finish);
     harness.frontend.end_turn();
     let failure = ReplyHeader {
@@ -118,6 +125,7 @@ fn a_replay_that_the_ring_overtakes_fails_and_leaves_its_slot_usable() {
     };
     assert_eq!(client.replies().pop().unwrap().header, failure);
 
+    // The next connection gets the same slot, and its watches must not be paused.
     while harness.frontend.disconnect(client.id) {}
     harness.discard_replica_messages();
     let mut next = harness.connect();

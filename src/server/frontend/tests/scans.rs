@@ -10,6 +10,7 @@ use crate::frontend::inspect::status_query::{Requester, WAITING_MAX};
 
 /// Enough entries that a table needs three pages.
 const ENTRIES: usize = 2 * work::SLICE_UNITS as usize + 1;
+const TICK_MS: i64 = 2000;
 
 /// Reads all pages from `first` on, and checks that each counts its work and takes at most one slice.
 fn read_all(first: Scan, mut read: impl FnMut(Scan) -> Page) -> Vec<Row> {
@@ -19,11 +20,8 @@ fn read_all(first: Scan, mut read: impl FnMut(Scan) -> Page) -> Vec<Row> {
         let slice = Slice::begin();
         let page = read(scan);
         let units = slice.units();
-        assert!(
-            units >= page.rows.len() as u64,
-            "{units} units for {} rows",
-            page.rows.len()
-        );
+        let row_count = page.rows.len() as u64;
+        assert!(units >= row_count, "{units} units for {row_count} rows");
         assert!(units <= work::SLICE_UNITS, "{units} units");
         rows.extend(page.rows);
         next = page.next;
@@ -42,7 +40,7 @@ fn is_accepted(harness: &mut Harness, command: FourLetterCommand) -> bool {
 #[test]
 fn every_table_is_read_in_pages_of_one_slice() {
     let mut harness = Harness::with(&["maxClientCnxns=0"]);
-    let mut tracker = SessionTracker::new(2000);
+    let mut tracker = SessionTracker::new(TICK_MS);
     let mut clients: Vec<Client> = (0..ENTRIES).map(|_| harness.connect()).collect();
     for (number, client) in clients.iter_mut().enumerate() {
         harness.send(client, 1, &watch("/a"));

@@ -106,6 +106,7 @@ impl SharedEvents {
         let nodes = changes.iter().map(|change| Some(Subject::of_node(change)));
         let of_nodes = Stream::encode(0, zxid, nodes);
         let parents = changes.iter().map(Subject::of_parent);
+        // The gap of one position keeps a run from continuing into the second stream.
         let of_parents = Stream::encode(of_nodes.frames.len() + 1, zxid, parents);
         SharedEvents {
             of_nodes,

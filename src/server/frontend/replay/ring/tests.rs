@@ -8,6 +8,7 @@ use tree::txn::{CreateTxn, TxnOp};
 use super::*;
 
 const LIMIT_BYTES: usize = 1 << 20;
+const HASH_SEED: u64 = 7;
 const SESSION: SessionId = SessionId::new(9);
 
 /// A tree and the ring that records its transactions.
@@ -18,10 +19,11 @@ struct Member {
 
 impl Member {
     fn new() -> Member {
-        let mut ring = ResultRing::new(LIMIT_BYTES, true);
+        let is_tree_exact = true;
+        let mut ring = ResultRing::new(LIMIT_BYTES, is_tree_exact);
         assert!(ring.start(Zxid::ZERO));
         Member {
-            tree: Tree::new(7, TreeOptions::default()),
+            tree: Tree::new(HASH_SEED, TreeOptions::default()),
             ring,
         }
     }
@@ -137,15 +139,17 @@ fn a_request_that_was_refused_because_its_session_moved_has_no_outcome() {
 
 #[test]
 fn a_replaced_tree_stops_the_ring_until_the_member_has_caught_up() {
+    const SNAPSHOT_ZXID: u64 = 5;
+    const CAUGHT_UP_ZXID: u64 = 8;
     let mut member = Member::new();
     member.create("/a", AclList::open());
 
     member.ring.on_tree_replaced();
-    assert!(!member.ring.start(Zxid::from_u64(5)));
-    assert_eq!(member.zxids_after(5), None);
+    assert!(!member.ring.start(Zxid::from_u64(SNAPSHOT_ZXID)));
+    assert_eq!(member.zxids_after(SNAPSHOT_ZXID), None);
 
     member.ring.on_caught_up();
-    assert!(member.ring.start(Zxid::from_u64(8)));
-    assert_eq!(member.zxids_after(7), None);
-    assert_eq!(member.zxids_after(8), Some(Vec::new()));
+    assert!(member.ring.start(Zxid::from_u64(CAUGHT_UP_ZXID)));
+    assert_eq!(member.zxids_after(CAUGHT_UP_ZXID - 1), None);
+    assert_eq!(member.zxids_after(CAUGHT_UP_ZXID), Some(Vec::new()));
 }
