@@ -47,7 +47,7 @@ use crate::mailbox::messages::{ConnId, ToReplica};
 use backpressure::Pause;
 use budget::MemoryUse;
 use client_link::ClientLink;
-use credentials::{Credentials, Gain};
+use credentials::{AddOutcome, Credentials};
 use notifications::Notifications;
 use restoration::Restoration;
 use route::Route;
@@ -83,7 +83,7 @@ pub(crate) struct Conn {
     extensions: Option<Extensions>,
     is_pinned: bool,
     pipeline: Pipeline,
-    /// Set while the replica has a batch that prunes a subtree: the most deletes in further batches.
+    /// The maximum number of deletes in further batches, while a batch that prunes a subtree is outstanding.
     pruning_deletes_left: Option<u32>,
     restoration: Restoration,
     notifications: Notifications,
@@ -246,11 +246,11 @@ impl Conn {
 
     /// Adds the identities that the connection does not have yet. Returns false if that would exceed the size limit.
     pub fn add_identities(&mut self, added: Vec<Identity>) -> bool {
-        let gain = self.credentials.add_identities(added);
-        if gain == Gain::NewIdentities {
+        let outcome = self.credentials.add_identities(added);
+        if outcome == AddOutcome::Added {
             self.notifications.withheld.on_authenticated();
         }
-        gain != Gain::OverLimit
+        outcome != AddOutcome::OverLimit
     }
 
     /// Returns the state of the client's authentication.
@@ -308,7 +308,8 @@ impl Conn {
         self.pruning_deletes_left = Some(deletes_left);
     }
 
-    /// Ends the pruning batch, if the replica has one. Returns the most deletes in further batches.
+    /// Ends the outstanding pruning batch, and returns the maximum number of deletes in further batches. Returns
+    /// `None` if there is no such batch.
     pub fn end_pruning_batch(&mut self) -> Option<u32> {
         self.pruning_deletes_left.take()
     }
@@ -333,7 +334,7 @@ impl Conn {
         &mut self.notifications
     }
 
-    /// Returns the connection's standing in the wait queues.
+    /// Returns whether and since when backpressure has paused the connection.
     pub fn pause(&self) -> &Pause {
         &self.pause
     }

@@ -44,11 +44,11 @@ pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: Req
     let context = client.context;
     let settings = &context.settings;
     let caller = caller_of(client.conn);
-    let needed = match record {
+    let needed_perms = match record {
         ControlRequest::Status { .. } => perms::READ,
         _ => perms::WRITE,
     };
-    if !is_allowed(&caller, needed, &context.tree.borrow(), &settings.schemes) {
+    if !is_allowed(&caller, needed_perms, &context.tree.borrow(), &settings.schemes) {
         let auditor = &mut client.output.audit;
         audit_control(auditor, settings, &record, &caller, AuditOutcome::Failure);
         let peer = client.conn.peer();
@@ -57,7 +57,7 @@ pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: Req
         return;
     }
 
-    let reply_to = client.submit(request, 0);
+    let reply_to = client.submit_without_body(request);
     client.conn.pipeline_mut().make_last_exclusive();
     let call = ControlCall {
         reply_to,
@@ -88,7 +88,7 @@ pub fn log_execution(
     auditor: &mut Auditor,
     settings: &FrontendSettings,
 ) {
-    let Some((operation, target)) = change(request) else {
+    let Some((operation, target)) = describe_change(request) else {
         return;
     };
     let identities = identities(caller);
@@ -103,7 +103,7 @@ pub fn log_execution(
 /// Logs the result of a change, even if the client has disconnected meanwhile.
 pub fn log_result(call: &ControlCall, reply: &ControlReply, auditor: &mut Auditor, settings: &FrontendSettings) {
     let ControlCall { request, caller, .. } = call;
-    let Some((operation, target)) = change(request) else {
+    let Some((operation, target)) = describe_change(request) else {
         return;
     };
     let ip = &caller.ip;
@@ -137,7 +137,7 @@ fn audit_control(
     let Some(audit) = &settings.audit else {
         return;
     };
-    let Some((operation, target)) = change(request) else {
+    let Some((operation, target)) = describe_change(request) else {
         return;
     };
     let user = user_names(&identities(caller), audit, &settings.schemes);
@@ -158,7 +158,7 @@ fn audit_control(
 #[derive(Clone, Copy)]
 pub struct StatusScope {
     /// The session whose connection is listed, or `NONE` for all.
-    wanted: SessionId,
+    listed_session: SessionId,
     /// Whether that session exists.
     has_session: bool,
     /// Whether the caller may see session ids.
@@ -168,17 +168,17 @@ pub struct StatusScope {
 impl StatusScope {
     /// Reads the scope of the status request in `envelope` from the current tree.
     pub fn new(context: &Context, envelope: &ControlEnvelope) -> StatusScope {
-        let mut wanted = SessionId::NONE;
+        let mut listed_session = SessionId::NONE;
         let mut shows_ids = false;
         if let ControlMessage::Request { request, caller } = &envelope.message
             && let ControlRequest::Status { session, .. } = request
         {
-            wanted = SessionId::new(*session);
+            listed_session = SessionId::new(*session);
             shows_ids = shows_session_ids(context, caller);
         }
         StatusScope {
-            wanted,
-            has_session: context.tree.borrow().has_session(wanted),
+            listed_session,
+            has_session: context.tree.borrow().has_session(listed_session),
             shows_ids,
         }
     }
@@ -187,7 +187,7 @@ impl StatusScope {
         let Some(session) = &conn.session else {
             return false;
         };
-        self.wanted == SessionId::NONE || session.id == self.wanted
+        self.listed_session == SessionId::NONE || session.id == self.listed_session
     }
 }
 
@@ -231,7 +231,8 @@ pub fn status(
     }
 }
 
-/// Whether a client may see session ids. A session's password follows from its id, so the id suffices to close it.
+/// Returns whether a client may see session ids. A session's password follows from its id, so the id suffices to close
+/// the session.
 fn shows_session_ids(context: &Context, caller: &ControlCaller) -> bool {
     context.settings.whitelist.allows("cons")
         || is_allowed(caller, perms::WRITE, &context.tree.borrow(), &context.settings.schemes)
@@ -240,12 +241,16 @@ fn shows_session_ids(context: &Context, caller: &ControlCaller) -> bool {
 /// Sorts connections by the better of two ranks: by their requests in total, and by their average rate. A list that is
 /// cut short then still has a busy client that has only just connected.
 fn busiest_first(mut conns: Vec<&ConnStatus>, now: Now) -> Vec<&ConnStatus> {
+    // Rank by total.
     conns.sort_unstable_by_key(|conn| Reverse(conn.received));
     let mut ranked: Vec<(usize, &ConnStatus)> = conns.into_iter().enumerate().collect();
+
+    // Rank by rate, and keep the lower of the two ranks.
     ranked.sort_by_cached_key(|(_, conn)| Reverse(average_rate(conn, now)));
     for (by_rate, (rank, _)) in ranked.iter_mut().enumerate() {
         *rank = by_rate.min(*rank);
     }
+
     ranked.sort_unstable_by_key(|(rank, _)| *rank);
     ranked.into_iter().map(|(_, conn)| conn).collect()
 }
@@ -259,6 +264,7 @@ fn average_rate(conn: &ConnStatus, now: Now) -> i64 {
     conn.received.cast_signed().saturating_mul(MS_PER_SECOND) / age_ms.max(MS_PER_SECOND)
 }
 
+/// Formats a connection as `cons` does. Unless `shows_id` is set, its session id is hidden.
 fn cons_line(conn: &ConnStatus, shows_id: bool) -> String {
     let mut conn = conn.clone();
     if !shows_id && let Some(session) = &mut conn.session {
@@ -268,7 +274,7 @@ fn cons_line(conn: &ConnStatus, shows_id: bool) -> String {
 }
 
 /// Returns the name and the target of a request for the logs, or `None` if it changes nothing.
-fn change(request: &ControlRequest) -> Option<(&'static str, String)> {
+fn describe_change(request: &ControlRequest) -> Option<(&'static str, String)> {
     match *request {
         ControlRequest::TransferLeader {
             successor,

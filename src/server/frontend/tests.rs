@@ -43,6 +43,7 @@ const SESSION_TIMEOUT_MS: i32 = 10_000;
 const FIRST_SESSION: i64 = 100;
 /// The error code of a successful reply.
 const OK: i32 = 0;
+const HASH_SEED: u64 = 7;
 
 /// A fake client connection that accepts and records everything sent to it.
 struct FakeLink {
@@ -80,7 +81,7 @@ impl ClientLink for FakeLink {
         Ok(Flushed::All)
     }
 
-    fn flush_rest(self: Rc<Self>, _resume: Rc<Notify>) {
+    fn flush_rest(self: Rc<Self>, _reader: Rc<Notify>) {
         unreachable!("try_flush sends everything");
     }
 
@@ -149,7 +150,7 @@ struct Harness {
     to_replica: Inlet<ToReplica>,
     pool: Rc<Pool>,
     /// The zxid of the last transaction.
-    committed: u64,
+    last_zxid: u64,
 }
 
 impl Harness {
@@ -165,15 +166,18 @@ impl Harness {
         let dir = Path::new("/nowhere");
         let settings = Rc::new(FrontendSettings::new(config, String::new(), dir, dir, Millis::new(0)));
 
-        let tree = Rc::new(RefCell::new(Tree::new(7, TreeOptions::default())));
+        let tree = Rc::new(RefCell::new(Tree::new(HASH_SEED, TreeOptions::default())));
         let (outlet, to_replica) = near(Rc::default());
-        let shared = Arc::new(Shared::new(1, 0));
-        let context = Context::new((0, 1), settings, tree, outlet, shared);
+        let frontend_index = 0;
+        let frontend_count = 1;
+        let trace_mask = 0;
+        let shared = Arc::new(Shared::new(frontend_count, trace_mask));
+        let context = Context::new((frontend_index, frontend_count), settings, tree, outlet, shared);
         Harness {
             frontend: Frontend::new(context),
             to_replica,
             pool: Pool::new(),
-            committed: 0,
+            last_zxid: 0,
         }
     }
 
@@ -193,7 +197,12 @@ impl Harness {
             inbox: ReceiveBuffer::new(&self.pool),
             session: SessionId::NONE,
         };
+        self.open_session(&mut client);
+        client
+    }
 
+    /// Sends a client's handshake, and commits the transaction that creates its session.
+    fn open_session(&mut self, client: &mut Client) {
         let handshake = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: 0,
@@ -202,7 +211,7 @@ impl Harness {
             password: None,
             read_only: None,
         };
-        self.receive(&mut client, |writer| handshake.encode(writer));
+        self.receive(client, |writer| handshake.encode(writer));
         let Some(ToReplica::Open {
             reply_to, timeout_ms, ..
         }) = self.to_replica.pop()
@@ -210,11 +219,10 @@ impl Harness {
             panic!("expected a request to open a session");
         };
 
-        client.session = SessionId::new(FIRST_SESSION + i64::from(id.slot));
+        client.session = SessionId::new(FIRST_SESSION + i64::from(client.id.slot));
         self.commit(client.session, Some(reply_to), TxnOp::CreateSession { timeout_ms });
         let response = client.link.received.take();
         assert!(!response.is_empty(), "the client gets a ConnectResponse");
-        client
     }
 
     /// Lets the frontend receive a frame with the body that `write` encodes, in a turn of its own.
@@ -285,8 +293,8 @@ impl Harness {
 
     /// Commits `op` with the next zxid.
     fn commit(&mut self, session: SessionId, reply_to: Option<ReplyTo>, op: TxnOp) {
-        self.committed += 1;
-        let zxid = Zxid::from_wire(self.committed as i64);
+        self.last_zxid += 1;
+        let zxid = Zxid::from_wire(self.last_zxid as i64);
         let txn = Txn {
             session,
             cxid: Xid::new(1),

@@ -1,7 +1,7 @@
 //! Notifies the watchers of a transaction's changes.
 //!
-//! That cannot be divided among turns, so it must be cheap: recursive watchers [share](shared_events) the events of a
-//! large transaction. If one batch of commits still copies too many, the connections that get the most are closed.
+//! This work cannot be divided among turns, so it must be cheap: recursive watchers [share](shared_events) the events
+//! of a large transaction. If one batch of commits still copies too many, the connections that get the most are closed.
 //!
 //! Invariant: a notification enters the outbox before any reply that reflects its transaction. A client without READ
 //! permission on the node is not notified, but a one-shot watch is still consumed (as in ZooKeeper since 3.9.2).
@@ -68,7 +68,7 @@ struct Sender<'a> {
     /// The notifications about its parent's children.
     of_children: u64,
     /// How often bytes were added to a connection. A run of shared events counts once.
-    encoded: u64,
+    appends: u64,
     bytes: u64,
     /// The connections that were closed because they got too many.
     disconnected: u64,
@@ -109,16 +109,19 @@ impl Notifier<'_> {
         }
     }
 
-    /// Fires the watches for one change. If the batch has already fired too many, also drops its watchers.
+    /// Fires the watches for one change. `events` has its notifications already encoded if the transaction is large.
+    ///
+    /// If the change has many watchers and the batch has exceeded [`VISITS_MAX`], those watchers are disconnected.
     #[inline]
     fn fire(&mut self, change: &NodeChange<'_>, zxid: Zxid, mut events: Option<&mut SharedEvents>) {
         let mut sender = Sender::new(self.output, self.limit_bytes);
         let visits_before = self.watches.visits();
-        let mut late_watchers = Vec::new();
-        let is_late = sender.output.visits() > VISITS_MAX;
+        let mut watchers_to_drop = Vec::new();
+        let exceeds_visits_max = sender.output.visits() > VISITS_MAX;
+
         self.watches.fire(change, |notification| {
-            if is_late {
-                late_watchers.push(notification.watcher);
+            if exceeds_visits_max {
+                watchers_to_drop.push(notification.watcher);
             }
             let Some(conn) = self.conns.in_slot(notification.watcher.0) else {
                 return;
@@ -130,10 +133,11 @@ impl Notifier<'_> {
             sender.count(notification.kind, len);
         });
         sender.record(change.kind, self.metrics);
+
         let visits = self.watches.visits() - visits_before;
         if visits >= MANY_VISITS {
             self.output.count_visits(visits);
-            self.drop_watchers(late_watchers);
+            self.drop_watchers(watchers_to_drop);
         }
     }
 
@@ -158,13 +162,14 @@ impl<'a> Sender<'a> {
             copied_max_bytes: limit_bytes.min(COPIED_MAX_BYTES),
             of_node: 0,
             of_children: 0,
-            encoded: 0,
+            appends: 0,
             bytes: 0,
             disconnected: 0,
         }
     }
 
-    /// Like [`send_notification`], and queues the connection for a flush.
+    /// Encodes a notification for one connection, and queues that for a flush. Returns its length, or `None` if the
+    /// connection is closed or its client may not read the node.
     fn encode(
         &mut self,
         conn: &mut Conn,
@@ -176,7 +181,7 @@ impl<'a> Sender<'a> {
             return None;
         }
         let len = send_notification(conn, notification, zxid, schemes)?;
-        self.encoded += 1;
+        self.appends += 1;
         self.output.on_notification(conn, len);
         self.on_copied(conn, len);
         Some(len)
@@ -198,7 +203,7 @@ impl<'a> Sender<'a> {
             conn.link().outbox().raw(&frames);
         }
 
-        self.encoded += 1;
+        self.appends += 1;
         count_unsent(conn, len, is_held);
         self.output.on_notification(conn, len);
         if is_held || delivery == Delivery::Copied {
@@ -229,7 +234,7 @@ impl<'a> Sender<'a> {
     fn record(self, kind: ChangeKind, metrics: &mut Metrics) {
         let sent = self.of_node + self.of_children;
         metrics.count(Counter::ConnectionsLetGo, self.disconnected);
-        work::charge(self.encoded + sent / SHARED_PER_UNIT);
+        work::charge(self.appends + sent / SHARED_PER_UNIT);
         metrics.packets_sent += sent;
         metrics.count(Counter::WatchBytes, self.bytes);
 
@@ -319,10 +324,11 @@ pub fn put_event(outbox: &mut ReplyBuffer, zxid: i64, kind: EventKind, path: &st
     frame.finish()
 }
 
-/// Like [`put_event`], for a plain buffer.
+/// Appends one notification frame to a plain buffer, and returns its length.
 fn encode_frame(out: &mut Vec<u8>, zxid: Zxid, kind: EventKind, path: &str) -> usize {
     let mut writer = Writer::new(out);
     let start = writer.position();
+    // A placeholder for the length, which is known only afterwards.
     writer.i32(0);
     encode_event(&mut writer, zxid.to_wire(), kind, path);
     let len = writer.position() - start;

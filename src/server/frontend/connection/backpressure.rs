@@ -5,7 +5,8 @@
 //! turn wakes the next.
 //!
 //! At `globalOutstandingLimit`, as many connections are woken as their expected requests fit. Each may then send all
-//! that it has, so that a burst waits only once.
+//! that it has, so that a burst waits only once. A connection without an outstanding request may send a single one
+//! ahead of that queue, so that clients which do not pipeline are not delayed by those that do.
 //!
 //! Invariant: the queues are fair. A connection that arrives while others wait goes to the back, and one that is woken
 //! but cannot proceed keeps its position. Only sleeping connections are queued, each in at most one position. A session
@@ -67,23 +68,23 @@ type WaitQueue = BTreeMap<WaitPosition, ConnId>;
 pub struct Backpressure {
     queues: [WaitQueue; PauseCause::COUNT],
     /// The highest position that has been given out.
-    last: WaitPosition,
+    last_position: WaitPosition,
     /// This frontend's share of `globalOutstandingLimit`.
     outstanding_max: usize,
     /// The expected requests of the connections that have been admitted, but have not run yet.
-    reserved: usize,
-    /// The number of those connections.
-    woken: usize,
-    /// The spared requests that have passed the queue since it last advanced.
-    overtaken: usize,
+    reserved_requests: usize,
+    /// The number of connections that have been admitted, but have not run yet.
+    woken_conns: usize,
+    /// The single requests that have passed the queue at the limit since it last advanced.
+    overtaking_requests: usize,
 }
 
-/// A connection's standing at `globalOutstandingLimit`.
+/// What a connection may send while `globalOutstandingLimit` is reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Admission {
     /// It may send a request if it has none outstanding.
     #[default]
-    Spared,
+    SingleRequest,
     /// It waits in the queue.
     Queued,
     /// It has reached the front of the queue, and has been woken.
@@ -99,16 +100,17 @@ struct Place {
     position: WaitPosition,
 }
 
-/// A connection's part of the state.
+/// The backpressure state of one connection.
 #[derive(Default)]
 pub(crate) struct Pause {
+    /// Since when the server's limits have held back the requests that it has received.
     held_since: Option<Instant>,
     /// Set while reading is paused.
     place: Option<Place>,
     /// The connection has been woken to write, but its task has not run yet.
     is_woken_to_write: bool,
     admission: Admission,
-    /// Its outstanding requests at the end of its last admission, or the waiting ones if those are more.
+    /// The number of requests that it is expected to send once admitted: as many as last time, or more if more wait.
     burst: usize,
     /// Unsent reply bytes at the last periodic check.
     unread_bytes: usize,
@@ -166,11 +168,11 @@ impl Backpressure {
         let outstanding_max = context.settings.global_outstanding_limit.div_ceil(context.count);
         Backpressure {
             queues: Default::default(),
-            last: 0,
+            last_position: 0,
             outstanding_max,
-            reserved: 0,
-            woken: 0,
-            overtaken: 0,
+            reserved_requests: 0,
+            woken_conns: 0,
+            overtaking_requests: 0,
         }
     }
 
@@ -190,11 +192,12 @@ impl Backpressure {
 
         let admission = match mem::take(&mut pause.admission) {
             Admission::Reserved => {
-                self.reserved -= pause.burst;
-                self.woken -= 1;
+                self.reserved_requests -= pause.burst;
+                self.woken_conns -= 1;
                 Admission::Admitted
             }
-            Admission::Admitted if outstanding < pause.burst => Admission::Spared,
+            // A request of its burst has been answered, which ends the admission.
+            Admission::Admitted if outstanding < pause.burst => Admission::SingleRequest,
             admission => admission,
         };
         ReadPass {
@@ -220,7 +223,7 @@ impl Backpressure {
                     pause.admission = Admission::Admitted;
                     pause.burst = outstanding;
                 }
-                Admission::Spared if pass.is_served => self.overtaken += 1,
+                Admission::SingleRequest if pass.is_served => self.overtaking_requests += 1,
                 _ => {}
             }
         }
@@ -232,9 +235,9 @@ impl Backpressure {
         }
     }
 
-    /// Returns why the next frame in `inbox` must wait, if it must.
+    /// Returns why the next frame in `inbox` must wait, if it must. Records in `pass` which queues it has cleared.
     #[inline]
-    pub(crate) fn cause(
+    pub(crate) fn pause_cause(
         &self,
         conn: &Conn,
         inbox: &ReceiveBuffer,
@@ -253,7 +256,7 @@ impl Backpressure {
             Some(PauseCause::Election)
         } else if self.waits_for_limit(conn, inbox, pass, context) {
             Some(PauseCause::Limit)
-        } else if budget.is_too_much(conn.memory().without_received()) {
+        } else if budget.must_pause_at(conn.memory().without_received()) {
             Some(PauseCause::Memory)
         } else if conn.phase() == Phase::Serving && self.waits_for_log(next_op, pass, context) {
             Some(PauseCause::Log)
@@ -271,8 +274,8 @@ impl Backpressure {
         metrics: &mut Metrics,
         now: Now,
     ) {
-        self.last += 1;
-        let position = pass.position.unwrap_or(self.last);
+        self.last_position += 1;
+        let position = pass.position.unwrap_or(self.last_position);
         self.queue_mut(cause).insert(position, conn.id());
         assert!(conn.pause.place.is_none(), "a connection has at most one position");
         conn.pause.place = Some(Place { cause, position });
@@ -326,7 +329,7 @@ impl Backpressure {
                 continue;
             };
             if conn.pause.admission == Admission::Queued && conn.pipeline().is_empty() {
-                conn.pause.admission = Admission::Spared;
+                conn.pause.admission = Admission::SingleRequest;
                 conn.wake_reader();
             }
 
@@ -356,8 +359,8 @@ impl Backpressure {
             }
         }
         assert_eq!(queued, self.count());
-        assert_eq!(woken, self.woken);
-        assert_eq!(reserved, self.reserved);
+        assert_eq!(woken, self.woken_conns);
+        assert_eq!(reserved, self.reserved_requests);
     }
 
     fn queue(&self, cause: PauseCause) -> &WaitQueue {
@@ -376,9 +379,9 @@ impl Backpressure {
             };
             let conn = conns.get(id).expect("a removed connection has left its queue");
             conn.pause.admission = Admission::Reserved;
-            self.reserved += conn.pause.burst;
-            self.woken += 1;
-            self.overtaken = 0;
+            self.reserved_requests += conn.pause.burst;
+            self.woken_conns += 1;
+            self.overtaking_requests = 0;
             conn.wake_reader();
         }
     }
@@ -393,18 +396,20 @@ impl Backpressure {
         }
     }
 
+    /// Returns whether the outstanding and the expected requests are within `globalOutstandingLimit`.
     fn has_room(&self, context: &Context) -> bool {
-        context.backlog.get().requests + self.reserved <= self.outstanding_max
+        context.backlog.get().requests + self.reserved_requests <= self.outstanding_max
     }
 
-    /// Returns whether the queue must advance without room, because spared requests alone can fill the limit. Every
-    /// waiting connection is then admitted once for each limit's worth of them.
+    /// Returns whether the queue must advance although there is no room. Single requests alone can fill the limit, and
+    /// would starve the queue. So each waiting connection is admitted once per `outstanding_max` such requests.
     fn is_overdue(&self) -> bool {
         let waiting = self.queue(PauseCause::Limit).len();
-        self.overtaken.saturating_mul(waiting) > self.outstanding_max
+        self.overtaking_requests.saturating_mul(waiting) > self.outstanding_max
     }
 
-    /// Returns whether the next frame must wait because too many requests are outstanding.
+    /// Admits the pass if there is room and its turn has come. Then returns whether the next frame must wait because
+    /// too many requests are outstanding.
     #[inline]
     fn waits_for_limit(&self, conn: &Conn, inbox: &ReceiveBuffer, pass: &mut ReadPass, context: &Context) -> bool {
         if pass.admission != Admission::Admitted
@@ -413,7 +418,7 @@ impl Backpressure {
         {
             pass.admission = Admission::Admitted;
         }
-        pass.keeps_position = pass.admission == Admission::Spared;
+        pass.keeps_position = pass.admission == Admission::SingleRequest;
 
         let excess = context.backlog.get().requests.saturating_sub(self.outstanding_max);
         let waits = match pass.admission {
@@ -424,18 +429,18 @@ impl Backpressure {
         (waits && !inbox.bytes().is_empty()) || self.is_throttled(context)
     }
 
-    /// Returns whether `request_throttle_max_requests` is reached, which spares no connection. Each woken connection
-    /// counts as one request, or the connection that was just answered would take its place.
+    /// Returns whether `request_throttle_max_requests` is reached, which stops single requests too. Each woken
+    /// connection counts as one request. Otherwise a connection that was just answered could take its place.
     #[inline]
     fn is_throttled(&self, context: &Context) -> bool {
         let limit = context.settings.config.local.request_throttle.max_requests;
-        limit.is_some_and(|limit| context.backlog.get().requests + self.woken >= limit as usize)
+        limit.is_some_and(|limit| context.backlog.get().requests + self.woken_conns >= limit as usize)
     }
 
     /// Returns whether the next frame must wait for the log. Clients that only read are not delayed by writers.
     fn waits_for_log(&self, next_op: impl Fn() -> Option<OpCode>, pass: &mut ReadPass, context: &Context) -> bool {
-        let is_held_up = are_writes_paused(context);
-        if !is_held_up && self.queue(PauseCause::Log).is_empty() {
+        let writes_paused = are_writes_paused(context);
+        if !writes_paused && self.queue(PauseCause::Log).is_empty() {
             return false;
         }
         match next_op() {
@@ -444,7 +449,7 @@ impl Backpressure {
                     pass.may_write = true;
                 }
                 let was_woken_to_write = mem::take(&mut pass.is_woken_to_write);
-                !was_woken_to_write && (is_held_up || !pass.may_write)
+                !was_woken_to_write && (writes_paused || !pass.may_write)
             }
             Some(OpCode::Sync) => context.to_replica.is_full(),
             _ => false,
@@ -452,8 +457,7 @@ impl Backpressure {
     }
 }
 
-/// Returns whether writes must wait. This includes writes still on their way to the log, which the log does not know
-/// yet.
+/// Returns whether writes must wait: because the log is behind, or because too many are still on their way to it.
 #[inline]
 fn are_writes_paused(context: &Context) -> bool {
     context.shared.log_pressure.is_behind()

@@ -65,8 +65,8 @@ pub(crate) struct MemoryUse {
     /// The part of `received_bytes` that has actually arrived.
     arrived_bytes: usize,
     /// The connection's memory usage in bytes, as last computed.
-    weight: usize,
-    /// Maintained only while memory is short.
+    used_bytes: usize,
+    /// Since when a large transfer has made no progress. It is updated only while memory is short.
     stall: Stall,
 }
 
@@ -85,7 +85,7 @@ pub type Stall = Option<(Instant, Progress)>;
 impl MemoryUse {
     /// Returns whether the connection used no memory when that was last computed.
     pub fn is_zero(&self) -> bool {
-        self.weight == 0
+        self.used_bytes == 0
     }
 
     /// Returns whether bytes have arrived that are not handled yet.
@@ -95,7 +95,7 @@ impl MemoryUse {
 
     /// Returns the usage without a partly received frame, which must be able to complete.
     pub fn without_received(&self) -> usize {
-        self.weight.saturating_sub(self.received_bytes)
+        self.used_bytes.saturating_sub(self.received_bytes)
     }
 
     /// Returns whether another block of a large request has arrived.
@@ -146,8 +146,8 @@ impl MemoryBudget {
         self.held_by_all() > self.limit_bytes / PARTS * PRESSURE_PARTS
     }
 
-    /// Returns whether a connection that uses `bytes` may not be read now.
-    pub(crate) fn is_too_much(&self, bytes: usize) -> bool {
+    /// Returns whether a connection that uses `bytes` must pause, because that is much and memory is short.
+    pub(crate) fn must_pause_at(&self, bytes: usize) -> bool {
         bytes > LIGHT_BYTES && self.is_short()
     }
 
@@ -158,10 +158,11 @@ impl MemoryBudget {
 
     /// Recomputes a connection's memory usage.
     pub(crate) fn update(&mut self, conn: &mut Conn) {
-        self.set_weight(weight_of(conn), conn);
+        self.set_used_bytes(used_bytes_of(conn), conn);
     }
 
-    /// Called when all complete frames are handled. Returns whether there is memory to receive the next one.
+    /// Charges the incomplete frame in `inbox` to its connection, and returns whether the rest of it may be received.
+    ///
     /// `is_served` is set if a frame was handled in this turn, and `has_to_queue` if another connection already waits
     /// for memory.
     pub(crate) fn admit(
@@ -176,12 +177,13 @@ impl MemoryBudget {
         let queued_bytes = conn.pipeline().backlog().held_bytes;
         let memory = &mut conn.memory;
         // This is the usual case after a read, and takes only one branch.
-        let uses_nothing = (claimed | memory.received_bytes | memory.weight | queued_bytes) == 0;
+        let uses_nothing = (claimed | memory.received_bytes | memory.used_bytes | queued_bytes) == 0;
         if uses_nothing {
             return true;
         }
 
         let is_small = claimed <= BLOCK_BYTES;
+        // If no frame was handled, this is the same frame as in the last call, which may have charged it in full.
         let was_admitted = !is_served && claimed <= memory.received_bytes;
         let is_admitted = is_small || was_admitted || (!self.is_short() && !has_to_queue);
         memory.received_bytes = if is_admitted { claimed } else { arrived };
@@ -190,7 +192,8 @@ impl MemoryBudget {
         is_admitted
     }
 
-    /// Accounts for the bytes that remain in the receive buffer of a paused connection.
+    /// Accounts for the bytes that remain in the receive buffer of a paused connection. Unless a frame was handled
+    /// (`is_served`), an admitted frame stays charged in full.
     pub(crate) fn keep_received(&mut self, conn: &mut Conn, arrived: usize, is_served: bool) {
         conn.memory.received_bytes = if is_served {
             arrived
@@ -217,10 +220,10 @@ impl MemoryBudget {
                     repeated_bytes += len;
                 }
             }
-            self.set_weight(weight_of(conn).saturating_sub(repeated_bytes), conn);
+            self.set_used_bytes(used_bytes_of(conn).saturating_sub(repeated_bytes), conn);
         }
 
-        conns.sort_unstable_by_key(|conn| conn.memory.weight);
+        conns.sort_unstable_by_key(|conn| conn.memory.used_bytes);
         while self.is_short()
             && let Some(largest) = conns.pop()
         {
@@ -233,7 +236,7 @@ impl MemoryBudget {
         }
     }
 
-    /// While memory is short, names the connection that uses the most, and closes stalled ones that use much.
+    /// While memory is short, logs the connection that uses the most, and closes those whose large transfer stalls.
     pub(crate) fn evict_stalled(&mut self, conns: &mut ConnTable, metrics: &mut Metrics, now: Now) {
         if !self.is_short() {
             return;
@@ -266,15 +269,15 @@ impl MemoryBudget {
 
     /// Asserts that the total is the sum over the connections.
     pub(crate) fn check(&self, conns: &ConnTable) {
-        let sum_bytes: usize = conns.iter().map(|conn| conn.memory.weight).sum();
+        let sum_bytes: usize = conns.iter().map(|conn| conn.memory.used_bytes).sum();
         assert_eq!(self.held_bytes, sum_bytes);
     }
 
     fn warn_of_largest(&mut self, conns: &ConnTable, now: Now) {
-        let Some(conn) = conns.iter().max_by_key(|conn| conn.memory.weight) else {
+        let Some(conn) = conns.iter().max_by_key(|conn| conn.memory.used_bytes) else {
             return;
         };
-        let bytes = conn.memory.weight;
+        let bytes = conn.memory.used_bytes;
         if bytes <= LIGHT_BYTES {
             return;
         }
@@ -289,9 +292,9 @@ impl MemoryBudget {
     }
 
     /// Sets a connection's usage, and publishes the total if it has changed by a step.
-    fn set_weight(&mut self, weight: usize, conn: &mut Conn) {
-        self.held_bytes = self.held_bytes - conn.memory.weight + weight;
-        conn.memory.weight = weight;
+    fn set_used_bytes(&mut self, used_bytes: usize, conn: &mut Conn) {
+        self.held_bytes = self.held_bytes - conn.memory.used_bytes + used_bytes;
+        conn.memory.used_bytes = used_bytes;
         self.peak_bytes = self.peak_bytes.max(self.held_bytes);
         if self.held_bytes.abs_diff(self.published_bytes) >= self.share_bytes / PUBLISH_STEPS {
             self.shared
@@ -310,7 +313,7 @@ impl MemoryBudget {
     pub(crate) fn evict(&mut self, conn: &mut Conn, reason: &str, metrics: &mut Metrics) {
         tracing::warn!(
             peer = %conn.peer(), session = %conn.session(),
-            bytes = conn.memory.weight, limit_mib = self.limit_bytes >> 20,
+            bytes = conn.memory.used_bytes, limit_mib = self.limit_bytes >> 20,
             "closing a connection because ringkeeper.connectionMemoryMb is nearly exhausted and {reason}; the \
              client can reconnect"
         );
@@ -322,7 +325,7 @@ impl MemoryBudget {
 }
 
 /// Returns the bytes that a connection uses. A closed one counts as 0, because it is dropped within a few turns.
-fn weight_of(conn: &Conn) -> usize {
+fn used_bytes_of(conn: &Conn) -> usize {
     if conn.link().is_closed() {
         return 0;
     }

@@ -20,7 +20,13 @@ const MOVABLE_AGE_MIN_MS: u64 = 2_000;
 const CLOSE_UNITS: u64 = 8;
 
 /// Closes a connection if the order covers it, and returns whether it did.
-pub fn close_if_in(conn: &mut Conn, order: ShedOrder, outcome: &mut ShedOutcome, context: &Context, now: Now) -> bool {
+pub fn close_if_covered(
+    conn: &mut Conn,
+    order: ShedOrder,
+    outcome: &mut ShedOutcome,
+    context: &Context,
+    now: Now,
+) -> bool {
     if !is_in_group(&context.tree.borrow(), order.group, conn, now) {
         return false;
     }
@@ -37,6 +43,7 @@ pub fn close_if_in(conn: &mut Conn, order: ShedOrder, outcome: &mut ShedOutcome,
     true
 }
 
+/// Returns whether an open client connection belongs to `group`. For a percentage, that is decided at random.
 fn is_in_group(tree: &Tree, group: Group, conn: &Conn, now: Now) -> bool {
     let is_client = conn.session() != SessionId::NONE || conn.phase() == Phase::Establishing;
     if !is_client || conn.link().is_closed() {
@@ -54,10 +61,12 @@ fn is_in_group(tree: &Tree, group: Group, conn: &Conn, now: Now) -> bool {
 /// Returns whether a session survives a disconnection, and holds no lock that its client might give up meanwhile.
 fn is_movable(tree: &Tree, conn: &Conn, now: Now) -> bool {
     let is_global = tree.has_session(conn.session());
-    let owns_ephemerals = tree.ephemerals_of(conn.session(), "").next().is_some();
+    let any_prefix = "";
+    let owns_ephemerals = tree.ephemerals_of(conn.session(), any_prefix).next().is_some();
     let age_ms = now.wall.to_i64().abs_diff(conn.stats().established.to_i64());
     let is_new = age_ms < MOVABLE_AGE_MIN_MS;
     let survives = is_global && conn.timeout_ms() >= MOVABLE_TIMEOUT_MIN_MS;
+
     conn.phase() == Phase::Serving && survives && !conn.is_pinned() && !is_new && !owns_ephemerals
 }
 

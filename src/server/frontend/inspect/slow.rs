@@ -7,7 +7,8 @@
 //! answer    applying it, and waiting for the connection's earlier requests
 //! ```
 //!
-//! At most [`LINES_MAX`] lines are logged per second. When everything is slow, a few are enough to show why.
+//! At most [`LINES_MAX`] lines are logged per second. When everything is slow, a few are enough to show why. The key
+//! `untold` has the number of lines that were suppressed before this one.
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ use crate::frontend::context::Context;
 use crate::frontend::pipeline::RequestContext;
 use crate::mailbox::messages::Committed;
 
+/// Maximum number of lines per second.
 const LINES_MAX: u32 = 5;
 const SECOND: Duration = Duration::from_secs(1);
 /// Maximum number of characters of a path that are logged.
@@ -28,8 +30,8 @@ const PATH_MAX: usize = 200;
 #[derive(Debug, Default)]
 pub(crate) struct SlowLog {
     /// The start of the current second.
-    since: Option<Instant>,
-    /// The lines that were logged in it.
+    second_start: Option<Instant>,
+    /// The lines that were logged in the current second.
     lines: u32,
     /// Slow requests that were not logged.
     suppressed: u64,
@@ -43,7 +45,7 @@ struct SlowRequest {
 }
 
 impl SlowLog {
-    /// Returns the figures for a request's line, if it is slow and the rate limit allows one.
+    /// Counts a request against the rate limit if it is slow. Returns the figures for its line, if it may have one.
     #[inline]
     fn admit(&mut self, received: Instant, context: &Context, now: Now) -> Option<SlowRequest> {
         let took_ms = ms_between(received, now.instant);
@@ -51,7 +53,7 @@ impl SlowLog {
         if limit_ms == 0 || took_ms < limit_ms {
             return None;
         }
-        let suppressed = self.take(now.instant)?;
+        let suppressed = self.take_line(now.instant)?;
         Some(SlowRequest { took_ms, suppressed })
     }
 
@@ -70,6 +72,7 @@ impl SlowLog {
             disk_ms = ms_between(stages.prepared, stages.synced),
             quorum_ms = ms_between(stages.synced, stages.committed),
             answer_ms = ms_between(stages.committed, now.instant),
+            // The number of suppressed lines. The key is part of the log format.
             untold = slow.suppressed,
             "slow write"
         );
@@ -98,18 +101,19 @@ impl SlowLog {
             path = ?truncated(path),
             %session,
             took_ms = slow.took_ms,
+            // The number of suppressed lines. The key is part of the log format.
             untold = slow.suppressed,
             "slow read"
         );
     }
 
     /// If a line may be logged now, returns how many were suppressed since the last one.
-    fn take(&mut self, now: Instant) -> Option<u64> {
+    fn take_line(&mut self, now: Instant) -> Option<u64> {
         let is_new_second = self
-            .since
-            .is_none_or(|since| now.saturating_duration_since(since) >= SECOND);
+            .second_start
+            .is_none_or(|start| now.saturating_duration_since(start) >= SECOND);
         if is_new_second {
-            self.since = Some(now);
+            self.second_start = Some(now);
             self.lines = 0;
         }
         if self.lines == LINES_MAX {
@@ -141,13 +145,13 @@ mod tests {
         let start = Instant::now();
 
         for _ in 0..ALLOWED {
-            assert!(log.take(start).is_some());
+            assert!(log.take_line(start).is_some());
         }
         for _ in 0..SUPPRESSED {
-            assert_eq!(log.take(start), None);
+            assert_eq!(log.take_line(start), None);
         }
 
-        assert_eq!(log.take(start + SECOND), Some(SUPPRESSED));
-        assert_eq!(log.take(start + SECOND), Some(0));
+        assert_eq!(log.take_line(start + SECOND), Some(SUPPRESSED));
+        assert_eq!(log.take_line(start + SECOND), Some(0));
     }
 }

@@ -72,9 +72,10 @@ impl Lane {
 #[derive(Default)]
 pub(crate) struct StatusQueries {
     /// The number of the last query.
-    last: u32,
+    last_number: u32,
     open: Vec<(Requester, StatusQuery)>,
-    /// Separate lanes keep metrics and lists of connections from waiting for a list of a million watches.
+    /// The lanes for metrics, for lists of connections, and for all other scans. They are separate so that the first
+    /// two do not wait for a list of a million watches.
     pub lanes: [Rc<Lane>; 3],
 }
 
@@ -120,7 +121,7 @@ impl StatusQueries {
         let [metrics, connections, others] = &self.lanes;
         let lane = match command {
             FourLetterCommand::Mntr => metrics,
-            // One frontend knows its totals.
+            // A single frontend knows the totals of its watches without a scan.
             FourLetterCommand::Wchs if context.count == 1 => metrics,
             FourLetterCommand::Cons | FourLetterCommand::Stat | FourLetterCommand::Crst => connections,
             _ if command.scans_clients() => others,
@@ -139,9 +140,9 @@ impl StatusQueries {
 
     /// Asks every role for its part of a new query.
     pub fn begin(&mut self, requester: Requester, command: FourLetterCommand, context: &Context, now: Now) {
-        self.last = self.last.wrapping_add(1);
+        self.last_number = self.last_number.wrapping_add(1);
         let query = StatusQuery {
-            number: self.last,
+            number: self.last_number,
             began: now.instant,
             command,
             // One part comes from each frontend, and one from the replica.
@@ -154,7 +155,7 @@ impl StatusQueries {
 
         let id = StatusQueryId {
             frontend: context.index,
-            number: self.last,
+            number: self.last_number,
         };
         context.to_replica.post(ToReplica::QueryStatus(id, command));
         context.wakeups.status_query.notify();
@@ -189,6 +190,7 @@ impl StatusQueries {
         let is_expired = |query: &StatusQuery| now.instant >= query.began + STATUS_QUERY_TIMEOUT;
         let at = self.open.iter().position(|(_, query)| is_expired(query))?;
         let (requester, query) = self.open.swap_remove(at);
+        // The key `word` is the four-letter command, and is part of the log format.
         tracing::warn!(
             word = ?query.command, missing = query.missing,
             "status query timed out: the result lacks the data of some cores"

@@ -14,8 +14,10 @@ use crate::frontend::request::Op;
 const SHORT_READ: RequestKind = RequestKind::Read(Op::ZooKeeper(OpCode::GetData));
 const LONG_READ: RequestKind = RequestKind::Read(Op::ZooKeeper(OpCode::MultiRead));
 const WRITE: RequestKind = RequestKind::Write(Op::ZooKeeper(OpCode::SetData));
+const WRITE_LEN: usize = 100;
 
-/// The state of a request in the model. Its xid is its position, counted from 1.
+/// The state of a request in the model. Its xid is its position, counted from 1. A request that waits for the replica
+/// has its id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Write(u32),
@@ -82,21 +84,23 @@ fn empty_long_reply() -> LongReply {
         identities: Arc::default(),
     };
     let limits = config::MultiReadLimits::default();
-    let reads = PendingMultiRead::new(&[], Extensions::Off, limits, point, 0, None);
+    let recorded_reads = 0;
+    let stream_xid = None;
+    let reads = PendingMultiRead::new(&[], Extensions::Off, limits, point, recorded_reads, stream_xid);
     LongReply::MultiRead(Box::new(reads))
 }
 
 /// A pipeline and its model, which get the same events.
-struct Pair {
+struct ModelledPipeline {
     pipeline: Pipeline,
     /// The xids of the pipeline's replies.
     replies: Vec<i32>,
     model: Vec<State>,
 }
 
-impl Pair {
-    fn new(totals: &Rc<Cell<Backlog>>) -> Pair {
-        Pair {
+impl ModelledPipeline {
+    fn new(totals: &Rc<Cell<Backlog>>) -> ModelledPipeline {
+        ModelledPipeline {
             pipeline: Pipeline::new(totals),
             replies: Vec::new(),
             model: Vec::new(),
@@ -141,7 +145,7 @@ impl Pair {
 
         let request = request(self.model.len() + 1, kind);
         let state = match kind {
-            WRITE => State::Write(self.pipeline.submit(request, large(100))),
+            WRITE => State::Write(self.pipeline.submit(request, large(WRITE_LEN))),
             RequestKind::Sync => State::Sync(self.pipeline.submit_sync(request, &Bytes::new())),
             RequestKind::Control => {
                 let id = self.pipeline.submit(request, RequestSize::ordinary(0));
@@ -225,18 +229,18 @@ proptest! {
     #[test]
     fn replies_are_those_of_a_sequential_server(events in events()) {
         let totals = Rc::default();
-        let mut pair = Pair::new(&totals);
+        let mut subject = ModelledPipeline::new(&totals);
         for event in events {
-            pair.step(event);
-            pair.answer_ready();
+            subject.step(event);
+            subject.answer_ready();
 
-            let answered = pair.answered();
-            prop_assert_eq!(&pair.replies, &Vec::from_iter(1..=answered as i32));
-            prop_assert_eq!(pair.pipeline.has_ended(), pair.model.get(answered) == Some(&State::Dropped));
-            prop_assert_eq!(totals.get().requests, pair.model.len() - answered);
-            Pipeline::check([&pair.pipeline].into_iter(), totals.get());
+            let answered = subject.answered();
+            prop_assert_eq!(&subject.replies, &Vec::from_iter(1..=answered as i32));
+            prop_assert_eq!(subject.pipeline.has_ended(), subject.model.get(answered) == Some(&State::Dropped));
+            prop_assert_eq!(totals.get().requests, subject.model.len() - answered);
+            Pipeline::check([&subject.pipeline].into_iter(), totals.get());
         }
-        drop(pair);
+        drop(subject);
         prop_assert_eq!(totals.get(), Backlog::default());
     }
 }

@@ -45,6 +45,9 @@ const SLICE_PATHS: usize = 4096;
 /// The number of reads that are one unit of work.
 const READS_PER_UNIT: u64 = 4;
 
+/// The error code in the header of a successful read.
+const OK: i32 = 0;
+
 /// The assumed size of a child's name in a reply, in bytes.
 const NAME_BYTES: usize = 32;
 
@@ -81,13 +84,14 @@ fn next_read<'a>(reader: &mut Reader<'a>, extensions: Extensions) -> Result<Opti
     ReadOp::next(reader, extensions).map_err(|_| Code::MarshallingError)
 }
 
-/// Subtracts one read that returns `len` bytes of data or names from the limits that are `left`.
-fn spend(left: &mut MultiReadLimits, len: usize) -> Result<(), Code> {
-    spend_limit(&mut left.reads, 1, "multiRead.maxOps")?;
-    spend_limit(&mut left.bytes, len as u64, "multiRead.maxResponseBytes")
+/// Counts a read that returns `len` bytes of data or names against what is `left` of the limits.
+fn count_read(left: &mut MultiReadLimits, len: usize) -> Result<(), Code> {
+    subtract_from_limit(&mut left.reads, 1, "multiRead.maxOps")?;
+    subtract_from_limit(&mut left.bytes, len as u64, "multiRead.maxResponseBytes")
 }
 
-fn spend_limit(left: &mut Option<u64>, used: u64, setting: &str) -> Result<(), Code> {
+/// Subtracts `used` from what is `left` of the limit `setting`, if that is set. Fails if too little is left.
+fn subtract_from_limit(left: &mut Option<u64>, used: u64, setting: &str) -> Result<(), Code> {
     let Some(left) = left else { return Ok(()) };
     if used > *left {
         tracing::warn!(
@@ -105,7 +109,7 @@ impl TreeView<'_> {
         &self,
         body: &[u8],
         extensions: Extensions,
-        mut left: MultiReadLimits,
+        mut limits_left: MultiReadLimits,
         out: &mut ReplyFrame<'_>,
         traffic: &mut Namespaces,
     ) -> Result<(), Unanswered> {
@@ -122,7 +126,7 @@ impl TreeView<'_> {
             let Some(len) = self.answer(ReadView::CURRENT, &op, out, Some(traffic)) else {
                 return Err(Unanswered::ManyReads(count));
             };
-            spend(&mut left, len)?;
+            count_read(&mut limits_left, len)?;
         }
         Err(Unanswered::ManyReads(slice_len(SLICE_READS)))
     }
@@ -147,11 +151,11 @@ impl TreeView<'_> {
 
         let len = match op.kind {
             ReadKind::Stat => {
-                op.encode_header(0, &mut out.writer());
+                op.encode_header(OK, &mut out.writer());
                 0
             }
             ReadKind::Data => {
-                op.encode_header(0, &mut out.writer());
+                op.encode_header(OK, &mut out.writer());
                 put_data(node.data, out)
             }
             ReadKind::Children | ReadKind::ChildrenAndStat(_) => {
@@ -160,7 +164,7 @@ impl TreeView<'_> {
                 if listing::is_long(Some(parent), op.kind) {
                     return None;
                 }
-                op.encode_header(0, &mut out.writer());
+                op.encode_header(OK, &mut out.writer());
                 put_names(parent.children(), out)
             }
         };
@@ -183,21 +187,21 @@ pub struct PendingMultiRead {
     body: Bytes,
     extensions: Extensions,
     /// What the reads so far have left of the configured limits. Only the first pass has any.
-    left: MultiReadLimits,
+    limits_left: MultiReadLimits,
     /// The number of bytes of `body` that this pass has answered.
-    read_bytes: usize,
-    /// The number of further reads that the metrics already include.
-    recorded: usize,
+    answered_bytes: usize,
+    /// The number of upcoming reads that the metrics already include, because an earlier attempt has answered them.
+    recorded_reads: usize,
     /// The number of slices so far.
     slices: usize,
-    /// The search for the common prefix of the paths, until it is complete. The tree then keeps only such nodes for
-    /// this reply.
-    prefix: Option<PrefixSearch>,
+    /// The search for the common prefix of the paths, or `None` once it is complete. The tree then keeps earlier states
+    /// only of the nodes with that prefix.
+    prefix_search: Option<PrefixSearch>,
     /// Whether the reply has failed because of its length.
     pub(super) is_too_long: bool,
     pass: Pass,
     /// The results that have been neither sent nor discarded.
-    answer: ChunkedReply,
+    results: ChunkedReply,
 }
 
 /// The common prefix of the paths in the first `compared_bytes` of a request.
@@ -207,11 +211,11 @@ struct PrefixSearch {
     compared_bytes: usize,
 }
 
-/// What happens to the results. The lengths are those of the frame's body.
+/// What happens to the results of the reads. The lengths are those of the frame's body.
 #[derive(Clone, Copy, Debug)]
 enum Pass {
-    /// They are kept. There is an xid if the reply may be streamed instead.
-    Buffering { xid: Option<i32> },
+    /// They are kept. `stream_xid` is the xid for the header of a streamed reply, or `None` if that is not allowed.
+    Buffering { stream_xid: Option<i32> },
     /// They are counted and discarded.
     Measuring { xid: i32, len: usize },
     /// They are sent after each slice.
@@ -219,35 +223,35 @@ enum Pass {
 }
 
 impl PendingMultiRead {
-    /// Begins a reply, which may be streamed if it has an `xid`. The metrics already include the first `recorded`
-    /// reads.
+    /// Begins a reply. It may be streamed only if `stream_xid` has the request's xid. The metrics already include the
+    /// first `recorded_reads` reads.
     pub(crate) fn new(
         body: &[u8],
         extensions: Extensions,
         limits: MultiReadLimits,
         point: ReadPoint,
-        recorded: usize,
-        xid: Option<i32>,
+        recorded_reads: usize,
+        stream_xid: Option<i32>,
     ) -> PendingMultiRead {
         PendingMultiRead {
             point,
             listing: None,
             body: Bytes::copy_from_slice(body),
             extensions,
-            left: limits,
-            read_bytes: 0,
-            recorded,
+            limits_left: limits,
+            answered_bytes: 0,
+            recorded_reads,
             slices: 0,
-            prefix: Some(PrefixSearch::default()),
+            prefix_search: Some(PrefixSearch::default()),
             is_too_long: false,
-            pass: Pass::Buffering { xid },
-            answer: ChunkedReply::default(),
+            pass: Pass::Buffering { stream_xid },
+            results: ChunkedReply::default(),
         }
     }
 
     /// Returns the memory used so far, in bytes.
     pub fn held_bytes(&self) -> usize {
-        self.body.len() + self.answer.held_bytes() + self.listing.as_ref().map_or(0, PendingListing::held_bytes)
+        self.body.len() + self.results.held_bytes() + self.listing.as_ref().map_or(0, PendingListing::held_bytes)
     }
 
     /// Returns whether all results so far are kept, so that the reply can be sent as a whole.
@@ -266,7 +270,9 @@ impl PendingMultiRead {
 
     /// Compares the next paths. After the last one, tells the tree which nodes this reply needs.
     pub(crate) fn narrow_view(&mut self, tree: &mut Tree) {
-        let Some(mut search) = self.prefix.take() else { return };
+        let Some(mut search) = self.prefix_search.take() else {
+            return;
+        };
         let mut reader = Reader::new(&self.body[search.compared_bytes..]);
         for _ in 0..slice_len(SLICE_PATHS) {
             // A malformed read ends the reply too.
@@ -282,7 +288,7 @@ impl PendingMultiRead {
             prefix.truncate(common_len);
         }
         search.compared_bytes = self.body.len() - reader.rest().len();
-        self.prefix = Some(search);
+        self.prefix_search = Some(search);
     }
 
     /// Writes one slice. Returns false when the reply is complete, and an error if it is too long or the request is
@@ -295,7 +301,7 @@ impl PendingMultiRead {
         traffic: &mut Namespaces,
     ) -> Result<bool, Code> {
         self.narrow_view(tree);
-        let buffered_bytes = self.answer.len_bytes();
+        let buffered_bytes = self.results.len_bytes();
         let has_more = self.read_slice(tree, schemes, traffic)?;
         self.slices += 1;
 
@@ -303,16 +309,16 @@ impl PendingMultiRead {
         let fail_above_bytes = buffered_max.min(BUFFERED_MAX_BYTES);
         match self.pass {
             Pass::Streaming { len, ref mut written } => {
-                *written += self.answer.len_bytes();
+                *written += self.results.len_bytes();
                 assert_eq!(*written == len, !has_more, "both passes have the same length");
                 Ok(has_more)
             }
-            _ if self.slices > SLICES_MAX => Err(self.too_long()),
+            _ if self.slices > SLICES_MAX => Err(self.fail_too_long()),
             Pass::Measuring { xid, len } => self.measure(xid, len, has_more),
-            Pass::Buffering { xid: Some(xid) } if buffered_bytes > stream_above_bytes => {
+            Pass::Buffering { stream_xid: Some(xid) } if buffered_bytes > stream_above_bytes => {
                 self.measure(xid, ReplyHeader::LEN_MIN, has_more)
             }
-            Pass::Buffering { .. } if buffered_bytes > fail_above_bytes => Err(self.too_long()),
+            Pass::Buffering { .. } if buffered_bytes > fail_above_bytes => Err(self.fail_too_long()),
             Pass::Buffering { .. } => Ok(has_more),
         }
     }
@@ -320,27 +326,28 @@ impl PendingMultiRead {
     /// Takes the bytes that must be sent before the next step, if the reply is being streamed.
     pub(crate) fn take_streamed(&mut self) -> Option<ChunkedReply> {
         match self.pass {
-            Pass::Streaming { .. } => Some(mem::take(&mut self.answer)),
+            Pass::Streaming { .. } => Some(mem::take(&mut self.results)),
             Pass::Buffering { .. } | Pass::Measuring { .. } => None,
         }
     }
 
     /// Appends the results of a buffered reply to `frame`.
     pub(crate) fn append_to(self, frame: &mut ReplyFrame<'_>) {
-        self.answer.append_to(frame);
+        self.results.append_to(frame);
     }
 
-    fn too_long(&mut self) -> Code {
+    /// Marks the reply as too long, and returns the error code with which it fails.
+    fn fail_too_long(&mut self) -> Code {
         self.is_too_long = true;
         Code::MarshallingError
     }
 
     /// Adds the results to `len`, and discards them. After the last one, begins the second pass.
     fn measure(&mut self, xid: i32, len: usize, has_more: bool) -> Result<bool, Code> {
-        let len = len + self.answer.len_bytes();
-        self.answer = ChunkedReply::default();
+        let len = len + self.results.len_bytes();
+        self.results = ChunkedReply::default();
         if len > FRAME_LEN_MAX {
-            return Err(self.too_long());
+            return Err(self.fail_too_long());
         }
         if has_more {
             self.pass = Pass::Measuring { xid, len };
@@ -357,45 +364,49 @@ impl PendingMultiRead {
             zxid: self.point.zxid,
             err: 0,
         };
-        self.answer.writer().count(Some(len));
-        header.encode(&mut self.answer.writer());
+        self.results.writer().count(Some(len));
+        header.encode(&mut self.results.writer());
         self.pass = Pass::Streaming {
             len,
             written: ReplyHeader::LEN_MIN,
         };
-        self.read_bytes = 0;
+        self.answered_bytes = 0;
         // The first pass has recorded every read, and has checked the limits.
-        self.recorded = usize::MAX;
-        self.left = MultiReadLimits::default();
+        self.recorded_reads = usize::MAX;
+        self.limits_left = MultiReadLimits::default();
     }
 
-    /// Adds the next results to the answer. Returns false after the end marker.
+    /// Adds the results of one slice of reads. Returns false after the end marker.
     fn read_slice(&mut self, tree: &mut Tree, schemes: &Schemes, traffic: &mut Namespaces) -> Result<bool, Code> {
         let body = self.body.clone();
-        let end = self.answer.len_bytes() + SLICE_BYTES;
-        let mut reader = Reader::new(&body[self.read_bytes..]);
+        let slice_end_bytes = self.results.len_bytes() + SLICE_BYTES;
+        let mut reader = Reader::new(&body[self.answered_bytes..]);
         for _ in 0..slice_len(SLICE_READS) {
             let Some(op) = next_read(&mut reader, self.extensions)? else {
-                encode_multi_end(&mut self.answer.writer());
+                encode_multi_end(&mut self.results.writer());
                 return Ok(false);
             };
-            if self.answer.len_bytes() >= end {
+            if self.results.len_bytes() >= slice_end_bytes {
                 break;
             }
 
-            let unrecorded_traffic = if self.recorded == 0 { Some(&mut *traffic) } else { None };
+            let unrecorded_traffic = if self.recorded_reads == 0 {
+                Some(&mut *traffic)
+            } else {
+                None
+            };
             let is_answered = self.read(&op, tree, schemes, unrecorded_traffic)?;
             if !is_answered {
                 break;
             }
-            self.read_bytes = body.len() - reader.rest().len();
-            self.recorded = self.recorded.saturating_sub(1);
+            self.answered_bytes = body.len() - reader.rest().len();
+            self.recorded_reads = self.recorded_reads.saturating_sub(1);
         }
-        self.answer.end_slice();
+        self.results.end_slice();
         Ok(true)
     }
 
-    /// Adds the result of one read to the answer. Returns false if it needs another slice.
+    /// Adds the result of one read. Returns false if it is a list that needs another slice.
     fn read(
         &mut self,
         op: &ReadOp<'_>,
@@ -403,31 +414,48 @@ impl PendingMultiRead {
         schemes: &Schemes,
         traffic: Option<&mut Namespaces>,
     ) -> Result<bool, Code> {
-        let Some(mut listing) = self.listing.take() else {
-            let view = TreeView {
-                tree,
-                schemes,
-                identities: &self.point.identities,
-            };
-            match view.answer(self.point.view, op, &mut self.answer, traffic) {
-                Some(len) => spend(&mut self.left, len)?,
-                None => self.listing = Some(PendingListing::new(tree, &op.path, op.kind, self.point.clone())),
-            }
-            return Ok(self.listing.is_none());
+        if let Some(listing) = self.listing.take() {
+            return self.continue_listing(listing, op, tree, schemes, traffic);
+        }
+
+        let view = TreeView {
+            tree,
+            schemes,
+            identities: &self.point.identities,
         };
+        let Some(len) = view.answer(self.point.view, op, &mut self.results, traffic) else {
+            self.listing = Some(PendingListing::new(tree, &op.path, op.kind, self.point.clone()));
+            return Ok(false);
+        };
+        count_read(&mut self.limits_left, len)?;
+        Ok(true)
+    }
+
+    /// Advances the list of the read `op` by one slice. Returns whether its result or its error has been added.
+    fn continue_listing(
+        &mut self,
+        mut listing: PendingListing,
+        op: &ReadOp<'_>,
+        tree: &mut Tree,
+        schemes: &Schemes,
+        traffic: Option<&mut Namespaces>,
+    ) -> Result<bool, Code> {
         match listing.step(tree, schemes) {
-            Ok(true) => self.listing = Some(listing),
+            Ok(true) => {
+                self.listing = Some(listing);
+                return Ok(false);
+            }
             Ok(false) => {
-                spend(&mut self.left, listing.names_len())?;
-                op.encode_header(0, &mut self.answer.writer());
-                self.answer.append(listing.finish(traffic));
+                count_read(&mut self.limits_left, listing.names_len())?;
+                op.encode_header(OK, &mut self.results.writer());
+                self.results.append(listing.finish(traffic));
             }
             Err(code) => {
-                op.encode_header(code.to_i32(), &mut self.answer.writer());
+                op.encode_header(code.to_i32(), &mut self.results.writer());
                 listing.cancel(tree);
-                spend(&mut self.left, 0)?;
+                count_read(&mut self.limits_left, 0)?;
             }
         }
-        Ok(self.listing.is_none())
+        Ok(true)
     }
 }
