@@ -1,8 +1,10 @@
 //! An HTTP client for a server's admin port (the `admin` crate).
 //!
 //! A response that is read into memory is limited to [`BODY_LEN_MAX`] bytes.
+//!
+//! The public signatures belong to the offered API, so their errors are text. `admin_request` has a typed error.
 
-mod error;
+pub(crate) mod error;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,7 +99,8 @@ impl AdminClient {
         self.connection = None;
     }
 
-    /// Returns the host and port, or the name of a server that is located.
+    /// Returns the host and port that the client was created with, or a name such as `member 2` if a locator finds
+    /// them.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -121,8 +124,8 @@ impl AdminClient {
         sent.map_err(|error| error.to_string())
     }
 
-    /// Sends a request, and fails if the response to a command shows that this is not an admin port.
-    async fn send(
+    /// Sends a request, and fails if the response to a command shows that the port is not an admin port.
+    pub(crate) async fn send(
         &mut self,
         request: Builder,
         body: Bytes,
@@ -256,7 +259,7 @@ impl AdminClient {
         let stream = TcpStream::connect((&*address.host, address.port))
             .await
             .map_err(ConnectionError::Socket)?;
-        // The server rejects host names that it does not know, but no IP address.
+        // Send the IP address as the `Host` header: the server rejects unknown host names, but accepts any IP address.
         self.host = stream.peer_addr().map_err(ConnectionError::Socket)?.to_string();
 
         let exchange = async {
@@ -292,7 +295,7 @@ async fn start_http(stream: TcpStream, host: &str) -> Result<Connection, Connect
     Ok(Connection::open(stream).await?)
 }
 
-/// Returns the cause of `error`, which occurred on a new connection, and the next step.
+/// Replaces the error of a new connection with a diagnosis of the port, or else adds any advice about TLS to it.
 async fn explain(address: &str, error: ConnectionError) -> ConnectionError {
     let address = address.parse().ok();
     let diagnosis = spawn_blocking(move || diagnose(&address?, Port::Admin, transport::process_wide())).await;
@@ -325,7 +328,8 @@ pub async fn read_body(response: Response<Incoming>) -> Result<Bytes, String> {
     read_in_time(response).await.map_err(|error| error.to_string())
 }
 
-async fn read_in_time(response: Response<Incoming>) -> Result<Bytes, ConnectionError> {
+/// Reads the whole body of a response, within [`RESPONSE_TIMEOUT`] and [`BODY_LEN_MAX`].
+pub(crate) async fn read_in_time(response: Response<Incoming>) -> Result<Bytes, ConnectionError> {
     let body = timeout(RESPONSE_TIMEOUT, http_client::read_body(response, BODY_LEN_MAX)).await??;
     Ok(body)
 }

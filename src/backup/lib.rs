@@ -22,8 +22,11 @@
 //! Reading: `catalog` lists the files that should exist according to the `manifest`. `log_reader` and `replay` build a
 //! checked tree from them, or fail with an error from `damage`. `point_in_time` resolves a zxid or time to a state,
 //! `state` loads that state for a restore or for `browse`, and `verify` checks all states.
+//!
+//! `admin_client` is the HTTP client for admin ports, and `admin_request` reads whole responses with it.
 
 pub mod admin_client;
+pub mod admin_request;
 mod aliases;
 pub mod browse;
 mod catalog;

@@ -28,24 +28,34 @@ pub enum PointInTime {
     Time(i64),
 }
 
-impl FromStr for PointInTime {
-    type Err = String;
+/// Why a text is not a [`PointInTime`]. Each variant holds the text.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ParsePointError {
+    /// The text starts with `0x`, but no valid zxid follows.
+    #[error("{0:?} is not a zxid")]
+    Zxid(String),
+    /// The text has none of the accepted forms.
+    #[error(
+        "{0:?} is not a zxid (0x50000001a), a time (2026-12-21T14:00 or 2026-12-21T13:00Z), an age (90m) or newest"
+    )]
+    Unrecognized(String),
+}
 
-    fn from_str(text: &str) -> Result<PointInTime, String> {
+impl FromStr for PointInTime {
+    type Err = ParsePointError;
+
+    fn from_str(text: &str) -> Result<PointInTime, ParsePointError> {
         let text = text.trim();
         if text == "newest" {
             return Ok(PointInTime::Newest);
         }
         if let Some(zxid) = text.strip_prefix("0x") {
-            let zxid = u64::from_str_radix(zxid, 16).map_err(|_| format!("{text:?} is not a zxid"))?;
+            let zxid = u64::from_str_radix(zxid, 16).map_err(|_| ParsePointError::Zxid(text.to_owned()))?;
             return Ok(PointInTime::Zxid(Zxid::from_u64(zxid)));
         }
         match parse_time(text) {
             Some(time) => Ok(PointInTime::Time(time.as_millisecond())),
-            None => Err(format!(
-                "{text:?} is not a zxid (0x50000001a), a time (2026-12-21T14:00 or 2026-12-21T13:00Z), an age (90m) \
-                 or newest"
-            )),
+            None => Err(ParsePointError::Unrecognized(text.to_owned())),
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::Error as TlsError;
 
 /// Why a request to an admin port failed. The messages include their causes.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RequestError {
+pub(crate) enum RequestError {
     #[error(
         "{address}: {}; check that the server runs, and that this is its admin port (admin.serverPort)",
         with_cause(.cause)
@@ -46,9 +46,24 @@ pub(super) enum RequestError {
     NoCommands { address: String },
 }
 
+impl RequestError {
+    /// Returns whether the message begins with the server's address.
+    pub(crate) fn names_address(&self) -> bool {
+        match self {
+            RequestError::Unreachable { .. }
+            | RequestError::NotLocated { .. }
+            | RequestError::LocatorAborted { .. }
+            | RequestError::LocatedPort { .. }
+            | RequestError::NewConnection { .. }
+            | RequestError::NoCommands { .. } => true,
+            RequestError::OpenConnection(_) | RequestError::Closed => false,
+        }
+    }
+}
+
 /// Why an exchange on one connection failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ConnectionError {
+pub(crate) enum ConnectionError {
     #[error("{}", with_cause(.0))]
     Socket(io::Error),
     #[error(transparent)]

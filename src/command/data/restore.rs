@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use backup::point_in_time::{FindError, PointInTime, StateLocation, find};
+use backup::point_in_time::{FindError, ParsePointError, PointInTime, StateLocation, find};
 use backup::state;
 use clap::Args;
 use codec::java_dir::{ImportedState, UnreadableData};
@@ -56,7 +56,7 @@ struct RecoveryTarget {
     is_age: bool,
 }
 
-fn parse_target(text: &str) -> Result<RecoveryTarget, String> {
+fn parse_target(text: &str) -> Result<RecoveryTarget, ParsePointError> {
     Ok(RecoveryTarget {
         moment: text.parse()?,
         is_age: text.trim().parse::<Span>().is_ok(),

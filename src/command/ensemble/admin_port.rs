@@ -4,10 +4,10 @@ use std::fmt::Display;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use backup::admin_client::{AdminClient, read_body};
-use hyper::body::Incoming;
+use backup::admin_client::AdminClient;
+use backup::admin_request::{self, AdminResponse, NoResponse};
+use hyper::StatusCode;
 use hyper::header::HeaderValue;
-use hyper::{Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -32,57 +32,57 @@ pub enum AdminError {
     InvalidCredentials,
 }
 
+impl From<NoResponse> for AdminError {
+    fn from(error: NoResponse) -> AdminError {
+        AdminError::Unavailable(error.to_string())
+    }
+}
+
 /// A connection to the admin port of one server.
-pub struct AdminPort(AdminClient);
+pub struct AdminPort {
+    client: AdminClient,
+}
 
 impl AdminPort {
-    /// Creates a client that is not yet connected. Without credentials, the server identifies it by its IP address.
+    /// Creates a client that is not yet connected. Without credentials, the server identifies the caller by its IP
+    /// address.
     pub fn new(client: AdminClient, credentials: &Credentials) -> Result<AdminPort, AdminError> {
         let value = authorization(credentials.0.as_ref());
         let header =
             HeaderValue::from_bytes(value.trim_end().as_bytes()).map_err(|_| AdminError::InvalidCredentials)?;
-        Ok(AdminPort(client.with_authorization(header)))
+        let client = client.with_authorization(header);
+        Ok(AdminPort { client })
     }
 
     /// Runs a command that only reads, and decodes its response.
     pub async fn get<R: DeserializeOwned>(&mut self, command: &str) -> Result<R, AdminError> {
         self.forget_closed_connection();
-        let response = self.0.get(&format!("/commands/{command}"), RESPONSE_TIMEOUT).await;
-        self.read(command, response).await
+        let path = format!("/commands/{command}");
+        let response = admin_request::get(&mut self.client, &path, RESPONSE_TIMEOUT).await?;
+        self.decode(command, response)
     }
 
     /// Runs a command with `body` as its JSON request, and decodes its response.
     pub async fn post<R: DeserializeOwned>(&mut self, command: &str, body: impl Serialize) -> Result<R, AdminError> {
         self.forget_closed_connection();
         let body = serde_json::to_vec(&body).expect("requests consist of numbers and flags");
-        let response = self
-            .0
-            .post(&format!("/commands/{command}"), body.into(), RESPONSE_TIMEOUT)
-            .await;
-        self.read(command, response).await
+        let path = format!("/commands/{command}");
+        let response = admin_request::post(&mut self.client, &path, body.into(), RESPONSE_TIMEOUT).await?;
+        self.decode(command, response)
     }
 
     /// Makes the next request reconnect if the server has closed the connection, as it does after `admin.idleTimeout`.
     fn forget_closed_connection(&mut self) {
-        if !self.0.is_connected() {
-            self.0.disconnect();
+        if !self.client.is_connected() {
+            self.client.disconnect();
         }
     }
 
     /// Decodes a response, or classifies the error that it reports.
-    async fn read<R: DeserializeOwned>(
-        &self,
-        command: &str,
-        response: Result<Response<Incoming>, String>,
-    ) -> Result<R, AdminError> {
-        let address = self.0.address();
-        let unreachable = |cause: String| {
-            let cause = cause.strip_prefix(&format!("{address}: ")).unwrap_or(&cause);
-            AdminError::Unavailable(format!("{address}: {cause}"))
-        };
-        let response = response.map_err(unreachable)?;
-        let status = response.status();
-        let body = read_body(response).await.map_err(unreachable)?;
+    fn decode<R: DeserializeOwned>(&self, command: &str, response: AdminResponse) -> Result<R, AdminError> {
+        let address = self.client.address();
+        let AdminResponse { status, body } = response;
+        // A body that is not JSON is treated as `null`, which has no fields.
         let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
         match (status, fields["error"].as_str()) {
             (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(reason)) => Err(AdminError::Rejected(format!(

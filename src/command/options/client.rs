@@ -16,7 +16,7 @@ use output::errln;
 use output::stdout::is_pipe_closed;
 use proto::record::Acl;
 use signal_hook::consts::SIGTERM;
-use time_format::duration;
+use time_format::duration::{self, DurationError};
 
 use super::acl_check::warn_if_unprotected;
 use super::credentials::{Auth, Credentials};
@@ -192,13 +192,24 @@ async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCod
     Ok(u8::try_from(SIGNALLED + signal).unwrap_or(u8::MAX).into())
 }
 
+/// Why the value of `--session-timeout` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum SessionTimeoutError {
+    /// The value is not a duration.
+    #[error(transparent)]
+    Syntax(#[from] DurationError),
+    /// The number of ms does not fit into 32 bits.
+    #[error("expected at most 49 days")]
+    TooLong,
+}
+
 /// Parses a session timeout.
 ///
 /// # Errors
 /// If `text` is not a duration, or does not fit the protocol.
-pub fn session_timeout_ms(text: &str) -> Result<u32, String> {
-    let timeout = duration::millis(text).map_err(|error| error.to_string())?;
-    u32::try_from(duration::to_millis(timeout)).map_err(|_| "expected at most 49 days".to_owned())
+pub fn session_timeout_ms(text: &str) -> Result<u32, SessionTimeoutError> {
+    let timeout = duration::millis(text)?;
+    u32::try_from(duration::to_millis(timeout)).map_err(|_| SessionTimeoutError::TooLong)
 }
 
 /// Why the value of `--server` is invalid.

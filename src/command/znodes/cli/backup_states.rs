@@ -21,7 +21,8 @@ pub(super) fn resolve(
     let moments = moments
         .iter()
         .map(|word| word[1..].parse())
-        .collect::<Result<Vec<PointInTime>, _>>()?;
+        .collect::<Result<Vec<PointInTime>, _>>()
+        .map_err(CommandError::other)?;
     let mut command = command.to_vec();
     let is_diff_of_one_path = matches!(&command[..], [name] | [name, _] if name == "diff");
     let address = match moments[..] {

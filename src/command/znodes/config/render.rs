@@ -17,7 +17,7 @@ use futures_lite::{StreamExt, future};
 use minijinja::Value;
 use output::{errln, outln};
 use recipe::config::RawSettings;
-use time_format::duration;
+use time_format::duration::{self, DurationError};
 
 use super::reload::Reload;
 use super::sources::{MergedSettings, Sources};
@@ -75,10 +75,19 @@ pub(super) struct Render {
     command: Vec<String>,
 }
 
-fn time_limit(text: &str) -> Result<Duration, String> {
-    let limit = duration::seconds(text).map_err(|error| error.to_string())?;
+/// Why the value of `--check-timeout` or `--reload-timeout` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum TimeLimitError {
+    #[error(transparent)]
+    Syntax(#[from] DurationError),
+    #[error("expected more than 0; omit the option for no limit")]
+    Zero,
+}
+
+fn time_limit(text: &str) -> Result<Duration, TimeLimitError> {
+    let limit = duration::seconds(text)?;
     if limit.is_zero() {
-        return Err("expected more than 0; omit the option for no limit".to_owned());
+        return Err(TimeLimitError::Zero);
     }
     Ok(limit)
 }

@@ -13,7 +13,7 @@ use recipe::ephemerals::{Ephemerals, uuid};
 use recipe::group::keep_registered;
 use recipe::instance::{Instance, UriSpec, WEIGHT_MAX};
 use serde_json::Value;
-use time_format::duration;
+use time_format::duration::{self, DurationError};
 
 use super::health::checks;
 use crate::command::error::{CommandError, report_exit};
@@ -69,10 +69,19 @@ pub(super) struct Register {
     command: Vec<String>,
 }
 
-fn interval(text: &str) -> Result<Duration, String> {
-    let interval = duration::seconds(text).map_err(|error| error.to_string())?;
+/// Why the value of `--every` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum IntervalError {
+    #[error(transparent)]
+    Syntax(#[from] DurationError),
+    #[error("expected at least {INTERVAL_MIN:?}")]
+    TooShort,
+}
+
+fn interval(text: &str) -> Result<Duration, IntervalError> {
+    let interval = duration::seconds(text)?;
     if interval < INTERVAL_MIN {
-        return Err(format!("expected at least {INTERVAL_MIN:?}"));
+        return Err(IntervalError::TooShort);
     }
     Ok(interval)
 }
