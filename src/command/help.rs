@@ -34,7 +34,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Measure and diagnose", &["bench", "tune", "doctor"]),
     ("Other commands", &["completions", "version", "help"]),
 ];
-/// The description of the command `help`, which clap adds only when it parses.
+/// The description of `help`. clap adds that command only while it parses, so the description cannot be looked up.
 const ABOUT_HELP: &str = "Print this message, or the help of a command";
 const NAME_WIDTH: usize = 17;
 /// With the indentation and the name, a line has at most 80 columns.

@@ -58,7 +58,7 @@ const FENCE: &str = "RINGKEEPER_FENCE";
 const GRACE_PERIOD_DIVISOR: i64 = 4;
 /// How many times per session timeout the lease's expiry time is sent to the supervisor.
 const DEADLINES_PER_TIMEOUT: i64 = 32;
-/// When a command that could have a time limit, but has none, is reported as still running.
+/// After this long, a warning reports a command whose optional time limit was not set.
 const SLOW_COMMAND: Duration = Duration::from_secs(60);
 
 /// The input that is passed to a command.
@@ -110,6 +110,7 @@ impl Job<'_> {
     ) -> ExitCode {
         let client = arguments.client();
         let (sender, signals) = mpsc::unbounded();
+        // Returns whether the job still receives signals.
         let deliver = move |signal: ReceivedSignal| {
             exit_if_output_blocks(signal.number);
             sender.unbounded_send(signal).is_ok()
@@ -147,6 +148,7 @@ impl Job<'_> {
         let is_init = std::process::id() == 1;
         if is_ctrl_c && was_interrupted && !is_init {
             logging::flush();
+            // If the signal cannot be raised, the process exits with the equivalent code.
             let _ = emulate_default_handler(SIGINT);
         }
     }
@@ -174,10 +176,10 @@ impl Job<'_> {
         timeout_message: impl FnOnce() -> String,
     ) -> Result<T, CommandError> {
         let client = self.client;
-        // Each async function that a future is passed to reserves room for another copy of it.
+        // Box the future, because each async function that takes it by value would reserve room for another copy.
         let acquisition = Box::pin(acquisition);
-        let unreachable = |limit_ms| client.sleep_until(client.now().plus(limit_ms));
-        self.wait_unless_unreachable(acquisition, timeout_message, unreachable)
+        let until_unreachable = |limit_ms| client.sleep_until(client.now().plus(limit_ms));
+        self.wait_unless_unreachable(acquisition, timeout_message, until_unreachable)
             .await
     }
 
@@ -198,13 +200,13 @@ impl Job<'_> {
             .await
     }
 
-    /// Waits for `acquisition`. If there is a timeout, `unreachable` is called with a limit in ms. The wait fails when
-    /// the future that it returns completes.
+    /// Waits for `acquisition`. If the job has a timeout, `until_unreachable` is called with a limit in ms, and returns
+    /// a future. When that future completes, the ensemble counts as unreachable and the wait fails.
     async fn wait_unless_unreachable<T, F: Future<Output = ()>>(
         &mut self,
         acquisition: impl Future<Output = Result<Option<T>, ClientError>>,
         timeout_message: impl FnOnce() -> String,
-        unreachable: impl FnOnce(i64) -> F,
+        until_unreachable: impl FnOnce(i64) -> F,
     ) -> Result<T, CommandError> {
         let client = self.client;
         let arguments = self.arguments;
@@ -222,7 +224,7 @@ impl Job<'_> {
                 return future::pending().await;
             };
             let limit_ms = timeout_ms + RESPONSE_TIMEOUT_MS;
-            future::or(client.until_misdirected(), unreachable(limit_ms)).await;
+            future::or(client.until_misdirected(), until_unreachable(limit_ms)).await;
             WaitOutcome::Unreachable
         };
         let signalled = async { WaitOutcome::Signal(self.next_signal().await) };
@@ -265,6 +267,7 @@ impl Job<'_> {
         };
 
         let grace_ms = client.timeout_ms().unwrap_or_default() / GRACE_PERIOD_DIVISOR;
+        // The command starts only if more than the grace period is left of the lease.
         self.has_lost = !is_held || client.now() >= held.held_until().plus(-grace_ms);
         if self.has_lost {
             let advice = "check the ensemble, or raise --session-timeout";
@@ -298,10 +301,15 @@ impl Job<'_> {
         is_interrupted: bool,
     ) -> Result<u8, CommandError> {
         let exit = exit_code(report, command)?;
-        self.has_lost = is_interrupted || self.client.now() >= held.held_until();
-        if exit == 0 && !self.has_lost {
-            self.has_lost = matches!(report, JobReport::Killed(_)) || was_deleted(self.client, held).await;
-        }
+        self.has_lost = if is_interrupted || self.client.now() >= held.held_until() {
+            // The lease was about to end, or has ended.
+            true
+        } else if exit == 0 {
+            // Success also requires that the supervisor did not have to kill the job, and that the znodes still exist.
+            matches!(report, JobReport::Killed(_)) || was_deleted(self.client, held).await
+        } else {
+            false
+        };
 
         // A command that has failed keeps its own exit code.
         let command_succeeded = exit == 0 || matches!(report, JobReport::Interrupted(_));
@@ -366,7 +374,9 @@ impl Job<'_> {
             let Some(path) = awaited else { return };
             loop {
                 let change_count = client.change_count();
-                if !matches!(client.exists(path, true).await, Ok(None)) {
+                let watch = true;
+                let is_missing = matches!(client.exists(path, watch).await, Ok(None));
+                if !is_missing {
                     return;
                 }
                 client.wait_for_change(change_count).await;
@@ -399,6 +409,7 @@ impl Job<'_> {
 
         let extending = async {
             while let Some(timeout_ms) = client.timeout_ms() {
+                // Adding 1 keeps the interval above zero.
                 let interval_ms = timeout_ms / DEADLINES_PER_TIMEOUT + 1;
                 client.sleep_until(client.now().plus(interval_ms)).await;
                 running.order(SupervisorOrder::Deadline(held.held_until()));
@@ -435,7 +446,8 @@ impl Job<'_> {
         let report = future::or(pin!(forwarding), report)
             .await
             .expect("the waiting thread always sends a report");
-        // Other signals may only request a reload, so they stop this process only if they killed the command.
+        // A signal such as SIGHUP may only ask the command to reload. It stops this process only if the command died
+        // from it.
         if let Some(signal) = self.last_signal
             && report == JobReport::Ended(SIGNALLED + signal.number)
         {
@@ -481,12 +493,15 @@ async fn was_deleted(client: &Client, held: &Ephemerals) -> bool {
         return false;
     }
     let deleted = async {
-        let (_, exists) = future::zip(client.sync(&held.paths()[0]), held.exist(false)).await;
+        // The sync is sent first, so the read sees every earlier delete. Only the result of the read matters.
+        let watch = false;
+        let (_synced, exists) = future::zip(client.sync(&held.paths()[0]), held.exist(watch)).await;
         exists == Ok(false)
     };
     let unanswered = async {
-        let deadline = held.held_until().min(client.now().plus(RESPONSE_TIMEOUT_MS));
-        client.sleep_until(deadline).await;
+        let lease_end = held.held_until();
+        let response_deadline = client.now().plus(RESPONSE_TIMEOUT_MS);
+        client.sleep_until(lease_end.min(response_deadline)).await;
         false
     };
     future::or(unanswered, deleted).await

@@ -328,6 +328,10 @@ mod tests {
             let line = CommandLine::try_parse_from(["ringkeeper"].into_iter().chain(words)).unwrap();
             assert_eq!(line.log.log_level.as_deref(), Some("debug"));
         }
+    }
+
+    #[test]
+    fn only_known_log_formats_are_accepted() {
         assert!(CommandLine::try_parse_from(["ringkeeper", "server", "--log-format=xml"]).is_err());
         let json = CommandLine::try_parse_from(["ringkeeper", "server", "--log-format=json"]).unwrap();
         assert_eq!(json.log.log_format, Some(LogFormat::Json));

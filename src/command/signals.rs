@@ -11,7 +11,7 @@ use signal_hook::iterator::Signals;
 
 /// A process that is terminated by a signal exits with this value plus the signal number.
 pub const SIGNALLED: i32 = 128;
-/// After a signal, a command has this long to finish its output, and then the same time for a write that is under way.
+/// After a signal, a command has this long to finish its output. A write that is then under way gets as long again.
 const OUTPUT_GRACE: Duration = Duration::from_secs(2);
 /// Signals that are caught even if they were inherited as ignored.
 const NEVER_IGNORED: [i32; 3] = [SIGINT, SIGTERM, SIGCHLD];
@@ -58,7 +58,7 @@ pub(crate) fn unless_ignored<'s>(signals: impl IntoIterator<Item = &'s i32>) -> 
 pub(crate) fn exit_if_output_blocks(signal: i32) {
     let watch = move || {
         thread::sleep(OUTPUT_GRACE);
-        // A write holds the lock of stdout.
+        // A blocked write holds the lock of stdout, so test whether another thread can take that lock in time.
         let (unlocked, result) = channel();
         let probe = thread::Builder::new().spawn(move || {
             drop(io::stdout().lock());
@@ -70,7 +70,7 @@ pub(crate) fn exit_if_output_blocks(signal: i32) {
     };
 
     if [SIGTERM, SIGINT].contains(&signal) {
-        // Without the thread, the signal takes effect when the write ends.
+        // If the thread cannot be started, the signal still takes effect when the write ends.
         let _ = thread::Builder::new().name("signals".to_owned()).spawn(watch);
     }
 }

@@ -86,8 +86,8 @@ pub struct Arguments {
     set_aside: Option<PathBuf>,
 }
 
-/// Parses a period of the calendar, which may have months and years. A plain number is rejected, because `--keep 30` in
-/// the wrong unit would delete backups.
+/// Parses a period, which may use calendar units such as months and years. A plain number is rejected, because
+/// `--keep 30` in the wrong unit would delete backups.
 fn age(text: &str) -> Result<Span, &'static str> {
     match text.parse() {
         Ok(span) if time_ago(span).is_some() => Ok(span),
@@ -181,16 +181,16 @@ fn check_dir(arguments: &Arguments) -> Result<(), DirError> {
 
 /// Discards a timeline or a file, and prints what was moved and which state is the newest now.
 fn set_aside(store: &BackupStore, path: &Path) -> io::Result<()> {
-    let before = store.end()?;
+    let newest_before = store.end()?;
     for moved in store.set_aside(path)? {
         outln!("moved      {}", moved.display());
     }
-    let after = store.end()?;
-    match after {
+    let newest = store.end()?;
+    match newest {
         Some(zxid) => outln!("newest     zxid {zxid}"),
         None => outln!("newest     none"),
     }
-    if after != before {
+    if newest != newest_before {
         errln!("warning: the newest state was discarded: run `ringkeeper backup` now");
     }
     Ok(())

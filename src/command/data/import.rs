@@ -50,7 +50,7 @@ pub struct Arguments {
 /// Runs `ringkeeper import`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let import = async |config: &Config| {
-        // The log directory is examined first, because the import creates a lock file in it.
+        // Check whether the log directory is empty before the import creates a lock file in it.
         let is_log_unused = has_unused_log_dir(arguments, config);
         let read = |options| as_caller(|| read_zookeeper_data(arguments, config, options, is_log_unused));
         import::import(config, read).await
@@ -81,17 +81,19 @@ fn read_zookeeper_data(
         return Ok(state);
     }
 
-    let path = match &arguments.log {
+    let log_path = match &arguments.log {
         Some(dir) => dir,
         None => find_log(data_dir, config)?,
     };
-    let configured = &*config.local.data_log_dir;
-    let was_searched_in_vain = arguments.log.is_none() && !is_same_dir(configured, path) && !has_log(configured);
-    let also_searched = was_searched_in_vain.then_some(configured);
+    // If the log is missing, the error also names the configured dataLogDir, provided that it was searched.
+    let configured_dir = &*config.local.data_log_dir;
+    let is_configured_dir_without_log =
+        arguments.log.is_none() && !is_same_dir(configured_dir, log_path) && !has_log(configured_dir);
+    let also_searched = is_configured_dir_without_log.then_some(configured_dir);
 
-    tracing::info!("reading the transaction log in {}", path.display());
+    tracing::info!("reading the transaction log in {}", log_path.display());
     let log_dir = LogDir {
-        path,
+        path: log_path,
         also_searched,
         is_unused: is_log_unused,
     };
@@ -107,9 +109,9 @@ fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, Unre
     let is_data_dir = |dir: &Path| is_same_dir(&version_dir(dir), &version_dir(data_dir));
     let configured_data_dir = &config.local.data_dir;
     let configured_log_dir = &config.local.data_log_dir;
-    // If the configured dataDir holds another ZooKeeper's files, the configured dataLogDir belongs to those.
-    let is_candidate = is_data_dir(configured_data_dir) || !java_dir::has_files(configured_data_dir);
-    if !is_candidate || is_data_dir(configured_log_dir) || !has_log(configured_log_dir) {
+    // If the configured dataDir holds another ZooKeeper's files, the configured dataLogDir has that ZooKeeper's log.
+    let may_use_configured_log = is_data_dir(configured_data_dir) || !java_dir::has_files(configured_data_dir);
+    if !may_use_configured_log || is_data_dir(configured_log_dir) || !has_log(configured_log_dir) {
         return Ok(data_dir);
     }
     if !has_log(data_dir) {

@@ -17,8 +17,8 @@ use crate::command::servers::server::{check_host, load_and_plan};
 /// Loads the configuration, checks the host, runs `work` on the server's data directories, and passes its result to
 /// `print_result`.
 ///
-/// If root has started the command, `work` runs as the owner of the data. It must use [`owner::as_caller`] for other
-/// files.
+/// If root has started the command, `work` runs as the owner of the data. `work` must then use [`owner::as_caller`] to
+/// access any other files.
 pub fn run<T>(
     defines: &Defines,
     path: Option<&Path>,
@@ -49,8 +49,7 @@ pub fn run<T>(
     }
 
     let warning = owner::foreign_directory_warning(&config).or_else(|| owner::new_data_warning(&config));
-    // Finish any interrupted restore or `detach` first: it has already superseded the data that is still in the
-    // directories.
+    // Finish any interrupted restore or `detach` first, because its result supersedes the data in the directories.
     let result = restored::finish(&config).and_then(|()| runtime::run_with_files(work(&config))?);
     match result {
         Ok(result) => {

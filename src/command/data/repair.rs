@@ -98,15 +98,11 @@ mod tests {
 
     #[test]
     fn only_the_full_word_yes_confirms() {
-        for (answer, agrees) in [
-            ("yes\n", true),
-            (" yes \n", true),
-            ("y\n", false),
-            ("\n", false),
-            ("", false),
-            ("no", false),
-        ] {
-            assert_eq!(is_yes(&mut answer.as_bytes()), agrees, "{answer:?}");
+        for answer in ["yes\n", " yes \n"] {
+            assert!(is_yes(&mut answer.as_bytes()), "{answer:?}");
+        }
+        for answer in ["y\n", "\n", "", "no"] {
+            assert!(!is_yes(&mut answer.as_bytes()), "{answer:?}");
         }
     }
 }

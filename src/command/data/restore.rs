@@ -82,7 +82,8 @@ async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<
         return Err(RunError::Recovery(text.into()));
     }
 
-    // `import` phrases its errors for ZooKeeper's directories, so the backup's error is returned separately.
+    // The errors of `import` describe ZooKeeper's directories. If the backup cannot be loaded, `import` therefore gets
+    // only a placeholder, and the real error is kept here.
     let mut backup_error = None;
     let imported = import(config, |options| {
         as_caller(|| state::load(backups, at.moment, options)).map_err(|error| {

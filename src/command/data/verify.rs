@@ -33,7 +33,7 @@ pub struct Arguments {
 
 /// Runs `ringkeeper verify`, and prints each range of states as soon as it is verified.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    // Always enable TTL znodes: this has no effect if the backup contains none.
+    // `extended_types` allows TTL znodes, and has no effect if the backup contains none.
     let options = TreeOptions {
         owners: OwnerRules {
             extended_types: true,

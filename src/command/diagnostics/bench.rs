@@ -36,7 +36,7 @@ use options::{Options, OptionsError, PRESETS};
 
 /// The file name that means stdout.
 const STDOUT: &str = "-";
-/// The maximum size of a result file, in bytes. It holds the timeline of a run of several weeks.
+/// The maximum size of a result file, in bytes. That is enough for the timeline of a run of several weeks.
 const RESULT_LEN_MAX: u64 = 256 << 20;
 /// The text that replaces the value of `--auth` in a report.
 const REDACTED: &str = "REDACTED";
@@ -207,7 +207,7 @@ fn measure(arguments: Arguments) -> Result<(), BenchError> {
     stop_on_signals(&load);
     let outcomes = load.run_with(&access, &ProgressLine::new().listener());
     // An error here is reported last, so that the other outputs are still written.
-    let logged = match (load.log.take().and_then(Arc::into_inner), &arguments.hdr) {
+    let hdr_log_result = match (load.log.take().and_then(Arc::into_inner), &arguments.hdr) {
         (Some(log), Some(path)) => log.finish().map_err(file_error(path)),
         _ => Ok(()),
     };
@@ -223,7 +223,7 @@ fn measure(arguments: Arguments) -> Result<(), BenchError> {
         measurements,
     };
     outputs.write(&report)?;
-    logged
+    hdr_log_result
 }
 
 /// Where the report goes.
@@ -284,8 +284,8 @@ fn merge_options(mut options: Options, file: Option<&Path>, preset: Option<&str>
     Ok(options.or_environment())
 }
 
-/// Describes this host, with the fsync latency in `disk`. By default, that is measured in the current directory, and
-/// left out if it cannot be.
+/// Describes this host, with the fsync latency in `disk`. Without `disk`, the latency is measured in the current
+/// directory, and is omitted if that fails.
 fn read_host(disk: Option<&Path>, load: &Load) -> Result<Host, BenchError> {
     let pause = load.pace.mean_interval();
     if let Some(directory) = disk {
@@ -393,22 +393,25 @@ fn shell_quoted(word: &str) -> String {
 }
 
 /// Shows progress: a status line that is updated in place on a terminal, and one line per phase otherwise.
-struct ProgressLine(ProgressBar);
+struct ProgressLine {
+    bar: ProgressBar,
+}
 
 impl ProgressLine {
     fn new() -> ProgressLine {
         let style = ProgressStyle::with_template("{elapsed:>4} {wide_msg}").expect("a constant template");
-        ProgressLine(ProgressBar::new_spinner().with_style(style))
+        let bar = ProgressBar::new_spinner().with_style(style);
+        ProgressLine { bar }
     }
 
     fn listener(&self) -> impl Fn(Progress<'_>) + '_ {
         |progress| match progress {
-            Progress::Phase(phase) if self.0.is_hidden() => errln!("{phase}"),
-            Progress::Phase(phase) => self.0.set_message(phase.to_string()),
-            Progress::Second(second) => self.0.set_message(format!("measuring: {second}")),
+            Progress::Phase(phase) if self.bar.is_hidden() => errln!("{phase}"),
+            Progress::Phase(phase) => self.bar.set_message(phase.to_string()),
+            Progress::Second(second) => self.bar.set_message(format!("measuring: {second}")),
             Progress::Tried(rate, p99) => {
                 let text = format!("{rate:.0}/s: p99 {:.3} ms", p99.as_secs_f64() * 1e3);
-                self.0.suspend(|| {
+                self.bar.suspend(|| {
                     errln!("{text}");
                     // Flush before the status line is redrawn.
                     logging::flush();
@@ -420,6 +423,6 @@ impl ProgressLine {
 
 impl Drop for ProgressLine {
     fn drop(&mut self) {
-        self.0.finish_and_clear();
+        self.bar.finish_and_clear();
     }
 }

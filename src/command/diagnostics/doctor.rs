@@ -113,7 +113,7 @@ fn gather(arguments: &Arguments) -> String {
     section("members (srvr output)", &members(config));
 
     let unmet = preflight::unmet_requirements(config, &plan);
-    let (_, host_report) = tune::host_report(config, &plan, unmet);
+    let (_exit, host_report) = tune::host_report(config, &plan, unmet);
     section("host check (ringkeeper tune)", &host_report);
     text
 }
@@ -129,6 +129,7 @@ fn host() -> String {
     let name = rustix::system::uname();
     let system = name.sysname().to_string_lossy();
     let release = name.release().to_string_lossy();
+    // A file that cannot be read leaves its part of the description empty.
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let machine = name.machine().to_string_lossy();
     // The first lines have the total, free and available memory.

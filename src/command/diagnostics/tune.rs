@@ -84,7 +84,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let config = loaded.config;
 
     let unmet = preflight::unmet_requirements(&config, &plan);
-    // After a fatal host finding, the directories may be unusable. The report below includes that finding.
+    // Skip the directories after a fatal host finding, which may make them unusable. The report includes that finding.
     if preflight::exit_for(&unmet).is_none()
         && let Err(error) = preflight::inspect(&config)
     {
@@ -117,8 +117,8 @@ fn audit_file(config: &Config) -> Option<&Path> {
     (!file.starts_with("/dev") && !file.starts_with("/proc")).then_some(file)
 }
 
-/// Returns the path that the unit must allow for writing a log file. That is its directory, because rotation replaces
-/// the file, but never the root directory.
+/// Returns the path that the unit must make writable for a log file. This is the file's directory, because rotation
+/// replaces the file. For a file in the root directory, it is the file itself.
 fn writable_for(file: &Path) -> PathBuf {
     file.parent()
         .filter(|folder| folder.parent().is_some())

@@ -102,7 +102,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         let member = client.address().to_owned();
         let mut port = AdminPort::new(client, &arguments.credentials)?;
         if arguments.undo {
-            port.post::<DrainStatus>("undrain", ()).await?;
+            let no_parameters = ();
+            port.post::<DrainStatus>("undrain", no_parameters).await?;
             outln!("{member} is not draining");
             return Ok(());
         }
@@ -151,7 +152,9 @@ async fn drain(port: &mut AdminPort, member: &str, arguments: &Arguments) -> Res
             });
         }
 
-        let should_print = printed.is_none_or(|(last, at)| last != status && at.elapsed() >= PROGRESS_INTERVAL);
+        let should_print = printed.is_none_or(|(printed_status, printed_at)| {
+            printed_status != status && printed_at.elapsed() >= PROGRESS_INTERVAL
+        });
         if should_print {
             outln!("draining: {}", progress(status));
             printed = Some((status, Instant::now()));

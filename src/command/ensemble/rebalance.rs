@@ -92,7 +92,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     admin_port::run(rebalance(arguments))
 }
 
-/// Runs rounds until the members are even, or it is clear that they will not become so.
+/// Runs rounds until the members are even, or until further rounds cannot help.
 async fn rebalance(arguments: &Arguments) -> Result<(), RebalanceError> {
     let deadline = Instant::now() + arguments.timeout;
     let mut ports = Vec::new();
@@ -108,7 +108,7 @@ async fn rebalance(arguments: &Arguments) -> Result<(), RebalanceError> {
     loop {
         let mut rounds = run_round(&mut ports, request).await?;
         let unlisted = remove_unlisted(&mut rounds);
-        // The members see slightly different numbers. The result is even only if it is for all of them.
+        // Each member reports slightly different counts. The spread is even only if it is even in every report.
         let uneven = rounds.iter().find(|round| plan::spread(&round.members) != Spread::Even);
         let members = &uneven.unwrap_or(&rounds[0]).members;
         let spread = plan::spread(members);
@@ -215,8 +215,8 @@ async fn run_round(
     Ok(rounds)
 }
 
-/// Removes the members that any round reports as unlisted from all rounds, and returns them. A member that closes no
-/// connections cannot find them itself.
+/// Removes the unlisted members from every report in `rounds`, and returns them. A member is unlisted if disconnected
+/// clients do not move to it. Only a member that closes connections can detect this, so one report is enough.
 fn remove_unlisted(rounds: &mut [RebalanceRound]) -> BTreeSet<Unlisted> {
     let unlisted: BTreeSet<Unlisted> = rounds.iter().flat_map(|round| &round.unlisted).copied().collect();
     let is_unlisted = |id| unlisted.iter().any(|member| member.id == id);
@@ -229,7 +229,7 @@ fn remove_unlisted(rounds: &mut [RebalanceRound]) -> BTreeSet<Unlisted> {
 }
 
 /// Names the unlisted members, and fails if one is a voter: a rolling restart must not continue while clients cannot
-/// reach it.
+/// reach a voter.
 fn report_unlisted(unlisted: &BTreeSet<Unlisted>) -> Result<(), RebalanceError> {
     for Unlisted { id, .. } in unlisted {
         errln!("warning: member {id} is left out, because the disconnected clients do not list it, or cannot reach it");
@@ -256,10 +256,10 @@ fn check_complete(rounds: &[RebalanceRound]) -> Result<(), RebalanceError> {
             .map(|member| member.id)
             .filter(|id| *id != round.id)
             .collect();
-        let is_alone = !others.is_empty() && others.iter().all(|id| is_down(round, *id));
+        let sees_no_other_member = !others.is_empty() && others.iter().all(|id| is_down(round, *id));
         let is_running = |other: &RebalanceRound| !is_down(other, other.id);
         let misses_running_member = rounds.iter().any(|other| is_down(round, other.id) && is_running(other));
-        if is_alone || misses_running_member {
+        if sees_no_other_member || misses_running_member {
             return Err(RebalanceError::Isolated(round.id));
         }
     }
@@ -339,8 +339,13 @@ mod tests {
     /// Regression: members that could not query each other each saw only themselves, and so counted as even.
     #[test]
     fn members_that_cannot_query_each_other_are_not_even() {
-        assert!(check_complete(&[round(1, [Accepting, Accepting, Down])]).is_ok());
-        assert!(check_complete(&[round(1, [Accepting, Down, Down])]).is_err());
-        assert!(check_complete(&[round(1, [Accepting, Accepting, Down]), round(3, [Accepting; 3])]).is_err());
+        let member_3_is_down = [round(1, [Accepting, Accepting, Down])];
+        assert!(check_complete(&member_3_is_down).is_ok());
+
+        let member_1_sees_only_itself = [round(1, [Accepting, Down, Down])];
+        assert!(check_complete(&member_1_sees_only_itself).is_err());
+
+        let member_1_misses_running_member_3 = [round(1, [Accepting, Accepting, Down]), round(3, [Accepting; 3])];
+        assert!(check_complete(&member_1_misses_running_member_3).is_err());
     }
 }

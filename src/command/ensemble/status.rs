@@ -88,7 +88,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         return print_status(arguments, seeds, responses, &roster);
     }
 
-    // ZooKeeper provides the list only to a session, and so does Ringkeeper if reading it needs credentials.
+    // Read the member list in a session. ZooKeeper always requires that, and Ringkeeper does if the list is protected.
     arguments.client.run(async |client| {
         roster.list = Some(members::current(client).await?);
         Ok(print_members(arguments, roster).await)
@@ -106,7 +106,7 @@ async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
     }
 
     located.retain(|(id, _)| arguments.all || arguments.member.contains(&id.to_u64()));
-    let is_complete = located.iter().all(|(_, address)| address.is_some());
+    let has_all_addresses = located.iter().all(|(_, address)| address.is_some());
     for (id, address) in located {
         match address {
             Some(address) => servers.push(address),
@@ -125,7 +125,11 @@ async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
     let servers = if ids.is_empty() { seeds } else { &servers };
     let responses = survey(servers, server_stats).await;
     let exit = print_status(arguments, servers, responses, &roster);
-    if is_complete { exit } else { Exit::Unexpected.into() }
+    if has_all_addresses {
+        exit
+    } else {
+        Exit::Unexpected.into()
+    }
 }
 
 /// Prints the response of each server, followed by warnings. Returns success if all of them serve clients.
@@ -255,7 +259,7 @@ fn behind(server: &ServerStats, newest_zxid: u64) -> Option<u64> {
     }
 }
 
-/// Returns a member's leader priority. With the Prometheus provider, `mntr` has decimals.
+/// Returns a member's leader priority. With the Prometheus metrics provider, `mntr` appends `.0` to integers.
 fn priority(server: &ServerStats) -> Option<u8> {
     server
         .monitored
@@ -294,6 +298,7 @@ fn cell(value: Option<impl ToString>) -> String {
 }
 
 fn as_json(address: &Address, server: &ServerStats, newest_zxid: u64) -> serde_json::Value {
+    let (latency_avg_ms, latency_max_ms) = server.latency_ms;
     json!({
         "server": address.to_string(),
         "mode": Some(&server.mode).filter(|mode| !mode.is_empty()),
@@ -306,8 +311,8 @@ fn as_json(address: &Address, server: &ServerStats, newest_zxid: u64) -> serde_j
         "sessions": server.monitored.get("global_sessions").and_then(|count| count.parse::<u64>().ok()),
         "nodes": server.nodes,
         "disk_bytes": server.disk_bytes,
-        "latency_avg_ms": server.latency_ms.0,
-        "latency_max_ms": server.latency_ms.1,
+        "latency_avg_ms": latency_avg_ms,
+        "latency_max_ms": latency_max_ms,
         "version": server.version,
     })
 }

@@ -80,7 +80,8 @@ async fn transfer(arguments: &Arguments, client: &Client) -> Result<ExitCode, Co
     Ok(Exit::Success.into())
 }
 
-/// Fails unless `successor` leads an epoch after `epoch`. `only_server` is its address if the client knows no other.
+/// Fails unless `successor` leads an epoch after `epoch`. `only_server` is the successor's address, if the client knows
+/// no other server.
 async fn wait_for_successor(
     client: &Client,
     epoch: i64,
@@ -99,10 +100,10 @@ async fn wait_for_successor(
 
 /// Sends the request. Returns the id of the client's member, and the reply.
 async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, ControlReply), ControlError> {
-    // The sync needs a leader, so a member that is cut off cannot answer with its former one.
+    // A sync succeeds only with a leader. This keeps a member that is cut off from reporting its former leader.
     client.sync("/").await?;
     let own_id = control::status(client, NO_MEMBER, NO_SESSION).await?.id;
-    // A standalone server would report a missing permission first, although credentials cannot help.
+    // Detect a standalone server here. It would reject the request for a missing permission, which is misleading.
     if own_id == NO_MEMBER {
         return Err(ControlError::Refused(
             "the server is standalone, not part of an ensemble".to_owned(),

@@ -26,7 +26,7 @@ const REDIRECTION: &str = r#"exec sh -c "$0" 2>&1 >/dev/null"#;
 
 /// Runs `script` with `sh`, and passes its exit code to `on_result`, or `None` if it ran longer than `limit`.
 ///
-/// Returns when all its processes have ended. That is long after the result if one of them cannot be killed.
+/// Returns when all processes of the script have ended. If one cannot be killed, that is long after `on_result`.
 pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i32>)) -> io::Result<()> {
     if processes::check_proc().is_err() {
         return run_in_group(script, limit).map(on_result);
@@ -42,7 +42,8 @@ pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i3
         .stdout(io::stderr())
         .stderr(Stdio::null());
     let mut supervisor = command.spawn()?;
-    // This closes our copy of the supervisor's end of the socket, so that its exit ends the read.
+    // `command` holds a copy of the supervisor's end of the socket. Close it, so that the supervisor's exit ends the
+    // read.
     drop(command);
 
     let result = match JobReport::receive(&socket) {

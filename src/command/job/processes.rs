@@ -88,6 +88,7 @@ pub fn descendants(spared: &[Pid]) -> Vec<Process> {
 
 /// Like [`descendants`], for another process.
 pub fn descendants_of(ancestor: Pid, spared: &[Pid]) -> Vec<Process> {
+    // Entries that cannot be read are skipped, because processes may exit during the scan.
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
     let mut children: HashMap<Option<Pid>, Vec<Process>> = HashMap::new();

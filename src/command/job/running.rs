@@ -85,7 +85,7 @@ pub fn spawn(
     if let Some(data) = input.input {
         let (reader, mut writer) = io::pipe()?;
         command.stdin(reader);
-        // The command does not have to read all of it.
+        // A failed write is ignored, because the command does not have to read all of its input.
         thread::Builder::new()
             .name("input".to_owned())
             .spawn(move || drop(writer.write_all(&data)))?;
@@ -105,11 +105,13 @@ fn loader_arguments() -> io::Result<Vec<OsString>> {
         .unwrap_or(&line)
         .split(|byte| *byte == 0)
         .collect();
-    let consumed = words.len().saturating_sub(env::args_os().len());
+    // The loader removes its own name and options before the program sees its arguments. The loader's options and the
+    // program's path, which follow the loader's name, take the same number of words as were removed.
+    let loader_word_count = words.len().saturating_sub(env::args_os().len());
     Ok(words
         .iter()
         .skip(1)
-        .take(consumed)
+        .take(loader_word_count)
         .map(|word| OsString::from_vec(word.to_vec()))
         .collect())
 }
@@ -139,7 +141,7 @@ fn wait(mut supervisor: Child, socket: &UnixStream, unrelated: &[Pid]) -> JobRep
 fn kill_adopted(unrelated: &[Pid]) {
     while processes::reap(|_, _| {}) {
         let job = descendants(unrelated);
-        // Unrelated children keep `reap` true, so only the scan can show that the job has ended.
+        // While an unrelated child lives, `reap` always reports a child. Only the scan can then show the job's end.
         if job.is_empty() && !unrelated.is_empty() {
             return;
         }

@@ -34,12 +34,13 @@ pub const ARGUMENT: &str = "--supervise";
 /// The pause between attempts to kill the remaining processes.
 pub const KILL_PAUSE: Duration = Duration::from_millis(20);
 
-/// The pause between kill attempts while a process may not be killed, so that only its own exit can end the wait.
+/// The longer pause while the supervisor lacks permission to kill a process, and can only wait for it to exit.
 const SURVIVOR_PAUSE: Duration = Duration::from_millis(500);
 /// Signals that are caught but not forwarded. If the terminal stopped the supervisor just as it leaves the session,
 /// nothing would resume it.
 const WAKE_ONLY: [i32; 4] = [SIGCHLD, SIGTSTP, SIGTTIN, SIGTTOU];
-/// The longest sleep. It is short because timeouts do not advance while the host is suspended.
+/// The longest sleep between two checks of the deadline. It is short because timeouts do not advance while the host is
+/// suspended.
 const SLEEP_MAX_MS: i64 = 250;
 /// How long processes may outlive the command before the supervisor reports that it is waiting for them.
 const WAIT_REPORT_DELAY_MS: i64 = 2_000;
@@ -174,7 +175,8 @@ impl Supervisor {
         // A signal to the job's own group also reaches a process that was forked after the scan.
         let has_own_group = self.group == Some(self.command) && job.iter().any(|process| process.group == self.group);
         let is_group_signalled = has_own_group && kill_process_group(self.command, signal).is_ok();
-        let has_received = |process: &Process| process.group == self.group && (is_group_signalled || received.is_typed);
+        let has_group_received = is_group_signalled || received.is_typed;
+        let has_received = |process: &Process| has_group_received && process.group == self.group;
         for process in job.iter().filter(|process| !has_received(process)) {
             // Errors are ignored: the process may have exited, and one that cannot be signalled is waited for.
             let _ = kill_process(process.pid, signal);
@@ -234,8 +236,8 @@ impl Supervisor {
 fn listen(socket: UnixStream) -> io::Result<Receiver<SupervisorOrder>> {
     let (sender, orders) = mpsc::channel();
     let for_signals = sender.clone();
-    // Always forward: a signal that arrives before the command exists has not reached it, even if it came from the
-    // terminal.
+    // Treat every signal as sent by a process, so that it is forwarded. A signal from the terminal arrives here only
+    // around the command's start, and may have missed the command.
     let forward = move |signal: ReceivedSignal| {
         let order = SupervisorOrder::Forward(ReceivedSignal::sent(signal.number));
         for_signals.send(order).is_ok()

@@ -105,7 +105,7 @@ impl ClientArguments {
             };
             let outcome = future::or(work, checking).await;
 
-            // Short work can end before the check does.
+            // If `work` has created a znode and ended before the ACL check, give the check time to finish.
             if client.has_created() && !is_checked {
                 let timeout = client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS));
                 future::or(warning, timeout).await;
@@ -186,7 +186,7 @@ impl ClientArguments {
     }
 }
 
-/// Waits for a signal, and returns the exit code of a process that it has ended.
+/// Waits for a signal, and returns the exit code that a shell reports for death by that signal.
 async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCode, CommandError> {
     let signal = signals.next().await.unwrap_or(SIGTERM);
     Ok(u8::try_from(SIGNALLED + signal).unwrap_or(u8::MAX).into())

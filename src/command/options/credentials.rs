@@ -222,7 +222,10 @@ mod tests {
             assert_eq!(auth.scheme, "digest", "{text:?}");
             assert_eq!(auth.secret, "a:b c", "{text:?}");
         }
+    }
 
+    #[test]
+    fn a_file_with_anything_but_one_clean_line_is_rejected() {
         for bytes in [
             &b""[..],
             b"secret",
@@ -233,12 +236,11 @@ mod tests {
         ] {
             assert!(parse_file(bytes).is_err(), "{bytes:?}");
         }
+    }
 
-        assert!(
-            read_auth_file("/dev/zero")
-                .unwrap_err()
-                .to_string()
-                .contains("longer than")
-        );
+    #[test]
+    fn an_endless_file_is_rejected() {
+        let error = read_auth_file("/dev/zero").unwrap_err().to_string();
+        assert!(error.contains("longer than"), "{error}");
     }
 }

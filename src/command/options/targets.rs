@@ -208,6 +208,10 @@ mod tests {
         assert_eq!(names(&[]).unwrap(), [LOCAL_ADMIN_PORT]);
         assert_eq!(names(&["a:1, b/x,y", "", "c:3"]).unwrap(), ["a:1", "b:2181", "c:3"]);
         assert_eq!(names(&["http://[::1]:1/#tree,b:2"]).unwrap(), ["[::1]:1", "b:2"]);
+    }
+
+    #[test]
+    fn empty_and_unusable_addresses_are_rejected() {
         for text in ["", "://", "ftp://a:1", "http://a:99999", "HTTPS://a:1"] {
             assert!(names(&[text]).is_err(), "{text}");
         }

@@ -161,6 +161,11 @@ mod tests {
             let name = text.lines().skip_while(|line| *line != ".SH NAME").nth(1).unwrap();
             assert!(name.len() <= NAME_LINE_LEN_MAX, "{} bytes: {name}", name.len());
         }
+    }
+
+    #[test]
+    fn a_hidden_command_has_no_page() {
+        let pages = pages(CommandLine::command()).unwrap();
         assert!(pages.iter().all(|(name, _)| !name.contains("package-files")));
     }
 

@@ -110,12 +110,12 @@ fn check(planned: Result<(Plan, LoadedConfig), LoadError>, as_json: bool) -> Res
     shown
 }
 
-/// Returns this member's host, if members verify host names and none of its certificates has that one.
+/// Returns this member's host, if members verify host names and none of this member's certificates names that host.
 fn host_missing_from_certificate(config: &Config) -> Option<&str> {
     let membership = config.membership.as_ref()?;
     let member_tls = membership.tls.as_ref().filter(|member_tls| member_tls.checks_servers)?;
     let host = &membership.member(membership.my_id)?.host;
-    // Other members know this one by another name.
+    // A wildcard address is only for listening. The name that the other members verify is then unknown here.
     if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
         return None;
     }
@@ -130,8 +130,8 @@ fn host_missing_from_certificate(config: &Config) -> Option<&str> {
     if is_named { None } else { Some(host) }
 }
 
-/// Sends SIGHUP to a server, and reports what is wrong with its file. The signal is sent in either case, because it
-/// also reopens the audit log.
+/// Sends SIGHUP to a server, and reports what is wrong with its file. The signal is sent even if the file is invalid,
+/// because SIGHUP also reopens the audit log.
 fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>) -> Result<(), Exit> {
     if let Err(error) = kill_process(pid, Signal::HUP) {
         errln!("error: cannot send SIGHUP to process {pid}: {error}; check that the server runs, and as which user");

@@ -73,7 +73,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         return exit.into();
     }
 
-    let reloader = reloader(arguments, &loaded);
+    let reloader = create_reloader(arguments, &loaded);
     match serve(loaded.config, loaded.effective, &plan, reloader) {
         Ok(exit) => exit,
         Err(error) => report_failure(&error, arguments.permanent_error_code),
@@ -106,9 +106,9 @@ fn report_failure(error: &RunError, permanent_error_code: Option<u8>) -> ExitCod
     }
 }
 
-/// Returns what reloads the configuration file on SIGHUP. Only a service has one. On a terminal, that signal means that
-/// the terminal was closed, and stops the server.
-fn reloader(arguments: &Arguments, loaded: &LoadedConfig) -> Option<Reloader> {
+/// Creates the reloader, which reads the configuration file again on SIGHUP. Returns `None` without a file, and on a
+/// terminal, where SIGHUP means that the terminal was closed and stops the server.
+fn create_reloader(arguments: &Arguments, loaded: &LoadedConfig) -> Option<Reloader> {
     if io::stdin().is_terminal() || io::stderr().is_terminal() {
         return None;
     }
@@ -291,7 +291,8 @@ mod tests {
         let loaded = config::load(None, &[]).unwrap();
         let plan = tuning::plan(&Machine::uniform(64), &PlanOptions::default()).unwrap();
         let text = greeting(&loaded.config, &plan);
-        assert!(text.lines().count() <= 12, "{text}");
+        let half_screen_lines = 12;
+        assert!(text.lines().count() <= half_screen_lines, "{text}");
         for part in [
             "port 2181",
             "ringkeeper-data",
@@ -300,8 +301,12 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");
         }
+    }
 
-        let mut config = loaded.config;
+    #[test]
+    fn the_banner_lists_every_address_and_suggests_the_first() {
+        let plan = tuning::plan(&Machine::uniform(64), &PlanOptions::default()).unwrap();
+        let mut config = config::load(None, &[]).unwrap().config;
         config.local.client_addresses = vec![[127, 0, 0, 1].into(), std::net::Ipv6Addr::LOCALHOST.into()];
         let text = greeting(&config, &plan);
         assert!(text.contains("listens   127.0.0.1:2181, [::1]:2181\n"), "{text}");

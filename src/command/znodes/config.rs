@@ -201,7 +201,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Action::Get { paths, key, json } => {
             client.run(async |session| get(session, paths, key.as_deref(), *json).await)
         }
-        // Input may be slow, so it is read before there is a session to keep alive.
+        // The input may be slow, so it is read before the session starts.
         Action::Set(set) => match set.values() {
             Ok(values) => client.run(async |session| {
                 write(session, &set.path, &values, &set.unset).await?;

@@ -46,8 +46,9 @@ pub struct Input {
 
 impl Input {
     /// Passes the items to `send`, together with the state that `open` creates, and returns the exit code. With
-    /// `--lines`, each call gets up to `batch_len_max` items. Otherwise, one call gets all of them. `send` adds
-    /// the items that it has stored to its last argument, even if it fails afterwards.
+    /// `--lines`, each call gets up to `batch_len_max` items. Otherwise, one call gets all of them. The last argument
+    /// of `send` is a counter, to which it must add the number of items that it has stored, even if it fails
+    /// afterwards.
     pub(crate) fn send<S>(
         &self,
         arguments: &ClientArguments,

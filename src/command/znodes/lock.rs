@@ -125,8 +125,9 @@ async fn lock_path(arguments: &Arguments, client: &Client) -> Result<String, Cli
 /// Prints the holders and the waiters of the lock.
 async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, CommandError> {
     client.sync(&arguments.path).await?;
+    let watch = false;
     // Curator's locks have no znode while they are free, so this is not an error.
-    let Some(root) = client.get(&arguments.path, false).await? else {
+    let Some(root) = client.get(&arguments.path, watch).await? else {
         errln!(
             "warning: {} does not exist, so no client holds the lock",
             arguments.path

@@ -21,6 +21,8 @@ use crate::command::options::recipe::{RecipeArguments, node_name};
 /// How many messages a named subscriber prints before it saves its offset. With a command, the offset is saved after
 /// every message.
 const CONFIRM_BATCH_LEN: i64 = 100;
+/// The exit code if a message cannot be printed. A closed pipe is not a failure.
+const PRINT_FAILED: u8 = 1;
 
 /// Publish messages to a topic, and subscribe to them.
 ///
@@ -250,7 +252,7 @@ async fn read(
             show(&message, options.json);
             if is_output_lost() || is_pipe_closed() {
                 // The offset is not advanced, so the message is delivered again.
-                return Ok(if is_output_lost() { 1 } else { 0 });
+                return Ok(if is_output_lost() { PRINT_FAILED } else { 0 });
             }
         } else {
             let outcome = run_command(job, &options.command, message, subscription.as_ref()).await;

@@ -208,14 +208,14 @@ impl Options {
     /// Returns these options, with unset ones taken from `other`.
     pub(super) fn or(self, other: Options) -> Options {
         let has_pace = self.rate.is_some() || self.even || self.outstanding.is_some();
-        // The options of the pace exclude each other, so they all come from one source.
-        let pace = if has_pace { &self } else { &other };
+        // `--rate` and `--even` conflict with `--outstanding`, so all three are taken from the same source.
+        let pace_source = if has_pace { &self } else { &other };
         let Options {
             rate,
             even,
             outstanding,
             ..
-        } = *pace;
+        } = *pace_source;
         Options {
             server: if self.server.is_empty() {
                 other.server
@@ -307,7 +307,8 @@ fn validate(load: &Load) -> Result<(), OptionsError> {
     if load.p99_max.is_some() && !load.faults.is_empty() {
         return Err(OptionsError::Conflict("--find-max", "--fault"));
     }
-    if load.time.min(load.session_timeout) < Duration::from_millis(1) {
+    let duration_min = Duration::from_millis(1);
+    if load.time < duration_min || load.session_timeout < duration_min {
         return Err(OptionsError::TooShort);
     }
     if load.p99_max == Some(Duration::ZERO) {
@@ -379,11 +380,15 @@ mod tests {
 
     #[test]
     fn every_preset_is_valid() {
+        let default_sessions = 16;
         for (name, _) in PRESETS {
             let load = Options::preset(name).load().unwrap();
-            assert!(load.sessions >= 16, "{name}");
+            assert!(load.sessions >= default_sessions, "{name}");
         }
+    }
 
+    #[test]
+    fn the_paper_preset_has_a_mix_for_each_share_of_reads() {
         // The paper's experiment goes from 0 % to 100 % reads, in steps of 10 %.
         assert_eq!(Options::preset("paper").load().unwrap().mixes.len(), 11);
     }
@@ -415,7 +420,10 @@ mod tests {
                 .contains("expected weighted operations, as in get=3,set=1; the operations are get, set")
         );
         assert!(error_for("sessions = 0").contains("sessions"));
+    }
 
+    #[test]
+    fn conflicting_and_out_of_range_options_in_a_file_are_rejected() {
         for invalid in [
             "rate = 1\noutstanding = 1",
             "nodes = 10000001",

@@ -41,10 +41,12 @@ pub(super) struct HostMeasurements {
 impl HostMeasurements {
     /// Takes the measurements, which needs about half a second.
     pub fn measure(directory: &Path) -> HostMeasurements {
+        let file_count = 1;
+        let pause = Duration::ZERO;
         HostMeasurements {
             directory: directory.to_owned(),
-            sync: probe::sync(directory, 1, Duration::ZERO),
-            round_trip: probe::round_trip(Duration::ZERO),
+            sync: probe::sync(directory, file_count, pause),
+            round_trip: probe::round_trip(pause),
             wake_ups: probe::wake_ups(),
             clock: probe::clock(),
         }
@@ -79,7 +81,7 @@ fn format_percentiles(times: &Percentiles) -> String {
 }
 
 impl TuneReport {
-    /// Returns the number of problems found. A kernel that is only too old for the preferred driver is not one.
+    /// Returns the number of problems found. Advice that the kernel is too old for the preferred driver is not counted.
     pub fn problem_count(&self) -> usize {
         let is_problem =
             |finding: &&Finding| finding.subject != FindingSubject::Kernel || finding.severity != Severity::Advice;
@@ -247,6 +249,7 @@ mod tests {
 
     #[test]
     fn the_report_counts_the_copies_of_the_data_and_states_their_cost() {
+        // With 2 CPUs, all work shares one tree. With 8, the replica has a tree, and so does each serving core.
         for (cpus, serving_cores, trees) in [(2, 1, 1), (8, 1, 2), (8, 3, 4)] {
             let options = tuning::PlanOptions {
                 serving_cores: Some(serving_cores),

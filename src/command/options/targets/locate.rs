@@ -2,8 +2,8 @@
 //!
 //! No session is needed, so this also works at a member that is draining or has no leader.
 //!
-//! Invariant: nothing is guessed. A server is taken for a member only if it reports that member's id, and if the user
-//! has named it, or it reports the same ensemble id as the servers that the user has named.
+//! Invariant: nothing is guessed. A server counts as a member only if it reports that member's id. In addition, either
+//! the user must have named the server, or it must report the same ensemble id as the named servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -85,6 +85,7 @@ pub(super) fn any_port(server: Address) -> Locator {
 
 /// Fails if `server` is the client port of a member, and names that member.
 pub(super) fn reject_client_port(server: &Address) -> Result<(), LocateError> {
+    // If the probe fails, the admin client reports the cause when it connects.
     let line = probe(server).unwrap_or_default();
     match serde_json::from_slice(&line) {
         Ok(Identity { id: Some(id), .. }) => Err(LocateError::ClientPort {
@@ -156,7 +157,7 @@ impl Ensemble {
         }
 
         let responding: Vec<Address> = named.iter().map(|(server, _)| server.clone()).collect();
-        let known = responding.first().ok_or(LocateError::NoMemberResponds(problems))?;
+        let first_responding = responding.first().ok_or(LocateError::NoMemberResponds(problems))?;
         let ids: BTreeSet<u64> = named.iter().filter_map(|(_, identity)| identity.ensemble).collect();
         if ids.len() > 1 {
             return Err(LocateError::SeveralEnsembles);
@@ -164,11 +165,11 @@ impl Ensemble {
 
         let mut roster = Roster::default();
         future::block_on(roster.ask(&responding));
-        // The list has only plaintext ports.
-        let tls_port = transport::process_wide().map(|_| known.port);
+        // The member list has only plaintext ports. With TLS, assume that all members use the same port.
+        let tls_port = transport::process_wide().map(|_| first_responding.port);
         let mut listed = BTreeMap::new();
         for (id, spec) in roster.list.iter().flat_map(|list| list.members()) {
-            let mut address = client_address(spec, known);
+            let mut address = client_address(spec, first_responding);
             if let Some(port) = tls_port {
                 address.port = port;
             }
@@ -182,7 +183,8 @@ impl Ensemble {
         })
     }
 
-    /// Returns the server at the address that the member list has for `id`, if it is that member.
+    /// Returns the listed address of member `id`, and the identity of the server there. Fails unless that server
+    /// confirms both the member's id and the ensemble's id.
     fn listed_member(&self, id: u64) -> Result<(Address, Identity), LocateError> {
         if self.listed.is_empty() {
             let cause = "no server provides the member list without credentials".to_owned();

@@ -82,8 +82,8 @@ impl Member {
         self.process.is_some()
     }
 
-    /// Returns whether the member serves clients. `conf` needs a leader, and names the data directory, which
-    /// distinguishes the member from another server that has taken its port.
+    /// Returns whether the member serves clients. A member lists its settings for `conf` only if it has a leader. The
+    /// data directory among them distinguishes the member from another server that has taken its port.
     pub fn is_serving(&self) -> bool {
         let settings = send_command(&self.ports.client_address(), "conf").ok().flatten();
         settings.is_some_and(|settings| settings.contains(&*self.directory.to_string_lossy()))
@@ -118,10 +118,11 @@ impl Member {
     }
 }
 
-/// The data is discarded, so a graceful stop would only take longer.
+/// Kills the process. Its data is discarded, so a graceful stop would only take longer.
 impl Drop for Member {
     fn drop(&mut self) {
         if let Some(process) = &mut self.process {
+            // Errors are ignored, because the process may have exited already.
             let _ = process.kill().and_then(|()| process.wait());
         }
     }

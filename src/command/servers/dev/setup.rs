@@ -168,8 +168,8 @@ impl Setup {
     }
 }
 
-/// Returns [`SETTINGS`] with the values that `defines` set, and the remaining definitions. A server prefers its file to
-/// a `-D` option, so those values must be in the file.
+/// Returns the text of [`SETTINGS`] with the values that `defines` override, and the definitions that override none. An
+/// override must be written into the file, because a server prefers its file to a `-D` option.
 pub(super) fn apply_defines(defines: &[String]) -> (String, Vec<String>) {
     let mut settings: BTreeMap<&str, &str> = SETTINGS.lines().filter_map(|line| line.split_once('=')).collect();
     let mut remaining = Vec::new();
@@ -182,7 +182,7 @@ pub(super) fn apply_defines(defines: &[String]) -> (String, Vec<String>) {
     }
 
     let line = |(key, value): (&str, &str)| {
-        // `dev` finds out with `conf` whether a member serves.
+        // Always allow `conf`, with which `dev` checks whether a member serves.
         let required = if key == "4lw.commands.whitelist" && value != "*" {
             ",conf"
         } else {

@@ -30,10 +30,14 @@ pub(super) fn resolve(
         [moment] => open(moment)?,
         [first, second] if is_diff_of_one_path => {
             let path = command.get(1).map_or("/", String::as_str);
-            let first = open(first)?;
-            let second = open(second)?;
-            command = vec!["diff".to_owned(), format!("{first}{path}"), format!("{second}{path}")];
-            first
+            let first_address = open(first)?;
+            let second_address = open(second)?;
+            command = vec![
+                "diff".to_owned(),
+                format!("{first_address}{path}"),
+                format!("{second_address}{path}"),
+            ];
+            first_address
         }
         _ => {
             return Err(

@@ -8,8 +8,8 @@ use std::ffi::OsString;
 use clap::{Arg, Command};
 use cli::operations::{COMMANDS, expects_value};
 
-/// Returns the program's arguments with the options of `cli` directly after that word. Arguments of other subcommands
-/// are returned unchanged.
+/// Returns the program's arguments, with the options of `cli` moved directly after the word `cli`. Arguments of other
+/// subcommands are returned unchanged.
 pub fn move_forward(definition: &Command, mut arguments: Vec<OsString>) -> Vec<OsString> {
     let Some(cli) = definition.find_subcommand("cli") else {
         return arguments;
@@ -29,7 +29,7 @@ pub fn move_forward(definition: &Command, mut arguments: Vec<OsString>) -> Vec<O
                 let value_count = len - 1;
                 arguments.push(word);
                 if words.len() < value_count {
-                    // Without the command, clap reports the missing value instead of using the command's name for it.
+                    // The option's value is missing. Drop the command, or clap would take its name as the value.
                     return arguments;
                 }
                 arguments.extend(words.by_ref().take(value_count));
@@ -53,7 +53,8 @@ fn subcommand_index(options: &[&Arg], arguments: &[OsString]) -> usize {
     index
 }
 
-/// Returns how many words move forward from `word` on, or `None` if it stays with the `preceding` ones.
+/// Returns the number of words that move forward, starting with `word`. Returns `None` if `word` stays in place after
+/// the `preceding` words.
 fn movable_len(options: &[&Arg], preceding: &[OsString], word: &OsString) -> Option<usize> {
     let command = command(preceding);
     if expects_value(&command) {

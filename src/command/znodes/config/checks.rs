@@ -7,8 +7,9 @@
 //! - A call gets the function's private name: `range(3)` becomes `range__(3)`. The engine has one scope for functions
 //!   and variables, so a missing setting named `range` would be the function.
 //!
-//! Invariant: no line break is added or removed, so the line numbers in errors are the user's. Only the end of a node's
-//! span is used, and the start of a leaf's, because other starts are not exact.
+//! Invariant: no line break is added or removed, so the line numbers in errors are the user's. The parser's spans have
+//! exact ends, but only the spans of leaves have exact starts. An expression's start is therefore taken from its first
+//! leaf.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -93,7 +94,8 @@ struct Walk<'a> {
     keys: Vec<(String, usize)>,
     /// The functions that no macro has replaced.
     functions: Vec<&'static str>,
-    /// The lookup that was last assigned to each variable. An error names it, because it contains the key.
+    /// The position of the lookup that was last assigned to each variable. An error quotes that lookup instead of the
+    /// variable, because the lookup contains the setting's key.
     aliases: HashMap<&'a str, Range<usize>>,
 }
 
@@ -258,7 +260,7 @@ impl Walk<'_> {
         let is_default = matches!(filter.name, "default" | "d");
         let presence = if is_default { Optional } else { Required };
 
-        // The check would reject the variable with all settings, which a loop may list.
+        // Leave `settings|items` unchecked. It is valid, but the check rejects any use of `settings` as a value.
         let is_all_settings = matches!(&filter.expr, Some(Expr::Var(variable)) if variable.id == ALL_SETTINGS);
         let lists_all_settings = is_all_settings && filter.name == "items";
         if !lists_all_settings {

@@ -60,7 +60,8 @@ impl<'a> Reload<'a> {
         if self.command.is_empty() {
             return change();
         }
-        // The directory may be read-only. A failure of the command then reports that there is no marker.
+        // Continue if the marker cannot be created, as in a read-only directory. If the command then fails, its error
+        // asks the user to repeat it.
         let is_marked_here = File::create_new(&self.marker).is_ok();
         let changed = change();
         if changed.is_ok() {
@@ -91,7 +92,8 @@ impl<'a> Reload<'a> {
             Err(problem) if !job.is_signalled() => problem.text,
             outcome => return outcome,
         };
-        let delay = self.first_delay * (1 << self.failures).min(DELAY_FACTOR_MAX);
+        let delay_factor = 2_u32.pow(self.failures).min(DELAY_FACTOR_MAX);
+        let delay = self.first_delay * delay_factor;
         self.failures += 1;
         if self.failures < ATTEMPTS_MAX {
             errln!("warning: {problem}; will run it again in {delay:?}");

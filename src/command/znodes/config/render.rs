@@ -252,6 +252,7 @@ impl Render {
                 None if services.len() < SERVICES_MAX => Render::discover(sources, &path).await,
                 None => Err(DiscoverError::TooMany),
             };
+            // The send fails only if the template's thread has ended, which the caller reports.
             let _ = reply_to.send(instances.clone());
             services.insert(path, instances);
         }

@@ -61,7 +61,7 @@ impl Sources {
         Ok(MergedSettings { settings, missing })
     }
 
-    /// Brings all roots to the same transaction. That is the case if no event arrives while they catch up.
+    /// Brings all roots to the same transaction. They are aligned once no event arrives while all caches sync.
     async fn align_roots(&self) -> Result<(), ClientError> {
         for _ in 0..SYNCS_MAX {
             let changes = self.client.change_count();
@@ -75,8 +75,10 @@ impl Sources {
         Ok(())
     }
 
-    /// Reads each root again whose cache has missed a change to one of `keys`, and returns whether there was one.
-    /// Servers send no event if a znode is set after it has become unreadable, so the cache may have half of a change.
+    /// Replaces each root's cache if it has missed a change to one of `keys`. Returns whether any cache was replaced.
+    ///
+    /// Servers send no event for a znode that is set after it has become unreadable. A cache may therefore have only
+    /// part of a transaction.
     pub async fn replace_outdated(&mut self, keys: &BTreeSet<String>) -> Result<bool, ClientError> {
         let mut has_replaced = false;
         for (root, cache) in &mut self.roots {
@@ -125,8 +127,8 @@ impl Sources {
             let _changes = result?;
         }
 
-        // The next round reads a failed service again, and reports the error as the template's. The cache of an
-        // unreadable service is kept, because it reports the recovery.
+        // Drop the cache of a service that has failed. The next round reads that service again, and reports any error
+        // as an error of the template. After `NoAuth` the cache is kept, because it reports when access is restored.
         let has_failed = |error: ClientError| !error.is(Code::NoAuth);
         self.services.retain(|_, _| match results.next() {
             Some(Poll::Ready(result)) => !result.is_err_and(has_failed),
@@ -166,7 +168,7 @@ async fn is_outdated(client: &Client, root: &str, cache: &Cache, keys: &BTreeSet
         return Ok(false);
     }
 
-    // After the sync, every event has arrived. A znode that is still the same has missed its change.
+    // After the sync, every event has arrived. If a suspect is still unchanged in the cache, its event was never sent.
     cache.sync().await?;
     let synced = cache.snapshot();
     synced.check_access()?;

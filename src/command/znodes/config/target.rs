@@ -1,9 +1,14 @@
 //! The file that `config render` writes.
 //!
-//! The new content is staged in a temporary file, which is then renamed over the target. If the target is a mount
-//! point, its directory is not writable, or this process may not give a file its owner, it is overwritten instead. That
-//! is not atomic, but it is the only way to keep such a file's attributes. Another user's file that may not be
-//! overwritten is replaced by one that belongs to this process.
+//! The new content is staged in a temporary file, which is then renamed over the target. The target is overwritten in
+//! place instead if:
+//!
+//! - it is a mount point,
+//! - its directory is not writable, or
+//! - this process may not give the temporary file the target's owner.
+//!
+//! Overwriting is not atomic, but is the only way to keep such a file's attributes. If another user's file may not be
+//! overwritten either, it is replaced by a file that belongs to this process's user.
 //!
 //! Invariant: no other user gains access to the file.
 
@@ -27,11 +32,14 @@ const MODE_MAX: u32 = 0o7777;
 const PERMISSION_BITS: u32 = 0o777;
 const OWNER_BITS: u32 = 0o700;
 const OWNER_EXECUTE: u32 = 0o100;
+/// The read, write and execute bits for others. The group's bits are `GROUP_SHIFT` places higher.
+const RWX_BITS: u32 = 0o7;
+const GROUP_SHIFT: u32 = 3;
 /// The extended attribute that holds a file's POSIX ACL.
 const ACL: &str = "system.posix_acl_access";
 /// Linux's limit on the value of an extended attribute, and on the list of their names.
 const ATTRIBUTE_LEN_MAX: usize = 64 << 10;
-/// How much of the target's name ends the temporary file's name, which may have 255 bytes.
+/// The most bytes of the target's name that are appended to the temporary file's name, which is limited to 255 bytes.
 const SUFFIX_LEN_MAX: usize = 240;
 
 /// The attributes of a file that does not exist yet.
@@ -160,16 +168,17 @@ impl Target {
             return Ok(old.mode() & PERMISSION_BITS);
         }
 
-        // The group changes, so only the permissions that every user had are safe. An ACL may deny them to some.
-        let common = if self.attribute(ACL)?.is_some() {
+        // The group changes, so only the permissions that every user had are safe. If the target has an ACL, it may
+        // deny even those to some users, so none are kept.
+        let shared_permissions = if self.attribute(ACL)?.is_some() {
             0
         } else {
-            let group = (old.mode() >> 3) & 0o7;
-            let others = old.mode() & 0o7;
+            let group = (old.mode() >> GROUP_SHIFT) & RWX_BITS;
+            let others = old.mode() & RWX_BITS;
             group & others
         };
         set_acl(file, None)?;
-        Ok((old.mode() & OWNER_BITS) | (common << 3) | common)
+        Ok((old.mode() & OWNER_BITS) | (shared_permissions << GROUP_SHIFT) | shared_permissions)
     }
 
     /// Copies the ACL, and the other extended attributes as far as this process may.
@@ -181,6 +190,7 @@ impl Target {
         let names = String::from_utf8_lossy(&names[..len]);
         for name in names.split_terminator('\0').filter(is_kept) {
             if let Ok(Some(value)) = self.attribute(name) {
+                // Ignore a failure: setting an attribute may need privileges.
                 let _ = fsetxattr(file, name, &value, XattrFlags::empty());
             }
         }
@@ -202,11 +212,11 @@ impl Staged<'_> {
         &self.file
     }
 
-    /// Makes the new content the target's.
+    /// Replaces the target's content with the staged content.
     pub fn install(self) -> io::Result<()> {
         if self.method != InstallMethod::Overwrite {
             match self.file.persist(&self.target.path) {
-                // The target is a mount point.
+                // The target is a mount point, so it is overwritten below.
                 Err(failed) if failed.error.kind() == ErrorKind::ResourceBusy => {}
                 Ok(()) if self.method == InstallMethod::TakeOver => {
                     let path = self.target.path.display();

@@ -228,7 +228,8 @@ fn check_reachable(settings: &RawSettings, key: &str, line: usize) -> Result<(),
 fn check_depth(source: &str, syntax: &SyntaxConfig) -> Result<(), Error> {
     let mut tokens = 0;
     let mut branches = 0;
-    for (token, span) in tokenize(source, false, syntax.clone()).map_while(Result::ok) {
+    let starts_in_expression = false;
+    for (token, span) in tokenize(source, starts_in_expression, syntax.clone()).map_while(Result::ok) {
         match token {
             Token::VariableStart | Token::BlockStart => tokens = 0,
             Token::Ident("elif") => {
@@ -237,7 +238,7 @@ fn check_depth(source: &str, syntax: &SyntaxConfig) -> Result<(), Error> {
             }
             _ => tokens += 1,
         }
-        if tokens.max(branches) > TOKENS_MAX {
+        if tokens > TOKENS_MAX || branches > TOKENS_MAX {
             let limit = format!("the limit of {TOKENS_MAX} tokens in a tag, or of as many elif branches");
             return Err(invalid(format!(
                 "line {} exceeds {limit}; simplify the template",
@@ -248,10 +249,10 @@ fn check_depth(source: &str, syntax: &SyntaxConfig) -> Result<(), Error> {
     Ok(())
 }
 
-/// Charges steps for everything that a list or map contains. The engine prints or compares one in a single step,
-/// although it may be huge by repeating its parts, or endless by containing itself.
+/// Charges steps for everything that a list or map contains. The engine prints or compares a whole list or map in a
+/// single step, although the value may repeat its parts many times, or contain itself.
 ///
-/// It also rejects the items that the engine would print as placeholders: missing ones, and those that are not text.
+/// This also rejects the items that the engine would print as placeholders: missing ones, and those that are not text.
 fn charge(state: &State, value: &Value) -> Result<(), Error> {
     charge_at_depth(state, value, 0)
 }

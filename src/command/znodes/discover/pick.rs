@@ -124,7 +124,7 @@ impl InstancePicker<'_> {
             }
         };
 
-        // Skip the turns of the earlier commands.
+        // Skip the turns that earlier commands have used. The rotation repeats after `period` turns.
         for _ in 0..turn % period {
             self.balancer.pick(&[], session.now(), &mut self.random);
         }

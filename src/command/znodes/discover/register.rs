@@ -23,7 +23,7 @@ use crate::command::options::recipe::node_name;
 use crate::command::znodes::input::read_value;
 use crate::command::znodes::line_stream::BYTE_ORDER_MARK;
 
-/// The shortest interval between health checks. Starting a check can take a good part of it.
+/// The shortest interval between health checks. In less time, a check's processes might not even start.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Register an instance of a service until this process is stopped or COMMAND exits.
@@ -129,7 +129,8 @@ async fn register(
         };
     }
 
-    // With a health check, the command must start before the registration, because the check tests it.
+    // The command normally waits for the registration. With a health check it must not, because the instance is
+    // registered only after the command has passed that check.
     let awaited = options.check.is_none().then_some(&*path);
     job.command_beside(&options.command, awaited, registered).await
 }

@@ -112,7 +112,8 @@ impl Lines {
             }
         }
 
-        let entries = client.exists(&format!("{path}/entries"), false).await?;
+        let watch = false;
+        let entries = client.exists(&format!("{path}/entries"), watch).await?;
         let waiting = entries.unwrap_or_default().num_children;
         let room = ITEMS_MAX.saturating_sub(waiting).max(0) as usize;
         if self.count > room {
@@ -129,13 +130,15 @@ impl Lines {
 /// transaction of that size whose conditions contradict each other.
 async fn check_size(client: &Client, path: &str, batch: &Batch) -> Result<(), ClientError> {
     let entry = format!("{path}/entries/entry-000-");
-    // A znode cannot have both versions.
+    // A znode cannot have both versions, so the transaction always fails and changes nothing.
     let mut transaction = client.transaction().check(path, Some(0)).check(path, Some(1));
-    // The empty items stand for the markers that a push creates and deletes.
-    for item in batch.iter().map(Vec::as_slice).chain([&[][..]; 2]) {
+    // Two empty items take the room of the operations that create and delete the marker of a real push.
+    let markers: [&[u8]; 2] = [&[], &[]];
+    for item in batch.iter().map(Vec::as_slice).chain(markers) {
         transaction = transaction.create(&entry, item, CreateMode::PersistentSequential);
     }
     match transaction.commit().await {
+        // A server closes the connection on a request that is too large.
         Err(ClientError::ConnectionLoss) => Err(ClientError::refused(REQUEST_TOO_LARGE, path)),
         Ok(_) | Err(ClientError::Refused { .. }) => Ok(()),
         Err(error) => Err(error),
