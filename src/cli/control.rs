@@ -9,14 +9,14 @@ use futures_lite::future;
 use proto::record::{ControlReply, ControlRequest, NO_MEMBER};
 use tree::code::Code;
 
-/// How long a command waits for a reply, in ms. A member gives up on another member sooner.
+/// How long a command waits for a reply, in ms. A member that relays the request has a shorter timeout.
 const REPLY_TIMEOUT_MS: i64 = 10_000;
 /// How long a command waits for an accepted change to take effect, in ms.
 pub const EFFECT_TIMEOUT_MS: i64 = 30_000;
 /// The pause between two checks for that effect, in ms.
 const POLL_INTERVAL_MS: i64 = 20;
 
-/// The session id with which a status request selects no session, but the busiest connections.
+/// The session id with which a status request asks for the busiest connections, instead of one session's connection.
 pub const NO_SESSION: i64 = 0;
 
 /// Why a control request failed.

@@ -103,7 +103,7 @@ impl<'p> Copier<'p> {
 
         let is_parent = children > 0 || next_sequence.is_some();
         let may_forbid_children = is_parent && !record.grants_anyone(perms::CREATE | perms::DELETE);
-        // Secret data overwrites a znode only under an ACL that hides it, which may forbid the write.
+        // Before secret data overwrites a znode, the znode gets an ACL that hides the data, and may forbid the write.
         let may_forbid_overwrite = self.force && !record.grants_anyone(perms::READ);
         let needs_access = may_forbid_children || may_forbid_overwrite;
         self.acls.stage(self.cli, self.to, &mut record, needs_access).await?;
@@ -111,7 +111,7 @@ impl<'p> Copier<'p> {
         if let Some(next) = next_sequence {
             self.counters.push((record.path.clone(), next));
             let len = i64::from(next) - children as i64;
-            // Not for a container, which the server would delete together with the temporary child.
+            // Only a persistent znode gets a gap. The server would delete a container after its temporary child.
             if len > 0 && record.kind == ZnodeKind::Persistent {
                 let path = record.path.clone();
                 self.gap = Some(SequenceGap { path, len });

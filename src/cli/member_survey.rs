@@ -249,7 +249,7 @@ impl Seed {
         Err(ControlError::Unsupported)
     }
 
-    /// Returns the server's id. The top byte of a session id is the id of the member that created it.
+    /// Returns the server's id. The top byte of a session id is the low byte of the id of the member that created it.
     fn id_from_session(&self, config: &EnsembleConfig) -> Option<i64> {
         let creator = self.client.session()?.to_be_bytes()[0];
         let mut ids = config.members().keys().map(|sid| sid.to_u64());
@@ -300,7 +300,8 @@ async fn ask_others(
         }
     }
 
-    // A draining server accepts no session, so its first report has no id. It now has a second one as a member.
+    // A draining server accepts no session, so its report as a server of the connect string has no id. Remove that
+    // report, because the loop above has added another for the same member.
     let is_draining = |report: &MemberReport| report.stats.as_ref().is_some_and(ServerStats::is_draining);
     reports.retain(|report| report.id.is_some() || !is_draining(report) || config.members().is_empty());
 }

@@ -43,7 +43,8 @@ pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
     Err(acls.abandon(error).await)
 }
 
-/// Like [`execute`], for a caller that may drop the future. It must abandon `acls` unless the command succeeds.
+/// Like [`execute`], for a caller that may drop the future. That caller must abandon `acls` unless the command
+/// succeeds.
 pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedAcls) -> Result<(), CliError> {
     let Some((name, rest)) = words.split_first() else {
         return Ok(());
@@ -86,6 +87,7 @@ pub fn expects_value(words: &[String]) -> bool {
         return false;
     };
     let Ok(command) = find(name) else { return false };
+    // A value is expected if the words are invalid now, but valid with one more word.
     let with_value = [rest, &[String::new()]].concat();
     command.parse(rest).is_err() && command.parse(&with_value).is_ok()
 }

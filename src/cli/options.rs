@@ -227,8 +227,15 @@ mod tests {
         assert!(args.has("w"));
         assert!(!args.has("file"));
         assert_eq!(args.number::<i32>("v"), Ok(Some(3)));
+    }
 
+    #[test]
+    fn an_attached_value_does_not_consume_the_next_option() {
         assert_eq!(parse("-v7 -file f").unwrap().value("file"), Some("f"));
+    }
+
+    #[test]
+    fn arguments_and_values_may_start_with_a_dash() {
         assert_eq!(parse("-- -s").unwrap().words, ["-s"]);
         assert_eq!(parse("-v -1").unwrap().number::<i32>("v"), Ok(Some(-1)));
     }

@@ -57,12 +57,15 @@ async fn is_same_ensemble(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<bo
     shares_zxids(from, to, path).await
 }
 
-/// Returns whether two transactions at `to` get zxids between two that `from` reports, as they do on one ensemble.
-/// With only one transaction, an idle copy that is one zxid ahead would match too.
+/// Returns whether `from` and `to` draw their zxids from the same sequence.
+///
+/// This reads the newest zxid at `from`, commits two transactions at `to`, and reads the newest zxid at `from` again.
+/// On one ensemble, `before < first < second <= after`. One transaction is not enough, because an idle copy of the
+/// ensemble could then match by being one zxid ahead.
 async fn shares_zxids(from: &ZnodeLocation, to: &ZnodeLocation, path: &str) -> Result<bool, CliError> {
     let before = newest_zxid(from, path).await?;
-    let first = next_zxid(to, path).await;
-    let second = next_zxid(to, path).await;
+    let first = commit_no_op(to, path).await;
+    let second = commit_no_op(to, path).await;
     let (Some(first), Some(second)) = (first, second) else {
         // Without the transactions, the same ensemble cannot be ruled out.
         return Ok(true);
@@ -86,7 +89,8 @@ struct Creation {
 async fn creation(location: &ZnodeLocation, path: &str) -> Result<Option<Creation>, CliError> {
     let map_error = |error| CliError::about(error, path);
     location.client.sync(path).await.map_err(map_error)?;
-    let stat = location.client.exists(path, false).await.map_err(map_error)?;
+    let watch = false;
+    let stat = location.client.exists(path, watch).await.map_err(map_error)?;
     Ok(stat.map(|stat| Creation {
         zxid: stat.czxid,
         time_ms: stat.ctime,
@@ -96,7 +100,7 @@ async fn creation(location: &ZnodeLocation, path: &str) -> Result<Option<Creatio
 /// Returns the ensemble's newest zxid. A transaction confirms it with a quorum. If the source is read-only, a `sync` is
 /// used instead.
 async fn newest_zxid(location: &ZnodeLocation, path: &str) -> Result<i64, CliError> {
-    if let Some(zxid) = next_zxid(location, path).await {
+    if let Some(zxid) = commit_no_op(location, path).await {
         return Ok(zxid);
     }
     let sync = Request::Sync(SyncRequest {
@@ -109,8 +113,8 @@ async fn newest_zxid(location: &ZnodeLocation, path: &str) -> Result<i64, CliErr
     }
 }
 
-/// Commits a transaction that changes nothing, and returns its zxid.
-async fn next_zxid(location: &ZnodeLocation, path: &str) -> Option<i64> {
+/// Commits a transaction that changes nothing, and returns its zxid. Returns `None` if the transaction fails.
+async fn commit_no_op(location: &ZnodeLocation, path: &str) -> Option<i64> {
     let check = MultiOp::Check(CheckVersionRequest {
         path: Some(path.into()),
         version: ANY_VERSION,

@@ -14,8 +14,8 @@ use crate::walk::Visit;
 /// Returns the number of the next sequential child, if the znode has sequential children or a topic's offsets.
 pub(super) fn next_sequence(from: &ZnodeLocation, visit: &Visit) -> Option<u32> {
     let counter = next_number(&visit.stat);
-    // The children were listed after the stat was read, so they can be a little ahead. A larger number, such as a Unix
-    // time, did not come from the counter.
+    // The children were listed after the stat was read, so their numbers can exceed `counter`, by at most the number of
+    // children. A larger number, such as a Unix time, did not come from the counter.
     let plausible = 0..counter + visit.child_count() as i64;
     let numbers = visit.children.iter().filter_map(|name| sequence_number(name));
     match numbers.filter(|number| plausible.contains(number)).max() {
@@ -30,13 +30,14 @@ pub(super) fn next_sequence(from: &ZnodeLocation, visit: &Visit) -> Option<u32> 
 /// Advances the counter of the znode at this relative path to `next`.
 pub(super) async fn advance(to: &ZnodeLocation, relative: &str, next: u32) -> Result<(), CliError> {
     let path = to.absolute(relative);
+    let watch = false;
     let stat = to
         .client
-        .exists(&path, false)
+        .exists(&path, watch)
         .await
         .map_err(|error| to.map_error(error))?;
 
-    // If no child was copied, they were ephemeral, as in a lock. No number can then be used twice.
+    // If no child was copied, all children were ephemeral, as in a lock. No number can then be used twice.
     if stat.is_some_and(|stat| stat.num_children == 0) && !is_topic_log(&path) {
         return Ok(());
     }

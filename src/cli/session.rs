@@ -92,7 +92,8 @@ impl ZnodeLocation {
 
     /// Returns whether a node exists at this relative path.
     pub(super) async fn exists(&self, relative: &str) -> Result<bool, CliError> {
-        let stat = self.client.exists(&self.absolute(relative), false).await;
+        let watch = false;
+        let stat = self.client.exists(&self.absolute(relative), watch).await;
         Ok(stat.map_err(|error| self.map_error(error))?.is_some())
     }
 
@@ -184,13 +185,15 @@ impl Cli {
 
     /// Returns the stat of the znode at an absolute path, if it exists. No watch is set.
     pub(super) async fn stat(&self, path: &str) -> Result<Option<Stat>, CliError> {
-        let stat = self.client.exists(path, false).await;
+        let watch = false;
+        let stat = self.client.exists(path, watch).await;
         stat.map_err(|error| self.map_error(error))
     }
 
     /// Returns the znode at an absolute path, if it exists. No watch is set.
     pub(super) async fn get(&self, path: &str) -> Result<Option<Znode>, CliError> {
-        let znode = self.client.get(path, false).await;
+        let watch = false;
+        let znode = self.client.get(path, watch).await;
         znode.map_err(|error| self.map_error(error))
     }
 

@@ -196,7 +196,8 @@ impl Shell {
     async fn children_for_completion(&self, parent: &str) -> Vec<String> {
         let client = &self.cli.client;
         let path = self.cli.path(parent).unwrap_or_default();
-        let names = async { client.children(&path, false).await.ok().flatten() };
+        let watch = false;
+        let names = async { client.children(&path, watch).await.ok().flatten() };
         let timeout = async {
             client.sleep_until(client.now().plus(editor::COMPLETION_MS)).await;
             None

@@ -148,7 +148,8 @@ pub fn parse_acl(text: &str) -> Result<Vec<Acl<'_>>, AclError> {
         let entry = &text[start..end];
         // Only the last part of a name such as `CN=alice,O=Example` is followed by permissions.
         let has_perms = || entry.rsplit(',').next().is_some_and(ends_with_perms);
-        if end == text.len() || !entry.starts_with("x509:") || has_perms() {
+        let continues_after_comma = end < text.len() && entry.starts_with("x509:") && !has_perms();
+        if !continues_after_comma {
             list.push(parse_acl_entry(entry)?);
             start = end + 1;
         }
@@ -192,6 +193,10 @@ mod tests {
             let list = parse_acl(text).unwrap();
             assert_eq!(list.iter().map(acl_text).collect::<Vec<_>>(), [text]);
         }
+    }
+
+    #[test]
+    fn an_acl_needs_three_parts_and_known_permissions() {
         assert!(parse_acl("world:anyone").is_err());
         assert!(parse_acl("world:anyone:x").is_err());
     }

@@ -26,7 +26,7 @@ const BATCH_LEN: usize = 100;
 /// How long ACLs are restored after a signal. The process must end within three seconds.
 const AFTER_SIGNAL_MS: i64 = 1_500;
 
-/// The staged ACLs of one command. They outlive its future, which a signal drops.
+/// The staged ACLs of one command. They are kept outside the command's future, because a signal drops that future.
 #[derive(Default)]
 pub(super) struct StagedAcls {
     /// The target in the second session, if that is open.
@@ -38,8 +38,8 @@ pub(super) struct StagedAcls {
 }
 
 impl StagedAcls {
-    /// Stages the ACL of a record, if the copy needs more access than it may give. Also stages an ACL with the `auth`
-    /// scheme, which the server expands to all identities of the second session.
+    /// Stages the ACL of a record, if the copy needs access that this ACL may not grant. Also stages an ACL with the
+    /// `auth` scheme, which the server expands to all identities of the second session.
     pub async fn stage(
         &mut self,
         cli: &Cli,
@@ -205,6 +205,7 @@ async fn removals<'p>(to: &ZnodeLocation, paths: &'p [String]) -> Result<Vec<Req
         };
         let GetAclResponse { acl, stat } = decoded(&reply.record, path)?;
         let (staged, acl): (Vec<_>, Vec<_>) = acl.into_iter().map(owned_acl).partition(is_staged);
+        // The server reveals password hashes only to a session that may set the ACL.
         if staged.iter().any(|entry| !is_hidden(entry)) {
             let version = stat.aversion;
             requests.push(Request::SetAcl(SetAclRequest {

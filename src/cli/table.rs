@@ -13,7 +13,11 @@ pub fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
         } else {
             CellAlignment::Right
         };
-        column.set_padding((0, 2)).set_cell_alignment(alignment);
+        let left_padding = 0;
+        let right_padding = 2;
+        column
+            .set_padding((left_padding, right_padding))
+            .set_cell_alignment(alignment);
     }
     table.trim_fmt()
 }

@@ -55,7 +55,8 @@ pub(super) async fn reconfig(cli: &Cli, args: &ParsedArgs) -> Result<(), CliErro
     let joining = args.joined("add");
     let leaving = args.joined("remove");
     let is_incremental = joining.is_some() || leaving.is_some();
-    if members.is_some() == is_incremental {
+    let has_exactly_one_form = members.is_some() != is_incremental;
+    if !has_exactly_one_form {
         return Err(
             "use either -file or -members with the full member list, or -add and -remove with the changes".into(),
         );

@@ -235,16 +235,13 @@ mod tests {
 
     #[test]
     fn patterns_match_like_shell_globs() {
-        for (pattern, name, expected) in [
-            ("lock-*", "lock-0001", true),
-            ("*lock*", "a-lock-1", true),
-            ("?b", "éb", true),
-            ("a", "ab", false),
-            ("*", "", true),
-            ("*.conf", "x.conf.old", false),
-        ] {
-            assert_eq!(glob(pattern).unwrap().is_match(name), expected, "{pattern} {name}");
-        }
+        let matches = |pattern, name| glob(pattern).unwrap().is_match(name);
+        assert!(matches("lock-*", "lock-0001"));
+        assert!(matches("*lock*", "a-lock-1"));
+        assert!(matches("?b", "éb"));
+        assert!(matches("*", ""));
+        assert!(!matches("a", "ab"));
+        assert!(!matches("*.conf", "x.conf.old"));
     }
 
     #[test]

@@ -237,7 +237,7 @@ async fn move_atomically(
     match from.client.multi(ops).await {
         Ok(_) => Ok(()),
         Err(MultiError::Refused { op, code }) => {
-            // `op` is an index into the ancestors, followed by the records and the deletes.
+            // `op` is the index of the failed operation. The ancestors come first, then the records, then the deletes.
             let Some(index) = op.checked_sub(ancestors.len()) else {
                 return Err(CliError::refused(code, ancestors[op]).followed_by(outcome));
             };
@@ -262,7 +262,8 @@ async fn missing_ancestors(to: &ZnodeLocation) -> Result<Vec<&str>, CliError> {
     let mut missing = Vec::new();
     let mut path = parent(&to.path);
     while !path.is_empty() {
-        match to.client.exists(path, false).await {
+        let watch = false;
+        match to.client.exists(path, watch).await {
             Ok(None) => missing.insert(0, path),
             // Only a node that exists can deny access.
             Ok(Some(_)) | Err(ClientError::Refused { .. }) => break,

@@ -32,17 +32,28 @@ pub(super) fn show_stat(cli: &Cli, stat: &Stat) {
     cli.print(stat_text(stat), || stat_json(stat));
 }
 
-/// Returns the data for `create` or `set`, from the file of `-f` or else from the word after the path. Also returns the
-/// remaining words.
-async fn data_argument(args: &ParsedArgs) -> Result<(Option<Vec<u8>>, &[String]), CliError> {
+/// The data for `create` or `set`, and the words that follow it.
+struct DataArgument<'a> {
+    data: Option<Vec<u8>>,
+    rest: &'a [String],
+}
+
+/// Reads the data for `create` or `set` from the file of `-f`, or else from the word after the path.
+async fn data_argument(args: &ParsedArgs) -> Result<DataArgument<'_>, CliError> {
     let after_path = &args.words[1..];
     if let Some(name) = args.value("f").or(args.value("file")) {
         let data = read_file(name).await?;
-        return Ok((Some(data), after_path));
+        return Ok(DataArgument {
+            data: Some(data),
+            rest: after_path,
+        });
     }
     match after_path {
-        [data, rest @ ..] => Ok((Some(data.clone().into_bytes()), rest)),
-        [] => Ok((None, &[])),
+        [data, rest @ ..] => Ok(DataArgument {
+            data: Some(data.clone().into_bytes()),
+            rest,
+        }),
+        [] => Ok(DataArgument { data: None, rest: &[] }),
     }
 }
 
@@ -112,7 +123,7 @@ pub(super) async fn create(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
     let typed_path = &args.words[0];
     let kind = NewZnode::from_options(args)?;
     let path = cli.path(typed_path)?;
-    let (data, rest) = data_argument(args).await?;
+    let DataArgument { data, rest } = data_argument(args).await?;
     let acl = match rest {
         [] => vec![Acl::open()],
         [acl] => parse_acl(acl)?,
@@ -210,11 +221,13 @@ pub(super) async fn set(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
     let version = args.version()?;
     let path = Some(cli.path(typed_path)?.into());
-    let mut data = match data_argument(args).await? {
-        (Some(data), []) => data,
-        (Some(_), _) => return Err(DATA_TWICE.into()),
-        (None, _) => return Err("set needs data: give it after the path, or name a file with -f".into()),
+    let DataArgument { data, rest } = data_argument(args).await?;
+    let Some(mut data) = data else {
+        return Err("set needs data: give it after the path, or name a file with -f".into());
     };
+    if !rest.is_empty() {
+        return Err(DATA_TWICE.into());
+    }
     if args.has("b") {
         // base64(1) wraps its output.
         data.retain(|byte| !byte.is_ascii_whitespace());
@@ -279,6 +292,7 @@ pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     } else if page.next_after.is_some() && (cli.as_json || !cli.is_terminal) {
         show_pages(cli, &path, page).await?;
     } else {
+        // The stat also counts the children on later pages.
         let count = page.names.len().max(stat.num_children.unsigned_abs() as usize);
         show_names(cli, &page.names, count);
     }

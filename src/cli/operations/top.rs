@@ -53,7 +53,7 @@ struct RateKey {
     client: Option<String>,
 }
 
-/// Computes request rates from the counts of two rounds, by server and client address.
+/// Computes request rates from the counts of two consecutive rounds, for each server and each client address.
 #[derive(Default)]
 struct Rates {
     /// The request counts of the previous round.
@@ -354,9 +354,10 @@ fn server_json(load: &ServerLoad<'_>) -> Value {
     let Some(server) = &report.stats else {
         return json!({ "server": name, "responding": false, "member": id, "problem": problem });
     };
+    let (latency_avg_ms, latency_max_ms) = server.latency_ms;
     json!({
         "server": name, "responding": true, "mode": server.mode, "requests_per_s": rate,
-        "latency_avg_ms": server.latency_ms.0, "latency_max_ms": server.latency_ms.1, "outstanding": server.outstanding,
+        "latency_avg_ms": latency_avg_ms, "latency_max_ms": latency_max_ms, "outstanding": server.outstanding,
         "connections": server.connections, "nodes": server.nodes, "zxid": server.zxid, "member": id, "problem": problem,
         "unlisted_clients": report.unlisted_count,
     })

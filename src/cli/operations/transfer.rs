@@ -99,7 +99,7 @@ pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
         if let Some(last_path) = &last_path
             && order(&visit.path, last_path).is_le()
         {
-            // The file has this znode. Unless it leads to the last path, the file also has all its descendants.
+            // The file has this znode. It also has all descendants, unless the last path may be one of them.
             if !last_path.starts_with(&visit.path) {
                 walk.skip();
             }
@@ -365,7 +365,8 @@ mod tests {
         let name = path.to_str().unwrap();
         std::fs::write(&path, "{\"path\":\"\"}\n{\"path\":\"/a\"}\n{\"acl\":[\"wor").unwrap();
 
-        assert!(ExportFile::create(name).is_err_and(|error| error.to_string().contains("-c")));
+        let refused = ExportFile::create(name).is_err_and(|error| error.to_string().contains("-c"));
+        assert!(refused, "an existing file needs -c");
         let resumed = ExportFile::resume(name).unwrap();
 
         assert_eq!(resumed.last_path.as_deref(), Some("/a"));

@@ -126,8 +126,9 @@ async fn warn_if_missing(cli: &Cli, path: &str, typed_path: &str) {
         future::pending().await
     };
 
+    let watch = false;
     // An ACL can forbid this read and still allow events from the descendants, so its errors are ignored.
-    if let Ok(None) = future::or(cli.client.exists(path, false), warn_of_outage).await {
+    if let Ok(None) = future::or(cli.client.exists(path, watch), warn_of_outage).await {
         errln!("{typed_path} does not exist yet; waiting for it to be created");
     }
 }

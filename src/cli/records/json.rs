@@ -273,6 +273,10 @@ mod tests {
         ] {
             assert!(ZnodeRecord::from_json(line).is_err(), "{line}");
         }
+    }
+
+    #[test]
+    fn only_the_path_is_required() {
         assert!(ZnodeRecord::from_json(r#"{"path":"/a"}"#).is_ok());
     }
 }

@@ -164,7 +164,8 @@ async fn replace(
     force: bool,
 ) -> Result<Option<WriteOutcome>, CliError> {
     let map_error = |error: ClientError| CliError::about(error, path);
-    let Some(node) = client.get(path, false).await.map_err(map_error)? else {
+    let watch = false;
+    let Some(node) = client.get(path, watch).await.map_err(map_error)? else {
         return Ok(None);
     };
     if node.stat.ephemeral_owner != 0 {
@@ -221,6 +222,9 @@ impl ExistingZnode<'_> {
     }
 
     /// Sets the data and the ACL where they differ, in an order that never exposes secret data.
+    ///
+    /// Data is secret if the record's ACL does not let every client read. Data that is not secret is written before the
+    /// ACL. Secret data is written while the znode is unreadable if the ACL changes, and after the ACL otherwise.
     async fn update(&self, record: &ZnodeRecord) -> Result<(), CliError> {
         let is_same_data = self.has_data_of(record);
         let is_same_acl = self.has_acl_of(record);
@@ -272,11 +276,13 @@ impl ExistingZnode<'_> {
         result
     }
 
+    /// Returns whether the znode is known to have its old data. Returns false if that cannot be checked.
     async fn still_has_old_data(&self) -> bool {
         if self.client.sync(self.path).await.is_err() {
             return false;
         }
-        let current = self.client.get(self.path, false).await;
+        let watch = false;
+        let current = self.client.get(self.path, watch).await;
         matches!(current, Ok(Some(znode)) if znode.data == self.data)
     }
 

@@ -113,7 +113,7 @@ fn edit(
     printer_sender: blocking::Sender<Box<dyn ExternalPrinter + Send>>,
 ) -> Result<(), ReadlineError> {
     let mut editor = create_editor(events.clone(), printer_sender)?;
-    let history_path = history_file();
+    let history_path = prepare_history_file();
     if let Some(history_path) = &history_path {
         // The file does not exist on first use.
         let _ = editor.load_history(history_path);
@@ -123,6 +123,7 @@ fn edit(
         let line = match editor.readline(&prompt) {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => {
+                // If the shell has exited, no further prompt arrives, and the loop ends.
                 let _ = events.unbounded_send(EditorEvent::Interrupted);
                 continue;
             }
@@ -155,6 +156,7 @@ fn create_editor(
         .build();
     let mut editor = rustyline::Editor::with_config(settings)?;
     if let Ok(printer) = editor.create_external_printer() {
+        // `Editor::start` is waiting for the printer, so the send cannot fail.
         let _ = printer_sender.send(Box::new(printer));
     }
     // Unblock `Editor::start` if there is no printer.
@@ -166,7 +168,7 @@ fn create_editor(
 }
 
 /// Returns the path of the history file in the XDG state directory, and creates its parent.
-fn history_file() -> Option<PathBuf> {
+fn prepare_history_file() -> Option<PathBuf> {
     let state = match env::var_os("XDG_STATE_HOME").map(PathBuf::from) {
         Some(path) if path.is_absolute() => path,
         _ => PathBuf::from(env::var_os("HOME")?).join(".local/state"),
@@ -214,7 +216,7 @@ impl ShellHelper {
         if self.events.unbounded_send(request).is_err() {
             return Vec::new();
         }
-        // The shell's own timeout ends first.
+        // Wait twice as long as the shell does, so that the shell's timeout normally ends the wait.
         let timeout = Duration::from_millis(2 * COMPLETION_MS.unsigned_abs());
         names.recv_timeout(timeout).unwrap_or_default()
     }
