@@ -10,10 +10,12 @@ use crate::store::BackupStore;
 
 #[doc(hidden)]
 impl BackupStore {
+    /// The old name of [`BackupStore::rename_received`].
     pub fn name(&self, received: &Path) -> io::Result<PathBuf> {
         self.rename_received(received)
     }
 
+    /// The old name of [`BackupStore::clear_receiving`].
     pub fn receiving(&self) -> io::Result<PathBuf> {
         self.clear_receiving()
     }
@@ -21,6 +23,7 @@ impl BackupStore {
 
 #[doc(hidden)]
 impl AdminClient {
+    /// The old name of [`AdminClient::with_authorization`].
     pub fn known_by(self, authorization: HeaderValue) -> AdminClient {
         self.with_authorization(authorization)
     }

@@ -111,6 +111,7 @@ fn accept_clients(listener: &TcpListener, tree: &Arc<Tree>, secret: &Arc<str>) {
     for stream in listener.incoming().flatten() {
         let tree = Arc::clone(tree);
         let secret = Arc::clone(secret);
+        // If no thread can be started, the stream is dropped, which disconnects the client.
         _ = spawn(move || {
             let mut connection = Connection {
                 tree: &tree,

@@ -79,7 +79,8 @@ impl Catalog {
 
         let on_disk = timelines(dir).map_err(|error| DamagedFile::io(dir, &error))?;
         let is_marked = || on_disk.iter().any(|known| known.dir.join(manifest::MARKER).exists());
-        // The first run of a backup may have written the manifest and the marker since the manifest was read above.
+        // A marker without a manifest means that the manifest was lost. Look for the manifest once more, because a
+        // backup's first run may have written both files since the read above.
         if manifest.is_none() && is_marked() && !dir.join(manifest::FILE).exists() {
             manifest_problem = Some("the manifest is missing".to_owned());
         }
@@ -258,7 +259,7 @@ impl BackupFile<SnapshotRecord> {
     }
 
     /// Returns when the snapshot was taken, in ms since 1970. Without a record, this is the file's modification time,
-    /// which copying can only have made later.
+    /// which is too late if the file was copied, but never too early.
     pub fn taken_ms(&self) -> i64 {
         if let Some(record) = self.record {
             return record.taken_ms;
@@ -346,6 +347,7 @@ mod tests {
             fs::write(files.join(name), "").unwrap();
         }
         let read = |catalog: &Catalog| {
+            // Prune the first log after it was listed. In the second attempt, it is already gone.
             _ = fs::remove_file(files.join("log.1"));
             let path = &catalog.timelines[0].logs[0].path;
             fs::metadata(path)

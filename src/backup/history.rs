@@ -57,14 +57,15 @@ fn find_parent<'t>(listing: &TimelineFiles, earlier: &'t [TimelineFiles]) -> Opt
         .rfind(|candidate| snapshot_contains(candidate, oldest) || log_contains(candidate, oldest))
 }
 
-/// Returns whether the first snapshot after the creation `wanted` contains it. That holds for every znode that outlived
-/// the timeline.
+/// Returns whether the timeline's first snapshot at or after `wanted` has a znode with that creation. Every znode that
+/// outlived the timeline is in that snapshot.
 fn snapshot_contains(listing: &TimelineFiles, wanted: Creation) -> bool {
     let mut snapshots = listing.snapshots.iter();
     let Some(snapshot) = snapshots.find(|snapshot| snapshot.zxid.to_wire() >= wanted.zxid) else {
         return false;
     };
     let mut is_found = false;
+    // A damaged snapshot is evidence only as far as it can be read.
     _ = visit_nodes(&snapshot.path, |creation| is_found |= creation == wanted);
     is_found
 }
@@ -116,7 +117,8 @@ fn oldest_node(snapshot: &Path) -> Result<Option<Creation>, FileError> {
 fn visit_nodes(snapshot: &Path, mut visit: impl FnMut(Creation)) -> Result<(), FileError> {
     let file = open(snapshot, &compression_suffix(snapshot))?;
     read_snapshot(file, |item| {
-        // Containers and TTL nodes have a negative owner.
+        // The znodes that every server starts with have czxid 0. An ephemeral znode has a positive owner, whereas
+        // containers and TTL znodes have a negative one.
         if let Item::Node { stat, .. } = item
             && stat.czxid > 0
             && stat.ephemeral_owner <= 0

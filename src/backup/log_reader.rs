@@ -53,6 +53,16 @@ struct OpenLog {
     last: Zxid,
 }
 
+/// How a log file ends, after all its complete entries have been read.
+struct FileEnd {
+    /// The offset after the last complete entry.
+    entries_end: u64,
+    /// The length of the file.
+    len: u64,
+    /// The zxid of the last complete entry, or zero.
+    last: Zxid,
+}
+
 impl<'l> LogReader<'l> {
     /// Reads the transactions after `base`, starting with the file that holds the first of them.
     pub fn after(listing: &'l TimelineFiles, base: Zxid) -> LogReader<'l> {
@@ -138,15 +148,18 @@ impl<'l> LogReader<'l> {
         };
 
         let Some(bytes) = file.entries.next_entry().map_err(damage)? else {
-            let end = file.entries.end();
-            let len = file.len;
-            let last = file.last;
-            self.check_end(log, end, len, last)?;
+            let file_end = FileEnd {
+                entries_end: file.entries.end(),
+                len: file.len,
+                last: file.last,
+            };
+            self.check_end(log, file_end)?;
             return Ok(None);
         };
         let txn = txn::decode(bytes, None).map_err(|error| damage(error.into()))?;
 
-        // Files may overlap up to `base`.
+        // Zxids must increase within a file, and from one returned transaction to the next. Transactions up to `base`
+        // are not returned, so they may occur in several files.
         let last_returned = if self.last > self.base { self.last } else { Zxid::ZERO };
         if txn.zxid <= file.last.max(last_returned) {
             let problem = format!("transaction {} is out of order", txn.zxid);
@@ -162,16 +175,17 @@ impl<'l> LogReader<'l> {
         Ok(Some(txn))
     }
 
-    /// Checks the end of a file of `len` bytes, whose last complete entry has the zxid `last` and ends at offset `end`.
-    fn check_end(&mut self, log: &BackupFile<LogRecord>, end: u64, len: u64, last: Zxid) -> Result<(), DamagedFile> {
+    /// Checks that `log` has everything that its record lists, and that only a torn write follows its last entry.
+    fn check_end(&mut self, log: &BackupFile<LogRecord>, file_end: FileEnd) -> Result<(), DamagedFile> {
+        let FileEnd { entries_end, len, last } = file_end;
         let fail = |problem: String| Err(DamagedFile::new(&log.path, problem));
-        let fail_at_end = || fail(format!("it is damaged at byte {end} of {len}"));
+        let fail_at_end = || fail(format!("it is damaged at byte {entries_end} of {len}"));
 
         if let Some(record) = log.record {
             if len < record.len {
                 return fail(format!("it has {len} bytes instead of {}", record.len));
             }
-            if end < record.len {
+            if entries_end < record.len {
                 return fail_at_end();
             }
             let recorded = Zxid::from_u64(record.last_zxid);
@@ -179,7 +193,7 @@ impl<'l> LogReader<'l> {
                 return fail(format!("it ends with {last} instead of {recorded}"));
             }
         }
-        if end == len {
+        if entries_end == len {
             return Ok(());
         }
 
@@ -188,8 +202,8 @@ impl<'l> LogReader<'l> {
             Some(_) => ExpectedLen::Known,
             None => ExpectedLen::Unknown,
         };
-        let is_torn =
-            is_torn_write(&log.path, end, len, expected_len).map_err(|error| DamagedFile::io(&log.path, &error))?;
+        let is_torn = is_torn_write(&log.path, entries_end, len, expected_len)
+            .map_err(|error| DamagedFile::io(&log.path, &error))?;
         self.is_torn = is_torn && self.is_last_file();
         if self.is_torn { Ok(()) } else { fail_at_end() }
     }
@@ -253,6 +267,7 @@ pub fn end_of(listing: &TimelineFiles) -> Zxid {
         }
         let mut reader = LogReader::at_file(listing, index);
         let has_entries = matches!(reader.next_txn(), Ok(Some(_)));
+        // After damage, the reader stays at the last intact transaction.
         _ = reader.finish();
         if has_entries {
             return reader.last().max(listing.recorded_end());

@@ -162,7 +162,8 @@ fn split_header(bytes: &[u8]) -> Option<(Header, &str)> {
     Some((header, body))
 }
 
-/// The checksum also covers the version, so that damage is not mistaken for a newer format.
+/// Returns the checksum of a manifest's body. It also covers the version, so that damage is not mistaken for a newer
+/// format.
 fn checksum(version: u32, body: &str) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(version);
     hasher.update(body.as_bytes());

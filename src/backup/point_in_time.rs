@@ -238,10 +238,13 @@ fn may_contain(listing: &TimelineFiles, zxid: Zxid) -> bool {
 
 /// Returns the timeline that covers `time`, and its last transaction at or before that time.
 fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles, Zxid), FindError> {
-    let begun = timelines.partition_point(|listing| listing.begun_ms <= time);
-    // Also try the neighboring timelines: names are rounded to seconds and come from another clock, and a first
-    // snapshot can be older than its timeline.
-    let candidates = [begun.checked_sub(1), begun.checked_sub(2), Some(begun)];
+    let begun_count = timelines.partition_point(|listing| listing.begun_ms <= time);
+    let current = begun_count.checked_sub(1);
+    // The neighbors may cover the time too. A timeline's start is rounded to seconds and comes from another clock than
+    // its transactions, and its first snapshot can be older than that start.
+    let previous = begun_count.checked_sub(2);
+    let next = Some(begun_count);
+    let candidates = [current, previous, next];
     let mut first_damage = None;
     for index in candidates.into_iter().flatten() {
         let Some(listing) = timelines.get(index) else {
@@ -262,7 +265,7 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
     let has_started = |listing: &TimelineFiles| {
         taken_ms(listing) <= time || complete_until(listing).is_some_and(|until| until < time)
     };
-    match timelines[..begun].iter().rposition(has_started) {
+    match timelines[..begun_count].iter().rposition(has_started) {
         Some(index) => Err(uncovered(timelines, index, &format_time_exact(time))),
         None => Err(FindError::Before(format_time_exact(taken_ms(&timelines[0])))),
     }
@@ -299,7 +302,7 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
     let first_log = (0..listing.logs.len()).rfind(starts_in_time).unwrap_or(0);
 
     let mut reader = LogReader::at_file(listing, first_log);
-    // The latest state that is known to precede `time`, and the time of its transaction.
+    // `upto` is the latest state that is known to precede `time`, and `known_until` is the time of its transaction.
     let mut upto = (first.taken_ms() <= time).then_some(first.zxid);
     let mut known_until = None;
     while let Some(txn) = reader.next_txn().map_err(|damage| advised(damage, upto))? {
@@ -314,6 +317,7 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
         }
     }
 
+    // No later transaction follows. `upto` is then valid only if it is the timeline's end, and was current at `time`.
     let covered_until = known_until.max(complete_until(listing));
     let is_covered = covered_until.is_some_and(|until| time <= until);
     Ok(upto.filter(|upto| is_covered && *upto >= listing.recorded_end()))
@@ -348,7 +352,10 @@ mod tests {
         };
         let age = Timestamp::now().as_millisecond() - time;
         assert_eq!(age / MINUTE_MS, 90, "{age}");
+    }
 
+    #[test]
+    fn other_texts_are_not_points_in_time() {
         for text in ["", "0xg", "yesterday", "-5m", "12"] {
             assert!(text.parse::<PointInTime>().is_err(), "{text:?}");
         }

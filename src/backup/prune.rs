@@ -69,7 +69,7 @@ impl<'c> Expired<'c> {
         let begun_count = timelines.partition_point(|listing| listing.begun_ms <= horizon_ms);
         let (older, kept) = timelines.split_at(begun_count.saturating_sub(1));
         // If the histories differ or zxids went backwards, the newer timeline may come from a server that lost its
-        // data.
+        // data. The older timeline is then kept.
         let is_replaced =
             |old: &&TimelineFiles| old.history() == newest.history() && old.recorded_end() <= newest.recorded_end();
         Expired {
@@ -125,6 +125,7 @@ fn expired_files(listing: &TimelineFiles, horizon_ms: i64) -> Vec<PathBuf> {
         let snapshot = &listing.snapshots[index];
         snapshot.taken_ms() <= horizon_ms && snapshot.check().is_ok()
     };
+    // The first snapshot is the fallback, so it needs no check.
     let base = (1..listing.snapshots.len()).rfind(is_base).unwrap_or(0);
     let Some(base_snapshot) = listing.snapshots.get(base) else {
         return Vec::new();

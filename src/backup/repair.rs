@@ -56,8 +56,8 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
     Ok(backup_end)
 }
 
-/// Brings each timeline's record up to date with its files. The history of a timeline is determined when it is first
-/// recorded, which is where `unrecorded` is true.
+/// Brings each timeline's record up to date with its files. `unrecorded` is true at the index of each timeline that
+/// gets its first record now. The history of those timelines is determined too.
 fn update_records(timelines: &mut [TimelineFiles], unrecorded: &[bool]) -> io::Result<()> {
     for (index, &is_unrecorded) in unrecorded.iter().enumerate() {
         let mut record = extended_record(&timelines[index], None)?;
@@ -166,8 +166,8 @@ fn repair_log(root: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedF
     match result {
         Err(damage) if index < listing.logs.len() => {
             check_access(&listing.logs[index].path)?;
-            // The end of an unrecorded timeline is unknown, but the timeline must not look complete without the damaged
-            // part.
+            // The end of an unrecorded timeline is unknown. Record the first lost transaction as its end, so that the
+            // timeline does not look complete without the damaged part.
             listing.record.get_or_insert_with(|| TimelineRecord {
                 last_zxid: first_lost,
                 ..TimelineRecord::default()
@@ -280,6 +280,7 @@ fn is_last_state_intact_without(listing: &TimelineFiles, files: &[PathBuf]) -> i
 fn is_missing_log(listing: &TimelineFiles, name: &str) -> bool {
     listing.snapshots.iter().any(|snapshot| {
         let mut reader = LogReader::after(listing, snapshot.zxid);
+        // Only the position at which reading stops matters, not the reason.
         _ = reader.finish();
         let last = reader.last();
         last < listing.last_snapshot() && file_name(&missing(listing, last, last).path) == name
@@ -384,6 +385,7 @@ pub fn extended_record(listing: &TimelineFiles, open_log: Option<(&Path, LogReco
 /// the damaged part.
 fn last_zxid(path: &Path) -> io::Result<u64> {
     let mut last = 0;
+    // Damage ends the reading, and leaves `last` at the entry before it.
     _ = entries(buffered(path)?, |entry| {
         last = entry.zxid.to_u64();
         Ok(())

@@ -191,8 +191,8 @@ impl BackupRunner {
         round
     }
 
-    /// Tries to continue the timeline from every server before it begins a new one, because a new timeline leaves a
-    /// gap.
+    /// Fetches what is new from the first server that can continue the last timeline. A new timeline leaves a gap, so
+    /// one is begun only after every server was tried.
     async fn fetch(&mut self, backup_end: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
         let mut failures = Vec::new();
         let mut working = Vec::new();
@@ -255,15 +255,16 @@ impl BackupRunner {
         backup_end: &mut BackupEnd,
     ) -> Result<Option<BackupRound>, BackupRoundError> {
         let source = &mut self.sources[index];
-        // This is set again only if the round succeeds.
-        let is_source_verified = std::mem::take(&mut self.is_source_verified);
+        // Clear the flag now, so that it stays false after a failure. `prefer_source` sets it after a successful round.
+        let was_source_verified = std::mem::take(&mut self.is_source_verified);
         let Some(timeline) = &mut backup_end.timeline else {
             return Ok(None);
         };
         let is_due = is_snapshot_due(timeline, self.snapshot_every)?;
 
-        // A new connection may lead to a different server, so check again.
-        if !(is_source_verified && source.is_connected()) {
+        // The verification holds only for its connection, because a new one may lead to a different server.
+        let is_still_verified = was_source_verified && source.is_connected();
+        if !is_still_verified {
             match can_continue(source, timeline).await {
                 Ok(true) => {}
                 // A server without a log has nothing to offer until the next snapshot is due.
@@ -300,9 +301,10 @@ impl BackupRunner {
     async fn begin(&mut self, index: usize, backup_end: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
         let source = &mut self.sources[index];
         let received = self.store.clear_receiving()?;
-        let end = self.store.end()?;
-        // This request also makes the server retain its log while the snapshot is transferred.
-        let last = match source.synced_log(Zxid::MAX).await {
+        let backup_last = self.store.end()?;
+        // Ask for the log after the highest zxid, which returns no transactions but the server's last zxid. The request
+        // also makes the server retain its log while the snapshot is transferred.
+        let server_last = match source.synced_log(Zxid::MAX).await {
             Ok(response) => Some(response.chunk.last),
             Err(SourceError::NoLog) => None,
             Err(error) => return Err(error.into()),
@@ -311,14 +313,14 @@ impl BackupRunner {
         // A restored server continues at a higher zxid. Accepting a lower one would make an empty or unrelated tree the
         // newest state.
         let epoch = source.epoch();
-        let reject_older = |server: Zxid| match end {
+        let reject_older = |server: Zxid| match backup_last {
             Some(backup) if server < backup && !is_just_restored(server, epoch) && !self.allows_older => {
                 Err(SourceError::Older { server, backup })
             }
             _ => Ok(()),
         };
-        if let Some(last) = last {
-            reject_older(last)?;
+        if let Some(server_last) = server_last {
+            reject_older(server_last)?;
         }
 
         let fetch = async |file: &mut File| -> Result<Zxid, BackupRoundError> {
@@ -336,7 +338,7 @@ impl BackupRunner {
         backup_end.needs_snapshot = false;
 
         let mut round = fetch_first_log(source, timeline, &self.store).await?;
-        round.is_new_timeline = end.is_some();
+        round.is_new_timeline = backup_last.is_some();
         Ok(round)
     }
 
@@ -414,7 +416,9 @@ async fn add_snapshot(
     Err(io::Error::new(error.kind(), message).into())
 }
 
-/// Returns whether a member whose last zxid is `last` has had no write since a restore. A restore skips epochs.
+/// Returns whether a member whose last zxid is `last` has had no write since a restore. A restore advances the epoch by
+/// about `EPOCH_GAP`. A distance of more than half of that, between the member's `epoch` and the epoch of `last`, is
+/// therefore attributed to a restore.
 fn is_just_restored(last: Zxid, epoch: Option<u32>) -> bool {
     epoch.is_some_and(|epoch| epoch.saturating_sub(last.epoch().to_u32()) > EPOCH_GAP / 2)
 }

@@ -185,6 +185,7 @@ impl SourceServer {
         if status == StatusCode::OK {
             return Ok(response);
         }
+        // If the body cannot be read, the status serves as the reason.
         let message = reason(&read_body(response).await.unwrap_or_default(), status);
         if status == StatusCode::GONE {
             return Err(SourceError::Gone);

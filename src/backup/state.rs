@@ -55,8 +55,8 @@ fn load_from(catalog: &Catalog, point: PointInTime, options: TreeOptions) -> Res
         digest_matches: (replay.compared > 0).then_some(true),
         warnings,
         epochs: MemberEpochs::settled(replay.reached.epoch()),
-        continued_to: furthest.map(|(end, _)| end).max(replay.fuzzy_until),
-        continued_at_ms: furthest.map(|(_, at_ms)| at_ms),
+        continued_to: furthest.map(|end| end.zxid).max(replay.fuzzy_until),
+        continued_at_ms: furthest.map(|end| end.current_at_ms),
     })
 }
 
@@ -119,13 +119,24 @@ fn longer_timeline_warning(catalog: &Catalog, newest: Zxid) -> Option<String> {
     ))
 }
 
-/// Returns the highest zxid in the whole backup directory, even if `catalog` lists only one of its timelines, and the
-/// last time at which that timeline is known to have been current.
-fn furthest_point(catalog: &Catalog) -> Option<(Zxid, i64)> {
+/// Where a timeline ends. Ends are ordered by zxid first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct TimelineEnd {
+    zxid: Zxid,
+    /// The last time at which the timeline is known to have been current, in ms since 1970.
+    current_at_ms: i64,
+}
+
+/// Returns the highest end in the whole backup directory, even if `catalog` lists only one of its timelines.
+fn furthest_point(catalog: &Catalog) -> Option<TimelineEnd> {
+    // If the directory cannot be listed, the timelines of `catalog` remain.
     let whole = Catalog::read_all(&catalog.dir).ok();
     let point = |listing: &TimelineFiles| {
         let complete_until_ms = listing.record.as_ref().and_then(|record| record.complete_until_ms);
-        (end_of(listing), complete_until_ms.unwrap_or(listing.begun_ms))
+        TimelineEnd {
+            zxid: end_of(listing),
+            current_at_ms: complete_until_ms.unwrap_or(listing.begun_ms),
+        }
     };
     let all_timelines = whole.iter().flat_map(|whole| &whole.timelines);
     all_timelines.chain(&catalog.timelines).map(point).max()
@@ -142,6 +153,7 @@ fn newest_snapshot<'l>(
     let first = listing
         .first_snapshot()
         .map_err(|damage| damage.with_advice(&listing.dir, None))?;
+    // The zxid and the error of the newest damaged snapshot. The log must reach that zxid from an older snapshot.
     let mut damaged: Option<(Zxid, DamagedFile)> = None;
     for snapshot in listing.snapshots.iter().rev().filter(|snapshot| snapshot.zxid <= upto) {
         let mut replay = match Replay::load(listing, snapshot, options) {

@@ -207,6 +207,12 @@ mod tests {
         let received = store.clear_receiving().unwrap();
         fs::create_dir(&received).unwrap();
         assert!(store.rename_received(&received).unwrap().ends_with("20990101T000001Z"));
-        assert!(BackupStore::open(dir.path()).is_err(), "one process writes at a time");
+    }
+
+    #[test]
+    fn a_backup_has_one_writer_at_a_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let _store = BackupStore::open(dir.path()).unwrap();
+        assert!(BackupStore::open(dir.path()).is_err());
     }
 }

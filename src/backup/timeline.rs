@@ -70,7 +70,12 @@ fn invalid_data(message: impl Into<String>) -> io::Error {
 /// An entry is damaged, or `visit` fails.
 pub fn entries(source: impl Read, mut visit: impl FnMut(TimelineEntry) -> io::Result<()>) -> io::Result<(u64, bool)> {
     let mut log = match LogFile::open(source) {
-        Err(FileError::Truncated) => return Ok((0, true)),
+        Err(FileError::Truncated) => {
+            // Even the header is incomplete.
+            let end = 0;
+            let is_torn = true;
+            return Ok((end, is_torn));
+        }
         log => log.map_err(damaged)?,
     };
     let mut previous = Zxid::ZERO;
@@ -90,7 +95,7 @@ pub fn entries(source: impl Read, mut visit: impl FnMut(TimelineEntry) -> io::Re
     Ok((log.end(), log.is_torn))
 }
 
-/// Lists the log files of a timeline, oldest first.
+/// Lists the first zxid and the path of each log file of a timeline, oldest first.
 ///
 /// # Errors
 /// The directory cannot be read.
@@ -98,7 +103,7 @@ pub fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     files(dir, LOG)
 }
 
-/// Lists the snapshots of a timeline, oldest first.
+/// Lists the zxid and the path of each snapshot of a timeline, oldest first.
 ///
 /// # Errors
 /// The directory cannot be read.
@@ -156,6 +161,7 @@ impl Timeline {
     /// The log is damaged, or cannot be read.
     pub fn open(dir: &Path) -> io::Result<Timeline> {
         let dir = dir.join(VERSION_DIR);
+        // Remove what an interrupted transfer has left. Usually there is no such file.
         let _ = fs::remove_file(dir.join(RECEIVING));
         let snapshot = snapshots(&dir)?
             .last()
@@ -380,6 +386,7 @@ async fn receive<E: From<io::Error>>(
     };
     let finished: Result<Zxid, E> = fetch_and_finish.await;
     if finished.is_err() {
+        // If the removal fails too, the next `open` tries again.
         let _ = fs::remove_file(&path);
     }
     finished
@@ -397,8 +404,8 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     };
     let name = dir.join(format!("{SNAPSHOT}.{:x}{suffix}", zxid.to_u64()));
     verify_snapshot(path, &name).map_err(damaged)?;
-    // Nothing has changed since the last snapshot. The manifest has that file's checksum, so keep the file and only
-    // update its modification time.
+    // If a snapshot with this zxid exists, nothing has changed since then. The manifest has that file's checksum, so
+    // keep the file and only update its modification time.
     if let Some((_, existing)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
         let file = OpenOptions::new().write(true).open(existing)?;
         file.set_modified(SystemTime::now())?;

@@ -177,7 +177,7 @@ struct TimelineCheck<'l> {
 }
 
 impl<'l> TimelineCheck<'l> {
-    /// Returns whether the last state of the timeline can be restored.
+    /// Checks the timeline, and fills in the report. Returns whether the timeline's last state can be restored.
     fn run(&mut self) -> bool {
         if let Err(damage) = self.listing.first_snapshot() {
             self.fail(damage);
@@ -238,8 +238,8 @@ impl<'l> TimelineCheck<'l> {
     fn advance(&mut self, mut range: OpenRange<'l>, upto: Zxid) -> Option<OpenRange<'l>> {
         match range.replay.advance(upto) {
             Ok(is_reached) if is_reached || upto == Zxid::MAX => return Some(range),
-            // The server provided no log, or the backup was interrupted after a snapshot. Only a manifest rules out a
-            // lost log.
+            // The log ends before the snapshot. That is expected if the server provided no log, or if the backup was
+            // interrupted after the snapshot. Without a manifest, a lost file cannot be ruled out, and is reported.
             Ok(_) if self.listing.record.is_some() || self.listing.logs.is_empty() => {}
             Ok(_) => self.fail(log_reader::missing(self.listing, range.replay.reached, upto)),
             Err(damage) => self.fail(damage),

@@ -78,10 +78,12 @@ fn a_damaged_chunk_is_rejected_and_changes_nothing() {
     let mut timeline = begin(&dir);
     timeline.append(&chunk(0..4)).unwrap();
     let mut damaged = chunk(4..8);
-    damaged[100] ^= 1;
+    let offset_in_entries = 100;
+    damaged[offset_in_entries] ^= 1;
     assert!(timeline.append(&damaged).is_err());
     let cut = chunk(4..8);
-    assert!(timeline.append(&cut[..cut.len() - 3]).is_err());
+    let ends_within_last_entry = &cut[..cut.len() - 3];
+    assert!(timeline.append(ends_within_last_entry).is_err());
     assert_eq!(count(&dir), 4);
     assert_eq!(timeline.append(&chunk(4..8)).unwrap(), 4);
 }
