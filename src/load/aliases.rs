@@ -7,6 +7,7 @@ use crate::workload::Pace;
 
 #[doc(hidden)]
 impl SessionHealth {
+    /// The old name of [`SessionHealth::on_reconnect`].
     pub fn on_return(self, has_expired: bool) -> SessionHealth {
         self.on_reconnect(has_expired)
     }
@@ -14,6 +15,7 @@ impl SessionHealth {
 
 #[doc(hidden)]
 impl MixResult {
+    /// The old name of [`MixResult::generator_warning`].
     pub fn doubt(&self) -> Option<String> {
         self.generator_warning()
     }
@@ -21,6 +23,7 @@ impl MixResult {
 
 #[doc(hidden)]
 impl Pace {
+    /// The old name of [`Pace::mean_interval`].
     pub fn rest(self) -> Duration {
         self.mean_interval()
     }

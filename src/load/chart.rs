@@ -39,10 +39,18 @@ const MAGNITUDE_MAX: f64 = 1e15;
 
 /// The number of marks whose labels fit above the lines, one below the other. With more, no label is drawn.
 const LABELS_MAX: usize = 3;
+/// The distance of a label from its mark, in pixels.
+const LABEL_INDENT: i32 = 6;
+/// The distance of the first label from the top of the plot, in pixels.
+const LABEL_TOP: i32 = 4;
+/// The distance from one label to the next, in pixels.
+const LABEL_ROW_HEIGHT: i32 = 18;
+/// The length of the dashes and the gaps of a mark without a label, in pixels.
+const DASH_LEN: i32 = 4;
 
 /// The maximum number of evenly spaced ticks on the y axis.
 const Y_TICKS: usize = 6;
-/// [`rounded`] would label a percentile with more nines as 100.
+/// The most nines that get a tick. [`rounded`] would label a percentile with more nines as 100.
 const NINES_MAX: u8 = 8;
 
 /// A named series of points.
@@ -81,6 +89,21 @@ pub(super) enum Scale {
     Log,
     /// Percentiles as their number of nines: 1 is 90%, and 2 is 99%. The ticks are at whole numbers.
     Nines,
+}
+
+/// The scales of a chart's two axes.
+#[derive(Clone, Copy)]
+pub(super) struct Scales {
+    pub x: Scale,
+    pub y: Scale,
+}
+
+impl Scales {
+    /// Both axes are linear.
+    pub const LINEAR: Scales = Scales {
+        x: Scale::Linear,
+        y: Scale::Linear,
+    };
 }
 
 /// An axis whose ticks suit its scale.
@@ -136,6 +159,7 @@ fn nines_ticks(range: &Range<f64>) -> Vec<f64> {
     const SHORT_AXIS_NINES: f64 = 4.0;
     let mut ticks: Vec<f64> = (0..=NINES_MAX).map(f64::from).collect();
     if range.end < SHORT_AXIS_NINES {
+        // A quantile q has -log10(1 - q) nines, which is log10(2) for the median.
         let median = std::f64::consts::LOG10_2;
         ticks.push(median);
     }
@@ -174,11 +198,11 @@ impl Chart<'_> {
     /// # Panics
     /// Never, because drawing into a string cannot fail.
     pub fn svg(self) -> String {
-        self.svg_with([Scale::Linear; 2], Vec::new())
+        self.svg_with(Scales::LINEAR, Vec::new())
     }
 
     /// Renders the chart with marks, and with these scales for x and y.
-    pub(super) fn svg_with(mut self, scales: [Scale; 2], mut marks: Vec<Mark>) -> String {
+    pub(super) fn svg_with(mut self, scales: Scales, mut marks: Vec<Mark>) -> String {
         marks.retain(|mark| mark.x.abs() < MAGNITUDE_MAX);
         let mut svg = String::new();
         for (_, line) in &mut self.lines {
@@ -192,7 +216,7 @@ impl Chart<'_> {
     }
 
     /// Returns the x and y axes that fit all points and marks.
-    fn axes(&self, [x_scale, y_scale]: [Scale; 2], marks: &[Mark]) -> (Axis, Axis) {
+    fn axes(&self, scales: Scales, marks: &[Mark]) -> (Axis, Axis) {
         let points = self.lines.iter().flat_map(|(_, line)| line.iter());
         let x_values = points.clone().map(|(x, _)| *x).chain(marks.iter().map(|mark| mark.x));
         let x = range(x_values, self.from);
@@ -201,16 +225,16 @@ impl Chart<'_> {
 
         let x_axis = Axis {
             coordinates: x.into(),
-            scale: x_scale,
+            scale: scales.x,
         };
         let y_axis = Axis {
             coordinates: y.into(),
-            scale: y_scale,
+            scale: scales.y,
         };
         (x_axis, y_axis)
     }
 
-    fn draw(self, scales: [Scale; 2], marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
+    fn draw(self, scales: Scales, marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
         let (x_axis, y_axis) = self.axes(scales, marks);
         let area = SVGBackend::with_string(svg, SIZE).into_drawing_area();
         area.fill(&WHITE)?;
@@ -284,21 +308,22 @@ fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_legend: bool) -> Res
         } else {
             CONTRAST_COLOUR
         };
-        let ends = [(mark.x, y.start), (mark.x, y.end)];
+        let top = (mark.x, y.end);
+        let ends = [(mark.x, y.start), top];
         let Some(label) = &mark.label else {
-            chart.draw_series(DashedLineSeries::new(ends, 4, 4, colour.stroke_width(1)))?;
+            chart.draw_series(DashedLineSeries::new(ends, DASH_LEN, DASH_LEN, colour.stroke_width(1)))?;
             continue;
         };
         chart.draw_series(LineSeries::new(ends, colour.stroke_width(2)))?;
         if let Some(row) = rows.next() {
             let (side, offset) = if mark.x < x.start.midpoint(x.end) {
-                (HPos::Left, 6)
+                (HPos::Left, LABEL_INDENT)
             } else {
-                (HPos::Right, -6)
+                (HPos::Right, -LABEL_INDENT)
             };
             let style = TextStyle::from(LABEL_FONT).pos(Pos::new(side, VPos::Top));
-            let text = Text::new(label.clone(), (offset, 4 + 18 * row), style);
-            chart.draw_series([EmptyElement::at(ends[1]) + text])?;
+            let text = Text::new(label.clone(), (offset, LABEL_TOP + LABEL_ROW_HEIGHT * row), style);
+            chart.draw_series([EmptyElement::at(top) + text])?;
         }
     }
     Ok(())

@@ -15,7 +15,10 @@ use crate::workload::Operation;
 
 /// Returns an empty latency histogram in ns. It covers 1 µs to 10 min with 0.1 % precision.
 pub fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1_000, 600_000_000_000, 3).expect("constant bounds are legal")
+    let lowest_ns = 1_000;
+    let highest_ns = 600_000_000_000;
+    let significant_digits = 3;
+    Histogram::new_with_bounds(lowest_ns, highest_ns, significant_digits).expect("constant bounds are legal")
 }
 
 /// Records a duration in a histogram, in ns.

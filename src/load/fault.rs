@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use time_format::duration;
 
-/// The problem of a command that is still running.
+/// The value of `FaultResult::problem` while the command is still running.
 const STILL_RUNNING: &str = "has not ended yet";
 /// How often a waiting thread checks whether the benchmark was stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -60,7 +60,10 @@ pub struct FaultResult {
 
 /// Scheduled fault commands. Each runs on its own thread, because a command may start a server and never exit.
 #[derive(Default)]
-pub struct Faults(Arc<Mutex<Vec<FaultResult>>>);
+pub struct Faults {
+    /// The results of the commands that have started, in order.
+    steps: Arc<Mutex<Vec<FaultResult>>>,
+}
 
 impl Faults {
     /// Schedules the faults relative to now. Those that have not started when `stop` is set are skipped.
@@ -71,7 +74,7 @@ impl Faults {
         let begin = Instant::now();
         let all = Faults::default();
         for fault in faults.iter().cloned() {
-            let steps = Arc::clone(&all.0);
+            let steps = Arc::clone(&all.steps);
             let stop = Arc::clone(stop);
             thread::Builder::new()
                 .name("fault".to_owned())
@@ -85,7 +88,7 @@ impl Faults {
     /// # Panics
     /// Never, because no thread panics while it holds the lock.
     pub fn steps(&self) -> Vec<FaultResult> {
-        self.0.lock().expect("the lock is not poisoned").clone()
+        self.steps.lock().expect("the lock is not poisoned").clone()
     }
 }
 

@@ -88,7 +88,7 @@ impl Load {
             pool.end().await;
         }
         tasks.cancel().await;
-        // To the phases, a rejection looks like a lost connection.
+        // The phases report rejected credentials only as a lost connection, so name the real cause.
         if pool.servers.is_auth_failed.get() {
             Err(LoadError::AuthFailed)
         } else {

@@ -49,8 +49,9 @@ impl Host {
         let load_average = load_average().unwrap_or_else(|_| "unknown".to_owned());
 
         let round_trip_us = floor(probe::round_trip(interval)?);
+        let file_count = 1;
         let sync_us = match directory {
-            Some(directory) => Some(floor(probe::sync(directory, 1, interval)?)),
+            Some(directory) => Some(floor(probe::sync(directory, file_count, interval)?)),
             None => None,
         };
         Ok(Host {
@@ -79,7 +80,11 @@ impl Host {
 
 /// Converts probe times to µs, rounded to one decimal.
 pub fn floor(times: Percentiles) -> Floor {
-    [times.p50, times.p99].map(|time| (time.as_secs_f64() * 1e7).round() / 10.0)
+    let rounded_us = |time: Duration| {
+        let tenths_of_us = time.as_secs_f64() * 1e7;
+        tenths_of_us.round() / 10.0
+    };
+    [rounded_us(times.p50), rounded_us(times.p99)]
 }
 
 /// Measures the steal time: the share of all CPUs' time in which the hypervisor ran something else.

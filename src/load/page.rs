@@ -3,7 +3,7 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use crate::chart::{Chart, Mark, Scale, Series, rounded};
+use crate::chart::{Chart, Mark, Scale, Scales, Series, rounded};
 use crate::report::{
     Comparison, Measurement, OperationStats, Outages, QUANTILES, Report, TimelinePoint, millis, unique,
 };
@@ -170,6 +170,10 @@ fn percentiles(operation: &str, runs: &[(&str, &Measurement)]) -> String {
     let title = format!("{operation}: latency by percentile, ms");
     let nines = |nines: &f64| format!("{}%", rounded(&(100.0 - 100.0 / 10_f64.powf(*nines))));
     let y_label = |log: &f64| rounded(&10_f64.powf(*log));
+    let scales = Scales {
+        x: Scale::Nines,
+        y: Scale::Log,
+    };
     Chart {
         title: &title,
         lines,
@@ -177,7 +181,7 @@ fn percentiles(operation: &str, runs: &[(&str, &Measurement)]) -> String {
         x_label: &nines,
         y_label: &y_label,
     }
-    .svg_with([Scale::Nines, Scale::Log], Vec::new())
+    .svg_with(scales, Vec::new())
 }
 
 /// Returns the points of a percentile curve: the number of nines, and the logarithm of the latency in ms.
@@ -216,7 +220,7 @@ fn timeline(title: &str, runs: &[(&str, &Measurement)], value: fn(&TimelinePoint
         x_label: &x_label,
         y_label: &rounded,
     };
-    chart.svg_with([Scale::Linear; 2], marks)
+    chart.svg_with(Scales::LINEAR, marks)
 }
 
 /// Returns an unlabelled mark for each fault, and a labelled one for each group of lost connections.
@@ -248,9 +252,9 @@ mod tests {
     /// Regression: a short run had a tick at half a nine, labelled "68.377223%".
     #[test]
     fn percentile_ticks_are_round() {
-        let labels = |last: f64| {
+        let labels = |last_quantile: f64| {
             let mut measurement = report(2_000).measurements.remove(0);
-            measurement.operations.get_mut("set").unwrap().curve_ns = vec![(0.0, 1_000), (last, 9_000)];
+            measurement.operations.get_mut("set").unwrap().curve_ns = vec![(0.0, 1_000), (last_quantile, 9_000)];
             let svg = percentiles("set", &[("", &measurement)]);
             let mut labels: Vec<_> = svg.lines().filter(|line| line.ends_with('%')).collect();
             labels.sort_unstable();

@@ -71,9 +71,10 @@ impl SessionPool {
         let own_path = record::<CreateResponse<'_>>(&reply)?.path.into_owned();
         while let Some(predecessor) = self.predecessor(session, &own_path).await? {
             let notified = session.watch(&predecessor);
-            // getData sets no watch on a znode that is already deleted, so no event would arrive.
-            let reply = session.request(&get(predecessor.clone(), true)).await?;
+            let watch = true;
+            let reply = session.request(&get(predecessor.clone(), watch)).await?;
             if reply.code != OK {
+                // getData sets no watch on a znode that is already deleted, so no event would arrive.
                 session.notify_watchers(&predecessor);
             }
             notified.await.map_err(|_| Lost)?;
@@ -132,7 +133,8 @@ impl SessionPool {
         let mut replies = Vec::new();
         for session in self.watcher_sessions() {
             notifications.push(session.watch(&watched));
-            replies.push(session.post(&get(watched.clone(), true)));
+            let watch = true;
+            replies.push(session.post(&get(watched.clone(), watch)));
             session.flush();
         }
         for reply in replies {

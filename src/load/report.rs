@@ -252,7 +252,8 @@ impl Outages {
     pub fn losses(&self) -> (u32, u32) {
         let reconnects: u32 = self.sessions.iter().map(|session| session.losses).sum();
         let expiries = self.sessions.iter().map(|session| session.expiries).sum();
-        // A session counts a loss only when it reconnects.
+        // A session counts a loss only when it reconnects, so `disconnects` may have more. Result files may lack that
+        // field, so the larger count is used.
         let group_sizes = self.disconnects.iter().map(|group| group.count);
         let disconnects = group_sizes.fold(0, u32::saturating_add);
         (reconnects.max(disconnects), expiries)
@@ -437,6 +438,10 @@ pub(super) mod tests {
     use super::*;
     use crate::outcome::tests::outcome;
 
+    // The generator's load in these tests, which is too low for a warning.
+    const CPU_SHARE: f64 = 0.5;
+    const LAG_US: u64 = 20;
+
     /// Returns the report of a run with a single set operation.
     pub(in super::super) fn report(latency_us: u64) -> Report {
         let host = Host {
@@ -448,7 +453,7 @@ pub(super) mod tests {
             sync_us: Some([9.0, 98.0]),
             rest_us: 0,
         };
-        let measurement = Measurement::from(&outcome(0.5, latency_us, 20));
+        let measurement = Measurement::from(&outcome(CPU_SHARE, latency_us, LAG_US));
         Report {
             command: "bench".to_owned(),
             host,
@@ -480,14 +485,21 @@ pub(super) mod tests {
         let report = report(2_000);
         let text = serde_json::to_string(&report).unwrap();
         assert_eq!(serde_json::from_str::<Report>(&text).unwrap(), report);
+    }
+
+    #[test]
+    fn latencies_are_reported_in_ns() {
+        let report = report(2_000);
         let set = &report.measurements[0].operations["set"];
+        // The histogram stores 2 ms with a precision of 0.1 %.
         assert!((1_998_000..=2_002_000).contains(&set.latency_ns["p50"]), "{set:?}");
     }
 
     #[test]
     fn outages_are_reported() {
-        let mut outcome = outcome(0.5, 2_000, 20);
-        outcome.sessions = vec![outcome.sessions[0].on_reconnect(true)];
+        let mut outcome = outcome(CPU_SHARE, 2_000, LAG_US);
+        let has_expired = true;
+        outcome.sessions = vec![outcome.sessions[0].on_reconnect(has_expired)];
         let report = Report {
             measurements: vec![Measurement::from(&outcome)],
             ..report(2_000)

@@ -69,7 +69,9 @@ mod tests {
             let found = search.passing.unwrap_or(0.0);
             assert!(found <= limit, "{found} exceeds {limit}");
             assert!(limit <= found * TOLERANCE_FACTOR, "{found} is far below {limit}");
-            assert!(tries <= 16, "{tries} tries for {limit}");
+            // Each try doubles or halves the rate, or halves the interval, so a few are enough for any limit.
+            let tries_max = 16;
+            assert!(tries <= tries_max, "{tries} tries for {limit}");
         }
     }
 }

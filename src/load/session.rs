@@ -393,7 +393,7 @@ impl Session {
         problem.map_or(Ok(change), Err)
     }
 
-    /// Passes the complete frames in `inbox` to the core, until it gives up the connection.
+    /// Passes the complete frames in `inbox` to the core, until the core gives up the connection.
     fn handle_frames(&self, inbox: &mut ReceiveBuffer, now: Millis, actions: &mut Vec<Action>) -> io::Result<()> {
         let core = &mut *self.core.borrow_mut();
         while let Some(frame) = inbox.next_frame(REPLY_LEN_MAX).map_err(io::Error::other)? {
@@ -448,7 +448,7 @@ impl Session {
         problem.map_or(Ok(change), Err)
     }
 
-    /// Executes and drains the core's actions. Returns whether they have connected the session.
+    /// Executes and drains the core's actions. Returns [`StepEvent::Connected`] if they have connected the session.
     fn run_actions(
         &self,
         actions: &mut Vec<Action>,
@@ -529,6 +529,7 @@ impl Session {
     pub fn notify_watchers(&self, path: &str) {
         let senders = self.watchers.borrow_mut().remove(path);
         for sender in senders.unwrap_or_default() {
+            // The send fails if the watcher no longer waits.
             let _ = sender.send(());
         }
     }
@@ -539,6 +540,7 @@ impl Session {
         drop(self.post(&Request::CloseSession));
         let connection = self.connection.borrow().clone();
         if let Some(connection) = connection {
+            // If the connection is broken, the session expires instead.
             let _ = connection.flush().await;
         }
     }

@@ -210,7 +210,8 @@ impl SessionPool {
         loop {
             let timeouts = self.sessions.iter().map(|pooled| pooled.session.timeout());
             let timeout = timeouts.min().unwrap_or_default();
-            sleep((timeout / CHECKS_PER_TIMEOUT).max(COMPLETION_POLL_INTERVAL)).await;
+            let check_interval = timeout / CHECKS_PER_TIMEOUT;
+            sleep(check_interval.max(COMPLETION_POLL_INTERVAL)).await;
             let now = Instant::now();
             for pooled in &self.sessions {
                 pooled.session.on_time(now);
@@ -299,7 +300,10 @@ impl SessionPool {
     /// Returns the value to write for a task.
     pub(super) fn value(&self, task: Task) -> &[u8] {
         // Fibonacci hashing gives neighbouring znodes distant offsets.
-        let offset = (task.node.wrapping_mul(FIBONACCI_MULTIPLIER) >> (u32::BITS - VALUE_OFFSETS.ilog2())) as usize;
+        let hash = task.node.wrapping_mul(FIBONACCI_MULTIPLIER);
+        // The top bits of the hash select one of the `VALUE_OFFSETS`.
+        let offset_bits = VALUE_OFFSETS.ilog2();
+        let offset = (hash >> (u32::BITS - offset_bits)) as usize;
         &self.values[offset..][..task.value_len as usize]
     }
 

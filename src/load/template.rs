@@ -54,8 +54,10 @@ impl Template {
     pub fn of(operation: Operation, parent: &str) -> Option<Template> {
         let path = node_path(parent, 0);
         let request = match operation {
-            Operation::Get => get(path, false),
-            Operation::Watch => get(path, true),
+            Operation::Get | Operation::Watch => {
+                let watch = operation == Operation::Watch;
+                get(path, watch)
+            }
             Operation::Set => set(path, &VALUE_MARK),
             Operation::Exists => Request::Exists(ExistsRequest {
                 path: path.into(),
@@ -260,12 +262,12 @@ mod tests {
         let path = Some(Cow::from("/load/n00000001"));
         let check = CheckVersionRequest {
             path: path.clone(),
-            version: -1,
+            version: ANY_VERSION,
         };
         let set = SetDataRequest {
             path,
             data: Some(b""),
-            version: -1,
+            version: ANY_VERSION,
         };
         assert_eq!(multi.ops, [MultiOp::Check(check), MultiOp::SetData(set)]);
     }

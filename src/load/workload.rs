@@ -484,7 +484,8 @@ mod tests {
             time += generator.gap(Pace::Random(1_000.0)).unwrap();
         }
 
-        // Three quarters of the requests are gets, and 100,000 requests at 1,000 per second take 100 s.
+        // Three quarters of the requests are gets, and 100,000 requests at 1,000 per second take 100 s. Each range
+        // allows for random variation around the expected value.
         assert!((74_000..76_000).contains(&gets), "{gets}");
         assert!(
             (2_400_000..2_600_000).contains(&bytes),
@@ -501,6 +502,7 @@ mod tests {
         for _ in 0..100_000 {
             hits[generator.task().node as usize] += 1;
         }
+        // The expected counts are 19,279 and 1,928. The ranges allow about four standard deviations.
         assert!((18_800..19_800).contains(&hits[0]), "{hits:?}");
         assert!((1_750..2_100).contains(&hits[9]), "{hits:?}");
     }

@@ -13,7 +13,7 @@ const FILL_WINDOW: usize = 256;
 /// The maximum number of value bytes in flight over all sessions.
 const FILL_BYTES: usize = 16 << 20;
 
-/// The longest value of requests that carry none.
+/// The `value_len_max` for requests without values.
 const NO_VALUES: usize = 0;
 
 impl SessionPool {
@@ -75,6 +75,7 @@ impl SessionPool {
     ) -> Result<(), LoadError> {
         let limit_by_count = FILL_WINDOW * self.active_count;
         let limit_by_bytes = FILL_BYTES / value_len_max.max(1);
+        // A batch stays within both limits, but has at least one request.
         let window = limit_by_count.min(limit_by_bytes).max(1);
         let mut requests = requests.into_iter();
         loop {
