@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use backup::point_in_time::{FindError, PointInTime, StateLocation, find};
+use backup::point_in_time::{FindError, ParsePointError, PointInTime, StateLocation, find};
 use backup::state;
 use clap::Args;
 use codec::java_dir::{ImportedState, UnreadableData};
@@ -56,7 +56,7 @@ struct RecoveryTarget {
     is_age: bool,
 }
 
-fn parse_target(text: &str) -> Result<RecoveryTarget, String> {
+fn parse_target(text: &str) -> Result<RecoveryTarget, ParsePointError> {
     Ok(RecoveryTarget {
         moment: text.parse()?,
         is_age: text.trim().parse::<Span>().is_ok(),
@@ -82,7 +82,8 @@ async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<
         return Err(RunError::Recovery(text.into()));
     }
 
-    // `import` phrases its errors for ZooKeeper's directories, so the backup's error is returned separately.
+    // The errors of `import` describe ZooKeeper's directories. If the backup cannot be loaded, `import` therefore gets
+    // only a placeholder, and the real error is kept here.
     let mut backup_error = None;
     let imported = import(config, |options| {
         as_caller(|| state::load(backups, at.moment, options)).map_err(|error| {

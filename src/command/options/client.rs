@@ -16,7 +16,7 @@ use output::errln;
 use output::stdout::is_pipe_closed;
 use proto::record::Acl;
 use signal_hook::consts::SIGTERM;
-use time_format::duration;
+use time_format::duration::{self, DurationError};
 
 use super::acl_check::warn_if_unprotected;
 use super::credentials::{Auth, Credentials};
@@ -105,7 +105,7 @@ impl ClientArguments {
             };
             let outcome = future::or(work, checking).await;
 
-            // Short work can end before the check does.
+            // If `work` has created a znode and ended before the ACL check, give the check time to finish.
             if client.has_created() && !is_checked {
                 let timeout = client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS));
                 future::or(warning, timeout).await;
@@ -186,19 +186,30 @@ impl ClientArguments {
     }
 }
 
-/// Waits for a signal, and returns the exit code of a process that it has ended.
+/// Waits for a signal, and returns the exit code that a shell reports for death by that signal.
 async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCode, CommandError> {
     let signal = signals.next().await.unwrap_or(SIGTERM);
     Ok(u8::try_from(SIGNALLED + signal).unwrap_or(u8::MAX).into())
+}
+
+/// Why the value of `--session-timeout` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum SessionTimeoutError {
+    /// The value is not a duration.
+    #[error(transparent)]
+    Syntax(#[from] DurationError),
+    /// The number of ms does not fit into 32 bits.
+    #[error("expected at most 49 days")]
+    TooLong,
 }
 
 /// Parses a session timeout.
 ///
 /// # Errors
 /// If `text` is not a duration, or does not fit the protocol.
-pub fn session_timeout_ms(text: &str) -> Result<u32, String> {
-    let timeout = duration::millis(text).map_err(|error| error.to_string())?;
-    u32::try_from(duration::to_millis(timeout)).map_err(|_| "expected at most 49 days".to_owned())
+pub fn session_timeout_ms(text: &str) -> Result<u32, SessionTimeoutError> {
+    let timeout = duration::millis(text)?;
+    u32::try_from(duration::to_millis(timeout)).map_err(|_| SessionTimeoutError::TooLong)
 }
 
 /// Why the value of `--server` is invalid.

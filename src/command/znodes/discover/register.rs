@@ -13,7 +13,7 @@ use recipe::ephemerals::{Ephemerals, uuid};
 use recipe::group::keep_registered;
 use recipe::instance::{Instance, UriSpec, WEIGHT_MAX};
 use serde_json::Value;
-use time_format::duration;
+use time_format::duration::{self, DurationError};
 
 use super::health::checks;
 use crate::command::error::{CommandError, report_exit};
@@ -23,7 +23,7 @@ use crate::command::options::recipe::node_name;
 use crate::command::znodes::input::read_value;
 use crate::command::znodes::line_stream::BYTE_ORDER_MARK;
 
-/// The shortest interval between health checks. Starting a check can take a good part of it.
+/// The shortest interval between health checks. In less time, a check's processes might not even start.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Register an instance of a service until this process is stopped or COMMAND exits.
@@ -69,10 +69,19 @@ pub(super) struct Register {
     command: Vec<String>,
 }
 
-fn interval(text: &str) -> Result<Duration, String> {
-    let interval = duration::seconds(text).map_err(|error| error.to_string())?;
+/// Why the value of `--every` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum IntervalError {
+    #[error(transparent)]
+    Syntax(#[from] DurationError),
+    #[error("expected at least {INTERVAL_MIN:?}")]
+    TooShort,
+}
+
+fn interval(text: &str) -> Result<Duration, IntervalError> {
+    let interval = duration::seconds(text)?;
     if interval < INTERVAL_MIN {
-        return Err(format!("expected at least {INTERVAL_MIN:?}"));
+        return Err(IntervalError::TooShort);
     }
     Ok(interval)
 }
@@ -120,7 +129,8 @@ async fn register(
         };
     }
 
-    // With a health check, the command must start before the registration, because the check tests it.
+    // The command normally waits for the registration. With a health check it must not, because the instance is
+    // registered only after the command has passed that check.
     let awaited = options.check.is_none().then_some(&*path);
     job.command_beside(&options.command, awaited, registered).await
 }
