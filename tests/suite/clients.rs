@@ -7,4 +7,5 @@ mod ensemble_clients;
 mod kazoo;
 pub mod kept_clients;
 mod library;
+pub mod watch_flag;
 pub mod zkcli;

@@ -30,7 +30,7 @@ const EXTENDED_TYPES: &str = "zookeeper.extendedTypesEnabled";
 /// Longer than any test. The expiry of an abandoned session would change the zxid and the tree that a test compares.
 const SESSION_TIMEOUT_MS: i32 = 3_600_000;
 
-/// Starts a server with extended node types and sessions that never expire. Returns it with its admin address.
+/// Starts a server with extended node types and sessions that never expire. Returns the server and its admin address.
 pub fn start(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();
     let settings = Settings::new()
@@ -77,15 +77,18 @@ pub fn paths_below(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Runs `restore` into a new directory. `lines` are added to the configuration.
-pub fn restore_elsewhere(backups: &Path, at: &str, lines: &str) -> Finished {
+/// Restores the state at `at` into a new directory. `config_lines` are added to the zoo.cfg for that directory.
+pub fn restore_elsewhere(backups: &Path, at: &str, config_lines: &str) -> Finished {
     let folder = TempDir::new().expect("a temporary directory can be made");
     let data = folder.path().join("data");
     let zoo_cfg = folder.path().join("zoo.cfg");
     fs::create_dir(&data).expect("the test owns the directory");
     fs::write(data.join("myid"), "1").expect("the test owns the directory");
-    fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=1\n{lines}", data.display()))
-        .expect("the test owns the directory");
+    fs::write(
+        &zoo_cfg,
+        format!("dataDir={}\nclientPort=1\n{config_lines}", data.display()),
+    )
+    .expect("the test owns the directory");
     ringkeeper(&["restore", "--at", at, &backups.display().to_string()], Some(&zoo_cfg))
 }
 
@@ -129,12 +132,7 @@ fn each_state_of_a_backup_can_be_restored() {
     assert_eq!(second.stderr, "");
     let newest = dump(&server);
 
-    // Both states can be read, but not changed.
-    let cli = |words: &str| cli_on_backup(&backups, words);
-    assert_eq!(cli("get /later").stdout, "2\n");
-    assert_eq!(cli(&format!("get /later @{at}")).stdout, "1\n");
-    assert_eq!(cli(&format!("diff / @{at} @newest")).stdout, "~ /later  data\n");
-    assert_contains(&cli("set /later 3").stderr, "read-only");
+    assert_both_states_are_read_only(&backups, &at);
     let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
     assert_contains(&verified.stdout, "digests, all match");
 
@@ -143,6 +141,7 @@ fn each_state_of_a_backup_can_be_restored() {
     Session::open(server.address())
         .create("/another-history", b"", PERSISTENT)
         .expect("the restored server accepts writes");
+    // The restored server continues in a later epoch, so its zxid has more digits.
     assert!(
         zxid(&server).len() > at.len(),
         "a zxid that a client may have seen must not be reused"
@@ -161,6 +160,15 @@ fn each_state_of_a_backup_can_be_restored() {
     );
 }
 
+/// Checks that `cli` reads `/later` as 1 at the zxid `at` and as 2 in the newest state, and that it refuses a write.
+fn assert_both_states_are_read_only(backups: &Path, at: &str) {
+    let cli = |words: &str| cli_on_backup(backups, words);
+    assert_eq!(cli("get /later").stdout, "2\n");
+    assert_eq!(cli(&format!("get /later @{at}")).stdout, "1\n");
+    assert_eq!(cli(&format!("diff / @{at} @newest")).stdout, "~ /later  data\n");
+    assert_contains(&cli("set /later 3").stderr, "read-only");
+}
+
 /// Returns the zxid that the command reports having reached.
 fn reached_zxid(finished: &Finished) -> String {
     finished
@@ -172,7 +180,9 @@ fn reached_zxid(finished: &Finished) -> String {
 }
 
 /// A `backup --follow` process, which is killed on drop.
-pub struct Following(Child);
+pub struct Following {
+    process: Child,
+}
 
 impl Following {
     /// Starts to follow `servers`, a comma-separated list of admin addresses, into `dir`.
@@ -182,15 +192,15 @@ impl Following {
             .args(["backup", "--follow", "--server", &servers.to_string()])
             .arg(dir)
             .stderr(Stdio::null());
-        let child = without_host_env(&mut command).spawn().expect("the binary runs");
-        Following(child)
+        let process = without_host_env(&mut command).spawn().expect("the binary runs");
+        Following { process }
     }
 }
 
 impl Drop for Following {
     fn drop(&mut self) {
-        self.0.kill().expect("the process is our child");
-        self.0.wait().expect("the process is our child");
+        self.process.kill().expect("the process is our child");
+        self.process.wait().expect("the process is our child");
     }
 }
 
@@ -248,7 +258,8 @@ fn an_ensemble_is_restored_member_by_member() {
         .expect("the restored ensemble accepts writes");
 }
 
-/// Opens a session on the second member, once the following backup can be restored and continued.
+/// Waits until the running backup has a snapshot and a transaction. Returns the session on the second member that has
+/// made that transaction.
 fn open_session_and_wait_for_backup(ensemble: &Ensemble, backups: &Path) -> Session {
     // A state from before the first snapshot could not be restored.
     until("the backup has a snapshot", || {
@@ -264,7 +275,7 @@ fn open_session_and_wait_for_backup(ensemble: &Ensemble, backups: &Path) -> Sess
     session
 }
 
-/// Returns whether the backup has reached the last zxid of `source`. Fails if it has started a second timeline.
+/// Returns whether the backup has reached the last zxid of `source`. Fails if the backup has started a second timeline.
 fn has_caught_up(backups: &Path, source: &Server) -> bool {
     // The zxid is read each time, because it advances whenever one of the abandoned sessions expires.
     let last_zxid = zxid(source);
@@ -290,7 +301,7 @@ fn restore_members(ensemble: &mut Ensemble, backups: &Path, at: &str) {
     }
 }
 
-/// ZooKeeper can use a timeline as its data directory, and its own snapshots can be backed up.
+/// ZooKeeper can use a timeline as its data directory, and ZooKeeper's own snapshots can be backed up.
 #[test]
 fn zookeeper_can_be_backed_up_and_can_start_from_a_backup() {
     let (mut server, admin) = start(&under_test());
@@ -349,7 +360,9 @@ fn a_backup_requires_all_permissions_on_the_root() {
         |option: &str, value: &str| ringkeeper(&["backup", option, value, "--server", &address], Some(&backups));
     let file = server.directory().join("backup.auth");
 
-    for (auth, is_accepted) in [("digest:user:wrong", false), ("digest:user:password", true)] {
+    let valid_auth = "digest:user:password";
+    for auth in ["digest:user:wrong", valid_auth] {
+        let is_accepted = auth == valid_auth;
         let finished = back_up_with("--auth", auth);
         assert_eq!(finished.status.success(), is_accepted, "{auth}: {finished:?}");
 
@@ -359,8 +372,8 @@ fn a_backup_requires_all_permissions_on_the_root() {
     }
 }
 
-/// Returns a time that differs from that of every transaction before and after the call.
-fn now() -> String {
+/// Returns the current time, and sleeps before and after reading it, so that no transaction has the same millisecond.
+fn time_between_transactions() -> String {
     thread::sleep(Duration::from_millis(2));
     let now = Timestamp::now().to_string();
     thread::sleep(Duration::from_millis(2));
@@ -376,7 +389,7 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     session.create("/a", b"1", PERSISTENT).expect("the server serves");
     backup(admin, &backups).expect_success("a backup");
 
-    let idle = now();
+    let idle = time_between_transactions();
     let last = reached_zxid(&backup(admin, &backups).expect_success("a backup"));
     assert_eq!(
         cli_on_backup(&backups, &format!("get /a @{idle}")).stdout,
@@ -384,8 +397,9 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
         "the server confirmed that nothing happened"
     );
 
+    // No backup fetches this write.
     session.set("/a", b"2", ANY_VERSION).expect("the server serves");
-    let missed = now();
+    let missed = time_between_transactions();
     let check_refused = |reason: &str| {
         let read = cli_on_backup(&backups, &format!("get /a @{missed}"));
         let restored = restore_elsewhere(&backups, &missed, "");
@@ -396,16 +410,18 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     };
     check_refused("after the end of the backup");
 
+    // The restore starts a second timeline, so the missed time now lies between two timelines.
     restore(&mut server, &backups, "newest");
     backup(admin, &backups).expect_success("a backup");
     check_refused("in a gap");
     assert_eq!(cli_on_backup(&backups, &format!("get /a @{idle}")).stdout, "1\n");
 
+    // This zxid is above the end of the first timeline, and below the start of the second.
     let between = restore_elsewhere(&backups, "0xffff", "");
     assert_failed(&between, "in a gap");
 }
 
-/// Each member used to compute the age from the start of its own restore, and so got a different state.
+/// Each member used to subtract the age, such as `2s`, from the start of its own restore, and so got a different state.
 #[test]
 fn an_age_is_refused_for_a_member_and_translated_to_a_zxid() {
     let (server, admin) = start(&under_test());
@@ -438,7 +454,8 @@ fn assert_private(backups: &Path) {
             .expect("the listed file exists")
             .permissions()
             .mode();
-        assert_eq!(mode & 0o077, 0, "{} has mode {mode:o}", path.display());
+        let group_and_others = 0o077;
+        assert_eq!(mode & group_and_others, 0, "{} has mode {mode:o}", path.display());
     }
 }
 
@@ -460,8 +477,10 @@ fn a_backup_is_private_whatever_the_umask() {
     assert_private(&parent);
 }
 
-/// Unpacks `backup` and `data`: a backup without a manifest that an early build wrote, and its server's directory.
-/// It has snapshots at 0x19, 0x70 and 0xba, and logs from 0x19, 0x5b and 0xaf to 0x105.
+/// Unpacks the directories `backup` and `data` into `dir`, and returns the path of `backup`.
+///
+/// The backup has no manifest, because an early build wrote it. `data` belongs to the server that was backed up.
+/// The backup has snapshots at 0x19, 0x70 and 0xba. Its logs start at 0x19, 0x5b and 0xaf, and the last ends at 0x105.
 pub fn unpack_saved_backup(dir: &Path) -> PathBuf {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/backups/381aade.tar.gz");
     let mut tar = Command::new("tar");
@@ -500,6 +519,7 @@ fn a_backup_without_a_manifest_is_verified_restored_and_continued() {
     assert_eq!(continued.stderr, "");
 
     let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
+    // The new session and its write are two more transactions.
     assert_contains(&verified.stdout, "zxid 0x19 to 0x107\n");
     assert_eq!(verified.stderr, "");
     assert_private(&backups);

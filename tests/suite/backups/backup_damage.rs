@@ -43,7 +43,7 @@ impl Damage {
         Damage::FlippedBit,
     ];
 
-    /// Damages a file, and returns what it then contains.
+    /// Damages a file. Returns its new contents, or `None` if the file was removed.
     fn apply(self, path: &Path) -> Option<Vec<u8>> {
         let mut bytes = fs::read(path).expect("the listed file exists");
         let middle = bytes.len() / 2;
@@ -54,6 +54,7 @@ impl Damage {
             }
             Damage::Truncated => bytes.truncate(middle),
             Damage::ZeroedPage => {
+                // Zero the page that contains the middle. The file may end within that page.
                 let start = middle / PAGE_LEN * PAGE_LEN;
                 let end = bytes.len().min(start + PAGE_LEN);
                 bytes[start..end].fill(0);
@@ -96,6 +97,7 @@ impl Fixture {
 
         write_and_back_up(&server, "old", "1d");
         restore(&mut server, &backups, "newest");
+        // The first of these backups starts the current timeline, and the third takes its second snapshot.
         for (prefix, snapshot_every) in [("a", "1d"), ("b", "1d"), ("c", "0s"), ("d", "1d")] {
             write_and_back_up(&server, prefix, snapshot_every);
         }
@@ -155,7 +157,8 @@ fn paths_named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Checks the error, and that the restore which it suggests works.
+/// Checks that the command has failed, has named the damaged `path`, and has given advice. If the advice includes a
+/// `restore` command, checks that this command works.
 fn assert_explained(failed: &Finished, path: &Path, case: &str) {
     let text = &failed.stderr;
     let code = failed.status.code();
@@ -164,9 +167,9 @@ fn assert_explained(failed: &Finished, path: &Path, case: &str) {
     assert!(text.contains("Replace it from"), "{case}: {text}");
 
     if let Some((_, advice)) = text.split_once("`ringkeeper restore --at ") {
-        let words: Vec<&str> = advice.split(' ').collect();
-        let zxid = words[0];
-        let backups = Path::new(words[1]);
+        let mut words = advice.split(' ');
+        let zxid = words.next().expect("the advice has a zxid");
+        let backups = Path::new(words.next().expect("the advice has a directory"));
         let restored = restore_elsewhere(backups, zxid, "").expect_success(case);
         let reached = format!("reached    zxid {zxid}\n");
         assert!(restored.stdout.contains(&reached), "{case}: {}", restored.stdout);
@@ -196,6 +199,7 @@ fn each_file_survives_each_kind_of_damage_or_is_named() {
         .into_iter()
         .filter(|path| path.is_file())
         .collect();
+    // The old timeline has one file of each kind, and the current timeline has two.
     assert_eq!(paths_named(&fixture.backups, "snapshot.").len(), 3);
     assert_eq!(paths_named(&fixture.backups, "log.").len(), 3);
 
@@ -214,7 +218,7 @@ fn check_damaged_copy(fixture: &Fixture, file: &Path, damage: Damage) {
     let path = backups.join(file);
     let case = format!("{} {damage:?}", file.display());
     let has_data = !file.ends_with("lock") && !file.ends_with("in-manifest");
-    let damaged = damage.apply(&path);
+    let damaged_bytes = damage.apply(&path);
 
     let verified = ringkeeper(&["verify"], Some(backups));
     if has_data {
@@ -230,18 +234,19 @@ fn check_damaged_copy(fixture: &Fixture, file: &Path, damage: Damage) {
         assert_explained(&restored, &path, &case);
     }
 
+    // The next `backup` must report any damage that has stopped the restore, and must keep the damaged file.
     let continued = backup(fixture.admin, backups);
     if !restored.status.success() {
         assert!(continued.stderr.contains(&*path.to_string_lossy()), "{case}");
         assert!(!continued.status.success(), "{case}: damage is an error");
     }
 
-    if has_data && let Some(bytes) = &damaged {
+    if has_data && let Some(bytes) = &damaged_bytes {
         assert_kept(backups, bytes, &case);
     }
     fixture.assert_restores(backups, &case);
 
-    // Damage that the backup has reported is also repaired, as the server still has the whole log.
+    // If `backup` has reported the damage, it has also repaired it, because the server still has the whole log.
     let verified = ringkeeper(&["verify"], Some(backups));
     if !continued.status.success() {
         assert!(verified.status.success(), "{case}: {}", verified.stderr);
@@ -259,8 +264,10 @@ fn check_damaged_copy(fixture: &Fixture, file: &Path, damage: Damage) {
 #[test]
 fn a_missing_timeline_is_an_error_until_it_is_set_aside() {
     let fixture = Fixture::new();
-    for index in 0..2 {
-        let is_current = index == 1;
+    let old_timeline = 0;
+    let current_timeline = 1;
+    for index in [old_timeline, current_timeline] {
+        let is_current = index == current_timeline;
         let copy = fixture.copy();
         let backups = copy.path();
         let timeline = paths_named(backups, TIMELINE_PREFIX).remove(index);
@@ -296,6 +303,7 @@ fn a_repair_without_a_server_does_not_hide_the_loss() {
     assert_explained(&restore_elsewhere(&fixture.backups, "newest", ""), &log, "restore");
     assert_explained(&ringkeeper(&["verify"], Some(&fixture.backups)), &log, "verify");
 
+    // The loss stays visible even if the manifest is lost too.
     let manifest = fixture.backups.join("manifest");
     fs::remove_file(&manifest).expect("the test owns the directory");
     assert!(!backup(fixture.admin, &fixture.backups).status.success());
@@ -343,7 +351,7 @@ fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     ringkeeper(&["verify"], Some(copy.path())).expect_success("verify");
     fixture.assert_restores(copy.path(), "pruned");
 
-    // This simulates a following backup, which checked the files before they were damaged.
+    // Prune through the library, like a `backup --follow` that verified the files before they were damaged.
     let store = BackupStore::open(&fixture.backups).expect("no backup runs");
     let before = paths_below(&fixture.backups);
     let snapshot = paths_named(&fixture.backups, "snapshot.")
@@ -361,6 +369,7 @@ fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
 /// Without a manifest, the only undetected damage is a missing end.
 #[test]
 fn damage_within_a_backup_without_a_manifest_is_found() {
+    // Each case has a file, its damage, and the value of `--at` for a state that needs the file.
     let cases = [
         ("log.af", Damage::ZeroedPage, "newest"),
         ("log.af", Damage::Missing, "0xb0"),
@@ -384,20 +393,21 @@ fn damage_within_a_backup_without_a_manifest_is_found() {
 /// `verify` used to stop at the oldest damage, and advised restoring the state before it.
 #[test]
 fn damage_in_an_old_file_leaves_the_later_states_of_its_timeline() {
+    // Each case has a file to damage, and the zxid from which all states must remain.
     let cases = [
         ("log.19", "0x70"),
         ("log.5b", "0xba"),
         ("snapshot.19", "0x70"),
         ("snapshot.70", "0x19"),
     ];
-    for (name, later) in cases {
+    for (name, first_intact_zxid) in cases {
         let folder = TempDir::new().expect("a temporary directory can be made");
         let backups = unpack_saved_backup(folder.path());
         let path = paths_named(&backups, name).remove(0);
         Damage::ZeroedPage.apply(&path);
 
         let verified = ringkeeper(&["verify"], Some(&backups));
-        let range = format!("zxid {later} to 0x105\n");
+        let range = format!("zxid {first_intact_zxid} to 0x105\n");
         assert!(!verified.status.success(), "{name}: {}", verified.stdout);
         assert!(verified.stdout.contains(&range), "{name}: {}", verified.stdout);
         assert_lacks(&verified.stderr, "restore --at");
@@ -426,6 +436,7 @@ fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     assert_contains(&restored.stderr, "an older one reaches");
 
     prune_old_states(&fixture.backups);
+    // The oldest timeline is the fixture's old one. The next has the newest real data.
     let real_timeline = &paths_named(&fixture.backups, TIMELINE_PREFIX)[1];
     fixture.assert_restores(real_timeline, "pruned");
 }
@@ -464,14 +475,14 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
     assert_contains(&taken.stderr, "shares no node");
     assert!(restore_warns());
 
-    // A rebuilt manifest has the histories too.
+    // A rebuilt manifest still records that the two timelines are unrelated.
     fs::remove_file(backups.join("manifest")).expect("the test owns the directory");
     backup(admin, &backups);
     prune_old_states(&backups);
     assert!(real.exists());
     assert!(restore_warns());
 
-    // The restored server continues the first history.
+    // The restored server continues the real data, so the first timeline may now be pruned.
     restore(&mut server, &real, &at);
     backup(admin, &backups).expect_success("a backup");
     prune_old_states(&backups);
@@ -544,7 +555,7 @@ fn only_a_file_of_this_backup_can_be_set_aside() {
     assert_not_set_aside(&name, &typo);
     assert_not_set_aside(&name, &timeline);
 
-    // `verify` names a log that was lost before there was a manifest.
+    // `verify` names a log that was lost before there was a manifest, so that missing log can be set aside.
     let lost = paths_named(&backups, "log.5b").remove(0);
     Damage::Missing.apply(&lost);
     ringkeeper(&["backup", "--set-aside", &lost.to_string_lossy()], Some(&backups)).expect_success("setting it aside");

@@ -15,6 +15,7 @@ use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
 use crate::backups::backup::{Following, backup, cli_on_backup, paths_below, restore_elsewhere};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_failed};
 use crate::command_line::commands::{ringkeeper, ringkeeper_line};
 use crate::durability::saved::long_session;
@@ -35,7 +36,8 @@ fn assert_one_timeline(backups: &Path) {
     assert_eq!(verified.stdout.matches("timeline ").count(), 1, "{}", verified.stdout);
 }
 
-/// The member still reports itself as a follower. Its backup used to succeed without the acknowledged write.
+/// A partitioned member still reports itself as a follower. Its backup used to succeed, although it lacked an
+/// acknowledged write.
 #[test]
 fn a_follower_that_is_cut_off_from_a_java_leader_is_skipped() {
     network::within(3, |network| {
@@ -44,7 +46,8 @@ fn a_follower_that_is_cut_off_from_a_java_leader_is_skipped() {
             .line("syncLimit", SYNC_LIMIT_TICKS)
             .each(|member| member.admin_port(([0, 0, 0, 0], ADMIN_PORT).into()));
         let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
-        ensemble.make_leader(2);
+        let java_member = 2;
+        ensemble.make_leader(java_member);
         let backups = TempDir::new().expect("a temporary directory can be made");
         let partitioned = network.hosts()[0].at(ADMIN_PORT);
         let connected = network.hosts()[1].at(ADMIN_PORT);
@@ -140,8 +143,9 @@ fn assert_unused_zxid_is_refused(ensemble: &mut Ensemble, survivor: usize, backu
 
     let stat = ensemble
         .session(survivor)
-        .exists("/after", false)
+        .exists("/after", NO_WATCH)
         .expect("it was acknowledged");
+    // The old epoch had far fewer transactions than this.
     let unused_zxid = stat.czxid + 0xffff;
     backup(ensemble.admin_address(survivor), backups).expect_success("a backup");
     let refused = cli_on_backup(backups, &format!("ls / @{unused_zxid:#x}"));
@@ -171,15 +175,16 @@ impl LaggingBackup {
         session.create("/a", b"", PERSISTENT).expect("the server serves");
         backup(admin, &backups).expect_success("a backup");
 
+        // These 12 MB fill more than five log segments of 2 MiB.
         for _ in 0..200 {
             session.set("/a", &[7; 60_000], ANY_VERSION).expect("the server serves");
         }
 
-        let snapshots = || server.log().matches("snapshot written").count();
-        let before = snapshots();
+        let snapshot_count = || server.log().matches("snapshot written").count();
+        let before = snapshot_count();
         until("five more snapshots are written", || {
             session.set("/a", b"", ANY_VERSION).expect("the server serves");
-            snapshots() >= before + 5
+            snapshot_count() >= before + 5
         });
         LaggingBackup { server, admin, backups }
     }
@@ -200,6 +205,7 @@ fn the_server_keeps_the_log_for_a_backup_until_it_is_fetched() {
     until("the log is purged", || {
         let mut segments = paths_below(&lagging.server.data_dir());
         segments.retain(|path| path.to_string_lossy().contains("/segment."));
+        // More than five segments were written.
         segments.len() <= 3
     });
 }
@@ -224,6 +230,7 @@ fn a_full_disk_keeps_the_log_for_a_running_backup_and_frees_itself_afterwards() 
     session.create("/a", b"", PERSISTENT).expect("the server serves");
     backup(admin, &backups).expect_success("a backup");
 
+    // 300 writes of 1 MB exceed the disk, unless the server purges its log.
     let large = vec![7; 1_000_000];
     let has_filled_up = (0..300).any(|_| session.set("/a", &large, ANY_VERSION).is_err());
     assert!(has_filled_up, "the log was purged");
@@ -231,7 +238,7 @@ fn a_full_disk_keeps_the_log_for_a_running_backup_and_frees_itself_afterwards() 
     let refusal = || support::four_letter::metric(server.address(), "zk_writes_refused");
     until("the cause is visible", || refusal() == HELD_BY_BACKUP);
 
-    // A backup reports its position with the request after the one that fetched the log.
+    // A backup reports its position only in its next request, so the server learns it from the second run.
     for _ in 0..2 {
         assert_eq!(backup(admin, &backups).expect_success("a backup").stderr, "");
     }
@@ -259,6 +266,7 @@ fn a_backup_of_a_busy_zookeeper_can_be_restored() {
             backup(admin, backups.path()).expect_success("a backup");
             let verified = ringkeeper(&["verify"], Some(backups.path())).expect_success("verify");
             let restored = restore_elsewhere(backups.path(), "newest", "").expect_success("restore");
+            // The tree has the 500 new znodes, the root, `/zookeeper` and its two children.
             assert_contains(&restored.stdout, "nodes      504\n");
             assert_eq!(cli_on_backup(backups.path(), "ls /n499").stdout, "[]\n");
             let is_fuzzy = |finished: &Finished| finished.stderr.contains("during writes");
@@ -273,6 +281,7 @@ fn a_backup_of_a_busy_zookeeper_can_be_restored() {
                 session.set("/n0", b"busy", ANY_VERSION).expect("the server serves");
             }
         });
+        // The backups run on a thread of their own, so that the writer is stopped even if they panic.
         let outcome = scope.spawn(back_up_until_fuzzy).join();
         is_done.store(true, Ordering::Relaxed);
         outcome.expect("the backup can be restored");

@@ -10,16 +10,19 @@ use support::server::{Kind, Server, Settings};
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_failed, assert_lacks};
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
-/// Nodes that ZooKeeper creates between two starts. Each start begins a snapshot and a log file.
+/// The number of znodes created between two starts of ZooKeeper. Each start begins a snapshot and a log file.
 const NODES: usize = 20;
 /// The root, `/zookeeper` and its two children.
 const SYSTEM_NODES: usize = 4;
 /// The offset of a log file's second entry, which follows the header and a createSession.
-const SECOND_ENTRY: u64 = 16 + 49;
+const SECOND_ENTRY: u64 = LOG_HEADER_LEN + CREATE_SESSION_LEN;
+const LOG_HEADER_LEN: u64 = 16;
+const CREATE_SESSION_LEN: u64 = 49;
 
 /// Whether ZooKeeper records a digest of its tree with each transaction.
 #[derive(Clone, Copy, PartialEq)]
@@ -122,7 +125,7 @@ fn the_log_is_found_in_the_configured_data_log_dir() {
     server.set_kind(&under_test());
     server.restart();
     let names = Session::open(server.address())
-        .children("/", false)
+        .children("/", NO_WATCH)
         .expect("the server serves");
     assert_eq!(names.len(), NODES + 1, "the root also has /zookeeper");
 }
@@ -142,7 +145,7 @@ fn an_export_needs_no_log_until_zookeeper_has_used_it() {
     ringkeeper(&["export", &zoo_cfg, &exported], None).expect_success("export");
 
     let imported = import_directory(&exported, &[]).expect_success("a new export");
-    assert_contains(&imported.stdout, "nodes      5\n");
+    assert_contains(&imported.stdout, &format!("nodes      {}\n", SYSTEM_NODES + 1));
     assert_lacks(&imported.stderr, "no transaction log");
 
     server.restart();
@@ -154,10 +157,10 @@ fn an_export_needs_no_log_until_zookeeper_has_used_it() {
 
     let log_dir = log.path().display().to_string();
     let imported = import_directory(&exported, &["--log", &log_dir]).expect_success("with the log");
-    assert_contains(&imported.stdout, "nodes      6\n");
+    assert_contains(&imported.stdout, &format!("nodes      {}\n", SYSTEM_NODES + 2));
 }
 
-/// Its snapshot is the same as that of a ZooKeeper whose log volume is not mounted.
+/// The snapshot of such a server equals that of a ZooKeeper whose log volume is not mounted.
 #[test]
 fn a_zookeeper_that_was_never_written_to_needs_no_log() {
     let StoppedZooKeeper { mut server, log } = stopped_zookeeper(0, Digests::On);
@@ -173,6 +176,7 @@ fn a_zookeeper_that_was_never_written_to_needs_no_log() {
         assert_failed(&refused, &format!("or in {}", log.path().display()));
     }
 
+    // The directory exists only if a refused import has created it, so the removal may fail.
     let _ = fs::remove_dir_all(&version_dir);
     fs::create_dir(&version_dir).expect("the test owns the directory");
     ringkeeper(&["import", &data_dir], Some(&server.config_path())).expect_success("import");
@@ -197,16 +201,20 @@ fn an_incomplete_or_foreign_log_is_refused() {
         let nodes = STARTS * NODES + SYSTEM_NODES;
         assert_contains(&imported.stdout, &format!("nodes      {nodes}\n"));
     };
+    // A snapshot with all later logs is complete. So are all logs without any snapshot.
     assert_complete(&[&snapshots, &logs]);
     assert_complete(&[&snapshots[2..], &logs[2..]]);
     assert_complete(&[&logs]);
     assert_complete(&[&foreign_logs]);
 
     let assert_incomplete = |files: &[&[PathBuf]], reason: &str| assert_failed(&import(files, &[]), reason);
+    // A log is missing in the middle, at the start, or at the end.
     assert_incomplete(&[&snapshots[..1], &logs[..1], &logs[2..]], "are missing before");
     assert_incomplete(&[&snapshots[..1], &logs[1..]], "are missing before");
     assert_incomplete(&[&snapshots, &logs[..1]], "the log ends at zxid");
     assert_incomplete(&[&logs[1..]], "has no readable snapshot");
+
+    // The snapshots and the logs come from different servers.
     assert_incomplete(&[&snapshots, &foreign_logs], "belongs to other data");
     assert_incomplete(&[&snapshots[2..], &foreign_logs[2..]], "does not have the digest");
     assert_incomplete(&[&foreign_snapshots, &logs], "belongs to other data");
@@ -223,6 +231,7 @@ fn check_last_log(snapshots: &[PathBuf], logs: &[PathBuf]) {
             .open(dir.join(last))
             .expect("it was copied")
     };
+    // An entry starts with a checksum of 8 bytes and a length of 4 bytes. Its transaction follows.
     let inside_the_entry = SECOND_ENTRY + 30;
     let inside_its_length = SECOND_ENTRY + 9;
 
@@ -239,6 +248,7 @@ fn check_last_log(snapshots: &[PathBuf], logs: &[PathBuf]) {
         assert_failed(&refused, &format!("is damaged at byte {SECOND_ENTRY}"));
     }
 
+    // A torn write cuts the file within an entry. ZooKeeper ends each complete entry with the byte `B`.
     let tear = |dir: &Path| {
         open(dir).set_len(inside_the_entry).expect("the file is writable");
     };
@@ -273,7 +283,7 @@ fn a_young_3_4_directory_has_a_log_and_no_snapshot() {
     server.restart();
 
     let mut session = Session::open(server.address());
-    let (data, stat) = session.get("/app", false).expect("it was imported");
+    let (data, stat) = session.get("/app", NO_WATCH).expect("it was imported");
     assert_eq!(data.as_deref(), Some(&b"two"[..]));
     assert_eq!(stat.czxid, 2);
     assert_eq!(stat.mzxid, 3);
@@ -281,8 +291,8 @@ fn a_young_3_4_directory_has_a_log_and_no_snapshot() {
     assert_eq!(stat.version, 1);
     assert_eq!(stat.cversion, 7);
 
-    let mut children = session.children("/app", false).expect("it was imported");
+    let mut children = session.children("/app", NO_WATCH).expect("it was imported");
     children.sort();
     assert_eq!(children, ["job-0000000001", "job-0000000004", "multi"]);
-    assert_eq!(session.exists("/app/multi", false).map(|stat| stat.aversion), Ok(1));
+    assert_eq!(session.exists("/app/multi", NO_WATCH).map(|stat| stat.aversion), Ok(1));
 }

@@ -39,6 +39,7 @@ const CALLS: [&str; 12] = [
     "fsync",
     "fdatasync",
 ];
+/// The faults that strace injects, in its syntax.
 const FAULTS: [&str; 2] = ["signal=KILL", "error=ENOSPC"];
 /// More calls of one kind than any command makes.
 const CALLS_MAX: usize = 200;
@@ -52,7 +53,7 @@ fn with_fault(words: &[&str], call: &str, fault: &str, nth: usize) -> Option<Fin
     let mut command = needs::program("strace");
 
     // Only the main thread writes to files. The runtime's helper thread writes to an eventfd, which cannot fail on a
-    // full disk, and an injected error would kill it.
+    // full disk, and an injected error would kill that thread.
     let is_main_thread_only = call == "write" && fault.starts_with("error");
     if !is_main_thread_only {
         command.arg("-f");
@@ -70,8 +71,10 @@ fn with_fault(words: &[&str], call: &str, fault: &str, nth: usize) -> Option<Fin
     (was_killed || has_failed_call).then_some(finished)
 }
 
-/// Interrupts a command at each step and runs it again. `prepare` returns its arguments, and `check` inspects the
-/// result of the second run.
+/// Interrupts a command at each step and runs it again.
+///
+/// `prepare` resets the files and returns the command's arguments. `check` inspects the files after the second run, and
+/// gets a description of the case for its messages.
 fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(&str)) {
     let mut steps = 0;
     for call in CALLS {
@@ -142,8 +145,9 @@ impl Source {
         ringkeeper(&["backup", "--server", &self.admin], Some(dir)).expect_success("a backup");
     }
 
-    /// Writes a new zoo.cfg with an empty data directory, and returns its path.
-    fn new_config(&self, folder: &Path) -> String {
+    /// Removes the data directory in `folder`, writes a zoo.cfg for that directory, and returns the file's path.
+    fn reset_target(&self, folder: &Path) -> String {
+        // The directory does not exist before the first run.
         let _ = fs::remove_dir_all(folder.join("data"));
         let path = folder.join("zoo.cfg");
         let text = format!(
@@ -167,11 +171,13 @@ fn exported_state(zoo_cfg: &str) -> Vec<u8> {
     fs::read(path).expect("the file exists")
 }
 
-/// Returns the znodes of a snapshot, from `/zookeeper` on. The rest has the last zxid, which differs between restores.
+/// Returns the part of a snapshot that has the znodes, from `/zookeeper` on. The other parts contain the last zxid,
+/// which differs between restores.
 fn znodes(snapshot: &[u8]) -> &[u8] {
     let find = |bytes: &[u8], text: &[u8]| bytes.windows(text.len()).position(|window| window == text);
     let start = find(snapshot, b"/zookeeper").expect("every tree has it");
     let rest = &snapshot[start..];
+    // The list ends with the path `/`, after its length of four bytes.
     let len = find(rest, b"\0\0\0\x01/").expect("this path ends the znodes");
     &rest[..len]
 }
@@ -189,7 +195,7 @@ fn a_restore_that_is_interrupted_begins_again() {
         vec![
             "restore".to_owned(),
             argument(&source.backups),
-            source.new_config(folder.path()),
+            source.reset_target(folder.path()),
         ]
     };
 
@@ -211,12 +217,13 @@ fn a_restore_that_is_interrupted_begins_again() {
 fn an_export_that_is_interrupted_begins_again() {
     let source = Source::start(3);
     let folder = TempDir::new().expect("a temporary directory can be made");
-    let zoo_cfg = source.new_config(folder.path());
+    let zoo_cfg = source.reset_target(folder.path());
     ringkeeper(&["restore", &argument(&source.backups), &zoo_cfg], None).expect_success("restore");
     let expected = exported_state(&zoo_cfg);
 
     let target = folder.path().join("exported");
     let prepare = || {
+        // The directory does not exist before the first run.
         let _ = fs::remove_dir_all(&target);
         vec!["export".to_owned(), zoo_cfg.clone(), argument(&target)]
     };
@@ -280,7 +287,7 @@ fn last_zxid_line(finished: &Finished) -> &str {
 fn a_restore_without_enough_space_leaves_no_usable_partial_state() {
     let source = Source::start(NODES);
     let folder = TempDir::new().expect("a temporary directory can be made");
-    let zoo_cfg = source.new_config(folder.path());
+    let zoo_cfg = source.reset_target(folder.path());
     let data = folder.path().join("data");
     let mut refusals = 0;
 
@@ -304,5 +311,6 @@ fn a_restore_without_enough_space_leaves_no_usable_partial_state() {
         let is_refused = error.contains("run `ringkeeper ") || error.contains("no space");
         assert!(is_refused, "a server must not start on a partial restore: {error}");
     }
+    // The tree alone has about 4 MB, so the smallest disks must have been refused.
     assert!(refusals > 2, "the data fit into {refusals} MiB");
 }

@@ -38,7 +38,8 @@ const SETTINGS_SINCE_3_4: [&str; 3] = [
     "closeSessionTxn.enabled",
 ];
 
-/// Moves a tree from ZooKeeper to Ringkeeper and back. ZooKeeper runs with the settings in `disabled` turned off.
+/// Moves a tree from the ZooKeeper `java` to Ringkeeper and back. ZooKeeper compresses its snapshots with
+/// `compression`, unless that is empty, and runs with the settings in `disabled` turned off.
 fn round_trip(java: &Kind, compression: &str, disabled: &[&str]) {
     let mut settings = Settings::new()
         .property(EXTENDED_TYPES, true)
@@ -78,7 +79,9 @@ fn round_trip(java: &Kind, compression: &str, disabled: &[&str]) {
         .expect("the server accepts writes");
 }
 
-/// Starts Ringkeeper on the data of a stopped ZooKeeper, which requires an import. That must report `digest`.
+/// Starts Ringkeeper on the data of a stopped ZooKeeper, which requires an import.
+///
+/// The report of the import must contain `digest`.
 fn switch_to_ringkeeper(server: &mut Server, digest: &str) {
     server.set_kind(&under_test());
     let refused = server.try_restart().expect_err("it must not start with an empty tree");

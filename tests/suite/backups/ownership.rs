@@ -15,6 +15,7 @@ use support::server::{Kind, Server, Settings, free_address};
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::commands::{binary, damage_log};
 use crate::command_line::exit_code;
@@ -55,8 +56,8 @@ fn remove(dir: &Path) {
     fs::remove_dir_all(dir).expect("the test owns the directory");
 }
 
-/// Replaces the server's `version-2` with one that belongs to root. Checks that the command `restore` advises a chown,
-/// and that it keeps the owner after that.
+/// Replaces the server's `version-2` with one that belongs to root. Checks that the command line `restore` is refused
+/// with the advice to run chown, and that the same command keeps the owner once the advice has been followed.
 fn restore_into_a_directory_of_root(server: &Server, restore: &str) {
     let version_dir = server.data_dir().join("version-2");
     let uid = version_dir.metadata().expect("it exists").uid();
@@ -106,9 +107,9 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
     let restore = format!("restore {private}/backup CFG");
     restore_into_a_directory_of_root(&server, &restore);
     server.restart();
-    assert!(Session::open(server.address()).exists("/99", false).is_ok());
+    assert!(Session::open(server.address()).exists("/99", NO_WATCH).is_ok());
 
-    // Nothing reveals the server's user.
+    // No existing directory reveals the user of a new server, so `restore` only advises a chown.
     let zoo_cfg = folder.path().join("zoo.cfg");
     let text = format!("dataDir={private}/new\nclientPort={}\n", free_address().port());
     fs::write(&zoo_cfg, text).unwrap();
@@ -123,14 +124,15 @@ fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
     let settings = ensemble::Settings::new().line("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::start(&vec![Kind::Ringkeeper(binary()); 3], settings);
 
-    // A survivor needs data, and opening a session is a write.
+    // `recover` needs a member with data. Opening a session is a write, so it provides some.
     let _session = ensemble.session(0);
 
-    // A member can reply before its own log has the write, so it must not be killed.
+    // A member can reply before its own log has the write, so the members are stopped cleanly.
     for index in 0..3 {
         ensemble.terminate(index);
     }
 
+    // The user id 65534 is that of `nobody`.
     let mut command = Command::new("chown");
     command.args(["-R", "65534"]).arg(ensemble.member(0).directory());
     run(&mut command, LIMIT).expect_success("chown");

@@ -15,6 +15,7 @@ use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::ringkeeper;
 use crate::command_line::exit_code;
@@ -22,7 +23,7 @@ use crate::under_test;
 
 /// The `jute.maxbuffer` of [`settings`], for the commands that work on the members' data.
 const MAX_BUFFER: &str = "-Djute.maxbuffer=65536";
-/// The zxid of the 16th transaction of the first epoch.
+/// The zxid of the 16th transaction of the first epoch. `reconfigurable` waits for a snapshot after this zxid.
 const EARLY_ZXID: u64 = 0x1_0000_0010;
 
 fn three_of_ours() -> [Kind; 3] {
@@ -65,7 +66,7 @@ fn backup(ensemble: &Ensemble) -> TempDir {
     dir
 }
 
-/// Returns a stopped ensemble that has `/before` and `/after`, and a backup that has only the first.
+/// Returns a stopped ensemble that has `/before` and `/after`, and a backup of it that has only `/before`.
 fn stopped_with_backup(kinds: &[Kind]) -> (Ensemble, TempDir) {
     let mut ensemble = Ensemble::start(kinds, settings());
     ensemble
@@ -116,12 +117,12 @@ fn restore_members(ensemble: &Ensemble, members: Range<usize>, backup: &TempDir)
 fn has_znode(ensemble: &Ensemble, index: usize, path: &str) -> bool {
     let mut session = ensemble.session(index);
     session.sync();
-    session.exists(path, false).is_ok()
+    session.exists(path, NO_WATCH).is_ok()
 }
 
 /// Returns the member list in `/zookeeper/config`.
 fn member_list(session: &mut Session) -> String {
-    let (data, _) = session.get("/zookeeper/config", false).expect("every tree has it");
+    let (data, _) = session.get("/zookeeper/config", NO_WATCH).expect("every tree has it");
     String::from_utf8(data.unwrap_or_default()).expect("the text is UTF-8")
 }
 
@@ -220,6 +221,7 @@ fn a_member_restored_to_another_state_stops() {
 fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
     let (mut ensemble, backup) = stopped_with_backup(&[under_test(), under_test(), Kind::ZooKeeper395]);
     restore_members(&ensemble, 0..2, &backup);
+    // Counts how often the two restored members have logged that they exclude the ZooKeeper member.
     let exclusions = |ensemble: &Ensemble| {
         let count = |index| ensemble.member(index).log().matches("is not admitted").count();
         count(0) + count(1)
@@ -228,6 +230,7 @@ fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
     // The first round is the restored members' first election, and the second a later one.
     for round in 1..=2 {
         let before = exclusions(&ensemble);
+        // ZooKeeper must listen before the restored members have a quorum, so that it takes part in the election.
         for index in [2, 0] {
             ensemble.spawn(index);
         }
@@ -252,7 +255,9 @@ fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
 }
 
 /// Listens on the ports of a stopped ensemble, to detect whether a copy connects to them.
-struct Tripwire(Vec<TcpListener>);
+struct Tripwire {
+    listeners: Vec<TcpListener>,
+}
 
 impl Tripwire {
     /// Kills the members of `original`, and listens on their election and quorum ports.
@@ -268,12 +273,12 @@ impl Tripwire {
                 listeners.push(listener);
             }
         }
-        Tripwire(listeners)
+        Tripwire { listeners }
     }
 
     /// Checks that nothing has connected to the original's ports.
     fn assert_untouched(&self) {
-        for listener in &self.0 {
+        for listener in &self.listeners {
             assert!(listener.accept().is_err(), "the copy connected to the original");
         }
     }
@@ -299,7 +304,7 @@ impl Tripwire {
     }
 }
 
-/// Returns a running ensemble whose snapshots hold a member list with a version.
+/// Starts an ensemble with the znode `/before`, and waits until its snapshots hold a member list with a version.
 fn reconfigurable(kinds: &[Kind]) -> Ensemble {
     let ensemble = Ensemble::start(kinds, settings().line("reconfigEnabled", true).line("snapCount", 100));
     let mut session = ensemble.session(0);
@@ -335,12 +340,12 @@ fn a_standalone_server_restored_from_an_ensemble_lists_no_members() {
     server.restart();
 
     let mut session = Session::open(server.address());
-    assert!(session.exists("/before", false).is_ok());
+    assert!(session.exists("/before", NO_WATCH).is_ok());
     assert_eq!(member_list(&mut session), "");
 }
 
-/// The server used to skip only one epoch, and refused clients that had seen two more elections. It also warned of lost
-/// transactions.
+/// The restored server used to skip only one epoch, so it refused clients that had seen two more elections. The server
+/// also warned of lost transactions.
 #[test]
 fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections() {
     let (mut ensemble, backup) = stopped_with_backup(&three_of_ours());
@@ -404,9 +409,10 @@ fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
     }
     spawn_all(&mut ensemble);
 
+    let first_version = 0;
     let stat = ensemble
         .session(0)
-        .set("/before", b"", 0)
+        .set("/before", b"", first_version)
         .expect("the znode has its first version again");
     let epoch = |zxid: i64| zxid >> 32;
     assert!(

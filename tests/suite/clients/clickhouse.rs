@@ -17,6 +17,7 @@ use support::wire::create_mode::PERSISTENT;
 use support::wire::{ANY_VERSION, Writer, opcode};
 use support::{command, four_letter, needs, peers};
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::commands::binary;
 use crate::{start, under_test};
 
@@ -72,7 +73,7 @@ fn a_table_that_is_too_large_for_a_recursive_delete_is_dropped() {
     let mut clickhouse = ClickHouse::start(server.address(), &["s3_queue"]);
     clickhouse.run_until("S3Queue DROP");
 
-    // These paths exceed the limit together, but not in ClickHouse's own batches of 100 deletes.
+    // The 200 paths of more than 400 bytes exceed `jute.maxbuffer` together. ClickHouse's own batches of 100 fit.
     let mut session = Session::open(server.address());
     for file in 0..200 {
         let path = format!("/clickhouse/queues/queue/processed/{file:0400}");
@@ -87,7 +88,7 @@ fn a_table_that_is_too_large_for_a_recursive_delete_is_dropped() {
         "ClickHouse did not walk the tree: {requests:?}"
     );
 
-    let queues = Session::open(server.address()).children("/clickhouse/queues", false);
+    let queues = Session::open(server.address()).children("/clickhouse/queues", NO_WATCH);
     assert_eq!(queues, Ok(Vec::new()));
 }
 
@@ -137,9 +138,13 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
     let mut ensemble = Ensemble::start(&vec![under_test(); 3], settings.property(SETTING, extensions));
     let leader = ensemble.wait_for_agreement();
 
-    let (member, proxy) = match route {
-        Route::Follower => ((leader + 1) % 3, None),
-        Route::ProxyToLeader => (leader, Some(proxy_that_prefers(&ensemble, leader))),
+    let member = match route {
+        Route::Follower => (leader + 1) % 3,
+        Route::ProxyToLeader => leader,
+    };
+    let proxy = match route {
+        Route::Follower => None,
+        Route::ProxyToLeader => Some(proxy_that_prefers(&ensemble, leader)),
     };
     let address = match &proxy {
         Some(proxy) => proxy.address(),
@@ -169,9 +174,11 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
     assert_batching(&clickhouse.finish(), extensions);
 }
 
-/// Checks that the statements for which `extensions` has a batched operation needed few `requests`, and others many.
+/// Checks the number of `requests` of each statement. It must be small exactly if the value `extensions` of
+/// [`SETTING`] offers a batched operation for that statement.
 fn assert_batching(requests: &BTreeMap<String, u32>, extensions: &str) {
-    // There are at least 100 rows or files. ClickHouse's background threads add a few requests.
+    // Without batching, each of at least 100 rows or files needs a request. With batching, there are only a few,
+    // including those of ClickHouse's background threads.
     let is_batched = |statement: &str| requests[statement] < 100;
 
     for statement in [
@@ -188,7 +195,7 @@ fn assert_batching(requests: &BTreeMap<String, u32>, extensions: &str) {
 /// Starts a proxy that places its first session on `member`.
 fn proxy_that_prefers(ensemble: &Ensemble, member: usize) -> Proxy {
     let address = |offset| ensemble.address((member + offset) % 3);
-    // The first member gets a far greater weight than the others.
+    // `member` gets the weight 1000, which is far greater than that of the others.
     let members = format!("--server={}=1000,{},{}", address(0), address(1), address(2));
     let options = [[members.as_str(), "--policy=round-robin"], PROXY_OPTIONS].concat();
     let proxy = Proxy::spawn(Command::new(binary()), &options);

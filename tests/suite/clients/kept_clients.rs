@@ -14,7 +14,7 @@ use self::libraries::{Libraries, Programs};
 use crate::under_test;
 
 const KILLS: usize = 20;
-/// Limits a test that kills leaders until the elections have had certain outcomes. Each is likely at every attempt.
+/// The most kills in a test that waits for a certain election result. Every election is likely to have that result.
 const KILLS_MAX: usize = 100;
 
 /// The leaders before and after a kill.
@@ -31,8 +31,8 @@ fn settings() -> Settings {
         .property("ringkeeper.suspectAfterMs", 60_000)
 }
 
-/// Restarts the killed leader, after checking that the clients of `member` work under its successor. Returns the
-/// successor.
+/// Waits for the successor of the `killed` leader, and checks that the clients of `member` make progress. Then restarts
+/// the killed leader, and returns the successor.
 fn recover(ensemble: &mut Ensemble, killed: usize, member: usize, clients: &mut Libraries) -> usize {
     let leader = ensemble.wait_for_leader();
     let marker = clients.write_marker(ensemble, leader);
@@ -63,23 +63,23 @@ fn replace_leader(ensemble: &mut Ensemble, leader: usize) -> usize {
 
 /// Kills leaders under the clients of `member`, until `is_done` accepts the list of elections.
 ///
-/// The member wins an election whenever it has the newest zxid, and its clients must stay connected through that
-/// election too. The clients are then stopped, and new ones start after the member has been killed in turn. No
-/// connection outlives a ZooKeeper leader, so no clients run while one is killed.
+/// `member` wins an election whenever it has the newest zxid, and its clients must stay connected through that election
+/// too. The next kill would close their connections, so the clients are stopped first, and new clients start under
+/// another leader. The same applies while ZooKeeper leads, because no connection outlives a ZooKeeper leader.
 fn kill_leaders_until(ensemble: &mut Ensemble, member: usize, is_done: impl Fn(&[Election]) -> bool) {
     let programs = Programs::compile();
     let mut elections = Vec::new();
-    let ends_connections =
+    let kill_disconnects_clients =
         |ensemble: &Ensemble, leader| leader == member || *ensemble.member(leader).kind() == Kind::ZooKeeper395;
 
     while !is_done(&elections) {
         let mut leader = ensemble.wait_for_agreement();
-        while ends_connections(ensemble, leader) {
+        while kill_disconnects_clients(ensemble, leader) {
             leader = replace_leader(ensemble, leader);
         }
 
         let mut clients = Libraries::start(&programs, ensemble, ensemble.address(member));
-        while !ends_connections(ensemble, leader) && !is_done(&elections) {
+        while !kill_disconnects_clients(ensemble, leader) && !is_done(&elections) {
             assert!(
                 elections.len() < KILLS_MAX,
                 "the elections lack a required outcome: {elections:?}"

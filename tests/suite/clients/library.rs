@@ -28,6 +28,7 @@ use support::server::{Server, Settings, free_address};
 use support::wait::{until, value};
 use support::wire::code;
 
+use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::command_line::assertions::assert_refused;
 use crate::command_line::commands::ringkeeper_line;
 use crate::start;
@@ -64,8 +65,8 @@ fn the_examples_run_and_the_docs_show_them() {
     block_on(lock_example::bill_customers(&server.connect_string())).unwrap();
 
     let mut session = Session::open(server.address());
-    assert_eq!(session.children("/shop/orders", false).unwrap(), ["shipped"]);
-    assert_eq!(session.children("/billing", false).unwrap().len(), 2);
+    assert_eq!(session.children("/shop/orders", NO_WATCH).unwrap(), ["shipped"]);
+    assert_eq!(session.children("/billing", NO_WATCH).unwrap().len(), 2);
 
     let page = include_str!("../../../docs/applications/rust.md");
     let examples = [
@@ -78,7 +79,7 @@ fn the_examples_run_and_the_docs_show_them() {
     }
 }
 
-/// There are more tasks than the client has room for requests.
+/// The tasks outnumber the requests that a client may have in flight, so some of them must wait.
 #[test]
 fn tokio_tasks_on_several_threads_share_one_client() {
     const THREADS: i32 = 3;
@@ -109,12 +110,12 @@ fn tokio_tasks_on_several_threads_share_one_client() {
     });
 
     let mut session = Session::open(server.address());
-    let stat = session.exists("/all", false).unwrap();
+    let stat = session.exists("/all", NO_WATCH).unwrap();
     assert_eq!(stat.num_children, THREADS * TASKS_PER_THREAD);
 
     drop(client);
     until("dropping the last handle has closed the session", || {
-        session.exists("/all", false).unwrap().num_children == 0
+        session.exists("/all", NO_WATCH).unwrap().num_children == 0
     });
 }
 
@@ -144,8 +145,9 @@ fn each_client_has_its_own_tls_credentials_and_acl() {
         let identity = acl[0].id.id.as_ref().unwrap();
         assert!(identity.contains(users[index]), "{acl:?}");
 
+        // Another user can read the znode only after its creator has opened the ACL.
         let other = &clients[(index + 1) % clients.len()];
-        let error = block_on(other.get(&path, false)).unwrap_err();
+        let error = block_on(other.get(&path, NO_WATCH)).unwrap_err();
         assert_eq!(error.code(), code::NO_AUTH);
         assert!(
             !error.to_string().contains("--"),
@@ -153,7 +155,7 @@ fn each_client_has_its_own_tls_credentials_and_acl() {
         );
 
         block_on(client.set_acl(&path, &[Acl::open()], Some(0))).unwrap();
-        block_on(other.get(&path, false)).unwrap();
+        block_on(other.get(&path, NO_WATCH)).unwrap();
     }
 }
 
@@ -172,11 +174,12 @@ fn no_path_leaves_the_chroot() {
         assert!(create(&app, path, CreateMode::Persistent).is_err(), "{path:?}");
         assert!(app.chroot(path).is_err(), "{path:?}");
     }
-    assert_eq!(block_on(root.children("/a", false)).unwrap().unwrap(), ["app"]);
+    assert_eq!(block_on(root.children("/a", NO_WATCH)).unwrap().unwrap(), ["app"]);
 
+    // `/a/apple` only starts like the chroot `/a/app`, so its event must not reach `app`.
     let events = app.events();
     for path in ["/a/apple", "/a/app/x"] {
-        block_on(root.exists(path, true)).unwrap();
+        block_on(root.exists(path, WATCH)).unwrap();
         create(&root, path, CreateMode::Persistent).unwrap();
     }
     assert_eq!(&*block_on(events.recv()).unwrap().path, "/x");
@@ -196,19 +199,27 @@ fn a_failed_transaction_names_its_operation_and_changes_nothing() {
         block_on(transaction.commit()),
         Err(ClientError::refused(code::NO_NODE, "/missing"))
     );
-    assert_eq!(block_on(client.exists("/a", false)), Ok(None));
+    assert_eq!(block_on(client.exists("/a", NO_WATCH)), Ok(None));
 
-    let with_ttl = |mode: CreateMode| block_on(client.create_znode("/t", b"", CreateOptions::from(mode).ttl(LIMIT)));
-    assert!(with_ttl(CreateMode::Ephemeral).unwrap_err().is(Code::BadArguments));
-    assert_eq!(with_ttl(CreateMode::Persistent).unwrap(), "/t");
-    assert!(block_on(client.delete("/t", Some(1))).unwrap_err().is(Code::BadVersion));
-
-    block_on(client.delete("/t", Some(0))).unwrap();
+    assert_single_operations_report_their_errors(&client);
     block_on(client.close());
     assert_eq!(
         create(&client, "/late", CreateMode::Persistent),
         Err(ClientError::SessionExpired)
     );
+}
+
+/// Checks that an ephemeral znode with a TTL and a delete of the wrong version fail, and that the valid forms succeed.
+fn assert_single_operations_report_their_errors(client: &Client) {
+    let with_ttl = |mode: CreateMode| block_on(client.create_znode("/t", b"", CreateOptions::from(mode).ttl(LIMIT)));
+    let refused = with_ttl(CreateMode::Ephemeral).expect_err("an ephemeral znode has no TTL");
+    assert!(refused.is(Code::BadArguments));
+    assert_eq!(with_ttl(CreateMode::Persistent).expect("the znode is new"), "/t");
+
+    let version = 0;
+    let refused = block_on(client.delete("/t", Some(version + 1))).expect_err("the version is wrong");
+    assert!(refused.is(Code::BadVersion));
+    block_on(client.delete("/t", Some(version))).expect("the version matches");
 }
 
 #[test]
@@ -227,12 +238,12 @@ fn a_watcher_reports_a_gap_and_continues_after_a_restart() {
     let client = connect(&server);
     let watch = || block_on(client.watch("/w", WatchScope::Znode)).unwrap();
     let mut watcher = watch();
-    // The server has one watch for both, so this must not remove it.
+    // The server has one watch for both watchers, so dropping the second watcher must not remove that watch.
     drop(watch());
-    // Removing a watch of another kind must not remove it either.
+    // Dropping a watcher with another scope must not remove that watch either.
     drop(block_on(client.watch("/w", WatchScope::Subtree)).unwrap());
 
-    // Returns `None` for a gap.
+    // Returns the next change, or `None` if the watcher reports a gap instead.
     let mut next = || match block_on(watcher.next()).unwrap() {
         WatchEvent::Changed(event) => Some(event.change),
         WatchEvent::Resync => None,
@@ -261,6 +272,7 @@ fn a_frozen_server_in_the_list_is_passed_over() {
     let servers = format!("{},{}", frozen.local_addr().unwrap(), server.address());
 
     let line = format!("counter add /n 1 --session-timeout 100s --server {servers}");
+    // Each command orders the servers at random, so almost certainly one of these tries the frozen server first.
     for count in 1..=8 {
         let added = ringkeeper_line(&line, None);
         assert_eq!(added.expect_success("counter add").stdout, format!("{count}\n"));

@@ -33,8 +33,10 @@ fn zkcli(server: &Server) -> std::process::Command {
     command
 }
 
-/// Masks dates, and moves notifications to the end, because another thread prints them at any point. Removes the lines
-/// that name this server or come from the logging library.
+/// Makes the output of zkCli comparable between runs.
+///
+/// Dates are masked, and lines that name this server or come from the logging library are removed. Notifications move
+/// to the end, because another thread prints them at any point.
 pub fn normalized(output: &str) -> String {
     let mut lines = Vec::new();
     let mut events = Vec::new();

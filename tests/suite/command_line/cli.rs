@@ -106,7 +106,7 @@ fn exit_codes_and_json_output_suit_scripts() {
     assert_refused(&run(&mut command, LIMIT), "refused");
 }
 
-/// Creates the small subtree `/a`.
+/// Creates the subtree `/a`, which has 4 znodes and 20 bytes of data.
 fn fill(server: &Server) {
     for words in [
         ["create", "/a", "root"],
@@ -122,19 +122,7 @@ fn fill(server: &Server) {
 fn subtrees_can_be_inspected_copied_and_moved() {
     let server = start(Settings::new());
     fill(&server);
-    let output = stdout_of(&server, &["tree", "/a"]);
-    assert_eq!(output, "/a  4 B\n  b  1 B\n    c  4 B\n  d  11 B");
-
-    let used = stdout_of(&server, &["du", "/a"]);
-    assert!(used.ends_with("20          4  /a"), "{used}");
-    assert_contains(&used, "5          2  /a/b");
-
-    let output = stdout_of(&server, &["find", "-name", "?", "-size", "+3", "/a"]);
-    assert_eq!(output, "/a\n/a/b/c\n/a/d");
-    assert_eq!(stdout_of(&server, &["grep", "-i", "NEED", "/"]), "/a/d: needle");
-
-    let no_match = run_cli(&server, &["grep", "absent", "/"]);
-    assert_eq!(no_match.status.code(), Some(exit_code::FAILURE));
+    assert_subtree_can_be_inspected(&server);
 
     // A copy equals its source until it is changed.
     stdout_of(&server, &["cp", "-r", "/a", "/x/copy"]);
@@ -156,10 +144,28 @@ fn subtrees_can_be_inspected_copied_and_moved() {
     assert_eq!(stdout_of(&server, &["ls", "/x"]), "[]");
     assert_eq!(stdout_of(&server, &["get", "/y/d"]), "needle\nline");
 
+    // A dry run lists the four copied znodes and `new`.
     let dry_run = stdout_of(&server, &["rm", "-r", "-n", "/y"]);
     assert_eq!(dry_run.lines().count(), 5, "{dry_run}");
     stdout_of(&server, &["rm", "-r", "/y"]);
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[a, x, zookeeper]");
+}
+
+/// Checks `tree`, `du`, `find` and `grep` on the subtree that [`fill`] creates.
+fn assert_subtree_can_be_inspected(server: &Server) {
+    let output = stdout_of(server, &["tree", "/a"]);
+    assert_eq!(output, "/a  4 B\n  b  1 B\n    c  4 B\n  d  11 B");
+
+    let used = stdout_of(server, &["du", "/a"]);
+    assert!(used.ends_with("20          4  /a"), "{used}");
+    assert_contains(&used, "5          2  /a/b");
+
+    let output = stdout_of(server, &["find", "-name", "?", "-size", "+3", "/a"]);
+    assert_eq!(output, "/a\n/a/b/c\n/a/d");
+    assert_eq!(stdout_of(server, &["grep", "-i", "NEED", "/"]), "/a/d: needle");
+
+    let no_match = run_cli(server, &["grep", "absent", "/"]);
+    assert_eq!(no_match.status.code(), Some(exit_code::FAILURE));
 }
 
 #[test]
@@ -175,17 +181,9 @@ fn subtrees_can_be_copied_to_other_ensembles_and_files() {
 
     let file = server.directory().join("a.jsonl");
     let name = file.to_str().expect("a plain name");
-    stdout_of(&server, &["export", "/a", name]);
-    let whole = fs::read_to_string(&file).expect("the file was written");
+    export_with_an_interruption(&server, name);
 
-    // An export that was interrupted in the middle of a line can be continued.
-    fs::write(&file, &whole[..whole.len() / 2]).expect("the test owns the directory");
-    let finished = run_cli(&server, &["export", "/a", name]);
-    assert_contains(&finished.stderr, "-c");
-
-    stdout_of(&server, &["export", "-c", "/a", name]);
-    assert_eq!(fs::read_to_string(&file).expect("the file was written"), whole);
-
+    // The second import finds everything in place.
     for _ in 0..2 {
         stdout_of(&other, &["import", name, "/again"]);
     }
@@ -194,6 +192,19 @@ fn subtrees_can_be_copied_to_other_ensembles_and_files() {
     fs::write(&file, "{\"path\":\"/a\"}\nnonsense\n").expect("the test owns the directory");
     let refused = run_cli(&other, &["import", name, "/third"]);
     assert_contains(&refused.stderr, "line 2");
+}
+
+/// Exports `/a` to the file `name`, cuts that file in the middle of a line, and checks that `export -c` completes it.
+fn export_with_an_interruption(server: &Server, name: &str) {
+    stdout_of(server, &["export", "/a", name]);
+    let whole = fs::read_to_string(name).expect("the file was written");
+
+    fs::write(name, &whole[..whole.len() / 2]).expect("the test owns the directory");
+    let finished = run_cli(server, &["export", "/a", name]);
+    assert_contains(&finished.stderr, "-c");
+
+    stdout_of(server, &["export", "-c", "/a", name]);
+    assert_eq!(fs::read_to_string(name).expect("the file was written"), whole);
 }
 
 /// An interactive `cli` on a pseudo-terminal, which script(1) provides.
@@ -270,7 +281,8 @@ fn the_interactive_shell_prompts_completes_and_exits() {
     shell.type_after("NodeDataChanged path:/a/b", "nonsense\n");
     shell.type_after("Command not found", "");
     shell.type_after("run help to list the commands", "");
-    shell.type_after("(CONNECTED) 4]", "\x04");
+    let ctrl_d = "\x04";
+    shell.type_after("(CONNECTED) 4]", ctrl_d);
 
     let status = shell.script.wait().expect("the process is our child");
     assert_eq!(
@@ -306,7 +318,7 @@ fn status_reports_the_leader_and_fails_for_a_dead_member() {
     assert!(leader_row.is_some_and(|row| row.contains("leader")), "{table}");
     assert_eq!(table.matches("follower").count(), 2, "{table}");
 
-    // The members run on one host and differ only in their client ports, which their member lists do not include.
+    // The member list has no client ports, and all members run on one host, so `--all` cannot find the other members.
     let known = status(&[&all[0], "--all", "--json"]);
     assert_refused(&known, "list them in --server");
     assert_eq!(known.stdout.lines().count(), 1, "{known:?}");

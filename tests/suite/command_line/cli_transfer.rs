@@ -18,6 +18,7 @@ use support::server::{Server, Settings};
 use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use support::wire::{ANY_VERSION, Writer, frame, opcode, record};
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::command_line::exit_code;
@@ -26,9 +27,9 @@ use crate::start;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
-/// So few nodes that one transaction moves them.
+/// A number of children that one transaction can move.
 const SMALL: usize = 3;
-/// More nodes than one transaction moves.
+/// A number of children that needs several transactions to move.
 const LARGE: usize = 520;
 
 fn cli(server: &str, words: &[&str]) -> Finished {
@@ -49,7 +50,7 @@ fn fill(session: &mut Session, root: &str, children: usize) {
 
 /// Returns the number of children of `root`, or `None` if it does not exist.
 fn child_count(session: &mut Session, root: &str) -> Option<usize> {
-    session.children(root, false).ok().map(|children| children.len())
+    session.children(root, NO_WATCH).ok().map(|children| children.len())
 }
 
 /// What the proxy does with the reply to the request that it has held back.
@@ -63,8 +64,8 @@ enum Reply {
 /// Runs before the held request is forwarded.
 type Hook = Box<dyn FnOnce() -> Reply + Send>;
 
-/// Starts a proxy that calls `hook` before it forwards the first request with this opcode. Returns its address.
-fn proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + Send + 'static) -> String {
+/// Starts a proxy that calls `hook` before it forwards the first request with the opcode `op`. Returns its address.
+fn start_proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
     let address = listener.local_addr().expect("the listener is bound").to_string();
     let hook = Arc::new(Mutex::new(Some(Box::new(hook) as Hook)));
@@ -114,10 +115,11 @@ fn overlapping_subtrees_are_refused_under_any_name() {
     fill(&mut session, "/app/n000/n000", 0);
 
     // The command sends no reconfig, so this proxy is only another address of the server.
-    let alias = proxy(server.address(), opcode::RECONFIG, || Reply::Deliver);
+    let alias = start_proxy(server.address(), opcode::RECONFIG, || Reply::Deliver);
     let chroot = format!("{here}/app");
     let before = dump(&server);
 
+    // Each case has the connect string for `--server`, and a command whose source and target overlap.
     let cases = [
         (&here, ["mv", "-r", "/app", &format!("{here}/app")]),
         (&here, ["mv", "-r", "/app", &format!("{alias}/app")]),
@@ -212,7 +214,8 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
     let address = server.address();
     let mut session = Session::open(server.address());
 
-    // The first create starts the copy. The first multi starts the deletes, which reach `n000` last.
+    // Each case has the number of children, the opcode before which another client writes to `n000`, and that write.
+    // The command's first create starts the copy. Its first multi starts the deletes, which reach `n000` last.
     let cases: [(usize, i32, Change); 9] = [
         (SMALL, opcode::MULTI, set),
         (SMALL, opcode::MULTI, add_child),
@@ -231,7 +234,7 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
 
         let victim = format!("{from}/n000");
         let (sender, changed_path) = std::sync::mpsc::channel();
-        let proxy_address = proxy(address, op, move || {
+        let proxy_address = start_proxy(address, op, move || {
             let path = change(&mut Session::open(address), &victim);
             sender.send(path).expect("the test waits for the command");
             Reply::Deliver
@@ -242,7 +245,7 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
 
         let changed = changed_path.try_recv().expect("the hook has run");
         let (data, _) = session
-            .get(&changed, false)
+            .get(&changed, NO_WATCH)
             .expect("the changed node is still in the source");
         let fails_before_any_delete = op == opcode::CREATE || children == SMALL;
         if fails_before_any_delete {
@@ -250,7 +253,7 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
         }
 
         cli(&server.connect_string(), &["mv", "-f", &from, &to]).expect_success("the advised command");
-        let moved = session.get(&changed.replace(&from, &to), false);
+        let moved = session.get(&changed.replace(&from, &to), NO_WATCH);
         assert_eq!(moved.map(|(data, _)| data), Ok(data), "case {number}");
         assert_eq!(child_count(&mut session, &from), None, "case {number}");
         assert_eq!(child_count(&mut session, &to), Some(children), "case {number}");
@@ -264,7 +267,7 @@ fn a_move_continues_after_a_lost_reply() {
     fill(&mut session, "/a", LARGE);
 
     for (op, from, to) in [(opcode::MULTI, "/a", "/b"), (opcode::CREATE, "/b", "/c")] {
-        let proxy_address = proxy(server.address(), op, || Reply::Lose);
+        let proxy_address = start_proxy(server.address(), op, || Reply::Lose);
         cli(&proxy_address, &["mv", from, to]).expect_success("mv");
         assert_eq!(child_count(&mut session, from), None);
         assert_eq!(child_count(&mut session, to), Some(LARGE));
@@ -310,7 +313,7 @@ fn a_move_ends_when_the_other_ensemble_stops_answering() {
     let mut session = Session::open(server.address());
     fill(&mut session, "/app", 2);
 
-    let proxy_address = proxy(other.address(), opcode::CREATE, move || {
+    let proxy_address = start_proxy(other.address(), opcode::CREATE, move || {
         drop(other);
         Reply::Lose
     });

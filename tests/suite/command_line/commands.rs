@@ -17,6 +17,7 @@ use support::wire::create_mode::PERSISTENT;
 use support::wire::{ANY_VERSION, code, opcode, record};
 use tempfile::TempDir;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit, assert_refused};
 use crate::command_line::exit_code;
 use crate::under_test;
@@ -121,7 +122,11 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     let location = format!("{} at byte ", path.display());
     let offset = number_after(&refused.stderr, &location);
     assert!(offset <= damaged_at, "damaged at {damaged_at}, found at {offset}");
-    assert!(damaged_at - offset < 4096, "damaged at {damaged_at}, found at {offset}");
+    let batch_len_max = 4096;
+    assert!(
+        damaged_at - offset < batch_len_max,
+        "damaged at {damaged_at}, found at {offset}"
+    );
 
     let repaired = ringkeeper(&["repair"], Some(&server.config_path())).expect_success("repair");
     assert_contains(&repaired.stdout, &location);
@@ -154,13 +159,14 @@ fn assert_damage_is_saved(server: &Server, report: &str) {
     assert!(has_damage, "the damaged bytes must be saved too");
 }
 
-/// Checks that a repaired server has the znodes before the damage. The others are created again, and must get zxids
-/// above `last_zxid`.
+/// Checks that a repaired server has the znodes before the damage and no later ones. Creates the lost znodes again, and
+/// checks that their zxids are above `last_zxid`, the last one before the repair.
 fn assert_only_later_nodes_are_lost(server: &Server, last_zxid: i64) {
     let mut session = Session::open(server.address());
     let kept = (0..NODES)
-        .take_while(|number| session.exists(&node(*number), false).is_ok())
+        .take_while(|number| session.exists(&node(*number), NO_WATCH).is_ok())
         .count();
+    // The damage is in the middle of the log, so about half of the znodes are kept.
     assert!(
         (NODES / 4..NODES).contains(&kept),
         "the znodes before the damage must be served: {kept} of {NODES}"
@@ -168,13 +174,16 @@ fn assert_only_later_nodes_are_lost(server: &Server, last_zxid: i64) {
 
     for number in kept..NODES {
         let path = node(number);
-        let is_lost = session.exists(&path, false).is_err();
+        let is_lost = session.exists(&path, NO_WATCH).is_err();
         assert!(is_lost, "{path} was written after the damaged position");
 
         session
             .create(&path, b"again", PERSISTENT)
             .expect("the repaired server accepts writes");
-        let czxid = session.exists(&path, false).expect("the znode was just created").czxid;
+        let czxid = session
+            .exists(&path, NO_WATCH)
+            .expect("the znode was just created")
+            .czxid;
         assert!(
             czxid > last_zxid,
             "zxid {czxid:#x} is reused: zxids up to {last_zxid:#x} were issued before the repair"
@@ -259,7 +268,11 @@ fn invalid_settings_are_reported_and_fail_every_command() {
         let bad_name = format!("{file}:4: ringkeeper.spinn: there is no such setting; did you mean ringkeeper.spin?");
         assert!(refused.stderr.contains(&bad_name), "{command}: {refused:?}");
     }
+}
 
+#[test]
+fn a_missing_configuration_fails_every_command() {
+    let (_folder, path) = zoo_cfg("");
     let missing = path.with_file_name("missing.cfg");
     for command in ["check-config", "server", "repair"] {
         let refused = ringkeeper(&[command], Some(&missing));
@@ -325,7 +338,7 @@ fn sigterm_and_sigint_stop_the_server_cleanly_without_loss() {
         assert_eq!(status.code(), Some(0), "SIG{signal}\n{}", server.log_tail(20));
 
         server.restart();
-        let kept = Session::open(server.address()).exists("/kept", false);
+        let kept = Session::open(server.address()).exists("/kept", NO_WATCH);
         assert!(kept.is_ok(), "SIG{signal}");
     }
 }
@@ -341,6 +354,7 @@ fn a_write_during_shutdown_gets_a_closed_connection_instead_of_an_error() {
         session.send(opcode::SET_DATA, &body);
     }
 
+    // The writer replaces each answered request with a new one, until the server closes the connection.
     let writer = thread::spawn(move || {
         let mut answered = 0;
         while let Ok(reply) = session.receive_reply() {
@@ -355,7 +369,7 @@ fn a_write_during_shutdown_gets_a_closed_connection_instead_of_an_error() {
     let answered = writer.join().expect("every answer is a success");
     server.restart();
     let (_, stat) = Session::open(server.address())
-        .get("/counted", false)
+        .get("/counted", NO_WATCH)
         .expect("the znode exists");
     assert!(stat.version >= answered, "{} of {answered} writes", stat.version);
 }
@@ -363,7 +377,7 @@ fn a_write_during_shutdown_gets_a_closed_connection_instead_of_an_error() {
 #[test]
 fn a_second_server_on_the_same_data_reports_the_locking_process() {
     let server = start();
-    // The usual cause is running the same command twice. The port is in use too, but that error would be less helpful.
+    // An operator has usually run the same command twice. The port is in use too, but the lock is the better hint.
     let refused = ringkeeper(&["server"], Some(&server.config_path()));
     assert_eq!(refused.status.code(), Some(exit_code::DATA_DIRECTORY), "{refused:?}");
 

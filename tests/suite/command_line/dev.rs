@@ -88,7 +88,7 @@ impl Dev {
         let mut rows = Vec::new();
         for line in self.output().lines() {
             let cells: Vec<&str> = line.split_whitespace().collect();
-            if let [_, clients, pid, page] = cells[..]
+            if let [_server_id, clients, pid, page] = cells[..]
                 && page.starts_with("http://")
             {
                 rows.push(Row {
@@ -112,7 +112,8 @@ impl Dev {
         self.process.wait().expect("the process is our child")
     }
 
-    /// Returns whether a process was started with a file in our directory. A zombie has no command line.
+    /// Returns whether a member still runs, which is any process whose command line names our directory. A zombie has
+    /// no command line, so it is not counted.
     fn has_members(&self) -> bool {
         let name = self.folder.path().file_name().expect("the path has a name");
         let name = name.to_string_lossy();
@@ -133,6 +134,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
+        // The process may already have exited.
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }

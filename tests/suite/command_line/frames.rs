@@ -32,6 +32,7 @@ pub fn make_opcode_unknown(request: &mut [u8]) {
 /// Starts a thread that copies `from` to `to` until either fails or ends, and then shuts `to` down.
 pub fn spawn_copy(mut from: TcpStream, mut to: TcpStream) {
     thread::spawn(move || {
+        // Either peer may close its connection at any time, so errors are expected.
         let _ = io::copy(&mut from, &mut to);
         let _ = to.shutdown(Shutdown::Both);
     });

@@ -22,6 +22,7 @@ use support::command::run;
 use support::server::Settings;
 use support::wire::{Reader, code, frame, opcode};
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::frames::{opcode_of, read_frame};
 use crate::start;
@@ -143,7 +144,7 @@ fn a_known_delay_is_reported_and_no_answer_is_missing() {
     let latencies = &outcome.of(Operation::Get).latencies;
     assert_eq!(latencies.len(), stub.gets.load(Ordering::Relaxed));
 
-    // Allow for the histogram's rounding error.
+    // No latency is below the 5 ms of the stub, less 0.1 % for the histogram's rounding error.
     assert!(latencies.min() >= 4_995_000, "{} ns", latencies.min());
 
     let started = Instant::now();
@@ -157,8 +158,9 @@ fn a_known_delay_is_reported_and_no_answer_is_missing() {
 /// stall.
 #[test]
 fn a_stall_counts_for_the_requests_that_it_delayed() {
-    let stall = |number| {
-        if number == 200 {
+    let stalled_request = 200;
+    let stall = move |number| {
+        if number == stalled_request {
             Duration::from_millis(500)
         } else {
             Duration::ZERO
@@ -171,7 +173,9 @@ fn a_stall_counts_for_the_requests_that_it_delayed() {
     assert_eq!(latencies.len(), 1_000);
     assert_eq!(stub.gets.load(Ordering::Relaxed), 1_000);
 
-    let slow = latencies.count_between(100_000_000, u64::MAX);
+    // One request is due every millisecond. Those due in the first 400 ms of the stall wait for at least 100 ms.
+    let slow_ns = 100_000_000;
+    let slow = latencies.count_between(slow_ns, u64::MAX);
     assert!(
         slow >= 399,
         "only {slow} of the requests due in the stall's first 400 ms waited for 100 ms or more"
@@ -187,6 +191,7 @@ fn the_rate_search_does_not_exceed_the_servers_capacity() {
     load.p99_max = Some(Duration::from_millis(50));
 
     let results = load.run(&|_| {}).expect("the stub answers everything");
+    // On a busy host, the search may find no rate that meets the latency limit.
     if let Some(found) = results.first() {
         assert!(matches!(found.pace, Pace::Even(rate) if rate < 600.0));
     }
@@ -208,7 +213,7 @@ fn a_load_of_every_operation_leaves_the_tree_unchanged() {
     let server = start(Settings::new());
     let address = server.address().to_string();
     let mut session = Session::open(server.address());
-    let before = session.children("/", false);
+    let before = session.children("/", NO_WATCH);
 
     let operations: Vec<&str> = Operation::ALL.iter().map(|operation| operation.name()).collect();
     let mix = format!("--mix={}", operations.join(","));
@@ -238,9 +243,14 @@ fn a_load_of_every_operation_leaves_the_tree_unchanged() {
             .lines()
             .find(|line| line.split_whitespace().next() == Some(operation));
         let figures: Vec<&str> = row.expect(&table).split_whitespace().collect();
-        assert_eq!(figures[3..5], ["0", "0"], "no request may be refused or lost: {table}");
+        let refused_and_lost = &figures[3..5];
+        assert_eq!(
+            refused_and_lost,
+            ["0", "0"],
+            "no request may be refused or lost: {table}"
+        );
     }
-    assert_eq!(session.children("/", false), before);
+    assert_eq!(session.children("/", NO_WATCH), before);
     session.close();
 }
 
@@ -281,7 +291,7 @@ fn a_server_restart_is_reported_as_a_gap() {
     assert_outage_is_reported(&outcome, outage);
 
     let mut session = Session::open(address);
-    let is_deleted = session.exists(&parent, false).is_err();
+    let is_deleted = session.exists(&parent, NO_WATCH).is_err();
     assert!(is_deleted, "the load must delete its znodes");
     session.close();
 }
@@ -305,7 +315,7 @@ fn assert_outage_is_reported(outcome: &MixResult, outage: Duration) {
 }
 
 /// A closed loop used to send its queued request only with the next ping, so a reconnect seemed to take a third of the
-/// session timeout. Here the load would give up on the reply before that ping.
+/// session timeout. With this test's long timeout, the load would give up on the reply before that ping.
 #[test]
 fn a_closed_loop_sends_its_queued_request_when_it_reconnects() {
     let server = RefCell::new(start(Settings::new().line("maxSessionTimeout", 600_000)));
@@ -327,6 +337,7 @@ fn a_closed_loop_sends_its_queued_request_when_it_reconnects() {
     };
     let outcome = load.run(&restart).expect("the queued request is answered").remove(0);
     let lost: u64 = outcome.count.tallies.iter().map(|tally| tally.lost).sum();
+    // Only the request that was outstanding at the kill is lost.
     assert_eq!(lost, 1);
 }
 

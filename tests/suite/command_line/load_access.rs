@@ -9,6 +9,7 @@ use support::command::{Finished, run};
 use support::server::{Server, Settings, free_address};
 use support::wire::create_mode::PERSISTENT;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::binary;
 use crate::command_line::exit_code;
@@ -49,9 +50,12 @@ fn sessions_authenticate_and_reports_omit_the_credentials() {
     ] {
         let words = format!("{auth} --mix=set,session --json=json --html=html --hdr=hdr");
         let finished = bench(&server, &connect, &words).expect_success(auth);
-        let saved = ["json", "html", "hdr"].map(|name| fs::read_to_string(server.directory().join(name)).unwrap());
-        assert_contains(&saved[0], "--auth");
-        assert!(!format!("{finished:?}{saved:?}").contains(PASSWORD), "{auth}");
+        let [json, html, hdr] =
+            ["json", "html", "hdr"].map(|name| fs::read_to_string(server.directory().join(name)).unwrap());
+        assert_contains(&json, "--auth");
+        for output in [&finished.stdout, &finished.stderr, &json, &html, &hdr] {
+            assert!(!output.contains(PASSWORD), "{auth}");
+        }
     }
 
     let cases = [
@@ -87,7 +91,7 @@ fn the_connect_string_may_have_a_chroot_and_come_from_a_file_or_the_environment(
     fs::write(server.directory().join("load.toml"), file).unwrap();
     bench(&server, &nowhere, "--file load.toml").expect_success("the file");
     assert_eq!(
-        session.children("/team", false).unwrap().len(),
+        session.children("/team", NO_WATCH).unwrap().len(),
         3,
         "each run has kept its znodes"
     );

@@ -81,6 +81,7 @@ fn the_latency_axis_has_round_ticks() {
         measurements: load.run(&|_| {}).unwrap().iter().map(Measurement::from).collect(),
     };
 
+    // Each case has the lowest and the highest latency in microseconds, and the labels of the axis in milliseconds.
     let cases = [
         (9_000, 400_000, "10 20 50 100 200"),
         (9, 400_000, "0.01 0.1 1 10 100"),
@@ -103,7 +104,8 @@ fn the_report_of_one_run_has_no_placeholder_and_marks_lost_connections() {
     let server = start(Settings::new());
     let path = server.directory().join("page.html");
 
-    // The run ends with the interrupt, so it cannot end before the fault.
+    // The fault kills the server and later interrupts `bench`, which would otherwise run for 100 s. The run therefore
+    // cannot end before the fault.
     let fault = format!("1s=kill -9 {}; sleep 5; kill -INT $PPID", server.process_id().unwrap());
     let mut bench = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     bench.args(["bench", "--server", &server.connect_string()]);

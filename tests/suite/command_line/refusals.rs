@@ -30,7 +30,7 @@ pub fn describe_tree<T>(folder: &Path, describe: impl Fn(&Metadata) -> T) -> BTr
     found
 }
 
-/// Returns every path under `folder`, with the files' lengths.
+/// Returns every path under `folder` with its length, which is 0 for a directory.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, u64> {
     describe_tree(folder, |metadata| if metadata.is_dir() { 0 } else { metadata.len() })
 }

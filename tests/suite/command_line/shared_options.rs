@@ -28,6 +28,7 @@ fn durations_have_units_or_the_unit_of_their_option() {
     let bench = format!("bench --server {nowhere}");
     let proxy = format!("proxy --listen 127.0.0.1:0 --server {nowhere} --check-interval-ms");
 
+    // Each case has a command line, and a part of its error.
     let cases = [
         (format!("drain {nowhere} --timeout 1m30s"), "admin port"),
         (format!("drain {nowhere} --timeout 4294967295"), "admin port"),
@@ -74,6 +75,7 @@ fn durations_have_units_or_the_unit_of_their_option() {
 #[test]
 fn huge_durations_are_usage_errors() {
     let nowhere = free_address();
+    // Each entry has a command line, and the space-separated names of its options that take a duration.
     let options = [
         (format!("drain {nowhere}"), "timeout"),
         (format!("rebalance --server {nowhere}"), "timeout"),
@@ -104,7 +106,7 @@ fn huge_durations_are_usage_errors() {
 
 /// Returns the condition with which the completions for fish select the options of `command`.
 fn fish_condition(command: &str) -> String {
-    // `bench` has options of its own, and a subcommand.
+    // `bench` has both options and a subcommand, so its condition also excludes that subcommand.
     if command == "bench" {
         return "subcommand bench; and not".to_owned();
     }
@@ -181,6 +183,7 @@ fn tls_options_are_accepted_anywhere_and_used_only_by_commands_that_connect() {
         assert_contains(&key_only.stderr, "require --tls");
     }
 
+    // Commands that do not connect never read the file.
     for command in ["version", "completions bash"] {
         ringkeeper(command, &[("RINGKEEPER_TLS", MISSING)]).expect_success(command);
         ringkeeper(command, &[("RINGKEEPER_TLS", ""), ("RINGKEEPER_TLS_KEY", MISSING)]).expect_success(command);

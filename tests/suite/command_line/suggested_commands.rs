@@ -26,12 +26,14 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A file name with every character that is special to a shell or a systemd unit file.
 const SPECIAL_NAME: &str = "-it's $HOME;\"`id`\" 50% &";
 
-fn folder() -> TempDir {
+fn create_folder() -> TempDir {
     TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made")
 }
 
-/// Installs a program with install(1). A separate process writes the file, because it could not be executed if one of
-/// our children had inherited it open for writing.
+/// Installs a program with install(1).
+///
+/// If this process wrote the file, a child of another thread could inherit the open descriptor, and the kernel would
+/// then refuse to execute the file.
 pub fn install(from: &Path, to: &Path) {
     run(Command::new("install").args(["-m", "755"]).args([from, to]), LIMIT).expect_success("install");
 }
@@ -44,7 +46,7 @@ pub fn install_script(to: &Path, lines: &str) {
 }
 
 /// Writes a zoo.cfg with the given data directory and returns its path.
-fn zoo_cfg(folder: &Path, data_dir: &Path) -> PathBuf {
+fn write_zoo_cfg(folder: &Path, data_dir: &Path) -> PathBuf {
     let path = folder.join("zoo.cfg");
     let port = free_address().port();
     let text = format!(
@@ -68,7 +70,7 @@ fn run_unprivileged(words: &[&str], zoo_cfg: &Path) -> Finished {
 
 /// Runs a suggested command in a temporary directory.
 fn paste(line: &str) -> Finished {
-    let tools = folder();
+    let tools = create_folder();
     let sudo = tools.path().join("sudo");
     install_script(&sudo, "exec \"$@\"");
     let inherited = std::env::var("PATH").expect("there is a PATH");
@@ -79,22 +81,32 @@ fn paste(line: &str) -> Finished {
     run(&mut command, LIMIT)
 }
 
+/// The owner and the permissions of a file.
+#[derive(Debug, PartialEq)]
+struct Access {
+    uid: u32,
+    mode: u32,
+}
+
 /// Returns the owner and permissions of everything under `folder`.
-fn permissions(folder: &Path) -> BTreeMap<PathBuf, (u32, u32)> {
-    describe_tree(folder, |metadata| (metadata.uid(), metadata.mode()))
+fn permissions(folder: &Path) -> BTreeMap<PathBuf, Access> {
+    describe_tree(folder, |metadata| Access {
+        uid: metadata.uid(),
+        mode: metadata.mode(),
+    })
 }
 
 /// For a missing directory directly under `/`, the suggestion used to be `sudo chown -R $(id -un) /`.
 #[test]
 fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
     needs::root();
-    let folder = folder();
+    let folder = create_folder();
     let read_only = folder.path().join("closed");
     fs::create_dir_all(read_only.join("others")).expect("the test owns the directory");
     fs::set_permissions(&read_only, Permissions::from_mode(0o555)).expect("the test owns the directory");
     let data_dir = read_only.join(SPECIAL_NAME);
 
-    let zoo_cfg = zoo_cfg(folder.path(), &data_dir);
+    let zoo_cfg = write_zoo_cfg(folder.path(), &data_dir);
     let before = permissions(&read_only);
 
     let checked = run_unprivileged(&["check-config"], &zoo_cfg);
@@ -123,7 +135,7 @@ fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
 #[test]
 fn the_printed_command_changes_the_owner_of_server_files_only() {
     needs::root();
-    let folder = folder();
+    let folder = create_folder();
     let data_dir = folder.path().join(SPECIAL_NAME);
     let server_dir = data_dir.join("version-2/ringkeeper");
     fs::create_dir_all(&server_dir).expect("the test owns the directory");
@@ -133,7 +145,7 @@ fn the_printed_command_changes_the_owner_of_server_files_only() {
         let chown = Command::new("chown").arg("65534").arg(file).status();
         assert!(chown.is_ok_and(|status| status.success()), "it needs root");
     }
-    let zoo_cfg = zoo_cfg(folder.path(), &data_dir);
+    let zoo_cfg = write_zoo_cfg(folder.path(), &data_dir);
 
     let refused = run_unprivileged(&["server"], &zoo_cfg);
     assert_eq!(refused.status.code(), Some(exit_code::DATA_DIRECTORY), "{refused:?}");
@@ -152,12 +164,12 @@ fn the_printed_command_changes_the_owner_of_server_files_only() {
 
 #[test]
 fn a_dangling_symlink_is_reported_with_its_target() {
-    let folder = folder();
+    let folder = create_folder();
     let link = folder.path().join("data");
     symlink("/nowhere/disk", &link).expect("the test owns the directory");
 
     for command in ["server", "check-config"] {
-        let refused = ringkeeper(&[command], Some(&zoo_cfg(folder.path(), &link)));
+        let refused = ringkeeper(&[command], Some(&write_zoo_cfg(folder.path(), &link)));
         let link = link.display();
         let expected = format!("{link} is a link to /nowhere/disk, which does not exist; to fix it: mount");
         assert_exit(&refused, exit_code::DATA_DIRECTORY, &expected);
@@ -168,12 +180,12 @@ fn a_dangling_symlink_is_reported_with_its_target() {
 /// are temporary.
 #[test]
 fn a_profile_quotes_paths_for_shells_and_systemd() {
-    let folder = folder();
+    let folder = create_folder();
     let home = folder.path().join(SPECIAL_NAME);
     fs::create_dir(&home).expect("the test owns the directory");
     let program = home.join("ring keeper");
     install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &program);
-    let zoo_cfg = zoo_cfg(&home, &home.join("data"));
+    let zoo_cfg = write_zoo_cfg(&home, &home.join("data"));
     let target = home.join("profile");
 
     let mut tune = Command::new(&program);
@@ -188,6 +200,7 @@ fn a_profile_quotes_paths_for_shells_and_systemd() {
         // Print the words as the shell splits them, one per line.
         let script = format!("set -- {}; printf '%s\\n' \"$@\"", command.replace("&&", "AND"));
         let words = paste(&script).stdout;
+        // A word with the temporary path must have the whole of `home`. Otherwise the shell has split or expanded it.
         let is_whole = |word: &str| !word.contains(prefix) || Path::new(word).starts_with(&home);
         assert!(words.lines().all(is_whole), "{command}\n{words}");
         assert!(words.contains(SPECIAL_NAME), "{command}\n{words}");

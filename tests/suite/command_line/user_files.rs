@@ -26,6 +26,13 @@ fn run_in(folder: &Path, words: &str, file: &str) -> Finished {
     run(&mut command, LIMIT)
 }
 
+/// Saves a file with a byte order mark and CRLF line endings, as an editor on Windows does. Returns its path.
+fn save_like_windows(folder: &Path, name: &str, text: &str) -> String {
+    let path = folder.join(name);
+    fs::write(&path, format!("{BOM}{}", text.replace('\n', "\r\n"))).expect("the directory is writable");
+    path.display().to_string()
+}
+
 /// How a command treats a file with bytes that are not UTF-8.
 #[derive(Clone, Copy, PartialEq)]
 enum Latin1 {
@@ -33,7 +40,8 @@ enum Latin1 {
     Tolerated,
 }
 
-/// Checks that the command rejects the file `name` in UTF-16, an endless file, and Latin-1 unless that is tolerated.
+/// Checks that the command `words` rejects the file `name` if it is UTF-16 or endless. `latin1` tells whether the
+/// command must also reject Latin-1.
 fn check_rejections(folder: &Path, words: &str, name: &str, latin1: Latin1) {
     let path = folder.join(name);
     let text = format!("{BOM}first line\n");
@@ -115,12 +123,7 @@ fn a_byte_order_mark_is_ignored() {
     authority.issue("server", "/CN=server", LOOPBACK);
     let folder = &authority.path("");
 
-    // Saves a file as an editor on Windows does, and returns its path.
-    let save = |name: &str, text: &str| {
-        let path = folder.join(name);
-        fs::write(&path, format!("{BOM}{}", text.replace('\n', "\r\n"))).unwrap();
-        path.display().to_string()
-    };
+    let save = |name: &str, text: &str| save_like_windows(folder, name, text);
     let save_again = |name: &str| save(name, &fs::read_to_string(folder.join(name)).unwrap());
 
     let ca = save_again("ca.pem");
@@ -152,14 +155,19 @@ fn a_byte_order_mark_is_ignored() {
     save("result.json", &result.stdout);
     run_in(folder, "bench report FILE", "result.json").expect_success("report");
 
-    save("myid", "7\n");
+    assert_configurations_ignore_the_mark(folder);
+}
+
+/// Checks that a `myid`, a zoo.cfg and the proxy's configuration are parsed despite a byte order mark.
+fn assert_configurations_ignore_the_mark(folder: &Path) {
+    save_like_windows(folder, "myid", "7\n");
     let zoo_cfg = "dataDir=.\nserver.7=127.0.0.1:2888:3888;2187\nserver.8=127.0.0.1:2889:3889:observer;2188\n";
-    save("zoo.cfg", zoo_cfg);
+    save_like_windows(folder, "zoo.cfg", zoo_cfg);
     let words = "check-config -DstandaloneEnabled=false -DinitLimit=5 -DsyncLimit=2 FILE";
     let checked = run_in(folder, words, "zoo.cfg").expect_success("check-config");
     assert_contains(&checked.stdout, "myid=7");
 
-    save("proxy.toml", "threads = 0\n");
+    save_like_windows(folder, "proxy.toml", "threads = 0\n");
     let refused = run_in(folder, "proxy --config FILE", "proxy.toml");
     assert_contains(&refused.stderr, "threads: 0 is not in");
 }

@@ -133,6 +133,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
+        // The process may already have exited.
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }
@@ -161,12 +162,13 @@ fn assert_reported_with(commands: &[&str], address: SocketAddr, options: &str, t
 }
 
 /// Starts a service that sends `response` on each connection, and keeps it open until the client closes it.
-fn mock(response: &'static str) -> SocketAddr {
+fn start_mock(response: &'static str) -> SocketAddr {
     let listener = TcpListener::bind(free_address()).expect("the port is free");
     let address = listener.local_addr().expect("the listener is bound");
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             thread::spawn(move || {
+                // The client may close the connection at any time, so errors are expected.
                 if stream.read(&mut [0; 4096]).is_ok() {
                     let _ = stream.write_all(response.as_bytes());
                 }
@@ -177,9 +179,9 @@ fn mock(response: &'static str) -> SocketAddr {
     address
 }
 
-/// Starts a balancer for a port that accepts both TLS and plaintext. It closes every connection until it has responded
-/// to a TLS handshake, and then forwards to `server`.
-fn recovering_balancer(server: SocketAddr) -> SocketAddr {
+/// Starts a balancer for a port that accepts both TLS and plaintext. The balancer closes every connection until it has
+/// responded to a TLS handshake, and then forwards to `server`.
+fn start_recovering_balancer(server: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind(free_address()).expect("the port is free");
     let address = listener.local_addr().expect("the listener is bound");
     thread::spawn(move || {
@@ -188,7 +190,7 @@ fn recovering_balancer(server: SocketAddr) -> SocketAddr {
             .flatten()
             .find(starts_tls_handshake)
             .expect("the listener never ends");
-        // The response is an empty handshake record of TLS 1.2.
+        // The response is an empty handshake record of TLS 1.2. The client may already have given up.
         let _ = hello.write_all(&[TLS_HANDSHAKE, 3, 3, 0, 0]);
 
         for client in listener.incoming().flatten() {
@@ -219,7 +221,7 @@ fn a_closed_connection_does_not_end_the_retries() {
 
     // On a slow machine, the command can time out before the balancer has recovered.
     loop {
-        let mut running = Running::start("cli ls /", recovering_balancer(server.address()), "");
+        let mut running = Running::start("cli ls /", start_recovering_balancer(server.address()), "");
         let Err(Mismatch(problem)) = running.wait_for_texts(&["[", "zookeeper]"]) else {
             break;
         };
@@ -305,21 +307,22 @@ fn the_quorum_port_and_the_election_port_are_named() {
 
 #[test]
 fn another_service_is_named() {
-    let greeter = mock("220 mail.example is ready\r\n");
+    let greeter = start_mock("220 mail.example is ready\r\n");
     assert_reported(CLIENT_COMMANDS, greeter, &["another service", USE_CLIENT_PORT]);
     assert_reported(ADMIN_COMMANDS, greeter, &["another service", USE_ADMIN_PORT]);
 
-    let zookeeper = mock("Zookeeper version: 3.9.5\n");
+    let zookeeper = start_mock("Zookeeper version: 3.9.5\n");
     assert_reported(
         &["drain 2", "backup backup"],
         zookeeper,
         &["of ZooKeeper", "admin address"],
     );
 
-    let web = mock("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi");
+    let web =
+        start_mock("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi");
     assert_reported(ADMIN_COMMANDS, web, &["another service", USE_ADMIN_PORT]);
 
-    let silent = mock("");
+    let silent = start_mock("");
     assert_reported(&["status", "cli ls /"], silent, &["does not respond", USE_CLIENT_PORT]);
 }
 

@@ -17,6 +17,7 @@ use support::wait;
 use support::wire::ANY_VERSION;
 use tempfile::TempDir;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::exit_code;
 use crate::start;
 
@@ -31,7 +32,9 @@ const FAMILY: &str = "sh work child & (sh work orphan &); setsid sh work session
 const FAMILY_NAMES: [&str; 5] = ["child", "orphan", "session", "user", "command"];
 
 /// The working directory of a test's jobs.
-pub struct JobDir(TempDir);
+pub struct JobDir {
+    directory: TempDir,
+}
 
 impl JobDir {
     /// Creates a directory that every user can write to, with the script `work` in it.
@@ -39,12 +42,12 @@ impl JobDir {
         let directory = tempfile::tempdir().expect("the disk has room");
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o777)).expect("the test owns the directory");
         fs::write(directory.path().join("work"), WORK).expect("the test owns the directory");
-        JobDir(directory)
+        JobDir { directory }
     }
 
     /// Returns the path of a file that a job has written or will read.
     pub fn file(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// Returns the command `ringkeeper WORDS -- sh -c SCRIPT`, with the default handling of all signals.
@@ -55,14 +58,15 @@ impl JobDir {
             .args(words.split(' '));
         command
             .args(["--server", server, "--", "sh", "-c", script])
-            .current_dir(&self.0)
+            .current_dir(&self.directory)
             .stdin(Stdio::null());
         command
     }
 
     /// Starts [`JobDir::command`] in the background.
     pub fn spawn(&self, server: &str, words: &str, script: &str) -> Holder {
-        Holder(self.command(server, words, script).spawn().expect("the binary runs"))
+        let process = self.command(server, words, script).spawn().expect("the binary runs");
+        Holder { process }
     }
 
     /// Waits until the named process has started, and returns its id.
@@ -80,13 +84,15 @@ impl JobDir {
 }
 
 /// A child process that is killed on drop.
-pub struct Holder(Child);
+pub struct Holder {
+    process: Child,
+}
 
 impl Holder {
     /// Waits for the process to exit, and returns its exit code, or `None` if a signal has ended it.
     pub fn wait(&mut self) -> Option<i32> {
         let status = wait::value("the holder's exit", || {
-            self.0.try_wait().expect("the process is our child")
+            self.process.try_wait().expect("the process is our child")
         });
         status.code()
     }
@@ -95,8 +101,8 @@ impl Holder {
 impl Drop for Holder {
     fn drop(&mut self) {
         // Ignore errors: the process may already have exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
@@ -124,8 +130,8 @@ fn assert_ended(pids: &[u32], case: &str) {
 /// Deletes the children of `path`, as an operator does to break a lock.
 fn delete_children(server: &Server, path: &str) {
     let mut session = Session::open(server.address());
-    for name in session.children(path, false).expect("it exists") {
-        // The holder may have noticed, and deleted the others.
+    for name in session.children(path, NO_WATCH).expect("it exists") {
+        // The holder may have noticed the first delete, and deleted its other znodes itself.
         let _ = session.delete(&format!("{path}/{name}"), ANY_VERSION);
     }
 }
@@ -143,6 +149,7 @@ fn ringkeeper(server: &Server, words: &str) -> String {
 fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
     needs::root();
     let server = start(Settings::new());
+    // Each case has the name and the number of a signal.
     let cases = [
         ("TERM", 15),
         ("HUP", 1),
@@ -160,7 +167,7 @@ fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
         let mut holder = dir.spawn(&server.connect_string(), "lock /l --timeout 0", &script);
         let pids = FAMILY_NAMES.map(|name| dir.wait_for_pid(name));
 
-        signal(holder.0.id(), name);
+        signal(holder.process.id(), name);
         assert_eq!(holder.wait(), Some(exit_code::SIGNAL_BASE + number), "{name}");
         assert_ended(&pids, name);
     }
@@ -175,7 +182,7 @@ fn a_signal_that_nohup_ignores_stays_ignored() {
         .arg(env!("CARGO_BIN_EXE_ringkeeper"))
         .args(["lock", "/l", "--server", &server.connect_string()])
         .args(["--", "sh", "-c", "kill -HUP $$ $PPID; exit 3"])
-        .current_dir(&dir.0);
+        .current_dir(&dir.directory);
 
     let finished = run(&mut command, LIMIT);
     assert_eq!(finished.status.code(), Some(3));
@@ -191,7 +198,7 @@ fn the_lock_is_held_until_a_child_has_shut_down() {
     let command = dir.wait_for_pid("command");
     dir.wait_for_pid("child");
 
-    signal(holder.0.id(), "TERM");
+    signal(holder.process.id(), "TERM");
     dir.wait_for_pid("shutdown");
     wait::until("the command's end", || state(command).is_none());
     let contender = dir.spawn(&address, "lock /l --timeout 1", "true").wait();
@@ -225,7 +232,7 @@ fn assert_job_ends_before_the_next(address: &str, name: &str) {
     let mut pids = FAMILY_NAMES.map(|name| dir.wait_for_pid(name)).to_vec();
     pids.push(dir.wait_for_pid("first"));
 
-    signal(holder.0.id(), name);
+    signal(holder.process.id(), name);
     let _next = dir.spawn(address, &words, "sh work next");
     dir.wait_for_pid("next");
     assert_ended(&pids, name);
@@ -239,22 +246,25 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
 
     let script = format!("echo $PPID > parent.pid; {FAMILY}");
     let inner = dir.command(&server.connect_string(), "lock /l", &script);
+    // The holder replaces a shell that already has a child. That child is not part of the job.
     let mut outer = Command::new("sh");
     outer
         .args(["-c", "sh work unrelated & exec env \"$@\"", "sh"])
         .args(inner.get_args())
-        .current_dir(&dir.0);
-    let mut holder = Holder(outer.spawn().expect("there is a shell"));
+        .current_dir(&dir.directory);
+    let process = outer.spawn().expect("there is a shell");
+    let mut holder = Holder { process };
     let pids = FAMILY_NAMES.map(|name| dir.wait_for_pid(name));
     let unrelated = dir.wait_for_pid("unrelated");
 
+    // The parent of the job's shell is the supervisor.
     signal(dir.wait_for_pid("parent"), "KILL");
     assert_eq!(holder.wait(), Some(exit_code::KILLED));
     assert_ended(&pids, "supervisor");
     assert!(state(unrelated).is_some());
 }
 
-/// Without CAP_KILL, root is like a user whose command runs under sudo.
+/// Root runs the holder without CAP_KILL. That imitates an ordinary user whose job runs a command with sudo.
 #[test]
 fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
     needs::root();
@@ -267,9 +277,10 @@ fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
     outer
         .args(["--bounding-set=-kill", "--inh-caps=-kill", "env"])
         .args(inner.get_args())
-        .current_dir(&dir.0);
+        .current_dir(&dir.directory);
     outer.stderr(fs::File::create(dir.file("errors")).expect("the test owns the directory"));
-    let mut holder = Holder(outer.spawn().expect("util-linux is installed"));
+    let process = outer.spawn().expect("util-linux is installed");
+    let mut holder = Holder { process };
     let report = format!("not permitted to kill process {}", dir.wait_for_pid("user"));
 
     delete_children(&server, "/l");
@@ -277,7 +288,7 @@ fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
         let errors = fs::read_to_string(dir.file("errors")).unwrap_or_default();
         errors.contains(&report)
     });
-    assert!(state(holder.0.id()).is_some());
+    assert!(state(holder.process.id()).is_some());
 
     dir.create("stop");
     assert_ne!(holder.wait(), Some(0));
@@ -290,6 +301,7 @@ fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
     ringkeeper(&server, "queue push /q item");
     ringkeeper(&server, "topic publish /t message");
 
+    // Each case has a command, and the parent of the znodes that it holds.
     let cases = [
         ("lock /l", "/l"),
         ("elect /e", "/e"),
@@ -339,12 +351,12 @@ fn a_consumer_that_lost_its_claim_leaves_the_next_claim_alone() {
     let mut first = dir.spawn(&server.connect_string(), "queue take /q", "sh work first");
     let pid = dir.wait_for_pid("first");
 
-    signal(first.0.id(), "STOP");
+    signal(first.process.id(), "STOP");
     delete_children(&server, "/q/taken");
     let mut second = dir.spawn(&server.connect_string(), "queue take /q", "sh work second");
     dir.wait_for_pid("second");
 
-    signal(first.0.id(), "CONT");
+    signal(first.process.id(), "CONT");
     assert_ne!(first.wait(), Some(0));
     assert_ended(&[pid], "first");
 
@@ -373,7 +385,7 @@ fn an_item_goes_back_when_a_signal_ends_the_work_that_its_command_left_running()
     dir.wait_for_pid("child");
     wait::until("the command's end", || state(command).is_none());
 
-    signal(taker.0.id(), "TERM");
+    signal(taker.process.id(), "TERM");
     assert_eq!(taker.wait(), Some(exit_code::TERMINATED));
     assert_eq!(ringkeeper(&server, "queue pop /q --timeout 0"), "item\n");
 }
@@ -384,13 +396,14 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
     ringkeeper(&server, "queue push /q item");
     for (words, parent) in [("elect /e --again", "/e"), ("queue take /q --each", "/q/taken")] {
         let dir = JobDir::new();
-        // The trap exits, because the signal may arrive before `wait` begins.
+        // The first run starts `first`, which ignores SIGHUP, and the second run starts `second`. The trap exits,
+        // because the signal may arrive before `wait` begins.
         let script = "[ -e first.pid ] && exec sh work second
             trap 'echo $$ > reload.pid; exit 0' HUP; (trap '' HUP; sh work first) & wait";
         let holder = dir.spawn(&server.connect_string(), words, script);
         dir.wait_for_pid("first");
 
-        signal(holder.0.id(), "HUP");
+        signal(holder.process.id(), "HUP");
         let command = dir.wait_for_pid("reload");
         wait::until("the command's end", || state(command).is_none());
 

@@ -75,6 +75,8 @@ fn take_turns(server: &str, options: &[&str], log: &Path) {
 
 /// Checks that no other process held the lock together with ours, and that our fencing tokens increase.
 ///
+/// Our jobs write `in TOKEN`, the libraries write `in`, and all of them write `out`.
+///
 /// Curator and kazoo may hold the lock together, because neither recognizes the other's znodes.
 fn assert_exclusion(lines: &[String]) {
     let mut libraries_inside = 0;
@@ -153,27 +155,29 @@ fn the_exit_code_is_the_commands_or_identifies_the_failure() {
     assert_eq!(reader, Some(exit_code::TIMED_OUT), "readers wait for a writer");
 
     // The holder's znodes are deleted when its session expires.
-    holder.0.kill().expect("the process runs");
+    holder.process.kill().expect("the process runs");
     assert_eq!(try_lock(&address, &[], &log), Some(JOB_CODE));
 }
 
 /// A command that holds the lock until it receives SIGTERM.
-struct Holder(Child);
+struct Holder {
+    process: Child,
+}
 
 impl Holder {
     fn start(server: &str, options: &[&str], log: &Path) -> Holder {
         let script = "trap 'echo terminated >> $LOG; exit 7' TERM; echo held >> $LOG; while :; do sleep 0.02; done";
-        let holder = lock(server, options, log, script).spawn().expect("the binary runs");
+        let process = lock(server, options, log, script).spawn().expect("the binary runs");
         wait_for_line(log, "held");
-        Holder(holder)
+        Holder { process }
     }
 }
 
 impl Drop for Holder {
     fn drop(&mut self) {
         // Ignore errors: the process may already have exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
@@ -238,26 +242,37 @@ fn show_lists_the_holders_and_then_the_waiters() {
     for options in [&["--shared"][..], &["--shared"], &[], &["--shared"]] {
         let options = [options, &["--session-timeout", "100s"]].concat();
         let mut command = lock(&address, &options, &create_log(&server), "exec sleep 100");
-        contenders.push(Holder(command.spawn().unwrap()));
+        let process = command.spawn().unwrap();
+        contenders.push(Holder { process });
         until("it has joined the queue", || {
             show(&["--json"]).stdout.lines().count() == contenders.len()
         });
     }
 
-    let holds = [true, true, false, false];
-    let shared = [true, true, false, true];
+    let holder_count = 2;
+    let writer_index = 2;
     for (index, line) in show(&["--json"]).stdout.lines().enumerate() {
         let listed: serde_json::Value = serde_json::from_str(line).unwrap();
-        assert_eq!(listed["holds"], holds[index], "{line}");
-        assert_eq!(listed["shared"], shared[index], "{line}");
+        assert_eq!(listed["holds"], index < holder_count, "{line}");
+        assert_eq!(listed["shared"], index != writer_index, "{line}");
         let owner = listed["owner"].as_str().unwrap();
-        assert!(owner.ends_with(&format!(" {}", contenders[index].0.id())), "{line}");
+        assert!(
+            owner.ends_with(&format!(" {}", contenders[index].process.id())),
+            "{line}"
+        );
     }
 
     let table = show(&[]).stdout;
-    assert!(table.lines().nth(3).unwrap().starts_with("waits  exclusive"), "{table}");
+    let heading_lines = 1;
+    let writer_row = table.lines().nth(heading_lines + writer_index).unwrap();
+    assert!(writer_row.starts_with("waits  exclusive"), "{table}");
 
-    let striped = |more: &[&str]| ringkeeper(&[&["lock", "/striped", "--server", &address], more].concat(), None);
+    assert_show_names_the_stripes(&address);
+}
+
+/// Checks that `--show` reports the stripes of a striped lock, instead of listing that lock as free.
+fn assert_show_names_the_stripes(address: &str) {
+    let striped = |more: &[&str]| ringkeeper(&[&["lock", "/striped", "--server", address], more].concat(), None);
     striped(&["--stripes", "4", "--key", "a", "--", "true"]).expect_success("a striped lock");
     let shown = striped(&["--show"]).stderr;
     assert!(shown.contains("--stripes 4"), "it must not look like a free lock");
@@ -271,7 +286,7 @@ fn a_command_gets_sigterm_before_its_session_can_expire() {
     let mut holder = Holder::start(&address, &[], &log);
 
     server.kill();
-    let status = holder.0.wait().expect("the process is our child");
+    let status = holder.process.wait().expect("the process is our child");
     assert_eq!(status.code(), Some(7), "the job's trap sets this code");
     assert_eq!(lines(&log), ["held", "terminated"]);
 }

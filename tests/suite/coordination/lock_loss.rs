@@ -13,6 +13,7 @@ use support::ensemble::{Ensemble, Settings};
 use support::network::{self, Network};
 use support::server::{self, Kind};
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::exit_code;
 use crate::coordination::jobs::{Holder, JobDir, state};
 use crate::{start, under_test};
@@ -21,12 +22,12 @@ const LEADER: usize = 2;
 /// Five minutes, so that no member closes a silent link during a test.
 const SYNC_LIMIT_TICKS: u32 = 600;
 const RECIPES: [&str; 3] = ["lock /l", "elect /e", "semaphore /s --leases 1"];
-/// The session timeout of the holder that must keep its lock. It has a quarter of this time to move to another member.
+/// The session timeout of the holder that must keep its lock. The holder has a quarter of this time to change members.
 const MOVER_TIMEOUT: Duration = Duration::from_secs(12);
 /// The position of the server id in a session id.
 const SERVER_ID_SHIFT: u32 = 56;
 
-/// Starts two followers of the given kind, and a Java leader.
+/// Starts two followers of the kind `followers`, with `followers_sync_limit` as their `syncLimit`, and a Java leader.
 fn start_ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> Ensemble {
     let kinds = [followers.clone(), followers.clone(), Kind::ZooKeeper395];
     let mut ensemble = Ensemble::prepare(&kinds, Settings::new().on(network));
@@ -95,19 +96,20 @@ fn cut_off_a_follower(kind: &Kind) {
         let job = dir.wait_for_pid("job");
 
         let mut session = ensemble.session(LEADER);
-        let name = session.children("/m", false).expect("the lock is held").remove(0);
-        // A session's id starts with the id of the member that created it.
+        let name = session.children("/m", NO_WATCH).expect("the lock is held").remove(0);
+        // The top byte of a session id is the server id of the member that created it. That id is the index plus 1.
         let owner = session
-            .exists(&format!("/m/{name}"), false)
+            .exists(&format!("/m/{name}"), NO_WATCH)
             .expect("the lock is held")
             .ephemeral_owner;
         let member = usize::try_from(owner >> SERVER_ID_SHIFT).expect("a small id") - 1;
 
         let cut_at = assert_one_holder(&ensemble, network, member, LEADER);
+        // Wait until a quarter of a timeout after the session would have expired if the holder had not moved.
         thread::sleep((MOVER_TIMEOUT * 5 / 4).saturating_sub(cut_at.elapsed()));
         assert!(state(job).is_some(), "a holder that knows another member moves there");
 
-        let znodes = ensemble.session(LEADER).children("/m", false).expect("it exists");
+        let znodes = ensemble.session(LEADER).children("/m", NO_WATCH).expect("it exists");
         assert_eq!(znodes.len(), 3, "the holder still has its znodes");
     });
 }
@@ -139,6 +141,7 @@ fn spawn_delayed_copy(mut from: TcpStream, mut to: TcpStream, latency: Duration)
     thread::spawn(move || {
         let mut bytes = [0; 4096];
         while let Ok(len @ 1..) = from.read(&mut bytes) {
+            // The send fails only if the writing thread has ended.
             let _ = sender.send((Instant::now() + latency, bytes[..len].to_vec()));
         }
     });
@@ -146,6 +149,7 @@ fn spawn_delayed_copy(mut from: TcpStream, mut to: TcpStream, latency: Duration)
     thread::spawn(move || {
         for (due, bytes) in receiver {
             thread::sleep(due.saturating_duration_since(Instant::now()));
+            // The peer may have closed its connection.
             let _ = to.write_all(&bytes);
         }
         to.shutdown(Shutdown::Both)
@@ -159,6 +163,7 @@ fn a_holder_on_a_slow_link_keeps_its_lock() {
     let dir = JobDir::new();
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = relay.local_addr().expect("the listener is bound").to_string();
+    // The job outlasts the session timeout, so it succeeds only if the lock is renewed in time.
     let mut holder = dir.spawn(&address, "lock /l --session-timeout 8000", "sleep 9");
 
     let (client, _) = relay.accept().expect("the holder connects");

@@ -9,6 +9,7 @@ use support::server::{Kind, Server, Settings};
 use support::wire::ANY_VERSION;
 use support::wire::code::NO_AUTH;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::exit_code;
 use crate::coordination::jobs::{JobDir, LIMIT};
@@ -35,10 +36,10 @@ fn as_amy(server: &Server, words: &str) -> Finished {
     run(command(server, words).env("RINGKEEPER_AUTH", AMY), LIMIT)
 }
 
-/// Checks that `path` and every znode under it can be neither changed nor deleted, and returns their number.
+/// Checks that `stranger` can neither change `path` nor change or delete a znode under it. Returns their number.
 fn assert_protected(stranger: &mut Session, path: &str) -> usize {
     assert_eq!(stranger.set(path, b"x", ANY_VERSION).err(), Some(NO_AUTH), "{path}");
-    let children = stranger.children(path, false).expect("it is readable");
+    let children = stranger.children(path, NO_WATCH).expect("it is readable");
     let mut count = 1;
 
     for name in children {
@@ -139,6 +140,7 @@ fn credentials_come_from_an_option_a_file_or_the_environment_in_that_order() {
     fs::write(&file, "digest:bob:secret\r\n").expect("the test owns the directory");
     let file = file.to_str().expect("the text is UTF-8");
 
+    // Each case has a command, the value of `RINGKEEPER_AUTH`, and the user. `RINGKEEPER_AUTH_FILE` names bob.
     let cases = [
         ("cli whoami".to_owned(), "", "bob"),
         ("cli whoami".to_owned(), AMY, "amy"),
@@ -166,6 +168,7 @@ fn credentials_are_neither_printed_nor_inherited() {
     fs::write(&file, "hunter2").expect("the test owns the directory");
     let from_file = format!("lock /l --auth-file {} -- true", file.display());
 
+    // Each case has a command, the value of `RINGKEEPER_AUTH`, and the exit code.
     let cases = [
         ("lock --help", AMY, 0),
         ("lock /l -- env", AMY, 0),
@@ -183,6 +186,7 @@ fn credentials_are_neither_printed_nor_inherited() {
         assert!(!stderr.contains("hunter2"), "{words}");
     }
 
+    // A health check must not inherit the credentials either.
     let dir = JobDir::new();
     let mut register = command(&server, "discover register /services/web --port 80 --check");
     register.arg("env > seen; echo $$ > check.pid");

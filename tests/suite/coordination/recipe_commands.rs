@@ -30,7 +30,9 @@ struct Scripts {
 }
 
 /// A script that runs in the background, and is killed on drop.
-struct Background(Child);
+struct Background {
+    process: Child,
+}
 
 impl Scripts {
     fn new() -> Scripts {
@@ -86,7 +88,8 @@ impl Scripts {
         };
         let mut command = self.command(&["sh", "-c", &format!("exec \"$RK\" {words}")]);
         command.stdin(Stdio::piped()).stdout(file("out")).stderr(file("err"));
-        Background(command.spawn().expect("sh runs"))
+        let process = command.spawn().expect("sh runs");
+        Background { process }
     }
 
     fn read(&self, name: &str) -> String {
@@ -97,7 +100,7 @@ impl Scripts {
         until(&format!("{text:?} in {name}"), || self.read(name).contains(text));
     }
 
-    /// Creates znodes, each with its own name as its data. The session is not kept, because nothing would ping for it.
+    /// Creates znodes, each with its own name as its data. Each call opens a session, because an idle one would expire.
     fn create(&self, paths: &[&str]) {
         let mut session = Session::open(self.server.address());
         for path in paths {
@@ -111,32 +114,32 @@ impl Scripts {
 
 impl Background {
     fn write(&mut self, text: &str) {
-        let input = self.0.stdin.as_mut().expect("the stream is a pipe");
+        let input = self.process.stdin.as_mut().expect("the stream is a pipe");
         input.write_all(text.as_bytes()).expect("the command reads");
     }
 
     fn terminate(&self) {
-        run(kill().arg(self.0.id().to_string()), LIMIT).expect_success("kill");
+        run(kill().arg(self.process.id().to_string()), LIMIT).expect_success("kill");
     }
 
     /// Waits for the script to exit, and returns its exit code.
     fn wait(&mut self) -> Option<i32> {
         until("the command's exit", || {
-            self.0.try_wait().expect("the process is our child").is_some()
+            self.process.try_wait().expect("the process is our child").is_some()
         });
-        self.0.wait().expect("the process is our child").code()
+        self.process.wait().expect("the process is our child").code()
     }
 
     fn close_input(&mut self) {
-        drop(self.0.stdin.take());
+        drop(self.process.stdin.take());
     }
 }
 
 impl Drop for Background {
     fn drop(&mut self) {
         // Ignore errors: the process may already have exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
@@ -156,11 +159,12 @@ fn text_is_a_binary_counter_only_if_the_form_is_given() {
         format!("{incremented}\n")
     );
 
-    // The first addition gives the text four bytes, so the second one cannot tell its form.
+    // The first addition turns 999 into 1000. Those four bytes could also be an integer, so the second addition fails.
     let script = "$RK cli create /k 999; $RK counter add /k; $RK counter add /k";
     scripts.assert_fails(script, "--form text");
     assert_eq!(scripts.stdout("$RK counter add /k --form text"), "1001\n");
 
+    // These binary numbers have bytes that are not text, so `add` recognizes their form.
     let cases = [
         ("int", 65),
         ("int", -1),

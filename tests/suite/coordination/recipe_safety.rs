@@ -75,6 +75,7 @@ fn command(servers: &str, words: &[&str], script: &str, resource: &Path) -> Comm
     command
 }
 
+/// Sends the signal `name` to `child`.
 fn signal(child: &Child, name: &str) {
     // Ignore errors: the process may already have exited.
     let _ = kill()
@@ -107,6 +108,7 @@ fn inject_faults(ensemble: &mut Ensemble, mut spawn_holder: impl FnMut() -> Chil
         let mut child = spawn_holder();
         thread::sleep(PAUSE / 4);
 
+        // Every second fault hits the leader.
         let member = if round.is_multiple_of(2) {
             ensemble.wait_for_leader()
         } else {
@@ -121,8 +123,7 @@ fn inject_faults(ensemble: &mut Ensemble, mut spawn_holder: impl FnMut() -> Chil
                 ensemble.restart(member);
             }
             Fault::StopHolder => {
-                // Stop the holder for longer than its session timeout. The job that it started is not stopped by this
-                // signal.
+                // Stop the holder for longer than its session timeout. The signal does not stop the holder's job.
                 signal(&child, "STOP");
                 thread::sleep(3 * PAUSE);
                 signal(&child, "CONT");

@@ -20,6 +20,7 @@ use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use support::wire::opcode::{CREATE2, EXISTS, MULTI};
 
 use self::participant::{Participant, Relay};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::exit_code;
 use crate::start;
@@ -110,7 +111,9 @@ fn exit_code_of(server: &Server, words: &str, script: Option<&str>) -> Option<i3
 }
 
 /// A `ringkeeper` command that holds a lock or another resource until it is dropped.
-struct Holder(Child);
+struct Holder {
+    process: Child,
+}
 
 impl Holder {
     fn start(server: &Server, words: &str) -> Holder {
@@ -123,22 +126,25 @@ impl Holder {
         let mut line = String::new();
         output.read_line(&mut line).expect("the command prints a line");
         assert_eq!(line.trim(), "held", "{words}");
-        Holder(child)
+        Holder { process: child }
     }
 
     /// Releases the resource cleanly, with SIGTERM.
     fn end(mut self) {
-        let status = kill().arg(self.0.id().to_string()).status().expect("the shell runs");
+        let status = kill()
+            .arg(self.process.id().to_string())
+            .status()
+            .expect("the shell runs");
         assert!(status.success());
-        self.0.wait().expect("the process is our child");
+        self.process.wait().expect("the process is our child");
     }
 }
 
 impl Drop for Holder {
     fn drop(&mut self) {
         // Ignore errors: the process may already have exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
@@ -189,9 +195,9 @@ fn barriers_are_shared_with_curator_and_kazoo() {
 
 /// Lets Curator, kazoo and two of our participants pass a double barrier together.
 ///
-/// No participant leaves until all have entered, because the peers can hang otherwise, even among themselves. Both can
-/// miss the complete group if others have already left. kazoo can also wait forever for a `ready` that Curator creates
-/// after kazoo has deleted it.
+/// No participant leaves until all have entered, because the libraries can hang otherwise, even without ours. Curator
+/// and kazoo can both miss the complete group if others have already left. kazoo can also wait forever for a `ready`
+/// that Curator creates after kazoo has deleted it.
 fn pass_double_barrier(server: &Server, curator: &mut Peer, kazoo: &mut Peer, round: usize) {
     let start_ours = || Participant::start(server.address(), "/b/two --members 4");
     let mut ours = [start_ours(), start_ours()];
@@ -230,7 +236,7 @@ fn a_slow_participant_does_not_leave_a_second_ready_behind() {
 
     relay.while_paused(|| create_and_delete_ready(&mut peer));
     assert!(ours.enters());
-    assert_eq!(peer.exists("/b/ready", false).err(), Some(NO_NODE));
+    assert_eq!(peer.exists("/b/ready", NO_WATCH).err(), Some(NO_NODE));
 
     peer.delete("/b/0", ANY_VERSION).expect("the peer leaves");
     assert_eq!(ours.leave(), Some(0));
@@ -245,7 +251,10 @@ fn a_slow_participant_enters_after_ready_was_deleted() {
 
     let mut has_arrived = false;
     let relay = Relay::start(&server, move |op| {
-        has_arrived |= op == MULTI;
+        // The participant arrives with a multi. The relay pauses at the first `exists` after that.
+        if op == MULTI {
+            has_arrived = true;
+        }
         has_arrived && op == EXISTS
     });
     let mut ours = Participant::start(relay.address, "/b --members 2 --timeout 60");
@@ -284,6 +293,7 @@ fn a_participant_with_a_timeout_waits_for_the_others_to_finish() {
     assert!(ours.enters());
 
     ours.end_job();
+    // Wait for longer than those five seconds.
     thread::sleep(Duration::from_secs(7));
     assert!(ours.is_running());
 
@@ -475,7 +485,8 @@ fn an_unhealthy_service_is_not_found() {
         "discover register /s/web --port 1 --every 1 --check {}",
         check.display()
     );
-    let _registered = Holder(command(&server, &words, None).spawn().expect("the process runs"));
+    let process = command(&server, &words, None).spawn().expect("the process runs");
+    let _registered = Holder { process };
     let is_found = || exit_code_of(&server, "discover pick /s/web", None) == Some(0);
 
     for is_healthy in [false, true, false] {
@@ -536,7 +547,7 @@ fn config_changes_are_atomic_and_update_rendered_files() {
         .expect("the process runs");
     let output = BufReader::new(child.stdout.take().expect("the stream is a pipe"));
     let mut lines = output.lines().map_while(Result::ok);
-    let watching = Holder(child);
+    let watching = Holder { process: child };
     assert_eq!(lines.next().as_deref(), Some("one/1"));
 
     stdout_of(&server, "config set /conf db.url=two db.pool=2");

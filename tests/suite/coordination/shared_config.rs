@@ -21,6 +21,7 @@ use support::wire::create_mode::PERSISTENT;
 use support::wire::opcode::{GET_DATA, MULTI};
 use support::wire::{ANY_VERSION, frame};
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::frames::{opcode_of, read_frame};
 use crate::start;
 
@@ -181,7 +182,7 @@ fn dotted_znode_names_are_changed_where_they_are() {
     shell.output("config set /c db.url=b log.level=info --unset db.pool");
     assert_eq!(shell.output("config get /c"), "db.url=b\nlog.level=info\n");
 
-    let mut names = session.children("/c", false).unwrap();
+    let mut names = session.children("/c", NO_WATCH).unwrap();
     names.sort();
     assert_eq!(names, ["db.url", "log.level"]);
 }
@@ -287,7 +288,7 @@ fn escape_sequences_do_not_reach_a_terminal() {
     }
 }
 
-/// Relays connections to the server, and changes `/c/a` just before each request with `opcode`. Returns its address.
+/// Starts a relay to the server that changes `/c/a` just before each request with `opcode`. Returns its address.
 fn interfering_relay(shell: &Shell, opcode: i32) -> String {
     let mut other = shell.session();
     relay(shell, move |seen, _| {
@@ -297,7 +298,7 @@ fn interfering_relay(shell: &Shell, opcode: i32) -> String {
     })
 }
 
-/// Relays connections to the server, and passes each request and its opcode to `on_request`. Returns its address.
+/// Starts a relay to the server that passes each request and its opcode to `on_request`. Returns its address.
 fn relay(shell: &Shell, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'static) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("the listener is bound");
@@ -305,6 +306,7 @@ fn relay(shell: &Shell, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'sta
 
     thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
+            // Every connection ends with an error, when the client closes it.
             let _ = relay_connection(client, server, &mut on_request);
         }
     });

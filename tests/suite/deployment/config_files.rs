@@ -46,24 +46,34 @@ struct Member {
 }
 
 /// A child process that is killed on drop.
-struct Running(Child);
+struct Running {
+    process: Child,
+}
 
 impl Running {
     fn start(command: &mut Command) -> Running {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        Running(command.spawn().expect("the process starts"))
+        let process = command.spawn().expect("the process starts");
+        Running { process }
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
         // Ignore errors: the process may already have exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
-fn folder() -> TempDir {
+/// Returns the command that starts the server under test, without the path of its configuration.
+fn server_command() -> Command {
+    let properties = iter::empty();
+    let is_logged = false;
+    under_test().command(properties, is_logged)
+}
+
+fn create_folder() -> TempDir {
     TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made")
 }
 
@@ -159,6 +169,7 @@ fn server_spec(value: &str, ports: &Ports) -> String {
     let client_part = parts.next();
 
     let mut spec = format!("127.0.0.1:{quorum}:{election}");
+    // The role is the fourth field.
     if let Some(role) = server_part.splitn(4, ':').nth(3) {
         spec += &format!(":{role}");
     }
@@ -215,7 +226,7 @@ fn configurations_from_distributions_serve() {
     authority.trust("trust.p12", "PKCS12", &["ca.pem"]);
 
     for name in DISTRIBUTIONS {
-        let folder = folder();
+        let folder = create_folder();
         let members = write_configs(name, folder.path());
 
         // Only `strimzi` uses TLS.
@@ -256,13 +267,13 @@ fn assert_accepted(name: &str, members: &[Member], defines: &[&str]) {
 fn assert_all_serve(name: &str, members: &[Member], defines: &[&str]) {
     let mut running = Vec::new();
     for member in members {
-        let mut command = under_test().command(iter::empty(), false);
+        let mut command = server_command();
         running.push(Running::start(command.args(defines).arg(&member.config)));
     }
 
     until(&format!("{name} serves"), || {
-        for Running(server) in &mut running {
-            let status = server.try_wait().expect("the process is our child");
+        for server in &mut running {
+            let status = server.process.try_wait().expect("the process is our child");
             assert_eq!(status, None, "a server of {name} ended");
         }
         members.iter().all(|member| serves(member.client))
@@ -288,7 +299,7 @@ fn every_command_reports_the_files_that_a_configuration_lacks() {
         ),
     ];
     for (name, causes) in cases {
-        let folder = folder();
+        let folder = create_folder();
         let members = write_configs(name, folder.path());
         for command in ["check-config", "tune", "server"] {
             let refused = ringkeeper(&[command], Some(&members[0].config));
@@ -310,7 +321,7 @@ fn every_command_reports_the_files_that_a_configuration_lacks() {
 /// `localhost` has two addresses on most hosts. Clients that tried the second one used to be refused.
 #[test]
 fn a_server_listens_on_every_address_of_a_name() {
-    let folder = folder();
+    let folder = create_folder();
     let hosts = folder.path().join("hosts");
     fs::write(&hosts, "127.0.0.1 twofold\n::1 twofold\n").expect("our own directory is writable");
     let namespace = Namespace::hold(
@@ -328,7 +339,7 @@ fn a_server_listens_on_every_address_of_a_name() {
     );
     fs::write(&config, text).expect("our own directory is writable");
 
-    let mut command = under_test().command(iter::empty(), false);
+    let mut command = server_command();
     let _running = Running::start(&mut namespace.inside(command.arg(&config)));
     until("it serves", || serves((Ipv4Addr::LOCALHOST, port).into()));
 

@@ -5,28 +5,28 @@
 //! because that needs an engine.
 
 mod files;
+mod fixture;
 mod limits;
 
 use std::fs;
 use std::net::TcpStream;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use support::certificates::Authority;
 use support::client::Session;
-use support::command::{Finished, run, without_host_env};
+use support::command::{run, without_host_env};
 use support::namespace::{Kind, Namespace};
 use support::needs;
 use support::peers;
 use support::server::free_address;
 use support::wait::until;
-use tempfile::TempDir;
 
+use self::fixture::Container;
+pub use self::fixture::Running;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::exit_code;
-use crate::command_line::suggested_commands::{install, install_script};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// A user that exists on every Linux system.
@@ -37,74 +37,6 @@ const SERVER: [&str; 2] = ["ringkeeper", "server"];
 /// Returns the path of a file in `tuning/package`.
 pub fn package_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package").join(name)
-}
-
-/// A temporary directory with the directories that a container has.
-struct Container {
-    folder: TempDir,
-}
-
-impl Container {
-    fn new() -> Container {
-        needs::root();
-        let container = Container {
-            folder: TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made"),
-        };
-        run(Command::new("chmod").arg("755").arg(container.folder.path()), LIMIT).expect_success("chmod");
-
-        fs::create_dir(container.path("bin")).expect("the test owns the directory");
-        let entry_point = container.path("docker-entrypoint.sh");
-        install(&package_file("docker-entrypoint.sh"), &entry_point);
-        for name in ["zkServer.sh", "zkCli.sh"] {
-            symlink(&entry_point, container.path("bin").join(name)).expect("the test owns the directory");
-        }
-        container
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
-    }
-
-    /// Puts the real binary on the container's search path.
-    fn install_binary(&self) {
-        install(
-            Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
-            &self.path("bin/ringkeeper"),
-        );
-    }
-
-    /// Returns the entry point with only these environment variables, and `words` as the container's command.
-    fn command(&self, variables: &[(&str, &str)], words: &[&str]) -> Command {
-        self.exec(&self.path("docker-entrypoint.sh"), variables, words)
-    }
-
-    /// Returns a command that bypasses the entry point, as `docker exec` and health checks do.
-    fn exec(&self, program: &Path, variables: &[(&str, &str)], words: &[&str]) -> Command {
-        let search_path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("bin").display());
-        let mut command = Command::new(program);
-        command.args(words).env_clear().env("PATH", search_path);
-
-        let directories = [
-            ("ZOO_CONF_DIR", "conf"),
-            ("ZOO_DATA_DIR", "data"),
-            ("ZOO_DATA_LOG_DIR", "datalog"),
-        ];
-        for (variable, name) in directories {
-            command.env(variable, self.path(name));
-        }
-        command.env("ZOO_USER", USER).envs(variables.iter().copied());
-        command
-    }
-
-    /// Runs the entry point with a stub server that prints its user and its arguments.
-    fn run_with_stub(&self, variables: &[(&str, &str)], words: &[&str]) -> Finished {
-        install_script(&self.path("bin/ringkeeper"), "id -un; echo \"$@\"");
-        run(&mut self.command(variables, words), LIMIT).expect_success("the entry point")
-    }
-
-    fn text(&self, name: &str) -> String {
-        fs::read_to_string(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
-    }
 }
 
 #[test]
@@ -194,20 +126,30 @@ fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
     let servers = "ZOO_SERVERS";
     let tls = (extra, "secureClientPort=2281");
 
-    let cases = [
-        (&[tls][..], false),
-        (&[tls, (servers, "server.1=a:2888:3888 server.2=b:2888:3888")], false),
-        (&[("JVMFLAGS", "-DsecureClientPort=2281")], false),
-        (&[tls, (servers, "server.1=a:2888:3888;2181")], true),
-        (&[(extra, "secureClientPort=2281 clientPort=2181")], true),
-        (&[(extra, "secureClientPort=0")], true),
+    let without_plaintext_port = [
+        &[tls][..],
+        &[tls, (servers, "server.1=a:2888:3888 server.2=b:2888:3888")],
+        &[("JVMFLAGS", "-DsecureClientPort=2281")],
     ];
-    for (variables, is_open) in cases {
+    let with_plaintext_port = [
+        &[tls, (servers, "server.1=a:2888:3888;2181")][..],
+        &[(extra, "secureClientPort=2281 clientPort=2181")],
+        &[(extra, "secureClientPort=0")],
+    ];
+    let generate_zoo_cfg = |variables: &[(&str, &str)]| {
         let container = Container::new();
         container.run_with_stub(variables, &SERVER);
-        let written = container.text("conf/zoo.cfg");
-        let has_plaintext_port = written.contains(";2181") || written.contains("clientPort=2181");
-        assert_eq!(has_plaintext_port, is_open, "{written}");
+        container.text("conf/zoo.cfg")
+    };
+    let has_plaintext_port = |zoo_cfg: &str| zoo_cfg.contains(";2181") || zoo_cfg.contains("clientPort=2181");
+
+    for variables in without_plaintext_port {
+        let written = generate_zoo_cfg(variables);
+        assert!(!has_plaintext_port(&written), "{written}");
+    }
+    for variables in with_plaintext_port {
+        let written = generate_zoo_cfg(variables);
+        assert!(has_plaintext_port(&written), "{written}");
     }
 }
 
@@ -314,12 +256,16 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
     fs::write(&zoo_cfg, text).unwrap();
 
     let mut entry = container.command(&[], &["ringkeeper", "server", zoo_cfg.to_str().unwrap()]);
-    let running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
+    let running = Running::start(&mut entry);
 
-    // A port that listens only on 127.0.0.1 refuses this address, like that of a pod.
+    // A port that listens only on 127.0.0.1 would refuse this address, as it would refuse a probe of a pod's address.
     let probed = ([127, 0, 0, 2], admin.port()).into();
     until("it is ready", || {
-        TcpStream::connect(probed).is_ok() && support::http::get(probed, "/ready").0 == 200
+        if TcpStream::connect(probed).is_err() {
+            return false;
+        }
+        let (status, _body) = support::http::get(probed, "/ready");
+        status == 200
     });
 
     let exec = |name: &str, words: &[&str]| run(&mut container.exec(&container.path(name), &[], words), LIMIT);
@@ -366,9 +312,9 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
     fs::write(container.path("conf/zoo.cfg"), text).unwrap();
 
     let mut entry = network.inside(&container.command(&[], &SERVER));
-    let _running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
+    let _running = Running::start(&mut entry);
 
-    // The response has the body on stdout, and the status on stderr.
+    // curl prints the body of the response to stdout, and its status to stderr.
     let request = |source: &str, route: &str| {
         let (method, path) = route.split_once(' ').unwrap();
         let mut curl = needs::program("curl");
@@ -450,8 +396,8 @@ fn the_images_variables_equal_the_entry_points_defaults() {
     assert_eq!(container.text("conf/zoo.cfg"), by_default);
 }
 
-/// Regression: Swarm publishes only the names of healthy containers, and the check needed a quorum, which needs the
-/// names.
+/// Regression: Swarm publishes only the names of healthy containers. The health check needed a quorum, and a quorum
+/// needs those names, so no container became healthy.
 #[test]
 fn the_images_health_check_passes_before_any_name_resolves() {
     let container = Container::new();
@@ -476,7 +422,7 @@ fn the_images_health_check_passes_before_any_name_resolves() {
     // The first word is the entry point.
     let check = &words[1..];
 
-    let running = Running(command(&SERVER).stdin(Stdio::null()).spawn().unwrap());
+    let running = Running::start(&mut command(&SERVER));
     until("it is healthy", || {
         container.path("data/version-2").exists() && code_of(check) == Some(0)
     });
@@ -486,16 +432,6 @@ fn the_images_health_check_passes_before_any_name_resolves() {
 
     drop(running);
     assert_eq!(code_of(check), Some(exit_code::FAILURE));
-}
-
-/// A server process that is killed on drop.
-pub struct Running(pub Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 #[test]
@@ -530,9 +466,7 @@ fn start_confined(options: &[&str]) {
             confined.env(name, value);
         }
     }
-    confined.stdin(Stdio::null());
-
-    let _running = Running(without_host_env(&mut confined).spawn().expect("python is there"));
+    let _running = Running::start(without_host_env(&mut confined));
     until("it serves", || {
         Session::handshake(address, &support::client::Handshake::default()).is_ok()
     });
@@ -567,7 +501,7 @@ fn the_health_check_follows_a_tls_only_server() {
 
         let variables = [("ZOO_CFG_EXTRA", &*extra)];
         let mut entry = container.command(&variables, &SERVER);
-        let running = Running(entry.stdin(Stdio::null()).spawn().expect("the script is executable"));
+        let running = Running::start(&mut entry);
         until("it listens", || TcpStream::connect(secure).is_ok());
 
         let check = || run(&mut container.command(&variables, &["healthcheck"]), LIMIT);
@@ -584,8 +518,8 @@ fn the_health_check_follows_a_tls_only_server() {
     }
 }
 
-/// Sets the memory limit that a server with a private disk finds in its cgroup, in both versions. The kernel does not
-/// enforce it.
+/// Writes a memory limit to the files of cgroup versions 1 and 2 that `server` reads. The server needs a private disk,
+/// whose mount namespace hides the real files. The kernel does not enforce the limit.
 pub(crate) fn limit_memory(server: &support::server::Server, mib: u64) {
     let bytes = mib << 20;
     let disk = server.disk().expect("the server has a mount namespace");

@@ -8,7 +8,7 @@ use std::fs;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -33,12 +33,27 @@ fn validate(manifest: &Path) -> Finished {
     run(python.arg(peers::sources().join("manifest.py")).arg(manifest), LIMIT)
 }
 
-/// Returns the manifest's headless service, client service, disruption budget and StatefulSet.
-fn resources() -> [Value; 4] {
+/// The resources of the manifest.
+struct Resources {
+    headless_service: Value,
+    client_service: Value,
+    disruption_budget: Value,
+    stateful_set: Value,
+}
+
+/// Validates the manifest, and returns its resources.
+fn resources() -> Resources {
     let json = validate(&package_file("kubernetes.yaml"))
         .expect_success("validation")
         .stdout;
-    serde_json::from_str(&json).expect("there are four resources")
+    let [headless_service, client_service, disruption_budget, stateful_set]: [Value; 4] =
+        serde_json::from_str(&json).expect("there are four resources");
+    Resources {
+        headless_service,
+        client_service,
+        disruption_budget,
+        stateful_set,
+    }
 }
 
 fn text(value: &Value) -> &str {
@@ -51,7 +66,12 @@ fn list(value: &Value) -> &[Value] {
 
 #[test]
 fn the_manifest_is_valid_and_its_parts_fit_together() {
-    let [headless, clients, budget, stateful_set] = resources();
+    let Resources {
+        headless_service,
+        client_service,
+        disruption_budget,
+        stateful_set,
+    } = resources();
     let spec = &stateful_set["spec"];
     let labels = &spec["template"]["metadata"]["labels"];
     let pod = &spec["template"]["spec"];
@@ -59,26 +79,29 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
 
     for selector in [
         &spec["selector"],
-        &budget["spec"]["selector"],
+        &disruption_budget["spec"]["selector"],
         &anti_affinity[0]["labelSelector"],
     ] {
         assert_eq!(&selector["matchLabels"], labels);
     }
 
-    assert_eq!(&headless["spec"]["selector"], labels);
-    assert_eq!(&clients["spec"]["selector"], labels);
-    assert_eq!(spec["serviceName"], headless["metadata"]["name"]);
+    assert_eq!(&headless_service["spec"]["selector"], labels);
+    assert_eq!(&client_service["spec"]["selector"], labels);
+    assert_eq!(spec["serviceName"], headless_service["metadata"]["name"]);
 
     // Without either of these, no pod ever becomes ready.
     assert_eq!(spec["podManagementPolicy"], "Parallel");
-    assert_eq!(headless["spec"]["publishNotReadyAddresses"], true);
+    assert_eq!(headless_service["spec"]["publishNotReadyAddresses"], true);
 
     // Regression: an update stopped the next pod while DNS still had the previous address of the last one.
     let hook = &pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"];
     let delay_s: u64 = text(&hook[1]).parse().unwrap();
     assert_eq!(hook[0], "sleep");
     assert!(delay_s > 30, "CoreDNS caches an address for 30 s");
-    assert!(pod["terminationGracePeriodSeconds"].as_u64() >= Some(delay_s + 90));
+    // The grace period includes the hook, and must leave the server time to stop.
+    let stop_time_s = 90;
+    let grace_period_s = pod["terminationGracePeriodSeconds"].as_u64().unwrap();
+    assert!(grace_period_s >= delay_s + stop_time_s);
 }
 
 #[test]
@@ -131,7 +154,7 @@ struct Cluster {
 impl Cluster {
     fn new() -> Cluster {
         needs::root();
-        let [.., stateful_set] = resources();
+        let stateful_set = resources().stateful_set;
         assert_eq!(stateful_set["spec"]["replicas"], 3);
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         install(&binary(), &folder.path().join("ringkeeper"));
@@ -232,14 +255,18 @@ impl Cluster {
 
     fn start(&self, pod: usize) -> Running {
         let mut command = self.exec(pod, list(&self.container()["command"]).iter().map(text));
-        Running(command.stdin(Stdio::null()).spawn().expect("nsenter is in util-linux"))
+        Running::start(&mut command)
     }
 
     /// Returns whether the pod passes the container's HTTP probe of this name.
     fn passes(&self, pod: usize, probe: &str) -> bool {
         let admin = self.addresses[pod].admin;
         let path = text(&self.container()[probe]["httpGet"]["path"]);
-        TcpStream::connect(admin).is_ok() && support::http::get(admin, path).0 == 200
+        if TcpStream::connect(admin).is_err() {
+            return false;
+        }
+        let (status, _body) = support::http::get(admin, path);
+        status == 200
     }
 
     fn wait_until_ready(&self) {
@@ -280,9 +307,10 @@ fn the_pods_start_before_dns_knows_them_and_survive_a_rolling_update() {
         (0..3).any(|pod| cluster.status(pod).stdout.ends_with("\nMode: leader\n"))
     });
 
+    // A rolling update replaces the pods from the last to the first.
     for (pod, running) in pods.iter_mut().enumerate().rev() {
-        run(kill().arg(running.0.id().to_string()), LIMIT).expect_success("kill");
-        let status = running.0.wait().unwrap();
+        run(kill().arg(running.process.id().to_string()), LIMIT).expect_success("kill");
+        let status = running.process.wait().unwrap();
         assert_eq!(
             status.code(),
             Some(0),

@@ -21,6 +21,7 @@ use support::server::free_address;
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 
 /// How long a command may take. Only a hang comes close to it.
@@ -29,7 +30,7 @@ const ZOO_CFG: &str = "etc/ringkeeper/zoo.cfg";
 const DATA: &str = "var/lib/ringkeeper";
 const UNIT: &str = "usr/lib/systemd/system/ringkeeper.service";
 
-/// The directory with the packages and their unpacked contents. The first test of a run that needs them builds them.
+/// The directory with the packages and their unpacked contents. The first test that needs the packages builds them.
 static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
     needs::programs(&["strip", "objdump"]);
     // The build installs nfpm with Python.
@@ -65,7 +66,9 @@ fn package(kind: &str) -> PathBuf {
 }
 
 /// A private copy of the minimal Debian root.
-struct Root(TempDir);
+struct Root {
+    folder: TempDir,
+}
 
 impl Root {
     fn new() -> Root {
@@ -74,11 +77,11 @@ impl Root {
         let mut command = Command::new("cp");
         command.arg("-aT").arg(peers::clean_root()).arg(folder.path());
         run(&mut command, LIMIT).expect_success("cp");
-        Root(folder)
+        Root { folder }
     }
 
     fn path(&self, inside: &str) -> PathBuf {
-        self.0.path().join(inside)
+        self.folder.path().join(inside)
     }
 
     fn text(&self, inside: &str) -> String {
@@ -90,7 +93,7 @@ impl Root {
         let mut command = Command::new("sh");
         command
             .args(["-ec", script])
-            .env("ROOT", self.0.path())
+            .env("ROOT", self.folder.path())
             .env("DEBIAN_FRONTEND", "noninteractive");
         run(command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), LIMIT).expect_success(script)
     }
@@ -123,11 +126,13 @@ impl Root {
         let mut command = Command::new("unshare");
         // The mounts disappear with the namespace.
         let script = r#"mount -t proc proc "$1/proc" && mount -t sysfs sys "$1/sys" && shift && exec "$@""#;
-        command.args(["--mount", "sh", "-c", script, "sh"]).arg(self.0.path());
+        command
+            .args(["--mount", "sh", "-c", script, "sh"])
+            .arg(self.folder.path());
 
         command.arg(peers::python().get_program());
         command.arg(peers::sources().join("confined.py"));
-        command.arg(self.0.path()).arg(self.unit_value("User="));
+        command.arg(self.folder.path()).arg(self.unit_value("User="));
         command.arg(self.path(UNIT)).args(line.split(' '));
         command
     }
@@ -135,6 +140,7 @@ impl Root {
     /// Starts the server as the unit does, and waits until it is ready.
     fn start(&self) -> Service {
         let socket = self.path("run/notify");
+        // The socket exists only if the server was started before.
         let _ = fs::remove_file(&socket);
         let ready = UnixDatagram::bind(&socket).expect("the test owns the directory");
         run(Command::new("chmod").arg("777").arg(&socket), LIMIT).expect_success("chmod");
@@ -142,7 +148,8 @@ impl Root {
         let mut command = self.as_service(&self.unit_value("ExecStart="));
         command.env("NOTIFY_SOCKET", "/run/notify").stdin(Stdio::null());
         without_host_env(&mut command);
-        let service = Service(command.spawn().expect("unshare is in util-linux"));
+        let process = command.spawn().expect("unshare is in util-linux");
+        let service = Service { process };
 
         ready.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
         let mut message = [0; 64];
@@ -163,19 +170,22 @@ impl Root {
 }
 
 /// A server process that is killed on drop.
-struct Service(Child);
+struct Service {
+    process: Child,
+}
 
 impl Service {
     fn stop(mut self) {
-        run(kill().arg(self.0.id().to_string()), LIMIT).expect_success("kill");
-        assert_eq!(self.0.wait().expect("the process is our child").code(), Some(0));
+        run(kill().arg(self.process.id().to_string()), LIMIT).expect_success("kill");
+        assert_eq!(self.process.wait().expect("the process is our child").code(), Some(0));
     }
 }
 
 impl Drop for Service {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        // The process may already have exited.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
@@ -194,10 +204,10 @@ fn check_package_life_cycle(root: &Root, install: &str, reinstall: &str, remove:
         .create("/kept", b"", PERSISTENT)
         .expect("the server accepts clients once it is ready");
 
-    // The minimal root has no /bin/kill.
+    // The unit's reload command must work in the minimal root, which has no /bin/kill.
     let reload = root
         .unit_value("ExecReload=")
-        .replace("$MAINPID", &service.0.id().to_string());
+        .replace("$MAINPID", &service.process.id().to_string());
     run(&mut root.as_service(&reload), LIMIT).expect_success("reload");
     service.stop();
 
@@ -206,7 +216,9 @@ fn check_package_life_cycle(root: &Root, install: &str, reinstall: &str, remove:
     assert_eq!(root.text(ZOO_CFG), configured);
 
     let service = root.start();
-    root.session().exists("/kept", false).expect("data outlives an upgrade");
+    root.session()
+        .exists("/kept", NO_WATCH)
+        .expect("data outlives an upgrade");
     service.stop();
 
     root.run(remove);
@@ -238,7 +250,7 @@ fn the_service_is_not_enabled_while_another_server_has_the_port() {
     root.copy_package("deb");
     let enabled = root.path("etc/systemd/system/multi-user.target.wants/ringkeeper.service");
 
-    // A /proc/net/tcp entry for a ZooKeeper that listens on port 2181.
+    // A /proc/net/tcp entry for a ZooKeeper on port 2181, which is 0885 in hexadecimal. The state 0A means listening.
     let listener_entry =
         "   0: 00000000:0885 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 1 1\n";
     fs::create_dir_all(root.path("proc/net")).expect("the test owns the directory");
@@ -288,7 +300,7 @@ fn the_unit_is_valid_and_has_a_low_exposure_score() {
     let verified = run(needs::program("systemd-analyze").arg("verify").arg(&copy), LIMIT).expect_success("verify");
     assert_eq!(verified.stderr, "");
 
-    // The threshold is in tenths. systemd rates 50 as medium exposure.
+    // The threshold is in tenths of a point, so the score must be at most 2.0. systemd rates 5.0 as medium exposure.
     let security = ["security", "--offline=true", "--threshold=20"];
     run(needs::program("systemd-analyze").args(security).arg(&copy), LIMIT).expect_success("security");
 }

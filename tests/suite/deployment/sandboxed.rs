@@ -19,6 +19,7 @@ use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{binary, damage_log};
 use crate::command_line::exit_code;
@@ -90,7 +91,7 @@ fn assert_survives_a_kill(server: &mut Server) {
         .expect("the server serves");
     server.kill();
     server.restart();
-    assert!(Session::open(server.address()).exists("/kept", false).is_ok());
+    assert!(Session::open(server.address()).exists("/kept", NO_WATCH).is_ok());
     assert_eq!(server.terminate().code(), Some(0), "{}", server.log());
 }
 
@@ -173,7 +174,7 @@ fn import_needs_no_io_uring() {
 
         server.change_settings(|_| auto_settings(Sandbox::new(IoUring::NotPermitted)));
         server.restart();
-        assert!(Session::open(server.address()).exists("/app", false).is_ok());
+        assert!(Session::open(server.address()).exists("/app", NO_WATCH).is_ok());
     }
 }
 
@@ -197,13 +198,13 @@ fn backup_restore_and_repair_work_where_io_uring_is_blocked() {
         let repaired = ringkeeper(sandbox, &server, "repair CFG").expect_success("repair");
         assert_contains(&repaired.stdout, "saved ");
         server.restart();
-        assert!(Session::open(server.address()).exists("/0", false).is_ok());
+        assert!(Session::open(server.address()).exists("/0", NO_WATCH).is_ok());
         server.kill();
 
         fs::remove_dir_all(server.data_dir().join("version-2")).expect("the test owns the directory");
         ringkeeper(sandbox, &server, "restore --at newest DIR/backups CFG").expect_success("restore");
         server.restart();
-        assert!(Session::open(server.address()).exists("/99", false).is_ok());
+        assert!(Session::open(server.address()).exists("/99", NO_WATCH).is_ok());
     }
 }
 
@@ -281,6 +282,7 @@ fn many_executors_start_with_any_limit_on_locked_memory() {
     let cpus: Vec<usize> = tuning::Machine::read().cpus().iter().map(|cpu| cpu.id).collect();
     let first = cpus[0];
     let last = cpus[cpus.len() - 1];
+    // Each entry has a layout and its number of executors.
     let layouts = [
         (format!("replica+serve={first}/log={last}"), 2),
         (format!("replica={first}/log={last}/serve={first}/serve={last}"), 4),
@@ -298,6 +300,7 @@ fn many_executors_start_with_any_limit_on_locked_memory() {
 
 #[test]
 fn a_configured_driver_that_cannot_work_is_an_error() {
+    // Each case has the sandbox's treatment of io_uring, the configured driver, and the cause that must be reported.
     let cases = [
         (IoUring::NotPermitted, Driver::Uring, ADVICE),
         (IoUring::NotImplemented, Driver::Uring, ADVICE),

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use support::client::{Handshake, Session};
@@ -28,24 +28,28 @@ use crate::deployment::container::Running;
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// The unit that `tune --write` generates for a server.
-struct Unit(String);
+struct Unit {
+    text: String,
+}
 
 impl Unit {
-    fn of(server: &Server) -> Unit {
+    /// Runs `tune --write` for `server`, and reads the resulting unit.
+    fn generate(server: &Server) -> Unit {
         let profile = server.directory().join("profile");
         let words = ["tune", "--write", &profile.to_string_lossy()];
         ringkeeper(&words, Some(&server.config_path())).expect_success("tune");
-        Unit(fs::read_to_string(profile.join("ringkeeper.service")).expect("the file was written"))
+        let text = fs::read_to_string(profile.join("ringkeeper.service")).expect("the file was written");
+        Unit { text }
     }
 
     /// Returns the value of each line that sets `key`.
     fn values(&self, key: &str) -> impl Iterator<Item = &str> {
-        self.0
+        self.text
             .lines()
             .filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
     }
 
-    /// Runs the command in the setting `key`, with the unit's environment.
+    /// Runs the command in the setting `key`, with the unit's environment and with `main_pid` as `$MAINPID`.
     fn run(&self, key: &str, main_pid: Option<u32>) -> Finished {
         let line = self.values(key).next().expect("the unit has it");
         let main_pid = main_pid.map(|pid| pid.to_string()).unwrap_or_default();
@@ -93,7 +97,7 @@ fn the_unit_restarts_the_server_only_if_that_can_help() {
             .expect("the server serves");
     }
     server.kill();
-    let unit = Unit::of(&server);
+    let unit = Unit::generate(&server);
 
     let taken = TcpListener::bind(free_address()).unwrap();
     append(&server, &format!("clientPort={}", taken.local_addr().unwrap().port()));
@@ -110,7 +114,7 @@ fn the_unit_restarts_the_server_only_if_that_can_help() {
 #[test]
 fn a_reload_fails_if_the_file_is_invalid() {
     let server = start();
-    let unit = Unit::of(&server);
+    let unit = Unit::generate(&server);
     append(&server, "maxClientCnxns=77");
     let reloaded = unit.run("ExecReload", server.process_id()).expect_success("reload");
     assert_eq!(reloaded.stdout, "");
@@ -121,6 +125,7 @@ fn a_reload_fails_if_the_file_is_invalid() {
     let valid = fs::read(server.config_path()).unwrap();
     let missing = server.directory().join("none/audit");
 
+    // Each case has lines for the zoo.cfg, the exit code, and a part of the error.
     let cases = [
         (
             "ringkeeper.layout=serve=999".to_owned(),
@@ -143,6 +148,7 @@ fn a_reload_fails_if_the_file_is_invalid() {
         fs::write(server.config_path(), &valid).unwrap();
     }
 
+    // Checking a valid audit file must not create it.
     let audit = server.directory().join("audit");
     append(&server, &audit_lines(&audit));
     unit.run("ExecReload", server.process_id()).expect_success("reload");
@@ -168,9 +174,9 @@ fn lines_in_the_journal_have_a_priority_and_no_timestamp() {
     let journal = folder.path().join("journal");
     let missing = folder.path().join("missing.cfg");
 
-    // A file stands for the connection to the journal. Each command warns about -Xmx, and then fails.
-    // Returns the start of each line.
-    let starts = |words: &[&str], stream: JournalStream| -> Vec<String> {
+    // A file replaces the connection to the journal. Each command warns about -Xmx, and then fails. The closure returns
+    // the first eight bytes of each line, which include its priority.
+    let line_starts = |words: &[&str], stream: JournalStream| -> Vec<String> {
         let file = File::create(&journal).unwrap();
         let metadata = file.metadata().unwrap();
         let inode = match stream {
@@ -187,15 +193,15 @@ fn lines_in_the_journal_have_a_priority_and_no_timestamp() {
         text.lines().map(|line| line[..8].to_owned()).collect()
     };
 
-    let text_log = starts(&["server"], JournalStream::Stderr);
+    let text_log = line_starts(&["server"], JournalStream::Stderr);
     assert_eq!(text_log, ["<4> WARN", "<3>ERROR"]);
-    let json_log = starts(&["server", "--log-format=json"], JournalStream::Stderr);
+    let json_log = line_starts(&["server", "--log-format=json"], JournalStream::Stderr);
     assert_eq!(json_log, ["<4>{\"tim", "<3>{\"tim"]);
-    let messages = starts(&["check-config"], JournalStream::Stderr);
+    let messages = line_starts(&["check-config"], JournalStream::Stderr);
     assert_eq!(messages, ["<4>warni", "<3>error"]);
 
     // These lines start with the year of their timestamp.
-    let redirected = starts(&["server"], JournalStream::Other);
+    let redirected = line_starts(&["server"], JournalStream::Other);
     assert_eq!(redirected.len(), 2, "{redirected:?}");
     assert!(redirected.iter().all(|start| start.starts_with('2')), "{redirected:?}");
 }
@@ -223,15 +229,16 @@ fn the_server_and_its_tools_work_where_sys_and_proc_are_unreadable() {
         );
         fs::write(&zoo_cfg, text).unwrap();
 
-        // The sandbox gives a directory to its user each time, which must not be one in which the server renames files.
+        // For each command, the sandbox changes the owner of everything in `dir`. That would race with the renames of
+        // the running server, so the later commands pass only the zoo.cfg.
         let command = |words: &str, dir| {
             let words = words.replace("CFG", zoo_cfg.to_str().unwrap());
             host.inside(&sandbox.inside(Command::new(binary()).args(words.split(' ')), dir))
         };
 
         let mut server = command("server CFG", folder.path());
-        server.stdin(Stdio::null()).stderr(File::create(&log).unwrap());
-        let _running = Running(without_host_env(&mut server).spawn().unwrap());
+        server.stderr(File::create(&log).unwrap());
+        let _running = Running::start(without_host_env(&mut server));
         let logged = || fs::read_to_string(&log).unwrap();
         until("it serves", || {
             assert_lacks(&logged(), "panicked");
@@ -242,7 +249,8 @@ fn the_server_and_its_tools_work_where_sys_and_proc_are_unreadable() {
         for word in ["mntr", "envi", "srvr"] {
             assert_ne!(four_letter::ask(address, word).unwrap(), "");
         }
-        assert_eq!(support::http::get(admin, "/metrics").0, 200);
+        let (status, _body) = support::http::get(admin, "/metrics");
+        assert_eq!(status, 200);
 
         let bench = format!("bench --server {address} --mix=set --rate=50 --time=1 --warm-up=0 --nodes=10");
         for words in ["check-config CFG", "doctor --output - CFG", &bench] {

@@ -13,6 +13,7 @@ use support::wire::create_mode::PERSISTENT;
 use support::wire::{code, opcode, record};
 use tempfile::TempDir;
 
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::suggested_commands::install_script;
 
@@ -82,7 +83,7 @@ fn a_server_under_nohup_survives_a_hangup() {
     let mut server = Server::start(&Kind::Ringkeeper(wrapper), Settings::new());
     server.send_signal("HUP");
 
-    // Signals are not ordered, but the log line for SIGUSR1 shows that SIGHUP was handled.
+    // An ignored SIGHUP logs nothing, so wait for the line of a later signal instead.
     server.send_signal("USR1");
     until("the later signal is logged", || {
         server.log().contains("ignoring SIGUSR1")
@@ -125,7 +126,7 @@ fn sighup_applies_reloadable_settings_and_logs_the_others() {
     assert_lacks(&server.log(), "was false: takes effect only after a restart");
 
     until("anonymous clients are rejected", || {
-        let reply = Session::open(server.address()).try_call(opcode::EXISTS, &record::read("/", false));
+        let reply = Session::open(server.address()).try_call(opcode::EXISTS, &record::read("/", NO_WATCH));
         let is_served = reply.is_ok_and(|reply| reply.err == code::OK);
         !is_served
     });

@@ -107,6 +107,7 @@ fn a_port_in_use_is_reported_with_its_process() {
 fn a_client_with_the_wrong_protocol_is_logged_once() {
     // Use one executor, because each executor throttles its messages separately.
     let server = Server::start(&ours(), Settings::new().property("ringkeeper.layout", "single"));
+    // The start of a TLS record with a ClientHello.
     let tls_hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
     let greetings: [(&[u8], &str); 3] = [
         (&tls_hello, "used TLS"),

@@ -84,30 +84,34 @@ fn apt_get_reports_other_errors_without_waiting() {
     assert_contains(&failed.stderr, "Unable to locate package no-such-package");
 }
 
-/// The gate runs every test again that was not recorded as passed, and relies on strict mode to refuse a skip.
+/// The gate repeats every test that was not recorded as passed. It relies on strict mode to turn a skip into a failure.
 #[test]
 fn only_a_test_that_ran_is_recorded_as_passed() {
+    // These are the values of `RINGKEEPER_STRICT`.
+    let strict = "1";
+    let lenient = "";
+    // A test that skips itself writes its reason to a file and panics, which ends it with the code 101.
     let skip = |reason| format!("printf '{reason}' >\"$RINGKEEPER_SKIP_NOTE\"; exit 101");
     let needs_root = skip("root is required");
     let succeeds_after_a_skip = needs_root.replace("exit 101", "exit 0");
 
     // Each case has a script, the value of `RINGKEEPER_STRICT`, the recorded outcome and the exit code.
     let cases = [
-        ("exit 0", "1", "passed", 0),
-        ("exit 101", "", "failed", 101),
-        ("kill -KILL $$", "", "failed", 137),
-        (&needs_root, "", "skipped", 0),
-        (&needs_root, "1", "failed", 101),
-        (&skip("the tier host is not selected"), "1", "unselected", 0),
-        (&succeeds_after_a_skip, "1", "failed", 101),
+        ("exit 0", strict, "passed", 0),
+        ("exit 101", lenient, "failed", 101),
+        ("kill -KILL $$", lenient, "failed", 137),
+        (&needs_root, lenient, "skipped", 0),
+        (&needs_root, strict, "failed", 101),
+        (&skip("the tier host is not selected"), strict, "unselected", 0),
+        (&succeeds_after_a_skip, strict, "failed", 101),
     ];
-    for (test, strict, outcome, code) in cases {
+    for (test, strictness, outcome, code) in cases {
         let results = TempDir::new().expect("a temporary directory can be made");
         let mut command = Command::new(script("run-one"));
         command
             .args(["sh", "-c", test])
             .env("RINGKEEPER_RESULTS", results.path())
-            .env("RINGKEEPER_STRICT", strict)
+            .env("RINGKEEPER_STRICT", strictness)
             .env("NEXTEST_BINARY_ID", "crate")
             .env("NEXTEST_TEST_NAME", "module::name");
         assert_eq!(run(&mut command, LIMIT).status.code(), Some(code), "{test}");

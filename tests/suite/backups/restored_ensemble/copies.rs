@@ -16,6 +16,7 @@ use support::wire::create_mode::PERSISTENT;
 use super::{
     MAX_BUFFER, Tripwire, empty_ensemble, expect_exit, has_znode, reconfigurable, remove_data, settings, three_of_ours,
 };
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::command_line::exit_code;
@@ -131,11 +132,11 @@ impl Standalone {
     }
 
     fn has_znode(&self, path: &str) -> bool {
-        Session::open(self.server.address()).exists(path, false).is_ok()
+        Session::open(self.server.address()).exists(path, NO_WATCH).is_ok()
     }
 
     /// Writes until a snapshot holds everything written before.
-    fn snapshot(&self) {
+    fn write_until_snapshot(&self) {
         let mut session = Session::open(self.server.address());
         write_until_snapshot(&mut session, &self.server.data_dir());
     }
@@ -147,10 +148,11 @@ impl Standalone {
     }
 }
 
-/// Runs the command that ends a message, from `start` on.
+/// Runs the shell command with which `message` ends. The command begins at the last occurrence of `start`.
 fn run_advice(message: &str, start: &str) {
     let position = message.rfind(start).unwrap_or_else(|| panic!("{start} in {message}"));
     let command = &message[position..];
+    // The shell function runs the binary under test, which is `$0`, with the servers' `jute.maxbuffer`.
     let script = format!("ringkeeper() {{ \"$0\" \"$@\" {MAX_BUFFER}; }}; {command}");
     run(Command::new("sh").args(["-c", &script]).arg(binary()), LIMIT).expect_success(command);
 }
@@ -198,6 +200,7 @@ fn a_copy_without_its_log_neither_uses_nor_moves_the_log_of_the_original() {
 
     let mut copy = Standalone::prepare(LogDir::Separate);
     copy_files(&original.server.data_dir(), &copy.server.data_dir());
+    // The copy's configuration names the log of the original.
     copy.server
         .change_settings(|settings| settings.line("dataLogDir", original.log_dir.display()));
 
@@ -208,6 +211,7 @@ fn a_copy_without_its_log_neither_uses_nor_moves_the_log_of_the_original() {
     let detached = ringkeeper(&["detach", MAX_BUFFER], Some(&copy.server.config_path()));
     assert_eq!(detached.status.code(), Some(exit_code::DATA_DIRECTORY), "{detached:?}");
 
+    // With a log directory of its own, the copy gets advice that leaves the original intact.
     copy.server
         .change_settings(|settings| settings.line("dataLogDir", copy.log_dir.display()));
     run_advice(&copy.start_and_fail(), "mkdir -p");
@@ -238,7 +242,7 @@ fn a_log_that_ends_before_the_snapshot_is_accepted_in_a_copy_only() {
         copy_files(&log, &old_log);
 
         original.create("/after");
-        original.snapshot();
+        original.write_until_snapshot();
         original.server.kill();
         let snapshots = |server: &Server| server.data_dir().join(BASE).join("snapshots");
         copy_files(&snapshots(&original.server), &snapshots(&copy.server));
@@ -268,7 +272,7 @@ fn a_copy_whose_log_is_older_than_the_last_start_is_refused() {
     original.server.kill();
 
     original.server.restart();
-    original.snapshot();
+    original.write_until_snapshot();
     original.server.kill();
     copy_files(&original.server.data_dir(), &copy.server.data_dir());
     fs::remove_dir_all(&original.log_dir).expect("the test owns the directory");
@@ -311,7 +315,8 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     let early_log = dir.join("early log");
     let moved = dir.join("moved");
 
-    // With a later `identity`, the member would notice the shorter log and heal.
+    // Save the `identity` file together with the early log. With a later version of that file, the member would notice
+    // that its log has become shorter, and would heal itself.
     let identity = data.join(BASE).join("identity");
     let early_identity = fs::read(&identity).expect("the test owns the directory");
     copy_files(&log, &early_log);
@@ -357,8 +362,8 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     }
 }
 
-/// Checks that a copy of the member's directory `data` does not start as a standalone server either, until `detach`
-/// accepts it. Its log must be kept unchanged. Returns the running copy.
+/// Copies the member's directory `data` for a standalone server, and checks that this server starts only after
+/// `detach`. That command must keep the copied log unchanged. Returns the running server.
 fn start_detached_copy(data: &Path) -> Standalone {
     let mut copy = Standalone::prepare(LogDir::Shared);
     copy_files(data, &copy.server.data_dir());
@@ -410,7 +415,7 @@ fn a_copy_of_a_running_member_is_refused_even_if_that_has_a_new_log() {
     let config = config.replace(&old_line, &new_line);
     fs::write(copy.join("zoo.cfg"), config).expect("the test owns the directory");
 
-    // In the second round, the running member has a new log.
+    // Each round ends by removing the member's data, so in the second round the running member has a new log.
     for _ in 0..2 {
         let checked = ringkeeper(&["check-config", MAX_BUFFER], Some(&copy.join("zoo.cfg")));
         assert_contains(&checked.stderr, "whose server is running");
@@ -420,7 +425,7 @@ fn a_copy_of_a_running_member_is_refused_even_if_that_has_a_new_log() {
     }
 }
 
-/// The only advice used to be to copy the log too.
+/// The server used to advise only that the log be copied too.
 #[test]
 fn the_data_moves_out_of_a_shared_directory_while_the_log_stays() {
     let mut original = Standalone::start(LogDir::Shared);

@@ -78,7 +78,8 @@ fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
         .create("/restored", b"", PERSISTENT)
         .expect("the server serves");
 
-    // The higher server id wins an election, unless the end of a session has reached only the other member.
+    // ZooKeeper has the higher server id, so it usually wins. It loses if the end of a session has reached only the
+    // other member, and the election is then repeated.
     for _ in 0..ELECTIONS_MAX {
         if ensemble.wait_for_leader() == 2 {
             break;
@@ -98,6 +99,7 @@ fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
         "restore each",
         "discards all later writes",
     ];
+    // `None` sorts first, so all steps are present and in order if the first is present and the positions are sorted.
     let positions = steps.map(|step| log.find(step));
     assert!(positions[0].is_some(), "{log}");
     assert!(positions.is_sorted(), "{log}");

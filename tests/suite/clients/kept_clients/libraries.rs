@@ -59,7 +59,7 @@ impl Programs {
 pub struct Libraries {
     /// The parent of the programs' znodes and of the markers. Curator watches and caches all of it.
     root: String,
-    /// Curator is first. It starts before the others and ends after them, so that it sees all their writes.
+    /// The first is Curator, which starts before the others and ends after them, so that it sees all their writes.
     clients: Vec<Client>,
 }
 
@@ -96,8 +96,9 @@ impl Libraries {
         let path = session
             .create(&format!("{}/marker-", self.root), b"", PERSISTENT_SEQUENTIAL)
             .expect("the root exists");
+        let first_version = 0;
         session
-            .set(&path, b"changed", 0)
+            .set(&path, b"changed", first_version)
             .expect("no other client changes the marker");
         session.close();
         path
@@ -116,6 +117,7 @@ impl Libraries {
     /// Ends the programs, and checks that they accept their histories.
     pub fn finish(self, ensemble: &Ensemble) {
         for mut client in self.clients.into_iter().rev() {
+            // The end of its input tells the program to finish.
             drop(client.child.stdin.take());
             let summary = client.expect_line(ensemble, "checked");
             println!("{}: {summary}", client.name);

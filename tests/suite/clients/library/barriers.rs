@@ -12,9 +12,12 @@ use support::server::{Server, Settings};
 use support::wait::until;
 
 use super::config;
+use crate::clients::watch_flag::NO_WATCH;
 use crate::start;
 
 const PATH: &str = "/barrier";
+/// The number of participants that the barrier waits for.
+const MEMBERS: u32 = 2;
 
 fn connect(server: &Server) -> Client {
     let config = config(&server.connect_string()).session_timeout(Duration::from_secs(8));
@@ -23,11 +26,15 @@ fn connect(server: &Server) -> Client {
 
 /// Returns the session that owns each child of the barrier, which is 0 for `ready`.
 fn owners(observer: &mut Session) -> Vec<i64> {
-    let names = observer.children(PATH, false).unwrap_or_default();
-    let stats = names
-        .iter()
-        .filter_map(|name| observer.exists(&format!("{PATH}/{name}"), false).ok());
-    stats.map(|stat| stat.ephemeral_owner).collect()
+    let names = observer.children(PATH, NO_WATCH).unwrap_or_default();
+    let mut sessions = Vec::new();
+    for name in names {
+        // The znode may have been deleted since it was listed.
+        if let Ok(stat) = observer.exists(&format!("{PATH}/{name}"), NO_WATCH) {
+            sessions.push(stat.ephemeral_owner);
+        }
+    }
+    sessions
 }
 
 /// Keeps the server down until the client has given up its session. The restart renews that session's timeout.
@@ -42,7 +49,7 @@ fn abandon_session(server: &mut Server, client: &Client) {
 fn a_waiting_participant_replaces_the_znode_of_its_previous_session() {
     let mut server = start(Settings::new());
     let client = connect(&server);
-    let barrier = DoubleBarrier::new(&client, PATH, 2, "test");
+    let barrier = DoubleBarrier::new(&client, PATH, MEMBERS, "test");
     let mut entering = pin!(barrier.enter(None));
 
     let mut wait_for_arrival = |server: &Server| {
@@ -61,7 +68,7 @@ fn a_waiting_participant_replaces_the_znode_of_its_previous_session() {
     abandon_session(&mut server, &client);
     wait_for_arrival(&server);
 
-    let other = DoubleBarrier::new(&connect(&server), PATH, 2, "other");
+    let other = DoubleBarrier::new(&connect(&server), PATH, MEMBERS, "other");
     assert!(block_on(other.enter(None)).unwrap().is_some());
     assert!(block_on(entering).unwrap().is_some());
 }
@@ -70,7 +77,7 @@ fn a_waiting_participant_replaces_the_znode_of_its_previous_session() {
 #[test]
 fn a_cancelled_participant_withdraws() {
     let server = start(Settings::new());
-    let barrier = DoubleBarrier::new(&connect(&server), PATH, 2, "test");
+    let barrier = DoubleBarrier::new(&connect(&server), PATH, MEMBERS, "test");
     let mut observer = Session::open(server.address());
     let mut entering = Box::pin(barrier.enter(None));
     until("it has arrived", || {

@@ -82,7 +82,8 @@ impl Relay {
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 if let Ok(server) = TcpStream::connect(upstream) {
-                    let _ = relay.join(client, server);
+                    // An error closes this connection, and the client then opens another.
+                    let _ = relay.relay_connection(client, server);
                 }
             }
         });
@@ -90,7 +91,7 @@ impl Relay {
     }
 
     /// Starts one thread for each direction of a connection.
-    fn join(self: &Arc<Relay>, client: TcpStream, server: TcpStream) -> io::Result<()> {
+    fn relay_connection(self: &Arc<Relay>, client: TcpStream, server: TcpStream) -> io::Result<()> {
         self.connections.fetch_add(1, Ordering::SeqCst);
 
         let relay = self.clone();
@@ -109,7 +110,7 @@ impl Relay {
             self.lists.fetch_add(1, Ordering::SeqCst);
         }
         if opcode == ADD_WATCH && self.rejects_add_watch.load(Ordering::SeqCst) {
-            // The last byte belongs to the mode.
+            // The request ends with the mode, a big-endian integer, so the last byte is its lowest.
             request[request.len() - 1] = UNKNOWN_WATCH_MODE;
         }
     }
@@ -164,19 +165,24 @@ fn a_transaction_is_reported_as_a_whole_and_within_the_depth() {
     let changes = deep.snapshot().view().diff(before.view()).len();
     assert_eq!(changes, 3, "a snapshot does not change");
 
-    // Changes of one znode that were not fetched are reported as one.
-    for count in 0..20 {
-        block_on(client.set_data("/c/set", &[count], None)).unwrap();
-        block_on(shallow.sync()).unwrap();
-        assert_eq!(shallow.get("set").unwrap().data, [count]);
-    }
-
-    wait_on(deep.sync()).unwrap();
-    assert_eq!(next_changes(&deep), ["~set"]);
+    assert_unfetched_changes_are_merged(&client, &deep, &shallow);
 
     block_on(client.close());
     assert_eq!(wait_on(deep.changed()), Err(ClientError::SessionExpired));
     assert!(wait_on(Cache::start(&client, "/c", Depth::All)).is_err());
+}
+
+/// Writes `/c/set` repeatedly. Checks that `shallow` has each value, and that `deep` reports a single change.
+fn assert_unfetched_changes_are_merged(client: &Client, deep: &Cache, shallow: &Cache) {
+    // `deep` is not asked for its changes during these writes, so it reports them as one change.
+    for count in 0..20 {
+        block_on(client.set_data("/c/set", &[count], None)).expect("the znode exists");
+        block_on(shallow.sync()).expect("the cache runs");
+        assert_eq!(shallow.get("set").expect("the znode is cached").data, [count]);
+    }
+
+    wait_on(deep.sync()).expect("the cache runs");
+    assert_eq!(next_changes(deep), ["~set"]);
 }
 
 #[test]
@@ -263,6 +269,7 @@ fn a_znode_that_is_created_unreadable_is_noticed() {
     wait_on(cache.sync()).unwrap();
     assert_eq!(next_changes(&cache), ["+leaf/new"]);
 
+    // No event at all reports a znode that is created unreadable and becomes readable later.
     let cache = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
     create(&writer, "/c/silent", mode).unwrap();
     allow_reading(&writer, "/c/silent");
@@ -310,16 +317,16 @@ fn changes_below_an_unreadable_znode_do_not_each_cause_a_full_read() {
     relay.lists.store(0, Ordering::SeqCst);
     for number in 0..50 {
         create(&writer, &format!("/c/secret/{number}"), CreateMode::Persistent).unwrap();
-        // The reply follows the event.
+        // The reply to this sync arrives after the event for the create.
         block_on(client.sync("/")).unwrap();
     }
 
-    // A periodic count can cause a full read, so a few lists are allowed.
+    // The cache periodically counts its znodes, which can cause a full read. A few lists are therefore allowed.
     let lists = relay.lists.load(Ordering::SeqCst);
     assert!(lists < 10, "{lists} lists for 50 changes");
 }
 
-/// Regression: each attempt closed the connection, which cost the client its locks.
+/// Regression: each attempt to list the children closed the connection, which cost the client its locks.
 #[test]
 fn an_oversized_child_list_does_not_close_the_connection() {
     let server = start(Settings::new());
@@ -368,7 +375,7 @@ fn caches_and_queues_work_on_a_server_that_rejects_persistent_watches() {
     assert_eq!(next_changes(&earlier), ["+a"]);
     assert_eq!(next_changes(&later), ["+a"]);
 
-    // A withheld event uses up its watch.
+    // The server withholds the event for an unreadable znode, but the one-time watch is used up.
     deny_reading(&client, "/c/a");
     block_on(client.set_data("/c/a", b"hidden", None)).unwrap();
     allow_reading(&client, "/c/a");
@@ -376,6 +383,7 @@ fn caches_and_queues_work_on_a_server_that_rejects_persistent_watches() {
     assert_eq!(later.get("a").unwrap().data, b"hidden");
 
     let mut queue = Queue::new(&client, "/queue", "");
-    block_on(queue.push(&[b""], 0)).unwrap();
+    let priority = 0;
+    block_on(queue.push(&[b""], priority)).unwrap();
     assert!(wait_on(queue.take(None)).unwrap().is_some());
 }

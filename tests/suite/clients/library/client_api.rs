@@ -11,6 +11,7 @@ use support::server::Settings;
 use support::wire::code;
 
 use super::{config, connect, create, wait_on};
+use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{ringkeeper, ringkeeper_line};
 use crate::start;
@@ -24,9 +25,9 @@ fn create_with_parents(client: &Client, path: &str, mode: CreateMode) -> Result<
 /// Calls each operation of the client with `path`, and returns the error of each.
 fn try_every_operation(client: &Client, path: &str) -> Vec<Option<ClientError>> {
     vec![
-        block_on(client.get(path, false)).err(),
-        block_on(client.exists(path, true)).err(),
-        block_on(client.children(path, false)).err(),
+        block_on(client.get(path, NO_WATCH)).err(),
+        block_on(client.exists(path, WATCH)).err(),
+        block_on(client.children(path, NO_WATCH)).err(),
         block_on(client.get_acl(path)).err(),
         block_on(client.sync(path)).err(),
         block_on(client.remove(path)).err(),
@@ -63,7 +64,7 @@ fn every_operation_rejects_an_invalid_path() {
         let error = block_on(client.ensure("/t//u", CreateMode::Persistent)).unwrap_err();
         assert!(error.is(Code::BadArguments));
     }
-    assert_eq!(block_on(root.children("/", false)).unwrap().unwrap(), ["zookeeper"]);
+    assert_eq!(block_on(root.children("/", NO_WATCH)).unwrap().unwrap(), ["zookeeper"]);
 }
 
 #[test]
@@ -102,7 +103,7 @@ fn missing_parents_are_created_on_request() {
     );
 }
 
-/// The first wide level has more names than are listed at once, and the second has more bytes than fit into a request.
+/// `/app/wide` has more children than are listed at once. The paths below the long parent exceed one request together.
 #[test]
 fn a_recursive_delete_removes_exactly_its_subtree() {
     let server = start(Settings::new());
@@ -145,15 +146,14 @@ fn a_recursive_delete_handles_concurrent_changes_but_not_forever() {
     let server = start(Settings::new());
     let client = connect(&server);
     let other = connect(&server);
-    let add = || create_with_parents(&other, "/t/", CreateMode::PersistentSequential).unwrap();
-    add();
-
+    let add_child = || create_with_parents(&other, "/t/", CreateMode::PersistentSequential).unwrap();
+    add_child();
     // The second child is replaced after the first batch.
-    let mut second = Some(add());
+    let mut second = Some(add_child());
     let replace_once = |_| {
         if let Some(path) = second.take() {
             block_on(other.delete(&path, None)).unwrap();
-            add();
+            add_child();
         }
     };
     let batch_len = 1;
@@ -161,8 +161,8 @@ fn a_recursive_delete_handles_concurrent_changes_but_not_forever() {
     assert_eq!(deleted, Ok(3), "the parent and two children");
 
     // A child is added after every batch.
-    add();
-    let error = block_on(client.delete_in_batches("/t", batch_len, |_| drop(add()))).unwrap_err();
+    add_child();
+    let error = block_on(client.delete_in_batches("/t", batch_len, |_| drop(add_child()))).unwrap_err();
     assert!(error.is(Code::NotEmpty));
 }
 
@@ -172,7 +172,7 @@ fn a_watcher_outlasts_the_connect_timeout_unless_its_policy_gives_up() {
     let mut server = start(Settings::new());
     let brief = RetryPolicy::default().give_up_after(Duration::from_millis(50));
     let client = block_on(Client::connect(config(&server.connect_string()).retry_policy(brief))).unwrap();
-    // This handle has a short connect timeout, which the first connection did not have to meet.
+    // `retrying` makes the brief limit this handle's connect timeout, which the first connection did not have to meet.
     let with_default_policy = client.retrying().with_retry_policy(RetryPolicy::default());
     let mut limited = block_on(client.watch("/w", WatchScope::Znode)).unwrap();
     let mut unlimited = block_on(with_default_policy.watch("/w", WatchScope::Znode)).unwrap();
@@ -180,7 +180,7 @@ fn a_watcher_outlasts_the_connect_timeout_unless_its_policy_gives_up() {
 
     server.kill();
     assert!(matches!(wait_on(limited.next()), Err(ClientError::Unreachable { .. })));
-    let read = wait_on(with_default_policy.get("/w", false));
+    let read = wait_on(with_default_policy.get("/w", NO_WATCH));
     assert!(matches!(read, Err(ClientError::Unreachable { .. })));
 
     {

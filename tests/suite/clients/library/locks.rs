@@ -14,6 +14,7 @@ use support::wire::ANY_VERSION;
 
 use super::{config, connect, wait_on};
 use crate::backups::backup::zxid;
+use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::start;
 
 fn lock(client: &Client) -> Lock {
@@ -40,8 +41,8 @@ fn the_futures_of_all_recipes_can_be_sent_to_other_threads(
         topic.subscribe("name", None).await?;
         counter.change(|value| value.checked_add(1)).await?;
         barrier.enter(None).await?;
-        recipe::config::read(&client, "/config", true).await?;
-        recipe::services::list(&client, "/services", true).await?;
+        recipe::config::read(&client, "/config", WATCH).await?;
+        recipe::services::list(&client, "/services", WATCH).await?;
         let cache = recipe::Cache::start(&client, "/config", recipe::view::Depth::All).await?;
         recipe::Election::join(&client, "/leader", "name")?
             .while_leader(|_| cache.changed())
@@ -75,7 +76,7 @@ fn a_guard_excludes_others_until_it_is_dropped_and_tokens_grow() {
     let fenced_write = holder.transaction().check(&znode, None);
     assert!(block_on(fenced_write.commit()).unwrap_err().is(Code::NoNode));
     block_on(second.release()).unwrap();
-    assert_eq!(block_on(contender.children("/lock", false)), Ok(Some(Vec::new())));
+    assert_eq!(block_on(contender.children("/lock", NO_WATCH)), Ok(Some(Vec::new())));
 }
 
 #[test]
@@ -116,7 +117,7 @@ fn a_lock_is_renewed_without_its_holders_help_until_the_server_is_gone() {
     let guard = block_on(lock(&client).lock()).unwrap();
     drop(client);
 
-    // Only a renewal is a transaction here, and this thread polls no future.
+    // This thread polls no future, and nothing else writes. A new zxid therefore proves a renewal in the background.
     let acquired = zxid(&server);
     until("the lock is renewed", || zxid(&server) != acquired);
 
@@ -126,10 +127,14 @@ fn a_lock_is_renewed_without_its_holders_help_until_the_server_is_gone() {
     assert!(!guard.is_held());
 }
 
-/// Drops `acquire` after each number of steps in turn, so that it is cancelled during each of its requests.
+/// More polls than any attempt to acquire a lock or a lease needs.
+const STEPS_MAX: usize = 12;
+
+/// Drops the future of `acquire` after each number of steps in turn, so that it is cancelled during each of its
+/// requests. Checks that `znode_count` returns to its initial value each time.
 fn cancel_at_each_step<F: Future>(client: &Client, acquire: impl Fn() -> F, znode_count: impl Fn() -> usize) {
     let before = znode_count();
-    for steps in 1..=12 {
+    for steps in 1..=STEPS_MAX {
         poll_and_drop(client, acquire(), steps);
         until(&format!("the znodes are gone after {steps} steps"), || {
             znode_count() == before
@@ -157,15 +162,16 @@ fn a_cancelled_acquire_removes_its_znodes() {
     let holder = connect(&server);
     let client = connect(&server);
     let count = |paths: &[&str]| -> usize {
-        let children = |path: &&str| block_on(client.children(path, false)).unwrap().unwrap();
+        let children = |path: &&str| block_on(client.children(path, NO_WATCH)).unwrap().unwrap();
         paths.iter().map(|path| children(path).len()).sum()
     };
 
-    let semaphore = |client| Semaphore::new(client, "/semaphore", 1, Layout::Curator, "test");
+    let leases = 1;
+    let semaphore = |client| Semaphore::new(client, "/semaphore", leases, Layout::Curator, "test");
     let waiting_lock = lock(&client);
     let waiting_semaphore = semaphore(&client);
 
-    let check = || {
+    let cancel_both = || {
         cancel_at_each_step(&client, || waiting_lock.lock(), || count(&["/lock"]));
         let semaphore_znodes = || count(&["/semaphore/locks", "/semaphore/leases"]);
         cancel_at_each_step(&client, || waiting_semaphore.lock(), semaphore_znodes);
@@ -176,9 +182,9 @@ fn a_cancelled_acquire_removes_its_znodes() {
         block_on(lock(&holder).lock()).unwrap(),
         block_on(semaphore(&holder).lock()).unwrap(),
     ];
-    check();
+    cancel_both();
     for guard in guards {
         block_on(guard.release()).unwrap();
     }
-    check();
+    cancel_both();
 }

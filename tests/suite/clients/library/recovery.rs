@@ -21,6 +21,7 @@ use support::wait::{until, value};
 use support::wire::{code, frame};
 
 use super::{config, connect, wait_on};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::frames::read_frame;
 use crate::start;
@@ -71,7 +72,7 @@ fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
     let other = connect(&server);
     let register = |client| wait_on(Registration::start(client, "/s/one", b"")).unwrap();
     let owner = || {
-        block_on(other.exists("/s/one", false))
+        block_on(other.exists("/s/one", NO_WATCH))
             .unwrap()
             .map(|stat| stat.ephemeral_owner)
     };
@@ -82,15 +83,20 @@ fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
     drop(registration);
     until("it has ended", || owner().is_none());
 
+    // A registration that another session has replaced must not remove its successor.
     let old = register(&client);
     let new = register(&other);
-    let before = block_on(other.exists("/s/one", false));
+    let before = block_on(other.exists("/s/one", NO_WATCH));
     wait_on(old.deregister());
-    assert_eq!(block_on(other.exists("/s/one", false)), before);
+    assert_eq!(block_on(other.exists("/s/one", NO_WATCH)), before);
 
+    // The same holds if the successor has the same session.
     let updated = wait_on(Registration::start(&other, "/s/one", b"updated")).unwrap();
     wait_on(new.deregister());
-    assert_eq!(block_on(other.get("/s/one", false)).unwrap().unwrap().data, b"updated");
+    assert_eq!(
+        block_on(other.get("/s/one", NO_WATCH)).unwrap().unwrap().data,
+        b"updated"
+    );
 
     wait_on(updated.deregister());
     assert_eq!(owner(), None);
@@ -117,14 +123,16 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
 
     let mut topic = Topic::new(&client, "/topic", Retention::default());
     wait_on(topic.publish(b"old")).unwrap();
-    let mut message = Box::pin(topic.read(1, None));
+    let next_offset = 1;
+    let mut message = Box::pin(topic.read(next_offset, None));
 
-    // Each round lets the reader complete a request.
+    // Each round lets the reader complete one request. After these rounds, it only waits for the next message.
     for _ in 0..10 {
         assert!(block_on(poll_once(&mut message)).is_none());
         wait_on(client.sync("/")).unwrap();
     }
 
+    // Set the server up again, without any data.
     server.kill();
     fs::remove_dir_all(server.data_dir()).unwrap();
     fs::create_dir(server.data_dir()).unwrap();
@@ -148,11 +156,14 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
 fn waits_without_a_deadline_outlast_the_connect_timeout() {
     let mut server = start(Settings::new());
     let config = || config(&server.connect_string()).connect_timeout(Duration::from_millis(500));
+    // On a busy host, the short timeout can also end an attempt to connect to the running server.
     let client = &value("a connection", || block_on(Client::connect(config())).ok());
     let other = connect(&server);
     let topic = |client: &Client| Topic::new(client, "/topic", Retention::default());
 
-    block_on(Queue::new(&other, "/queue", "").push(&[b""], 0)).unwrap();
+    // The queue and the topic each get an entry, so that every wait below can end once the server is back.
+    let priority = 0;
+    block_on(Queue::new(&other, "/queue", "").push(&[b""], priority)).unwrap();
     block_on(topic(&other).publish(b"")).unwrap();
 
     server.kill();
@@ -189,7 +200,7 @@ fn waits_without_a_deadline_outlast_the_connect_timeout() {
     let mut session = Session::open(server.address());
     until("it is registered", || {
         let is_running = block_on(poll_once(&mut registered)).is_none();
-        is_running && session.exists("/member", false).is_ok()
+        is_running && session.exists("/member", NO_WATCH).is_ok()
     });
 }
 
@@ -213,7 +224,7 @@ fn background_recipes_end_with_the_cause_when_the_retry_policy_gives_up() {
     }
 }
 
-/// Starts a relay for one connection that turns each refusal by an ACL into one for overload. Returns its address.
+/// Starts a relay for one connection, and returns its address. The relay replaces the error NOAUTH with THROTTLEDOP.
 fn throttling_relay(upstream: SocketAddr) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
     let address = listener.local_addr().expect("the listener is bound").to_string();
@@ -248,7 +259,8 @@ fn a_release_that_the_server_throttles_is_repeated() {
     let lock = Lock::new(&client, "/lock", Mode::Exclusive, "");
     let guard = wait_on(lock.lock()).unwrap();
 
-    // The relay reports the refused delete as throttled. Once it is allowed, a retry must free the lock.
+    // The server refuses the delete, and the relay reports that as throttling. Once deletes are allowed again, the
+    // client's retry must free the lock.
     allow(perms::ALL & !perms::DELETE);
     wait_on(guard.release()).unwrap();
     allow(perms::ALL);

@@ -16,6 +16,7 @@ use recipe::{Cache, Election, Lock, Mode, Registration, Semaphore, config, elect
 use support::server::Settings;
 
 use super::{connect, wait_on};
+use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::start;
 
 const RECIPES: [&str; 13] = [
@@ -70,13 +71,15 @@ fn use_election(client: &Client, path: &str) -> Result<(), ClientError> {
 }
 
 fn use_semaphore(client: &Client, path: &str) -> Result<(), ClientError> {
-    let semaphore = Semaphore::new(client, path, 1, Layout::Curator, "me");
+    let leases = 1;
+    let semaphore = Semaphore::new(client, path, leases, Layout::Curator, "me");
     drop(wait_on(semaphore.lock())?);
     Ok(())
 }
 
 fn use_stripes(client: &Client, path: &str) -> Result<(), ClientError> {
-    assert_eq!(wait_on(stripes::stripe(client, path, 1, "key"))?, "/0");
+    let stripe_count = 1;
+    assert_eq!(wait_on(stripes::stripe(client, path, stripe_count, "key"))?, "/0");
     Ok(())
 }
 
@@ -89,7 +92,8 @@ fn use_barrier(client: &Client, path: &str) -> Result<(), ClientError> {
 }
 
 fn use_double_barrier(client: &Client, path: &str) -> Result<(), ClientError> {
-    let barrier = DoubleBarrier::new(client, path, 1, "me");
+    let members = 1;
+    let barrier = DoubleBarrier::new(client, path, members, "me");
     let entered = wait_on(barrier.enter(None))?.expect("there is no deadline");
     wait_on(barrier.leave(&entered))?;
     Ok(())
@@ -103,7 +107,8 @@ fn use_counter(client: &Client, path: &str) -> Result<(), ClientError> {
 
 fn use_queue(client: &Client, path: &str) -> Result<(), ClientError> {
     let mut queue = Queue::new(client, path, "me");
-    wait_on(queue.push(&[b"item"], 0))?;
+    let priority = 0;
+    wait_on(queue.push(&[b"item"], priority))?;
     let item = wait_on(queue.take(None))?.expect("there is no deadline");
     assert!(wait_on(item.done())?);
     Ok(())
@@ -120,10 +125,13 @@ fn use_topic(client: &Client, path: &str) -> Result<(), ClientError> {
 
 fn use_config(client: &Client, path: &str) -> Result<(), ClientError> {
     wait_on(config::write(client, path, &[("db.url".into(), "x".into())], &[]))?;
-    assert_eq!(block_on(config::read(client, path, true))?["db.url"], "x");
+    assert_eq!(block_on(config::read(client, path, WATCH))?["db.url"], "x");
 
     wait_on(config::write(client, path, &[], &["db.url".into()]))?;
-    assert_eq!(block_on(View::read(client, path, Depth::All, false))?, View::default());
+    assert_eq!(
+        block_on(View::read(client, path, Depth::All, NO_WATCH))?,
+        View::default()
+    );
     Ok(())
 }
 
@@ -147,14 +155,14 @@ fn use_group(client: &Client, path: &str) -> Result<(), ClientError> {
     let (znode, data) = group::member_znode(client, path, &member, group::Layout::Curator);
     let _registration = wait_on(Registration::start(client, &znode, &data))?;
 
-    let view = block_on(group::read(client, path, false))?;
+    let view = block_on(group::read(client, path, NO_WATCH))?;
     assert_eq!(group::members(&view), [member]);
     Ok(())
 }
 
 fn use_services(client: &Client, path: &str) -> Result<(), ClientError> {
     let _registration = wait_on(services::register(client, path, &Instance::new("web", "one")))?;
-    let service = block_on(services::list(client, path, false))?;
+    let service = block_on(services::list(client, path, NO_WATCH))?;
     assert!(service.instances.contains_key("one"));
     wait_on(services::next_turn(client, path))?;
     Ok(())
@@ -198,7 +206,7 @@ fn every_recipe_refuses_an_invalid_path() {
         // `use_recipe` stops at its first error, so it has not reached these operations.
         let mut queue = Queue::new(&client, path, "me");
         let topic = Topic::new(&client, path, Retention::default());
-        assert!(is_refused(wait_on(View::read(&client, path, Depth::One, false))));
+        assert!(is_refused(wait_on(View::read(&client, path, Depth::One, NO_WATCH))));
         assert!(is_refused(wait_on(queue.take(None))));
         assert!(is_refused(wait_on(topic.read(0, None))));
         assert!(is_refused(wait_on(barrier::wait(&client, path, None))));
@@ -218,11 +226,13 @@ fn every_recipe_refuses_an_invalid_path() {
         assert!(is_refused(use_recipe(recipe, &client, "")), "{recipe}");
     }
 
+    // These arguments are invalid although the path is valid: an id that is no znode name, no stripes, and kazoo's
+    // layout at the root.
     for id in ["", "a/b"] {
         let instance = Instance::new("web", id);
         assert!(wait_on(services::register(&client, "/", &instance)).is_err(), "{id:?}");
     }
     assert!(wait_on(stripes::stripe(&client, "/", 0, "key")).is_err());
     assert!(wait_on(Semaphore::new(&client, "/", 1, Layout::Kazoo, "me").lock()).is_err());
-    assert_eq!(block_on(client.exists("/", false)), Ok(None), "nothing was created");
+    assert_eq!(block_on(client.exists("/", NO_WATCH)), Ok(None), "nothing was created");
 }

@@ -13,6 +13,7 @@ use support::wait::{until, value};
 
 use super::service_example::serve;
 use super::{config, wait_on};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::frames::spawn_copy;
 use crate::under_test;
 
@@ -32,17 +33,21 @@ struct Publication {
 /// The published prices, oldest first.
 type Database = Arc<Mutex<Vec<Publication>>>;
 
-/// The connections of one instance, or `None` while it is cut off.
+/// The network between one instance and the ensemble, which a test can cut.
 #[derive(Clone)]
-struct Link(Arc<Mutex<Option<Vec<TcpStream>>>>);
+struct Link {
+    /// The instance's open connections, or `None` while the link is cut.
+    connections: Arc<Mutex<Option<Vec<TcpStream>>>>,
+}
 
 impl Link {
-    /// Returns an address that leads to `server`.
-    fn relay(self, server: SocketAddr) -> String {
+    /// Starts a relay to `server` over this link, and returns the relay's address.
+    fn start_relay(self, server: SocketAddr) -> String {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("the listener is bound").to_string();
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
+                // The server may be down. The client then sees a closed connection.
                 let _ = self.join(client, server);
             }
         });
@@ -51,7 +56,7 @@ impl Link {
 
     /// Connects `client` to `server`, or closes it while the link is cut.
     fn join(&self, client: TcpStream, server: SocketAddr) -> io::Result<()> {
-        let mut guard = self.0.lock().expect("no thread panics");
+        let mut guard = self.connections.lock().expect("no thread panics");
         let Some(connections) = guard.as_mut() else {
             return Ok(());
         };
@@ -67,15 +72,16 @@ impl Link {
 
     /// Closes the open connections, and refuses new ones.
     fn cut(&self) {
-        let open = self.0.lock().expect("no thread panics").take();
+        let open = self.connections.lock().expect("no thread panics").take();
         for stream in open.unwrap_or_default() {
+            // The connection may already be closed.
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
 
     /// Accepts connections again after [`Link::cut`].
     fn restore(&self) {
-        *self.0.lock().expect("no thread panics") = Some(Vec::new());
+        *self.connections.lock().expect("no thread panics") = Some(Vec::new());
     }
 }
 
@@ -87,11 +93,13 @@ struct Service {
 }
 
 fn start_service(instance: usize, ensemble: &Ensemble, database: Database) -> Service {
-    let link = Link(Arc::new(Mutex::new(Some(Vec::new()))));
+    let link = Link {
+        connections: Arc::new(Mutex::new(Some(Vec::new()))),
+    };
     let servers: Vec<_> = ensemble
         .addresses()
         .into_iter()
-        .map(|server| link.clone().relay(server))
+        .map(|server| link.clone().start_relay(server))
         .collect();
     let config = Config::new(&servers.join(","))
         .expect("the connect string is valid")
@@ -149,7 +157,7 @@ impl Shop {
     /// Returns the session that owns the registration of `instance`, if it is registered.
     fn registered_session(&self, instance: usize) -> Option<i64> {
         let path = format!("/services/shop/{instance}");
-        let stat = block_on(self.operator.exists(&path, false)).expect("the ensemble runs")?;
+        let stat = block_on(self.operator.exists(&path, NO_WATCH)).expect("the ensemble runs")?;
         Some(stat.ephemeral_owner)
     }
 

@@ -9,6 +9,7 @@ use support::needs;
 use support::server::Settings;
 
 use super::{LIMIT, fill, run_cli, run_with_input, stdout_of};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_exit, assert_lacks, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::command_line::exit_code;
@@ -18,7 +19,7 @@ fn split(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-/// These commands used to exit with 0, most of them after doing a part of what was asked.
+/// These commands used to exit with 0. Most of them had done only a part of their work.
 #[test]
 fn surplus_arguments_and_missing_paths_are_errors() {
     let server = start(Settings::new());
@@ -70,7 +71,7 @@ fn surplus_arguments_and_missing_paths_are_errors() {
     assert_eq!(stdout_of(&server, &["export", "/a"]), before);
 }
 
-/// Regression: zkCli's old form was refused as a surplus argument. Before that, the version was ignored.
+/// Regression: zkCli's old form `delete PATH VERSION` was refused for a surplus argument, or its version was ignored.
 #[test]
 fn a_version_may_follow_the_arguments_of_delete_and_set_acl() {
     let server = start(Settings::new());
@@ -85,7 +86,8 @@ fn a_version_may_follow_the_arguments_of_delete_and_set_acl() {
     }
 
     for line in ["setAcl /a/d world:anyone:ra", "delete /a/d"] {
-        let refused = run_cli(&server, &split(&format!("{line} 7")));
+        let wrong_version = 7;
+        let refused = run_cli(&server, &split(&format!("{line} {wrong_version}")));
         assert_refused(&refused, "version No is not valid");
         stdout_of(&server, &split(&format!("{line} 0")));
     }
@@ -96,6 +98,7 @@ fn a_version_may_follow_the_arguments_of_delete_and_set_acl() {
 fn watch_options_all_take_effect() {
     let server = start(Settings::new());
     fill(&server);
+    // `ls -R -w` watches the children of every znode. The watches of `/a/d` are removed again, so they must not fire.
     let script = "ls -R -w /a\ncreate /a/new\ncreate /a/b/new\n\
                   get /a/d true\nremovewatches /a/d -c -d -l\nset /a/d x\ncreate /a/d/new\nsync /\n";
     let printed = run_with_input(&server, &[], script.as_bytes())
@@ -139,9 +142,10 @@ fn values_pass_through_files_and_pipes_unchanged() {
     fs::write(&file, bytes).expect("the test owns the directory");
     stdout_of(&server, &["create", "/a", "--file", &name, "world:anyone:rw"]);
 
-    let (data, _) = session.get("/a", false).expect("it was created");
+    let (data, _) = session.get("/a", NO_WATCH).expect("it was created");
     assert_eq!(data.as_deref(), Some(&bytes[..]));
 
+    // Each case has a command, its standard input, and the value that it must store.
     let cases = [
         ("set /a -f -", "one\ntwo", "one\ntwo"),
         ("set -b -f - /a", "eHl6\neHl6\n", "xyzxyz"),
@@ -253,7 +257,7 @@ fn no_stored_escape_sequence_reaches_a_terminal() {
             .expect_success("cli")
             .stdout;
 
-        // The text must still be printed, with its control characters escaped.
+        // The text must still be printed, with its control characters escaped. At least seven of the commands print it.
         assert!(screen.matches("0;title").count() >= 7, "{screen:?}");
         assert_lacks(&screen, "\x1b]");
         assert!(!screen.contains(['\x07', '\u{9b}']), "{screen:?}");

@@ -25,10 +25,12 @@ const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");
 const CONTROL_OP: i32 = 0x524b_0002;
 /// The digest of `super:secret`.
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+/// The error of a command whose server has no control requests.
+const UNSUPPORTED: &str = "the server runs ZooKeeper or an older version of Ringkeeper";
 /// Parts of the errors that a busy host can cause, and after which a command is repeated.
 const TRANSIENT: [&str; 5] = ["is lagging", "catching up", "did not reply", "try again", "no server "];
 
-/// Returns settings with the default whitelist, a super user, and no election by chance.
+/// Returns settings with the default whitelist and a super user. The long timeouts prevent elections on a busy host.
 fn settings() -> Settings {
     Settings::new()
         .line("4lw.commands.whitelist", "srvr")
@@ -57,7 +59,7 @@ fn run_as_super(ensemble: &Ensemble, server: SocketAddr, line: &str) -> Finished
     })
 }
 
-/// Moves leadership to the member with this index, through the member `via`.
+/// Moves leadership to the member `to`, with a command that connects to the member `via`. Both are indexes, from 0.
 fn transfer(ensemble: &Ensemble, via: usize, to: usize) -> Finished {
     ensemble.wait_for_agreement();
     let line = format!("transfer-leader --to {}", to + 1);
@@ -73,7 +75,7 @@ fn json(finished: &Finished) -> Value {
     serde_json::from_str(&finished.stdout).unwrap_or_else(|_| panic!("{finished:?}"))
 }
 
-/// Checks that the member has closed the session's connection, and reports the session as expired.
+/// Checks that the member `index` has closed the session's connection, and reports the session as expired.
 #[track_caller]
 fn assert_expired(ensemble: &Ensemble, index: usize, mut session: Session) {
     assert!(session.connection().closes());
@@ -87,7 +89,6 @@ fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
     let java_index = 2;
     let ours = ensemble.address(0);
     let java = ensemble.address(java_index);
-    let unsupported = "the server runs ZooKeeper or an older version of Ringkeeper";
 
     for leader in [java_index, 0] {
         ensemble.make_leader(leader);
@@ -99,12 +100,12 @@ fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
                 .expect("the previous one was deleted");
 
             let line = close_line(&session);
-            assert_refused(&run_as_super(&ensemble, java, &line), unsupported);
+            assert_refused(&run_as_super(&ensemble, java, &line), UNSUPPORTED);
             run_as_super(&ensemble, ours, &line).expect_success("close-session");
             assert_expired(&ensemble, owner, session);
         }
 
-        assert_refused(&run_as_super(&ensemble, java, "transfer-leader"), unsupported);
+        assert_refused(&run_as_super(&ensemble, java, "transfer-leader"), UNSUPPORTED);
         transfer(&ensemble, 0, leader);
         if leader == java_index {
             let refused = run_as_super(&ensemble, ours, "transfer-leader --to 1");
@@ -113,14 +114,7 @@ fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
             assert_refused(&refused, "cannot relay this request; pass member 2 with --server");
         }
 
-        let all = format!("{ours},{},{java}", ensemble.address(1));
-        let top = ensemble.wait_for("top", |_| {
-            let top = run_against(&all, "cli top --json");
-            let lacks_one_member = top.stderr.matches("cannot ask").count() == 1;
-            lacks_one_member.then_some(top)
-        });
-        assert_refused(&top, &format!("cannot ask member 3 ({java}): {unsupported}"));
-        assert_eq!(json(&top)["servers"].as_array().unwrap().len(), 3, "{top:?}");
+        assert_top_names_the_zookeeper_member(&ensemble);
     }
 
     let refused = run_as_super(&ensemble, ours, "transfer-leader --to 3");
@@ -128,4 +122,18 @@ fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
     let moved = run_as_super(&ensemble, ours, "transfer-leader").expect_success("a transfer");
     assert_contains(&moved.stdout, "to member 2");
     assert_contains(&moved.stderr, "member 3 runs ZooKeeper");
+}
+
+/// Checks that `cli top` lists all three members, and reports that it cannot ask the third, which runs ZooKeeper.
+fn assert_top_names_the_zookeeper_member(ensemble: &Ensemble) {
+    let java = ensemble.address(2);
+    let all = format!("{},{},{java}", ensemble.address(0), ensemble.address(1));
+    let top = ensemble.wait_for("top", |_| {
+        let top = run_against(&all, "cli top --json");
+        let lacks_one_member = top.stderr.matches("cannot ask").count() == 1;
+        lacks_one_member.then_some(top)
+    });
+    assert_refused(&top, &format!("cannot ask member 3 ({java}): {UNSUPPORTED}"));
+    let listed = json(&top);
+    assert_eq!(listed["servers"].as_array().expect("it is a table").len(), 3, "{top:?}");
 }

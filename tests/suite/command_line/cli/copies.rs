@@ -114,15 +114,19 @@ fn only_counters_in_use_are_restored_and_only_up_to_a_limit() {
     let finished = run_cli(&server, &["export", "/times"]);
     assert_lacks(&finished.stdout, "next_sequence");
 
-    // A topic without messages keeps its offsets.
-    stdout_of(&server, &["create", "-p", "/t/messages/msg-0000000000"]);
-    stdout_of(&server, &["rm", "/t/messages/msg-0000000000"]);
-    stdout_of(&server, &["mv", "/t", "/u"]);
-    assert_eq!(create_next(&mut session, "/u/messages"), "/u/messages/0000000001");
+    assert_empty_topic_keeps_its_counter(&server, &mut session);
+}
 
-    stdout_of(&server, &["rm", "/u/messages/0000000001"]);
-    stdout_of(&server, &["cp", "/u/messages", "/v/messages"]);
-    assert_eq!(create_next(&mut session, "/v/messages"), "/v/messages/0000000002");
+/// Checks that a topic without messages continues at its next offset after a move, and after a copy.
+fn assert_empty_topic_keeps_its_counter(server: &Server, session: &mut Session) {
+    stdout_of(server, &["create", "-p", "/t/messages/msg-0000000000"]);
+    stdout_of(server, &["rm", "/t/messages/msg-0000000000"]);
+    stdout_of(server, &["mv", "/t", "/u"]);
+    assert_eq!(create_next(session, "/u/messages"), "/u/messages/0000000001");
+
+    stdout_of(server, &["rm", "/u/messages/0000000001"]);
+    stdout_of(server, &["cp", "/u/messages", "/v/messages"]);
+    assert_eq!(create_next(session, "/v/messages"), "/v/messages/0000000002");
 }
 
 #[test]
@@ -133,12 +137,13 @@ fn a_counter_is_restored_in_a_copy_that_fills_its_quota() {
         stdout_of(&server, &["setquota", "-N", limit, path]);
     }
 
+    // The parent and its two children fill the quota of `/a`.
     let lines = "{\"path\":\"\",\"next_sequence\":9}\n{\"path\":\"/x\"}\n{\"path\":\"/y\"}";
     import(&server, lines, "/a").expect_success("import");
     stdout_of(&server, &["rm", "/a/x"]);
     assert_eq!(create_next(&mut Session::open(server.address()), "/a"), "/a/0000000009");
 
-    // An empty topic has no child whose room could be used.
+    // Advancing a counter needs room for a temporary child. An empty topic has no child whose place could be used.
     let topic = r#"{"path":"/messages","acl":["world:anyone:ra"],"next_sequence":9}"#;
     assert_refused(&import(&server, topic, "/b"), "Quota has exceeded");
 
@@ -160,6 +165,7 @@ fn an_export_resumes_within_a_character_and_other_encodings_are_refused() {
     stdout_of(&server, &resume);
     assert_eq!(std::fs::read_to_string(&file).expect("the file was written"), whole);
 
+    // A file with other contents is left unchanged.
     for notes in ["precious notes".to_owned(), format!("{whole}{{notes")] {
         std::fs::write(&file, &notes).expect("the test owns the directory");
         assert_refused(&run_cli(&server, &resume), "not from an interrupted export");

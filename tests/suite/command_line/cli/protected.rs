@@ -11,6 +11,7 @@ use support::wait::until;
 
 use super::scripts::{spawn, terminate};
 use super::{cli, run_cli, run_with_input, stdout_of};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_lacks, assert_refused};
 use crate::start;
 
@@ -20,7 +21,7 @@ const BOB_ONLY: &str = "digest:bob:ikIaKsbtGweaHnb/jKn7OHqbunM=:cdrwa";
 /// An exported znode whose ACL every server rejects.
 const INVALID: &str = r#"{"path":"/zz","acl":["unknown:x:r"]}"#;
 
-/// Returns the export of a parent and its child.
+/// Returns the export of a parent and its child `k`. Both have the data `secret` and the ACL entry `acl`.
 fn secrets(acl: &str) -> String {
     ["", "/k"]
         .map(|path| format!("{{\"acl\":[\"{acl}\"],\"data\":\"secret\",\"path\":\"{path}\"}}\n"))
@@ -65,7 +66,7 @@ fn a_failed_copy_has_its_final_acls_and_can_be_completed() {
 
     import(&server, &["/t", "--auth", BOB], &format!("{lines}{{\"path\":\"/zz\"}}")).expect_success("import");
 
-    // The source fails after the first batch was written.
+    // Bob cannot read the last znode of the source. The 120 children before it fill more than the first batch.
     let children: String = (0..120)
         .map(|number| format!("{{\"path\":\"/n{number}\"}}\n"))
         .collect();
@@ -75,15 +76,20 @@ fn a_failed_copy_has_its_final_acls_and_can_be_completed() {
     assert_refused(&refused, "have their final ACLs");
     assert!(has_final_acl(&server, "/u"));
 
-    // Nothing is staged if the top node is rejected, and its data is not written under the old ACL.
-    stdout_of(&server, &["create", "/open", "old"]);
-    let finished = import(&server, &["/open", "-f"], &secrets("unknown:x:r"));
+    assert_rejected_top_node_changes_nothing(&server, &lines);
+}
+
+/// Overwrites an open znode with an export whose ACL is invalid. Checks that no temporary ACL is set, that the new data
+/// is not written under the old ACL, and that the valid export `lines` can be imported afterwards.
+fn assert_rejected_top_node_changes_nothing(server: &Server, lines: &str) {
+    stdout_of(server, &["create", "/open", "old"]);
+    let finished = import(server, &["/open", "-f"], &secrets("unknown:x:r"));
     assert_refused(&finished, "Acl is not valid");
     assert_lacks(&finished.stderr, "protected parents");
-    assert_eq!(stdout_of(&server, &["get", "/open"]), "old");
+    assert_eq!(stdout_of(server, &["get", "/open"]), "old");
 
-    import(&server, &["/open", "-f"], &lines).expect_success("import -f");
-    let output = stdout_of(&server, &["export", "/open", "--auth", BOB]);
+    import(server, &["/open", "-f"], lines).expect_success("import -f");
+    let output = stdout_of(server, &["export", "/open", "--auth", BOB]);
     assert_eq!(output, lines.trim_end());
 }
 
@@ -97,7 +103,7 @@ fn start_slow_import(server: &Server, target: &str) -> Child {
 
     let mut session = Session::open(server.address());
     until("the top node exists", || {
-        let names = session.children("/", false).expect("the root is readable");
+        let names = session.children("/", NO_WATCH).expect("the root is readable");
         names.iter().any(|name| format!("/{name}") == target)
     });
     assert_refused(&run_cli(server, &["get", target]), "Insufficient permission");
@@ -111,7 +117,7 @@ fn an_interrupted_copy_grants_nothing_and_its_entries_do_not_spread() {
     let signalled = Instant::now();
     let printed = terminate(child);
 
-    // On a stalled machine, the command reaches its time limits first.
+    // The command sets the final ACLs only within a time limit, which it can exceed on a stalled machine.
     if signalled.elapsed() < Duration::from_millis(1_500) {
         assert_contains(&printed, "have their final ACLs");
         assert!(has_final_acl(&server, "/terminated"), "{printed}");
@@ -153,6 +159,7 @@ fn the_password_of_a_copy_is_in_no_identity_and_no_final_acl() {
 fn children_are_copied_below_an_existing_read_only_parent() {
     let server = start(Settings::new());
     let other = start(Settings::new().property("zookeeper.DigestAuthenticationProvider.digestAlg", "SHA-256"));
+    // Each case has a source, its ACL, and the options of `cp`. The existing target is always read-only.
     let cases = [
         ("/same", "world:anyone:ra", "-r"),
         ("/open", "world:anyone:cdrwa", "-rf"),

@@ -6,12 +6,13 @@ use std::process::{Child, Command, Stdio};
 
 use support::client::Session;
 use support::command::{run, run_with_stdin};
-use support::server::Settings;
+use support::server::{Server, Settings};
 use support::wait::until;
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
 use super::{LIMIT, cli, run_cli, run_with_input, stdout_of};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_exit, assert_lacks, assert_refused};
 use crate::command_line::exit_code;
 use crate::start;
@@ -84,26 +85,33 @@ fn endless_input_and_extreme_arguments_end_with_an_answer() {
         assert_refused(&endless(words), "longer than the limit of 96 MiB");
     }
 
-    let name = format!("/{}", "a".repeat(200));
-    stdout_of(&server, &["create", &name]);
-    let many_stars = "*a".repeat(40);
-    assert_eq!(stdout_of(&server, &["find", "-name", &format!("{many_stars}b")]), "");
-    assert_eq!(stdout_of(&server, &["find", "-name", &many_stars]), name);
-
-    let refused = run_cli(&server, &["find", "-name", &"*".repeat(1_001)]);
-    assert_refused(&refused, "longer than 1000 characters");
+    assert_extreme_patterns_end(&server);
     let refused = run_cli(&server, &["top", "-d", &i64::MAX.to_string()]);
     assert_refused(&refused, "-d: expected a duration");
 
-    // The history of a long script is bounded.
+    assert_history_is_bounded(&server);
+}
+
+/// Checks that the history of a script drops its oldest command when its lines are very long.
+fn assert_history_is_bounded(server: &Server) {
+    // Two lines of 9 MiB evict command 0, so only command 2, `version`, can be repeated.
     let long_lines = format!("printwatches{}off\n", " ".repeat(9 << 20)).repeat(2);
-    let finished = run_with_input(
-        &server,
-        &[],
-        format!("{long_lines}version\nredo 2\nredo 0\n").as_bytes(),
-    );
+    let finished = run_with_input(server, &[], format!("{long_lines}version\nredo 2\nredo 0\n").as_bytes());
     assert_refused(&finished, "redo: expected a command number");
     assert_eq!(finished.stdout.lines().count(), 2);
+}
+
+/// Checks that `find` answers for patterns with many stars, and refuses a pattern that is too long.
+fn assert_extreme_patterns_end(server: &Server) {
+    let name = format!("/{}", "a".repeat(200));
+    stdout_of(server, &["create", &name]);
+    // A matcher that backtracks would take exponential time for this pattern.
+    let many_stars = "*a".repeat(40);
+    assert_eq!(stdout_of(server, &["find", "-name", &format!("{many_stars}b")]), "");
+    assert_eq!(stdout_of(server, &["find", "-name", &many_stars]), name);
+
+    let refused = run_cli(server, &["find", "-name", &"*".repeat(1_001)]);
+    assert_refused(&refused, "longer than 1000 characters");
 }
 
 #[test]
@@ -113,6 +121,7 @@ fn an_oversized_value_is_refused_with_its_path_and_the_setting() {
     stdout_of(&server, &["create", "/old"]);
     let line = |path| format!("{{\"path\":\"{path}\",\"data\":\"{large}\"}}\n");
 
+    // Each case has a command, its standard input, and the path that the error must name.
     let cases = [
         (&["create", "/new", &large][..], String::new(), "/new"),
         (&["set", "/old", &large], String::new(), "/old"),
@@ -154,15 +163,16 @@ pub(super) fn terminate(mut child: Child) -> String {
 fn sigterm_ends_a_script_and_a_blocked_command() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
+    // The marker znode shows that the script has started. The first script then waits for input, the second in `watch`.
     for (marker, rest) in [("/idle", ""), ("/busy", "watch /\ncreate /after\n")] {
         let mut child = spawn(&mut cli(&server));
         let mut input = child.stdin.take().expect("the stream is a pipe");
         let script = format!("create {marker}\n{rest}");
         input.write_all(script.as_bytes()).expect("the command reads its input");
-        until("the script runs", || session.exists(marker, false).is_ok());
+        until("the script runs", || session.exists(marker, NO_WATCH).is_ok());
         terminate(child);
     }
-    assert!(session.exists("/after", false).is_err());
+    assert!(session.exists("/after", NO_WATCH).is_err());
 
     // The value is larger than a pipe's buffer, and only its first byte is read.
     session

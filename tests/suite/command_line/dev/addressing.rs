@@ -69,6 +69,7 @@ fn one_connect_string_and_an_id_select_a_member() {
     let admin = rows[0].page["http:".len()..].trim_matches('/');
     output(INVALID_CONNECT, &format!("drain --undo {admin}"));
 
+    // There is no member 7.
     for words in [
         "drain 7",
         "status --member 7",
@@ -97,6 +98,7 @@ fn a_member_of_another_ensemble_is_not_drained() {
         std::net::TcpListener::bind(&rows[0].clients).is_ok()
     });
 
+    // A server of another ensemble takes the client port of the dead member.
     let port = rows[0].clients.rsplit(':').next().unwrap();
     let other = Dev::start(&["--members", "1", "--port", port]);
     let refused = command(&dev, &rows[1].clients, "drain 1 --force");
@@ -130,6 +132,7 @@ fn a_member_list_is_a_properties_file() {
     };
 
     let line = output("cli config").lines().next().unwrap().to_owned();
+    // The file has a Latin-1 comment that ends with CR, escaped colons, and a continuation line instead of `=`.
     let escaped = line.replace(':', "\\:").replace('=', " \\\n  ");
     let bytes = [b"# caf\xe9, bar\r", escaped.as_bytes()].concat();
     fs::write(dev.folder.path().join("list"), bytes).unwrap();

@@ -66,6 +66,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
+        // The program may already have exited.
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }

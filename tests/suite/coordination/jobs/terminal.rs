@@ -9,6 +9,7 @@ use support::server::{Server, Settings};
 use support::wait;
 
 use super::{Holder, JobDir, assert_ended, delete_children, state};
+use crate::command_line::exit_code;
 use crate::start;
 
 const CTRL_C: &str = "\x03";
@@ -34,18 +35,19 @@ impl Terminal {
         let mut script = Command::new("env");
         script
             .args(["--default-signal", "script", "-qec", program, "/dev/null"])
-            .current_dir(&dir.0)
+            .current_dir(&dir.directory)
             .env("SHELL", "/bin/sh")
             .env("RK", env!("CARGO_BIN_EXE_ringkeeper"))
             .env("RINGKEEPER_CONNECT", server.connect_string())
             .stdin(Stdio::piped())
             .stdout(File::create(dir.file("screen")).expect("the test owns the directory"));
-        let script = Holder(script.spawn().expect("util-linux is installed"));
+        let process = script.spawn().expect("util-linux is installed");
+        let script = Holder { process };
         Terminal { script, dir, server }
     }
 
     fn press(&mut self, keys: &str) {
-        let keyboard = self.script.0.stdin.as_mut().expect("the stream is a pipe");
+        let keyboard = self.script.process.stdin.as_mut().expect("the stream is a pipe");
         keyboard.write_all(keys.as_bytes()).expect("script reads");
     }
 
@@ -74,6 +76,7 @@ fn a_password_prompt_works_with_piped_input() {
     terminal.press(&format!("echo piped | $RK lock /l -- sh -c '{prompt}'\n"));
     terminal.dir.wait_for_pid("prompt");
     terminal.press("hunter2\n");
+    // The job prints the length of the password, and its piped input.
     terminal.wait_for("7-piped");
     assert!(!terminal.screen().contains("hunter2"));
 }
@@ -109,7 +112,7 @@ fn a_job_that_stays_suspended_is_killed_before_the_next_holder_starts() {
     assert_ended(&pids, "suspended");
 
     terminal.press("fg; echo code=$?\n");
-    terminal.wait_for("code=137");
+    terminal.wait_for(&format!("code={}", exit_code::KILLED));
     terminal.wait_for("sending SIGKILL");
 }
 
@@ -122,7 +125,7 @@ fn ctrl_c_ends_the_whole_job_and_the_loop_around_it() {
     terminal.press(CTRL_C);
     terminal.wait_for("^C");
     terminal.press("echo code=$?\n");
-    terminal.wait_for("code=130");
+    terminal.wait_for(&format!("code={}", exit_code::INTERRUPTED));
     assert_ended(&pids, "Ctrl-C");
 }
 
@@ -150,7 +153,7 @@ fn a_holder_that_leads_the_session_ignores_ctrl_z_and_forwards_a_hangup() {
     terminal.wait_for("got-more");
     let pids = [child, terminal.dir.wait_for_pid("command")];
 
-    terminal.script.0.kill().expect("the process runs");
+    terminal.script.process.kill().expect("the process runs");
     let _next = terminal.start_next_holder();
     assert_ended(&pids, "hangup");
 }

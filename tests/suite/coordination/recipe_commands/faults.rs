@@ -27,7 +27,7 @@ enum Verdict {
     Freeze,
 }
 
-/// Starts a relay to the server. `edit` gets each request with its opcode.
+/// Starts a relay to the server, and returns its address. `edit` gets the opcode and the bytes of each request.
 fn relay(scripts: &Scripts, edit: impl Fn(i32, &mut [u8]) -> Verdict + Send + Sync + 'static) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
     let address = listener.local_addr().expect("the listener is bound");
@@ -66,7 +66,8 @@ fn forward_requests(
     }
 }
 
-/// Starts a relay whose connections freeze at a request with the opcode `chosen`, which the receiver then reports.
+/// Starts a relay whose connections freeze at a request with the opcode `chosen`. Returns the relay's address, and a
+/// receiver that gets a message at each freeze.
 fn freeze_at(scripts: &Scripts, chosen: i32) -> (SocketAddr, Receiver<()>) {
     let (sender, frozen) = channel();
     let address = relay(scripts, move |opcode, _| {
@@ -94,6 +95,7 @@ fn a_reader_catches_up_with_the_leader_before_it_times_out() {
             Session::open(server).create(path, b"late", PERSISTENT).unwrap();
         };
 
+        // The znode is created only when the command syncs, which it must do before it reports the timeout.
         let once = Once::new();
         let address = relay(&scripts, move |opcode, _| {
             if opcode == SYNC {
@@ -134,6 +136,7 @@ fn a_signal_ends_a_command_whose_output_is_not_read() {
     let mut command = scripts.command(&[env!("CARGO_BIN_EXE_ringkeeper")]);
     command.args(["topic", "subscribe", "/t", "--from", "first"]);
     let mut subscriber = command.stdout(Stdio::piped()).spawn().unwrap();
+    // Read only the first byte. The message exceeds the pipe's buffer, so the command blocks in its write.
     subscriber.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
 
     kill_process(Pid::from_child(&subscriber), Signal::TERM).unwrap();
@@ -169,6 +172,7 @@ fn a_consumer_without_persistent_watches_finds_the_first_item() {
         }
         // A read with a watch ends with its path and the watch flag.
         if request.ends_with(b"/q/entries\x01") {
+            // The test may have ended.
             let _ = sender.send(());
         }
         Verdict::Forward
@@ -191,6 +195,7 @@ fn a_consumer_removes_its_watch_with_a_type_that_old_servers_know() {
     let (sender, types) = channel();
     let address = relay(&scripts, move |opcode, request| {
         if opcode == REMOVE_WATCHES {
+            // The test may have ended.
             let _ = sender.send(request.last().copied());
         }
         Verdict::Forward

@@ -20,6 +20,7 @@ fn input_may_take_longer_than_the_wait_for_a_server() {
         "topic publish /t --lines",
     ];
     let commands = commands.map(|words| scripts.spawn("slow", words));
+    // A command gives up on a server after five seconds.
     thread::sleep(Duration::from_secs(6));
 
     for mut command in commands {
@@ -36,6 +37,7 @@ fn input_may_take_longer_than_the_wait_for_a_server() {
 #[test]
 fn lines_are_sent_as_they_arrive_and_counted_after_a_signal() {
     let scripts = Scripts::new();
+    // Each case has a command that sends lines, and a script that prints the second line once it has arrived.
     let cases = [
         (
             "queue push /q --lines",
@@ -106,6 +108,7 @@ fn values_are_read_from_files_as_editors_save_them() {
     scripts.stdout(r"printf '\357\273\277a\r\n\r\nb' > lines; printf '\357\273\277[1]\r\n' > json; printf c > text");
     let script = "$RK topic publish /t --lines --file lines; $RK topic publish /t --file text
         $RK topic subscribe /t --from first --count 4";
+    // The two `publish` commands print the offsets 0 to 3, and `subscribe` prints the four messages.
     assert_eq!(scripts.stdout(script), "0\n1\n2\n3\na\n\nb\nc\n");
 
     scripts.assert_fails(r"printf '\377\376a\0' | $RK queue push /q --lines", "UTF-16");
@@ -127,6 +130,7 @@ fn values_are_read_from_files_as_editors_save_them() {
 fn the_lines_of_a_file_are_pushed_in_one_transaction() {
     let scripts = Scripts::new();
     scripts.stdout("seq 600 > lines; seq 30001 > many");
+    // The script prints 1 if the first and the last item were created with the same zxid.
     for (queue, source) in [("/a", "< lines"), ("/b", "--file lines")] {
         let script = format!(
             "$RK queue push {queue} --lines {source}

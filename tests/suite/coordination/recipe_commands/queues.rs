@@ -88,6 +88,7 @@ fn a_worker_lists_a_long_queue_once_and_still_takes_urgent_items_first() {
     let _worker = start_worker(&scripts, &relay);
     scripts.wait_for_text("worker.out", "<1>");
     let initial_bytes = relay.received();
+    // The worker has received at least the names of all items.
     assert!(initial_bytes > ITEMS * "entry-100-0000000000".len());
 
     // Another consumer takes item 2.
@@ -107,6 +108,7 @@ fn a_worker_lists_a_long_queue_once_and_still_takes_urgent_items_first() {
         current = next.to_owned();
     }
 
+    // A second listing would add about as many bytes as the first.
     let later_bytes = relay.received() - initial_bytes;
     assert!(
         later_bytes < initial_bytes / 2,
@@ -125,6 +127,7 @@ fn a_worker_finds_the_items_that_were_pushed_while_it_was_disconnected() {
     // The relay forwards no new connection while the list is locked.
     let connections = relay.connections.lock().unwrap();
     for connection in connections.iter() {
+        // The connection may already be closed.
         let _ = connection.shutdown(Shutdown::Both);
     }
     scripts.stdout("$RK queue push /q b --priority 1");
@@ -145,6 +148,7 @@ fn a_queue_that_was_copied_znode_by_znode_accepts_items() {
         "100 0000000002 waits\n100 0000000600 waits\n100 0000000601 waits\n"
     );
 
+    // The counter would have to advance too far to pass the second of these entries.
     scripts.create(&["/q/entries/entry-100-0000000604", "/q/entries/entry-100-2000000000"]);
     scripts.assert_fails("$RK queue push /q new", "probably because it is a copy");
 }

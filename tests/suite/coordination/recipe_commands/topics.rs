@@ -53,6 +53,7 @@ fn a_topic_that_was_copied_znode_by_znode_keeps_its_messages_and_offsets() {
 #[test]
 fn a_copied_topic_with_gaps_accepts_messages() {
     let scripts = Scripts::new();
+    // Each case has a topic, the offsets of its copied messages, and the offsets that three new messages get.
     let cases = [
         ("/a", [0, 2, 3], "4 5 6 "),
         ("/b", [0, 4, 5], "6 7 8 "),

@@ -14,7 +14,9 @@ use super::{Holder, LIMIT};
 use crate::command_line::frames::{opcode_of, read_frame};
 
 /// A `ringkeeper barrier pass` command that stays inside the barrier until the test lets it leave.
-pub struct Participant(Holder);
+pub struct Participant {
+    holder: Holder,
+}
 
 impl Participant {
     /// Starts the command with the space-separated `words`, which name the barrier and its size.
@@ -26,8 +28,9 @@ impl Participant {
             .args(["--", "sh", "-c", "echo inside; exec cat"])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        let child = command.spawn().expect("the process runs");
-        Participant(Holder(child))
+        let process = command.spawn().expect("the process runs");
+        let holder = Holder { process };
+        Participant { holder }
     }
 
     /// Waits until the participant is inside. Returns false if it exits instead.
@@ -63,8 +66,7 @@ impl Participant {
     }
 
     fn child(&mut self) -> &mut Child {
-        let Participant(Holder(child)) = self;
-        child
+        &mut self.holder.process
     }
 }
 

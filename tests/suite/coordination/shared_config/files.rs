@@ -108,6 +108,7 @@ fn the_template_is_not_overwritten() {
 fn the_check_can_run_the_file_and_sees_its_extension() {
     let shell = with_template();
     shell.write("t", "#!/bin/sh\necho $0\n");
+    // The name is close to the limit of 255 bytes, so the temporary file cannot simply extend it.
     let name = "n".repeat(250) + ".sh";
     let printed = shell.output(&format!(
         "config render /c t --to {name} --mode 700 --check $RINGKEEPER_FILE"
@@ -120,7 +121,8 @@ fn a_file_keeps_its_acl_and_does_not_inherit_one() {
     const ACL: &str = "system.posix_acl_access";
     let shell = with_template();
 
-    // The kernel's format starts with a version. Each entry then has a word with its permissions and tag, and an id.
+    // The kernel's format is a version and then two words per entry. The first word has the permissions in its upper
+    // half and the tag in its lower half. The second word is a user or group id.
     let version = 2_u32;
     let no_id = u32::MAX;
     let entries = [
@@ -154,6 +156,7 @@ fn a_file_of_another_user_is_replaced_without_widening_access() {
     needs::root();
     let shell = with_template();
 
+    // The command cannot keep group 1, so its own group must get no more access than others had. It can keep group 0.
     for (gid, old_mode, new_mode) in [(1, 0o644, 0o644), (1, 0o440, 0o400), (0, 0o440, 0o440)] {
         shell.write("out", "");
         chown(shell.folder.join("out"), Some(1234), Some(gid)).unwrap();

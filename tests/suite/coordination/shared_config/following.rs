@@ -38,6 +38,7 @@ fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
         let (sender, requests) = channel();
         let address = relay(&shell, move |opcode, request| {
             if String::from_utf8_lossy(request).contains("/many") {
+                // The receiver is dropped at the end of its round, while the relay still runs.
                 let _ = sender.send(opcode);
             }
         });
@@ -79,7 +80,9 @@ fn create_update_and_delete_instance(session: &mut Session, running: &Running) {
 fn a_change_that_is_partly_unreadable_is_not_rendered() {
     let shell = Shell::new();
     shell.write("template", "a={{ a }} b={{ db.b|default('none') }}\n");
-    for (root, is_new) in [("/added", true), ("/changed", false)] {
+    // The unreadable setting `db.b` is created by the change under `/added`, and exists before it under `/changed`.
+    for root in ["/added", "/changed"] {
+        let is_new = root == "/added";
         let existing = if is_new { "" } else { " db.b=1" };
         shell.output(&format!("config set {root} a=1 db.other=1{existing}"));
         let words = format!("config render {root} template --to file --watch -- cat file");
@@ -120,7 +123,7 @@ fn a_template_follows_a_service_again_when_it_has_become_readable() {
     running.wait_for_line("old");
     shell.output("cli setAcl /service world:anyone:cdwa");
 
-    // This event makes the cache count its znodes.
+    // The event for this create makes the cache count its znodes, and so notice the new ACL.
     shell
         .session()
         .create("/service/two", br#"{"address":"new"}"#, PERSISTENT)
@@ -161,6 +164,7 @@ fn changes_are_printed_as_json() {
     let settings = Running::start(&mut shell.command("config watch /c --json"));
     let service = Running::start(&mut shell.command("discover watch /c --json"));
 
+    // Each case has the arguments of `config set`, and the fields `change` and `value` that `config watch` prints.
     let cases = [
         ("a={}", "added", r#""{}""#),
         (r#"a={"port":1}"#, "changed", r#""{\"port\":1}""#),

@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use support::client::{Handshake, Session};
 use support::command::run;
@@ -43,6 +43,7 @@ fn mount_image(container: &Container, access: &str) -> Namespace {
         .split("&&")
         .find(|command| command.contains("install -d"))
         .expect("the image has directories");
+    // The host has no user `zookeeper`, and the directories are created relative to the container's folder.
     let create = create.replace("zookeeper", "1000").replace(" /", " ");
     let script = format!(
         r#"mount --bind "$1" "$1" && cd "$1" && {create} && mount --bind data data && mount --bind datalog datalog &&
@@ -63,7 +64,7 @@ fn the_server_starts_with_a_read_only_root_and_under_any_user_id() {
         let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
         let command = |words: &[&str]| image.inside(&as_user(&container, uid, &variables, words));
 
-        let _running = Running(command(&SERVER).stdin(Stdio::null()).spawn().unwrap());
+        let _running = Running::start(&mut command(&SERVER));
         until("it serves", || {
             Session::handshake(address, &Handshake::default()).is_ok()
         });
@@ -75,6 +76,7 @@ fn the_server_starts_with_a_read_only_root_and_under_any_user_id() {
 #[test]
 fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
     let container = Container::new();
+    // The stub prints the file that its last argument names.
     install_script(
         &container.path("bin/ringkeeper"),
         r#"for last; do :; done; cat "$last""#,
@@ -110,7 +112,8 @@ fn mounted_files_keep_their_owner_and_the_server_can_read_them() {
     write_conf_file(&container, "tls/key", 0o600, "secret");
     fs::set_permissions(container.path("conf/tls"), Permissions::from_mode(0o744)).unwrap();
     write_conf_file(&container, "shared", 0o640, "");
-    chown(container.path("conf/shared"), None, Some(7)).unwrap();
+    let other_group = 7;
+    chown(container.path("conf/shared"), None, Some(other_group)).unwrap();
     install_script(
         &container.path("bin/ringkeeper"),
         r#"cd "$ZOO_CONF_DIR" && cat zoo.cfg tls/key"#,
@@ -126,7 +129,7 @@ fn mounted_files_keep_their_owner_and_the_server_can_read_them() {
     assert_eq!(metadata("conf/zoo.cfg").gid(), 0);
     assert_eq!(metadata("conf/zoo.cfg").mode() & 0o777, 0o644);
     assert_eq!(metadata("conf/tls/key").mode() & 0o777, 0o640);
-    assert_eq!(metadata("conf/shared").gid(), 7);
+    assert_eq!(metadata("conf/shared").gid(), other_group);
 }
 
 /// Regression: root gave the target of each link to the service user, who can write the volume.
@@ -212,7 +215,7 @@ fn authentication_that_java_env_requires_is_enforced() {
     );
     write_conf_file(&container, "java.env", 0o644, &flags);
 
-    let _running = Running(container.command(&[], &SERVER).stdin(Stdio::null()).spawn().unwrap());
+    let _running = Running::start(&mut container.command(&[], &SERVER));
     until("it serves", || {
         Session::handshake(address, &Handshake::default()).is_ok()
     });
@@ -235,6 +238,7 @@ fn settings_that_cannot_be_read_keep_the_server_from_starting() {
     };
 
     install_script(&container.path("bin/ringkeeper"), "true");
+    // Each case has the mode and the text of java.env, and a part of the error.
     let cases = [
         (0o600, "JVMFLAGS=-Da", "make it readable"),
         (0o644, "JVMFLAGS='-Da", "not a valid bash script"),

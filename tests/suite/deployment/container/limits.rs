@@ -51,6 +51,7 @@ fn the_cpu_quota_and_memory_limit_of_a_parent_cgroup_apply() {
 
         let settings = output("check-config");
         let plan = output("tune");
+        // Connections get an eighth of the 800 MiB, and the limit on sessions allows one for every 2 KiB.
         assert_contains(&settings.stdout, "\nringkeeper.connectionMemoryMb=100 ");
         assert_contains(&settings.stdout, "auto is 409600 here");
         assert_contains(&plan.stdout, "1 CPU allowed");
@@ -66,6 +67,8 @@ fn the_data_limit_follows_the_memory_of_a_running_container() {
     server.restart();
 
     let limit_mib = |server: &Server| metric(server.address(), "zk_data_memory_limit_bytes") >> 20;
+    // The data gets 70 % of the memory, less the memory for connections and 32 MiB for recent results:
+    // 179 - 64 - 32 of 256 MiB, and 716 - 128 - 32 of 1024 MiB.
     let small_limit_mib = 83;
     let large_limit_mib = 556;
     assert_eq!(limit_mib(&server), small_limit_mib);
@@ -89,6 +92,7 @@ fn only_data_that_was_under_the_automatic_limit_is_refused_above_it() {
     limit_memory(&server, 128);
     server.restart();
 
+    // Creates a znode of 100 kB, and returns whether the server has accepted it.
     let grow = |server: &Server| Session::open(server.address()).create_many("/n", &[7; 100_000], 1);
     let data_bytes = |server: &Server| metric(server.address(), "zk_data_memory_bytes");
     let limit_bytes = 16 << 20;
@@ -103,7 +107,7 @@ fn only_data_that_was_under_the_automatic_limit_is_refused_above_it() {
 
     limit_memory(&server, 256);
     until("the limit has grown", || {
-        metric(server.address(), "zk_data_memory_limit_bytes") > 32 << 20
+        metric(server.address(), "zk_data_memory_limit_bytes") > 2 * limit_bytes
     });
     assert!(grow(&server));
 

@@ -20,6 +20,7 @@ fn a_follower_that_skips_acls_cannot_grant_a_change() {
         ensemble.spawn(index);
     }
 
+    // The member at index 2 becomes the leader, so the member that skips ACLs is a follower.
     transfer(&ensemble, 1, 2);
     ensemble.wait_for_agreement();
 
@@ -29,6 +30,7 @@ fn a_follower_that_skips_acls_cannot_grant_a_change() {
         assert_refused(&refused, "no permission to write /zookeeper/config at member 3");
     }
 
+    // The refused command has left the session open.
     session.sync();
     run_as_super(&ensemble, ensemble.address(0), &close_line(&session)).expect_success("close-session");
     let target = format!("operation=closeSession\ttarget={:#x}", session.id());
@@ -61,10 +63,15 @@ fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_execute
         .wait_for_log(&format!("user=127.0.0.1\tip=127.0.0.1\t{target}\tresult=success"));
     assert_expired(&ensemble, via, victim);
 
-    // An audit line is written before the reply is sent.
+    // A transfer to the current leader changes nothing, so it is not audited. An audit line would precede the reply.
     transfer(&ensemble, via, leader);
     assert_lacks(&ensemble.logs(), "operation=transferLeader");
 
+    assert_unchecked_successor_is_refused(&ensemble, via);
+}
+
+/// Checks that the member `via` is refused as the next leader if the request lists its drain state as unknown.
+fn assert_unchecked_successor_is_refused(ensemble: &Ensemble, via: usize) {
     let id = via as i64 + 1;
     let unchecked = Writer::new()
         .int(TRANSFER_LEADER)
@@ -75,7 +82,10 @@ fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_execute
         .byte(1) // This is a dry run.
         .done();
     ensemble.wait_for("a refusal", |_| {
-        let reply = ensemble.session(via).call(CONTROL_OP, &unchecked).unwrap();
+        let reply = ensemble
+            .session(via)
+            .call(CONTROL_OP, &unchecked)
+            .expect("the request is well formed");
         let reply = String::from_utf8_lossy(&reply);
         reply.contains("did not report whether it is draining").then_some(())
     });
@@ -84,6 +94,7 @@ fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_execute
 #[test]
 fn identities_that_do_not_fit_into_a_packet_are_not_relayed() {
     let ensemble = start_ensemble(settings().property("jute.maxbuffer", 4096));
+    // The credentials fit into the 4096 bytes of a request, but not into a relayed request.
     let line = format!("cli top --auth digest:{}:s", "x".repeat(4050));
     let server = ensemble.address(ensemble.wait_for_agreement());
     ensemble.wait_for("a refusal", |_| {

@@ -14,11 +14,13 @@ use support::transcript::Transcript;
 use support::wire::create_mode::EPHEMERAL_SEQUENTIAL;
 
 use super::{BINARY, json, run_against, run_as_super, settings, start_ensemble, transfer};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_refused;
 use crate::command_line::commands::ringkeeper;
 use crate::{start, under_test};
 
-/// Writes and reads one znode on one connection, and checks that each write takes effect exactly once.
+/// Writes and reads one znode on one connection until `is_done`, and checks that each write takes effect exactly once.
+/// Counts the completed rounds in `rounds`.
 fn write_and_read(mut session: Session, rounds: &AtomicU64, is_done: impl Fn() -> bool) {
     let path = session
         .create("/client-", b"", EPHEMERAL_SEQUENTIAL)
@@ -29,7 +31,7 @@ fn write_and_read(mut session: Session, rounds: &AtomicU64, is_done: impl Fn() -
         session.set(&path, b"x", version).expect("no write fails");
         version += 1;
         session.sync();
-        let (_, stat) = session.get(&path, false).expect("no read fails");
+        let (_, stat) = session.get(&path, NO_WATCH).expect("no read fails");
         assert_eq!(stat.version, version);
         rounds.fetch_add(1, Relaxed);
     }
@@ -61,6 +63,7 @@ fn leadership_moves_through_any_member_without_a_failed_request() {
 
     thread::scope(|scope| {
         let operator = Arc::new(scope.spawn(|| transfer_repeatedly(&ensemble, &rounds)));
+        // The clients run until the operator has made all transfers.
         for (session, count) in sessions.into_iter().zip(&rounds) {
             let operator = Arc::clone(&operator);
             scope.spawn(move || write_and_read(session, count, || operator.is_finished()));
@@ -77,6 +80,7 @@ fn leadership_moves_through_any_member_without_a_failed_request() {
 fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     let kinds = [under_test(), under_test(), under_test(), under_test()];
     let mut ensemble = Ensemble::start(&kinds, settings().observers(1).admin_port());
+    // The member at index 0, whose server id is 1, leads at first. Commands take server ids.
     transfer(&ensemble, 0, 0);
     ensemble.wait_for_agreement();
     let observer_index = 3;
@@ -99,6 +103,7 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     ensemble.member(observer_index).wait_for_log(entry);
     assert_impossible(&ensemble, " --to 4", "member 4 is an observer");
 
+    // Both the old leader and the member that got the command audit a successful transfer.
     transfer(&ensemble, observer_index, 1);
     let entry = "user=127.0.0.1,super\tip=127.0.0.1\toperation=transferLeader\ttarget=2\tresult=success";
     for index in [0, observer_index] {
@@ -156,6 +161,7 @@ fn priorities_are_shown_and_decide_transfers_and_drains() {
     assert_eq!(column, ["priority", "10", "0", "20"]);
     assert_eq!(json(&run_against(via, "status --json"))["leader_priority"], 0);
 
+    // The leader has the highest priority, so any successor would hand leadership back.
     let refused = run_as_super(&ensemble, via, "transfer-leader");
     for part in [
         "member 1 would hand over to member 3",
@@ -165,6 +171,7 @@ fn priorities_are_shown_and_decide_transfers_and_drains() {
         assert_refused(&refused, part);
     }
 
+    // A draining member reports the priority -1, which leaves member 1 with the highest.
     ringkeeper(&["drain", "--force", &ensemble.admin_address(2).to_string()], None).expect_success("drain");
     let report = "zk_member_3_leader_priority\t-1\n";
     ensemble.wait_for(report, |_| {

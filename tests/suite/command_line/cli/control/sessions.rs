@@ -17,6 +17,7 @@ use super::{
     BINARY, CONTROL_OP, SUPER_DIGEST, assert_expired, close_line, json, run_against, run_as_super, settings,
     start_ensemble, transfer,
 };
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::{start, under_test};
 
@@ -24,7 +25,7 @@ use crate::{start, under_test};
 fn noisy_session(ensemble: &Ensemble, index: usize) -> Session {
     let mut session = ensemble.session(index);
     for _ in 0..100 {
-        assert!(session.exists("/", false).is_ok());
+        assert!(session.exists("/", NO_WATCH).is_ok());
     }
     session
 }
@@ -32,11 +33,13 @@ fn noisy_session(ensemble: &Ensemble, index: usize) -> Session {
 /// Encodes a control request for the status of the member with this server id.
 fn status_request(member: i64) -> Vec<u8> {
     const STATUS: i32 = 1;
-    Writer::new().int(STATUS).long(member).long(0).done()
+    /// Selects the busiest connections instead of one session.
+    const NO_SESSION: i64 = 0;
+    Writer::new().int(STATUS).long(member).long(NO_SESSION).done()
 }
 
-/// Opens a session with these ephemeral znodes on the member `owner`, and closes it through `server`. Returns the
-/// command line that has closed it.
+/// Opens a session with these ephemeral znodes on the member `owner`. Previews and then closes that session with a
+/// command that connects to `server`, and returns the command line.
 fn close_new_session(ensemble: &Ensemble, server: SocketAddr, owner: usize, ephemerals: &[&str]) -> String {
     let mut session = ensemble.session(owner);
     for path in ephemerals {
@@ -76,7 +79,7 @@ fn any_member_closes_a_global_or_local_session_of_any_member() {
             for ephemerals in [&["/ephemeral"][..], &[]] {
                 let line = close_new_session(&ensemble, server, owner, ephemerals);
                 bystander.sync();
-                assert_eq!(bystander.exists("/ephemeral", false).err(), Some(code::NO_NODE));
+                assert_eq!(bystander.exists("/ephemeral", NO_WATCH).err(), Some(code::NO_NODE));
                 assert_refused(&run_as_super(&ensemble, server, &line), "there is no such session");
             }
         }
@@ -112,6 +115,7 @@ fn closing_a_session_needs_write_permission_on_the_configuration_and_is_audited(
         assert_refused(&cli(&format!("cli close-session {id}")), "expected a session id");
     }
 
+    // Only bob keeps any permission, so an anonymous session may no longer even read a status.
     let acl = "digest:bob:fyVmFCwVbTJYrznoSu1koqYEYF0=:rw";
     let grant = format!("cli setAcl /zookeeper/config {acl} --auth digest:super:secret");
     cli(&grant).expect_success("setAcl");
@@ -119,6 +123,7 @@ fn closing_a_session_needs_write_permission_on_the_configuration_and_is_audited(
 
     let closed = cli(&as_bob).expect_success("close-session").stdout;
     assert_contains(&closed, "deleted: 10\n");
+    // Only four of the ten long paths fit into a reply of 4096 bytes.
     assert!(closed.ends_with("  and 6 more\n"), "{closed}");
     server.wait_for_log(&format!("{target}\tresult=success"));
     assert!(session.connection().closes());
@@ -174,27 +179,33 @@ fn control_requests_keep_their_order_and_are_limited() {
         assert_eq!(session.call(CONTROL_OP, malformed), Err(code::MARSHALLING_ERROR));
     }
 
-    // The requests after one that waits for a frozen member are executed and answered in order.
+    // The status request waits for the frozen member. The two requests after it must be executed and answered in order.
     ensemble.stop(other);
     let frozen = status_request(other as i64 + 1);
     let create = Writer::new().string("/a").buffer(None).open_acl().int(PERSISTENT);
     session.send(CONTROL_OP, &frozen);
-    session.send(opcode::EXISTS, &record::read("/a", false));
+    session.send(opcode::EXISTS, &record::read("/a", NO_WATCH));
     session.send(opcode::CREATE, &create.done());
     for expected in [code::OK, code::NO_NODE, code::OK] {
         assert_eq!(session.receive_reply().unwrap().err, expected);
     }
 
-    // These are more sessions than may wait for a status at once.
-    let mut sessions: Vec<Session> = (0..17).map(|_| ensemble.session(leader)).collect();
+    assert_waiting_status_requests_are_limited(&ensemble, leader, &frozen);
+}
+
+/// Sends `request`, which waits for a frozen member, on too many sessions of the member `via`. Waits for a refusal.
+fn assert_waiting_status_requests_are_limited(ensemble: &Ensemble, via: usize, request: &[u8]) {
+    /// The number of status requests that may wait at once.
+    const WAITING_MAX: usize = 16;
+    let mut sessions: Vec<Session> = (0..=WAITING_MAX).map(|_| ensemble.session(via)).collect();
     ensemble.wait_for("a refusal", |_| {
         for session in &mut sessions {
-            session.send(CONTROL_OP, &frozen);
+            session.send(CONTROL_OP, request);
         }
 
         let mut was_refused = false;
         for session in &mut sessions {
-            let reply = session.receive_reply().unwrap();
+            let reply = session.receive_reply().expect("the member replies");
             if String::from_utf8_lossy(&reply.body).contains("too many status requests") {
                 was_refused = true;
             }
@@ -206,6 +217,7 @@ fn control_requests_keep_their_order_and_are_limited() {
 #[test]
 fn the_documented_search_for_a_noisy_client_works() {
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());
+    // Give every member the `server.N` line of each member, as on the page.
     let lines: Vec<String> = (0..3).map(|index| ensemble.line(index)).collect();
     for index in 0..3 {
         for (key, value) in lines.iter().filter_map(|line| line.split_once('=')) {
@@ -217,7 +229,7 @@ fn the_documented_search_for_a_noisy_client_works() {
     transfer(&ensemble, 0, 2);
     let mut noisy = noisy_session(&ensemble, 1);
     noisy.create("/worker-7", b"", EPHEMERAL).unwrap();
-    noisy.get("/", false).unwrap();
+    noisy.get("/", NO_WATCH).unwrap();
 
     let section = "Finding and stopping a noisy client";
     let mut transcript = Transcript::section(BINARY, "operating/troubleshooting.md", section)

@@ -9,6 +9,7 @@ use support::four_letter::ask;
 use support::server::Settings;
 
 use super::{SUPER_DIGEST, json, run_against, run_as_super, settings, start_ensemble};
+use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::start;
 
@@ -18,12 +19,9 @@ fn rows<'v>(top: &'v Value, table: &str) -> &'v [Value] {
 
 #[test]
 fn session_ids_need_write_permission_or_cons() {
-    let cases = [
-        ("srvr", "", false),
-        ("srvr", " --auth digest:super:secret", true),
-        ("srvr,cons", "", true),
-    ];
-    for (whitelist, options, is_shown) in cases {
+    let as_super = " --auth digest:super:secret";
+    for (whitelist, options) in [("srvr", ""), ("srvr", as_super), ("srvr,cons", "")] {
+        let is_shown = options == as_super || whitelist.contains("cons");
         let settings = Settings::new().line("4lw.commands.whitelist", whitelist);
         let server = start(settings.property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST));
         let session = Session::open(server.address());
@@ -34,6 +32,7 @@ fn session_ids_need_write_permission_or_cons() {
         assert_eq!(top.contains(&format!("{:#x}", session.id())), is_shown, "{top}");
         assert_eq!(top.contains("Session ids are hidden"), !is_shown, "{top}");
 
+        // Two names for one server must not list it twice.
         let both = format!("{},localhost:{}", server.address(), server.address().port());
         let top = json(&run_against(both, &format!("cli top --json{options}")));
         assert_eq!(rows(&top, "servers").len(), 1, "{top}");
@@ -50,23 +49,23 @@ fn a_new_busy_client_is_listed_although_the_list_is_cut() {
         .property("zookeeper.skipACL", "yes");
     let server = start(settings);
 
-    let busy_session = |requests: usize| {
+    let open_busy_session = |requests: usize| {
         let mut session = Session::open(server.address());
         for _ in 0..requests {
-            assert!(session.exists("/", false).is_ok());
+            assert!(session.exists("/", NO_WATCH).is_ok());
         }
         session
     };
 
-    let mut old: Vec<Session> = (0..20).map(|_| busy_session(100)).collect();
+    let mut old: Vec<Session> = (0..20).map(|_| open_busy_session(100)).collect();
     let deadline = Instant::now() + LIMIT;
 
-    // The rates of the old clients fall as their connections age.
+    // A rate is an average since the client connected. The old clients' rates fall until the new client exceeds them.
     loop {
         for session in &mut old {
             session.sync();
         }
-        let new = busy_session(90);
+        let new = open_busy_session(90);
         let top = run_against(server.address(), "cli top").expect_success("top").stdout;
         assert_contains(&top, "busiest connections, and left out");
 
