@@ -42,10 +42,14 @@ impl Admission {
 
     /// Returns the connection limit: `--max-connections` if it is `configured`, but at most the capacity.
     pub fn limit(&self, configured: Option<u32>) -> usize {
-        configured.map_or(self.capacity, |limit| self.capacity.min(limit as usize))
+        match configured {
+            Some(limit) => self.capacity.min(limit as usize),
+            None => self.capacity,
+        }
     }
 
-    /// Counts a connection on the thread that has the fewest, unless the total has reached the limit.
+    /// Counts a connection on the thread that has the fewest. Returns `None` if the total has reached the
+    /// [limit](Admission::limit) for the `configured` maximum.
     pub fn admit(self: &Arc<Self>, configured: Option<u32>) -> Option<Permit> {
         let by_thread = &mut self.counts().by_thread;
         if by_thread.iter().sum::<usize>() >= self.limit(configured) {
@@ -71,7 +75,8 @@ impl Admission {
 }
 
 impl Permit {
-    /// Counts the connection for its address, and returns whether that is within `limit`. 0 means no limit.
+    /// Counts the connection for its address, and returns whether that address has at most `limit` connections. A
+    /// `limit` of 0 means no limit.
     pub fn count_for_address(&mut self, address: IpAddr, limit: u32) -> bool {
         let mut counts = self.admission.counts();
         let count = counts.by_address.entry(address).or_default();

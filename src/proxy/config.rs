@@ -22,10 +22,13 @@ const THREADS_DEFAULT_MAX: usize = 4;
 /// By default, buffers get the available memory divided by this. The rest is for sessions, watches, TLS and the
 /// kernel's socket buffers, which count towards a container's limit too.
 const MEMORY_DIVISOR: u64 = 4;
-/// The upper bound of that default.
+/// The upper bound of the default memory for buffers.
 const BUFFER_BYTES_DEFAULT_MAX: u64 = 1 << 30;
 /// The size of a socket buffer where memory is scarce. The kernel would let those of a slow reader grow to several MiB.
 const SOCKET_BUFFER_BYTES: usize = 256 * 1024;
+/// The values of the `is_slow` argument of [`tls::settings::server`].
+const FAST_KEY_EXCHANGES: bool = false;
+const SLOW_KEY_EXCHANGES: bool = true;
 
 /// The settings of a proxy.
 pub struct Config {
@@ -96,7 +99,8 @@ impl Config {
         restart_only.reset("runtime", &mut new.runtime, &old.runtime);
 
         let mut config = Config::new(self.flags.clone(), self.file.clone(), new)?;
-        let was_listed = |server: &Server| old.server.iter().any(|old| old.address == server.address);
+        // A list that keeps one of the old servers still describes the same ensemble.
+        let was_listed = |server: &Server| old.server.iter().any(|listed| listed.address == server.address);
         if config.options.server.iter().any(was_listed) {
             config.ensemble = self.ensemble.clone();
         }
@@ -150,7 +154,8 @@ impl Config {
         }
     }
 
-    /// Limits the kernel's buffers for a new connection, unless memory is plentiful. That slows down distant peers.
+    /// Limits the kernel's buffers for a new connection, if memory is scarce. The limit is not set otherwise, because
+    /// small buffers slow down distant peers.
     pub(crate) fn limit_socket_buffers(&self, connection: &Connection) {
         if (self.buffer_bytes_max as u64) < BUFFER_BYTES_DEFAULT_MAX {
             connection.limit_socket_buffers(SOCKET_BUFFER_BYTES);
@@ -257,7 +262,7 @@ fn client_tls(options: &Options) -> Result<Option<ClientTls>, ConfigError> {
         }),
     };
     Ok(Some(ClientTls {
-        usual: build(false)?,
-        slow: build(true)?,
+        usual: build(FAST_KEY_EXCHANGES)?,
+        slow: build(SLOW_KEY_EXCHANGES)?,
     }))
 }

@@ -29,6 +29,10 @@ const LIST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long no member may be in step before the configured servers are tried again. It outlasts an ordinary election.
 const FALL_BACK_AFTER: Duration = Duration::from_secs(1);
 
+/// The values of `is_secure`: whether the clients of a port must use TLS.
+const PLAINTEXT: bool = false;
+const SECURE: bool = true;
+
 /// A message to a thread. The mailbox is bounded by the limits on client and HTTP connections.
 pub enum Message {
     /// A client to serve. `is_secure` is whether it must use TLS.
@@ -71,6 +75,7 @@ pub async fn run(worker: Rc<Worker>, mailbox: Receiver<Message>) {
                 }
             }
             Message::Reload(config) => reload(&worker, config),
+            // The send fails if the HTTP request has timed out.
             Message::Report(reply) => drop(reply.send(worker.report())),
         }
     }
@@ -84,7 +89,9 @@ pub fn listen(
 ) -> Result<Vec<Task<()>>, ListenError> {
     let config = Arc::clone(&worker.config());
     let mut tasks = Vec::new();
-    for (address, is_secure) in [(&config.options.listen, false), (&config.options.secure_listen, true)] {
+    let plaintext_port = (&config.options.listen, PLAINTEXT);
+    let tls_port = (&config.options.secure_listen, SECURE);
+    for (address, is_secure) in [plaintext_port, tls_port] {
         let Some(address) = address else { continue };
         let bind = |all: Vec<_>| Listener::bind_each(&all, &ListenOptions::default(), &worker.dialer.buffers);
         let listeners = resolve(address).and_then(bind).map_err(|cause| ListenError {
@@ -187,7 +194,7 @@ async fn check_health(worker: Rc<Worker>) {
 #[derive(Default, PartialEq, Eq)]
 struct MemberList {
     servers: Vec<Server>,
-    /// The index from which they are only fallbacks.
+    /// The index in `servers` of the first fallback. All later servers are fallbacks too.
     first_fallback: usize,
 }
 
@@ -209,7 +216,7 @@ impl MemberList {
     }
 }
 
-/// Keeps the pool's member list current. While none of its members is in step, it also has the configured servers,
+/// Keeps the pool's member list current. While no member is in step, the list also includes the configured servers,
 /// because the members may have moved to addresses that only those names lead to.
 async fn follow_members(worker: Rc<Worker>) {
     let mut current = MemberList::default();
@@ -234,7 +241,7 @@ async fn follow_members(worker: Rc<Worker>) {
             }
 
             runtime::sleep(LIST_POLL_INTERVAL).await;
-            let is_stale = worker.take_stale_list();
+            let is_stale = worker.take_list_is_stale();
             if is_stale || runtime::now() >= refresh_at {
                 break;
             }

@@ -51,7 +51,7 @@ pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut permi
 
 /// Reads a client's first bytes. Returns its relay if it wants a session, and otherwise serves its four-letter command.
 async fn greet(worker: Rc<Worker>, client: Connection, is_secure: bool) -> Option<Box<Relay>> {
-    let mut inbox = worker.inbox();
+    let mut inbox = worker.new_inbox();
     let address = Some(client.peer_addr().ip());
     let opening = async {
         let subject = if is_secure {

@@ -15,7 +15,10 @@ pub type Dial = Pin<Box<dyn Future<Output = io::Result<Connection>>>>;
 
 /// A connection to a member, or the lack of one.
 #[derive(Default)]
-pub struct Link(Option<State>);
+pub struct Link {
+    /// `None` before the first attempt, and after a failure.
+    state: Option<State>,
+}
 
 enum State {
     Dialing {
@@ -50,15 +53,16 @@ pub fn queue_frame(outbox: &mut ReplyBuffer, parts: &[&[u8]], rest: Vec<Vec<u8>>
 impl Link {
     /// Creates a link that connects as it is polled.
     pub fn new(dial: Dial) -> Link {
-        Link(Some(State::Dialing {
+        let dialing = State::Dialing {
             dial,
             queued: Vec::new(),
-        }))
+        };
+        Link { state: Some(dialing) }
     }
 
     /// Queues a frame. Without a connection or an attempt, it is discarded.
     pub fn send(&mut self, parts: &[&[u8]]) {
-        match &mut self.0 {
+        match &mut self.state {
             None => {}
             Some(State::Open(connection)) => queue_frame(&mut connection.outbox(), parts, Vec::new()),
             Some(State::Dialing { queued, .. }) => {
@@ -72,7 +76,7 @@ impl Link {
     /// Makes progress with connecting or receiving. After an error, which includes the end of the stream, the link has
     /// no connection.
     pub fn poll_event(&mut self, cx: &mut Context<'_>, inbox: &mut ReceiveBuffer) -> Poll<io::Result<LinkEvent>> {
-        let result = match &mut self.0 {
+        let result = match &mut self.state {
             None => return Poll::Pending,
             Some(State::Open(connection)) => match ready!(connection.poll_receive(cx, inbox)) {
                 Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -81,7 +85,7 @@ impl Link {
             Some(State::Dialing { dial, queued }) => match ready!(dial.as_mut().poll(cx)) {
                 Ok(connection) => {
                     connection.outbox().raw(queued);
-                    self.0 = Some(State::Open(connection));
+                    self.state = Some(State::Open(connection));
                     Ok(LinkEvent::Connected)
                 }
                 Err(error) => Err(error),
@@ -111,7 +115,7 @@ impl Link {
 
     /// Returns the established connection, for an orderly close.
     pub fn take(&mut self) -> Option<Connection> {
-        if let Some(State::Open(connection)) = self.0.take() {
+        if let Some(State::Open(connection)) = self.state.take() {
             Some(connection)
         } else {
             None
@@ -120,7 +124,7 @@ impl Link {
 
     /// Returns the connection, once it is established.
     pub fn connection(&self) -> Option<&Connection> {
-        if let Some(State::Open(connection)) = &self.0 {
+        if let Some(State::Open(connection)) = &self.state {
             Some(connection)
         } else {
             None

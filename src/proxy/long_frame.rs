@@ -1,5 +1,5 @@
-//! Collects a long frame in pieces of one size. The client's connection takes over those of a reply, and frees them as
-//! it sends.
+//! Collects a long frame in pieces of one size. The pieces of a reply pass to the client's connection, which frees each
+//! one when it has been sent.
 //!
 //! A buffer that grows would leave its smaller predecessors with the allocator, and a copy would double the memory.
 //! Pieces are reused, so the process has no more memory than is counted.
@@ -88,7 +88,8 @@ impl LongFrame {
         &self.pieces[0]
     }
 
-    /// Returns the memory that the frame holds. Unless it waits, that includes the missing bytes.
+    /// Returns the memory that the frame holds. Once the frame no longer waits for memory, the bytes that have not
+    /// arrived yet are counted too.
     pub fn held_bytes(&self) -> usize {
         let full_pieces_bytes = self.pieces.len().saturating_sub(1) * PIECE_BYTES;
         let last = self.pieces.last();

@@ -1,7 +1,7 @@
 //! Derives the member list from the configured servers and the ensemble's configuration.
 //!
 //! A configured server that is one of the ensemble's members keeps its spelling and weight. The other members are
-//! added, and the other servers are removed. So is a name that stands for several members, which the members replace.
+//! added, and the other servers are removed. A name that stands for several members is replaced by those members.
 //!
 //! Invariant: the configured servers are used unchanged until one of them is recognized as a member, because the
 //! ensemble's own addresses may be unreachable from here. None is removed while a member's address is unknown, so the
@@ -78,14 +78,18 @@ impl Membership {
         let mut list = take_matches(&mut members, &mut servers, |member, server| {
             member.has_port && member.address.port == server.port && is_same_host(&member.address, server, hosts)
         });
-        self.has_listed_ports |= !list.is_empty();
+        if !list.is_empty() {
+            self.has_listed_ports = true;
+        }
         let trusts_ports = self.has_listed_ports || !uses_other_ports;
         let has_usable_port = |member: &Member| member.has_port && trusts_ports;
         let matched_by_host = take_matches(&mut members, &mut servers, |member, server| {
             !has_usable_port(member) && is_same_host(&member.address, server, hosts)
         });
         list.extend(matched_by_host);
-        self.is_recognized |= !list.is_empty() || !groups.is_empty();
+        if !list.is_empty() || !groups.is_empty() {
+            self.is_recognized = true;
+        }
         if !self.is_recognized {
             return configured.to_vec();
         }

@@ -24,7 +24,8 @@ const EVICTION_EIGHTHS: usize = 6;
 const ADMISSION_EIGHTHS: usize = 2;
 /// Frames and clients with this many bytes are large. A client whose frame waits holds less of it.
 pub const LARGE_BYTES: usize = 256 * 1024;
-/// The longest wait of a client. After that, the memory is taken to belong to slow clients, which eviction removes.
+/// The longest time for which a large frame waits. Memory that is still in use after that probably belongs to slow
+/// clients, which eviction removes.
 const WAIT_MAX_MS: i64 = 2_000;
 /// After this long without a large frame, a client waits again.
 const BURST_GAP_MS: i64 = 5_000;
@@ -153,14 +154,18 @@ mod tests {
         let mut gate = LargeFrameGate::default();
         let admits_without_room = |gate: &mut LargeFrameGate, ms| gate.try_admit(false, Millis::new(ms));
         assert!(!admits_without_room(&mut gate, 0));
-        assert!(!admits_without_room(&mut gate, 1_999));
-        assert!(admits_without_room(&mut gate, 2_000));
-        assert!(admits_without_room(&mut gate, 2_001));
+        assert!(!admits_without_room(&mut gate, WAIT_MAX_MS - 1));
+        assert!(admits_without_room(&mut gate, WAIT_MAX_MS));
+        assert!(admits_without_room(&mut gate, WAIT_MAX_MS + 1));
 
         // An attempt that finds room ends the wait.
-        assert!(gate.try_admit(true, Millis::new(2_002)));
-        assert!(!admits_without_room(&mut gate, 2_003));
-        assert!(!admits_without_room(&mut gate, 10_000), "this is another burst");
+        let has_room = true;
+        assert!(gate.try_admit(has_room, Millis::new(WAIT_MAX_MS + 2)));
+        assert!(!admits_without_room(&mut gate, WAIT_MAX_MS + 3));
+        assert!(
+            !admits_without_room(&mut gate, 2 * BURST_GAP_MS),
+            "this is another burst"
+        );
     }
 
     #[test]
@@ -168,6 +173,7 @@ mod tests {
         let mut memory = Memory::default();
         let large = SessionKey(0);
         let small = SessionKey(1);
+        // With this limit, clients are evicted above 60 bytes, and must wait for evicted ones above 70.
         let limit = 80;
         memory.update(large, 0, 60);
         memory.update(small, 0, 5);

@@ -108,7 +108,7 @@ pub fn text(threads: &[Report], totals: &Totals) -> String {
     ];
     out.family("reloads_total", "Reloads of the configuration", reloads);
     write_members(threads, &mut out);
-    out.0
+    out.page
 }
 
 /// Adds up one value of all threads.
@@ -207,7 +207,9 @@ fn write_members(threads: &[Report], out: &mut Text) {
 
 /// A page of metrics, whose names get the proxy's prefix.
 #[derive(Default)]
-struct Text(String);
+struct Text {
+    page: String,
+}
 
 impl Text {
     fn single(&mut self, name: &str, help: &str, value: u64) {
@@ -217,7 +219,7 @@ impl Text {
     fn family(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let name = format!("ringkeeper_proxy_{name}");
-        prometheus::write(&mut self.0, &name, help, kind, samples.into_iter());
+        prometheus::write(&mut self.page, &name, help, kind, samples.into_iter());
     }
 }
 

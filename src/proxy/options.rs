@@ -169,9 +169,20 @@ impl FromStr for Server {
     }
 }
 
-/// The settings that were given on the command line, each with its name and as a flag.
+/// The settings that were given on the command line, or in a configuration file, in the form of flags.
 #[derive(Clone, Debug, Default)]
-pub struct Flags(Vec<(String, OsString)>);
+pub struct Flags {
+    entries: Vec<Flag>,
+}
+
+/// One value of a setting.
+#[derive(Clone, Debug)]
+struct Flag {
+    /// The setting's name, without dashes.
+    name: String,
+    /// The word for the command line parser, as in `--name=value`.
+    word: OsString,
+}
 
 impl Flags {
     /// Combines the flags with the configuration file, whose entries they override.
@@ -180,14 +191,14 @@ impl Flags {
             Some(file) => Flags::from_file(file)?,
             None => Flags::default(),
         };
-        from_file.0.retain(|(name, _)| !self.has(name));
+        from_file.entries.retain(|flag| !self.has(&flag.name));
 
-        let flags = from_file.0.iter().chain(&self.0).map(|(_, flag)| flag);
+        let flags = from_file.entries.iter().chain(&self.entries).map(|flag| &flag.word);
         Ok(parse(flags)?)
     }
 
     fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|(given, _)| given == name)
+        self.entries.iter().any(|flag| flag.name == name)
     }
 
     fn from_file(file: &Path) -> Result<Flags, OptionsError> {
@@ -210,11 +221,14 @@ impl Flags {
         for (name, value) in table {
             let setting = find_setting(&command, &name)?;
             match to_flags(setting, value, folder) {
-                Ok(words) => flags.extend(words.into_iter().map(|word| (name.clone(), word))),
+                Ok(words) => flags.extend(words.into_iter().map(|word| Flag {
+                    name: name.clone(),
+                    word,
+                })),
                 Err(problem) => return Err(FileError::Value { name, problem }),
             }
         }
-        Ok(Flags(flags))
+        Ok(Flags { entries: flags })
     }
 }
 
@@ -225,11 +239,15 @@ impl FromArgMatches for Flags {
             let id = setting.get_id().as_str();
             let name = setting.get_long().unwrap_or_default();
             if matches.value_source(id) == Some(ValueSource::CommandLine) {
-                let values = matches.get_raw(id).into_iter().flatten();
-                flags.extend(values.map(|value| (name.to_owned(), flag(setting, value.into()))));
+                for value in matches.get_raw(id).into_iter().flatten() {
+                    flags.push(Flag {
+                        name: name.to_owned(),
+                        word: flag(setting, value.into()),
+                    });
+                }
             }
         }
-        Ok(Flags(flags))
+        Ok(Flags { entries: flags })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

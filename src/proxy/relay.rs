@@ -85,7 +85,7 @@ pub enum End {
     ClientLeft,
     /// The session cannot continue. The client receives its last replies.
     SessionClosed,
-    /// Both connections are closed at once.
+    /// Both connections are closed at once. A rejection is counted and logged, and resets the client's connection.
     Abort(Option<Rejection>),
 }
 
@@ -96,7 +96,7 @@ impl Relay {
         let address = client.peer_addr().ip();
         let session = Session::new(key, address, &mut worker.pool.borrow_mut(), worker.now());
 
-        let from_member = worker.inbox();
+        let from_member = worker.new_inbox();
         let sockets = Sockets::new(worker, client, subject);
         Relay {
             key,
@@ -251,12 +251,13 @@ impl Relay {
         }
         let timer = self.timer.get_or_insert_with(|| Timer {
             expires_at: next,
-            sleep: Box::pin(runtime::sleep_until(self.sockets.worker.instant(next))),
+            sleep: Box::pin(runtime::sleep_until(self.sockets.worker.to_instant(next))),
         });
         if timer.sleep.as_mut().poll(cx).is_pending() {
             return Ok(false);
         }
 
+        // `now` was read before this poll, and may be slightly earlier than the timer's expiry.
         let now = now.max(timer.expires_at);
         self.timer = None;
         if stall_ends.is_some_and(|at| now >= at) {
@@ -296,7 +297,7 @@ impl Relay {
         self.long_request.as_mut().filter(|request| request.is_waiting)
     }
 
-    /// Returns whether a frame has stopped waiting for memory.
+    /// Lets the frame that waits for memory continue, if its gate admits it. Returns whether a frame was admitted.
     fn admit_large_frame(&mut self, now: Millis) -> bool {
         if self.waiting_frame().is_none() {
             return false;

@@ -57,35 +57,43 @@ pub enum StartError {
 /// A running proxy.
 pub struct Proxy {
     config: Arc<Config>,
+    /// The threads' mailboxes, the connection counts and what else the metrics port reports.
     shared: Arc<Monitored>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// One of the threads that serve a proxy's clients, before it runs.
+/// What one of a proxy's serving threads needs. [`ProxyThread::run`] consumes it.
 pub struct ProxyThread {
+    /// The thread's position among the mailboxes. Thread 0 also accepts the clients.
     index: usize,
     config: Arc<Config>,
+    /// The threads' mailboxes, the connection counts and what else the metrics port reports.
     shared: Arc<Monitored>,
     mailbox: Receiver<Message>,
 }
 
 /// Calls a function when it is dropped, which includes a panic.
-struct OnDrop<F: Fn()>(F);
+struct OnDrop<F: Fn()> {
+    action: F,
+}
 
 impl<F: Fn()> Drop for OnDrop<F> {
     fn drop(&mut self) {
-        self.0();
+        (self.action)();
     }
 }
 
 impl Proxy {
-    /// Starts the proxy. Each of its threads calls `on_exit` when it ends, which before [`Proxy::stop`] is a failure.
+    /// Starts the proxy. Each of its threads calls `on_exit` when it ends. A call before [`Proxy::stop`] means that a
+    /// thread has failed.
     ///
     /// # Errors
     /// A port cannot be opened, or a thread or its event loop cannot be created.
     pub fn start(config: Config, on_exit: impl Fn() + Clone + Send + 'static) -> Result<Proxy, StartError> {
         let thread_count = config.threads();
-        let descriptors = tuning::host::raise_limits(thread_count, 0).map_or(usize::MAX, |limit| limit as usize);
+        let descriptors_wanted = 0; // The proxy needs no fixed number, and uses as many as it gets.
+        let descriptor_limit = tuning::host::raise_limits(thread_count, descriptors_wanted);
+        let descriptors = descriptor_limit.map_or(usize::MAX, |limit| limit as usize);
         let reserved = DESCRIPTORS_RESERVED + thread_count * DESCRIPTORS_PER_THREAD;
         // Each client has a connection to a member too.
         let capacity = descriptors.saturating_sub(reserved) / 2;
@@ -162,7 +170,7 @@ impl Proxy {
         self.config = Arc::new(config);
         self.publish_limit();
         for thread in &self.shared.threads {
-            // A thread that has ended stops the proxy.
+            // The send fails only if the thread has ended, and then the proxy is stopping anyway.
             let _ = thread.try_send(Message::Reload(Arc::clone(&self.config)));
         }
         self.shared.reloads.fetch_add(1, Ordering::Relaxed);
@@ -202,7 +210,8 @@ impl Proxy {
         let name = format!("proxy-{}", thread.index);
         let (report, outcome) = mpsc::channel();
         let body = move || {
-            let _on_exit = OnDrop(on_exit);
+            let _on_exit = OnDrop { action: on_exit };
+            // Neither send can fail, because the starting thread waits for the first report.
             let on_started = || drop(report.send(Ok(())));
             if let Err(error) = thread.block_on(on_started) {
                 let _ = report.send(Err(error));

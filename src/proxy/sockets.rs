@@ -71,7 +71,9 @@ impl Links for Sockets {
     }
 
     fn connect(&mut self, target: &Target) {
-        self.member = self.worker.link(target.clone(), header(&self.client, &self.subject));
+        self.member = self
+            .worker
+            .open_link(target.clone(), header(&self.client, &self.subject));
         self.member_name = Some(Rc::clone(&target.name));
     }
 
@@ -81,8 +83,8 @@ impl Links for Sockets {
     }
 }
 
-/// Returns the PROXY protocol header for a client. Its subject field is always present, because that tells the member
-/// to ignore the proxy's own certificate.
+/// Returns the PROXY protocol header for a client. The subject field is present even if it is empty, because its
+/// presence tells the member to ignore the proxy's own certificate.
 pub fn header(client: &Connection, subject: &str) -> Header {
     let peer = client.peer_addr();
     Header {

@@ -41,6 +41,7 @@ pub fn check_frame(worker: &Worker, client: IpAddr, frame: &[u8], is_handshake: 
 /// Warns when the members' `maxClientCnxns` becomes known, and each time the clients get closer to it.
 pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
     let mut throttle = LogThrottle::of_clients();
+    // The usage and the number of safe clients at the last check.
     let mut previous = None;
     loop {
         runtime::sleep(CAPACITY_CHECK_INTERVAL).await;

@@ -109,8 +109,9 @@ impl Worker {
         self.is_list_stale.set(true);
     }
 
-    /// Returns whether the settings or the ensemble's configuration have changed since the last call.
-    pub fn take_stale_list(&self) -> bool {
+    /// Returns whether the member list must be derived again, and clears that flag. The list becomes stale when the
+    /// settings or the ensemble's configuration change.
+    pub fn take_list_is_stale(&self) -> bool {
         self.is_list_stale.take()
     }
 
@@ -119,18 +120,18 @@ impl Worker {
         Millis::new(runtime::since(self.started).as_millis() as i64)
     }
 
-    /// Converts a time of [`Worker::now`]'s clock to the runtime's.
-    pub fn instant(&self, time: Millis) -> Instant {
+    /// Converts a time from [`Worker::now`] to an instant at which the runtime can set a timer.
+    pub fn to_instant(&self, time: Millis) -> Instant {
         self.started + Duration::from_millis(time.to_i64().unsigned_abs())
     }
 
-    /// Returns an empty receive buffer that uses the thread's buffer pool.
-    pub fn inbox(&self) -> ReceiveBuffer {
+    /// Creates an empty receive buffer that uses the thread's buffer pool.
+    pub fn new_inbox(&self) -> ReceiveBuffer {
         ReceiveBuffer::new(&self.dialer.buffers)
     }
 
-    /// Starts to connect to a member.
-    pub fn link(self: &Rc<Self>, target: Target, header: Header) -> Link {
+    /// Creates a link to a member, which connects as it is polled. `header` names the client, if there is one.
+    pub fn open_link(self: &Rc<Self>, target: Target, header: Header) -> Link {
         let worker = Rc::clone(self);
         let config = Arc::clone(&self.config());
         let dial = async move { worker.dialer.dial(&config, &target, &header).await };
@@ -289,8 +290,8 @@ impl Worker {
             subject: None,
         };
         HealthConnection {
-            link: self.link(target, header),
-            inbox: self.inbox(),
+            link: self.open_link(target, header),
+            inbox: self.new_inbox(),
         }
     }
 
@@ -305,7 +306,8 @@ impl Worker {
         if is_busy { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Returns whether anything has happened on a health connection.
+    /// Polls one health connection, and passes its next frame or its end to the pool. Returns whether anything has
+    /// happened.
     fn poll_check(self: &Rc<Self>, name: &str, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(received) = self.poll_check_frame(name, cx) else {
             return false;
@@ -330,6 +332,7 @@ impl Worker {
         let Some(HealthConnection { link, inbox }) = checks.get_mut(name) else {
             return Poll::Pending;
         };
+        // Whether more could be sent does not matter, because the frames of a health check are small.
         link.flush(cx);
         match inbox.next_frame(CHECK_FRAME_LEN_MAX) {
             Ok(Some(frame)) => Poll::Ready(Ok(Some(frame.bytes().to_vec()))),

@@ -14,8 +14,8 @@ use super::frames::REQUEST_HEADER_LEN;
 pub enum Discovery {
     /// The client can still ask for extensions.
     Open,
-    /// The client has asked with this xid. Its later requests wait for the reply.
-    Pending(i32),
+    /// The client has asked for extensions in the request `xid`. Its later requests wait for the reply.
+    Pending { xid: i32 },
     /// The connection has these extensions, and keeps them.
     Decided(Extensions),
 }
@@ -31,18 +31,19 @@ impl Discovery {
     pub fn for_handshake(self) -> ProxyExtensions {
         match self {
             Discovery::Decided(extensions) => ProxyExtensions(Some(extensions)),
-            Discovery::Open | Discovery::Pending(_) => ProxyExtensions(None),
+            Discovery::Open | Discovery::Pending { .. } => ProxyExtensions(None),
         }
     }
 
-    /// Records a client's request. The first one that is not preliminary asks for the extensions or turns them off.
+    /// Records a client's request. The first request that is not preliminary decides: either it asks for the
+    /// extensions, or the connection has none.
     pub fn on_forwarded(&mut self, frame: &[u8]) {
         if let Discovery::Open = self
             && let Ok(RequestHeader { xid, op }) = decode(frame)
         {
             *self = match FirstRequest::new(xid, OpCode::from_wire(op), &frame[REQUEST_HEADER_LEN..]) {
                 FirstRequest::Preliminary => Discovery::Open,
-                FirstRequest::Discovery(_) => Discovery::Pending(xid),
+                FirstRequest::Discovery(_) => Discovery::Pending { xid },
                 FirstRequest::Other => Discovery::Decided(Extensions::Off),
             };
         }
@@ -50,7 +51,7 @@ impl Discovery {
 
     /// Records a member's reply, which decides the extensions if it answers the client's discovery.
     pub fn on_reply(&mut self, xid: i32, record: &[u8]) {
-        if matches!(*self, Discovery::Pending(pending) if pending == xid) {
+        if matches!(*self, Discovery::Pending { xid: pending } if pending == xid) {
             *self = Discovery::Decided(Extensions::announced_by(record));
         }
     }

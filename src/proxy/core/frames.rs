@@ -52,8 +52,9 @@ impl Credentials {
         })
     }
 
-    /// Encodes the handshake. It names no last zxid, because a member that lags by microseconds would refuse it. The
-    /// sync that follows waits for the member instead. `seen_zxid` is that of a [`ProxyMove`].
+    /// Encodes the handshake. Its `last_zxid_seen` is 0, because a member that lags by microseconds would otherwise
+    /// refuse the session. The sync that follows waits for the member instead. `seen_zxid` is sent as
+    /// [`ProxyMove::seen_zxid`].
     pub fn handshake(&self, hello: ProxyHello, seen_zxid: i64) -> Vec<u8> {
         let mut frame = hello.append_to(ConnectRequest {
             protocol_version: 0,

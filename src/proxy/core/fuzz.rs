@@ -55,7 +55,7 @@ pub fn fuzz_proxy_session(mut bytes: &[u8]) {
         let event = selector & EVENT_MASK;
         let member = MEMBERS[usize::from(selector >> MEMBER_SHIFT)];
         if event == TICK {
-            // Up to a second passes.
+            // The selector is at most 255, so up to a second passes.
             now = now.plus(i64::from(*selector) * 4);
         }
 

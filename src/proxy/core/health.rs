@@ -126,7 +126,7 @@ impl HealthCheck {
         match self.link {
             Link::Closed { until } if now < until => {}
             Link::Closed { .. } => self.connect(now, out),
-            Link::Open if self.last_answered == self.last_started => self.sync(now, out),
+            Link::Open if self.is_idle() => self.sync(now, out),
             Link::Open | Link::Handshake if now >= self.started_at.plus(RECONNECT_AFTER_MS) => self.connect(now, out),
             Link::Open | Link::Handshake => {}
         }
@@ -139,7 +139,7 @@ impl HealthCheck {
     pub fn request(&mut self, now: Millis, out: &mut Vec<Output>) -> u64 {
         self.last_requested = self.last_started + 1;
         match self.link {
-            Link::Open if self.last_answered == self.last_started => self.sync(now, out),
+            Link::Open if self.is_idle() => self.sync(now, out),
             Link::Closed { .. } if self.status != Status::Refusing => self.connect(now, out),
             _ => {}
         }
@@ -186,8 +186,8 @@ impl HealthCheck {
         self.server = None;
     }
 
-    /// Ends the connection to a server of another ensemble, because its name may soon lead to another address. Returns
-    /// false, and does nothing, if the server has not answered on this connection.
+    /// Ends the connection to a server of another ensemble, because the member's host name may soon lead to another
+    /// address. Returns whether there was such a connection: nothing is done if the server has not answered on it.
     pub fn reject(&mut self, now: Millis) -> bool {
         let has_answered = self.link == Link::Open || self.status == Status::InStep;
         if !has_answered {
@@ -207,18 +207,19 @@ impl HealthCheck {
     /// Handles a frame from the member, and closes the connection if it is not a valid answer. An answer within
     /// `prompt_ms` counts as prompt.
     pub fn on_frame(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
-        let outcome = match self.link {
-            Link::Closed { .. } => Some(()),
-            Link::Handshake => self.on_handshake(frame, prompt_ms, now, out),
-            Link::Open => self.on_reply(frame, prompt_ms, now, out),
+        let is_valid = match self.link {
+            Link::Closed { .. } => true,
+            Link::Handshake => self.on_handshake(frame, prompt_ms, now, out).is_some(),
+            Link::Open => self.on_reply(frame, prompt_ms, now, out).is_some(),
         };
-        if outcome.is_none() {
+        if !is_valid {
             out.push(Output::Disconnect);
             self.on_closed(now);
         }
     }
 
-    /// Returns `None` if the member has not granted a session, unless only the old one has expired.
+    /// Handles the response to the handshake. If the check's earlier session has expired, it asks for a new one.
+    /// Returns `None` after any other response that grants no session.
     fn on_handshake(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) -> Option<()> {
         if frame == frames::NOT_A_MEMBER {
             out.push(Output::NotAMember);
@@ -235,7 +236,8 @@ impl HealthCheck {
             return Some(());
         };
 
-        self.server = Some(credentials.session_id.to_be_bytes()[0]);
+        let [server_id, ..] = credentials.session_id.to_be_bytes();
+        self.server = Some(server_id);
         self.credentials = credentials;
         self.link = Link::Open;
         out.push(Output::Welcome(MemberInfo {
@@ -254,7 +256,7 @@ impl HealthCheck {
         Some(())
     }
 
-    /// Returns `None` if the reply cannot be decoded.
+    /// Handles a reply or a notification. Returns `None` if it cannot be decoded.
     fn on_reply(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) -> Option<()> {
         let header: ReplyHeader = decode(frame).ok()?;
         match header.xid {
@@ -264,7 +266,7 @@ impl HealthCheck {
             SYNC_XID => {
                 self.zxid = header.zxid;
                 self.on_answer(prompt_ms, now);
-                if self.last_requested > self.last_answered {
+                if self.has_waiting_caller() {
                     self.sync(now, out);
                 }
             }
@@ -283,7 +285,7 @@ impl HealthCheck {
     fn on_answer_without_auth(&mut self, prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
         self.on_answer(prompt_ms, now);
         // A caller that waits for another check must not wait for the interval.
-        let pause_ms = if self.last_requested > self.last_answered {
+        let pause_ms = if self.has_waiting_caller() {
             0
         } else {
             HANDSHAKE_INTERVAL_MS
@@ -295,6 +297,17 @@ impl HealthCheck {
         out.push(Output::Disconnect);
     }
 
+    /// Returns whether every check that was started has been answered.
+    fn is_idle(&self) -> bool {
+        self.last_answered == self.last_started
+    }
+
+    /// Returns whether a check that was [requested](HealthCheck::request) has not been answered yet.
+    fn has_waiting_caller(&self) -> bool {
+        self.last_requested > self.last_answered
+    }
+
+    /// Records the answer to the current check. An answer that was not prompt restarts the steady period.
     fn on_answer(&mut self, prompt_ms: i64, now: Millis) {
         if self.steady_since.is_none() || self.is_waiting_for(prompt_ms, now) {
             self.steady_since = Some(now);
@@ -331,6 +344,7 @@ impl HealthCheck {
     }
 }
 
+/// Returns the output that reads the ensemble's configuration, and watches it.
 fn read_config() -> Output {
     let request = GetDataRequest {
         path: CONFIG_PATH.into(),

@@ -174,7 +174,9 @@ impl Pool {
     pub fn on_tick(&mut self, now: Millis) {
         let rate = u64::from(self.settings.moves_per_second);
         let earned = rate * self.settings.check_interval_ms.unsigned_abs();
-        self.move_credit = (self.move_credit + earned).min(rate * MOVE_COST);
+        // At most one second's moves are saved up.
+        let credit_max = rate * MOVE_COST;
+        self.move_credit = (self.move_credit + earned).min(credit_max);
 
         self.drop_removed_members();
         let timeout_ms = self.settings.check_timeout_ms;
@@ -268,13 +270,15 @@ impl Pool {
         let status = member.check.status;
         if status != before {
             member.log_status();
-            // Only a Ringkeeper ensemble refuses the move if the suspicion is wrong and the client has reconnected.
+            // The sessions' connections may have ended with the health connection. Acting on that suspicion is safe
+            // only with Ringkeeper, which refuses the move if the client has reconnected elsewhere.
             if status == Status::Refusing && member.has_extension == Some(true) {
                 member.suspects.clone_from(&member.sessions);
             }
             self.actions.extend(member.suspects.iter().copied().map(Action::Wake));
         }
 
+        // A member that is still answering queued moves is only slow, and has not failed.
         let is_busy = member
             .answered_move_at
             .is_some_and(|answered| now < answered.plus(self.settings.check_timeout_ms));
@@ -288,11 +292,12 @@ impl Pool {
         let in_doubt = std::mem::take(&mut member.in_doubt);
         self.actions.extend(in_doubt.into_iter().map(Action::Wake));
 
-        // A silent member stays up, so that an election does not restart every member's ramp-up.
-        if !member.is_usable(&self.settings) || status == Status::Refusing {
-            self.balancer.mark(&member.name, false, now);
-        } else if status != Status::Silent {
-            self.balancer.mark(&member.name, true, now);
+        // The balancer is not told that a usable member is silent, so that an election does not restart every member's
+        // ramp-up.
+        let is_up = member.is_usable(&self.settings) && status != Status::Refusing;
+        let keeps_health = is_up && status == Status::Silent;
+        if !keeps_health {
+            self.balancer.mark(&member.name, is_up, now);
         }
     }
 
@@ -366,6 +371,7 @@ impl Member {
         self.check.is_steady(prompt_ms(settings), duration_ms, now)
     }
 
+    /// Returns whether the member may get sessions, regardless of whether it is in step at the moment.
     fn is_usable(&self, settings: &Settings) -> bool {
         let may_be_foreign = self.is_foreign || (self.is_fallback && self.ensemble.is_none());
         let lacks_extension = settings.requires_extension && self.has_extension == Some(false);

@@ -70,6 +70,7 @@ impl Portable {
 
     /// Returns the zxid up to which the client has all events.
     pub fn events_zxid(&self) -> i64 {
+        // The transaction of the last notification may have further events, so only those before it are complete.
         self.replied_zxid.max(self.notified_zxid - 1)
     }
 
@@ -87,7 +88,8 @@ impl Portable {
         self.auth_frames.retain(|earlier| *earlier != request.frame);
         self.auth_frames.push(request.frame);
         let bytes: usize = self.auth_frames.iter().map(|frame| frame.len()).sum();
-        (reply.err == 0 && bytes <= AUTH_BYTES_MAX).then_some(())
+        let can_be_repeated = reply.err == 0 && bytes <= AUTH_BYTES_MAX;
+        can_be_repeated.then_some(())
     }
 
     /// Records that the client has everything up to `zxid`. Some replies have no zxid, and give 0 or -1 instead.
@@ -105,7 +107,8 @@ impl Portable {
         self.on_unordered_event(zxid, record)
     }
 
-    /// Like [`on_event`](Portable::on_event), during a setWatches, which may still report earlier changes.
+    /// Records a notification without advancing [`events_zxid`](Portable::events_zxid), because a setWatches may still
+    /// report earlier changes. Returns whether the notification consumed a one-shot watch.
     pub fn on_unordered_event(&mut self, zxid: i64, record: &[u8]) -> bool {
         self.seen_zxid = self.seen_zxid.max(zxid);
         if self.watches.has_persistent() {
@@ -127,7 +130,10 @@ impl LastEvents {
             };
         }
         self.bytes = self.bytes.saturating_add(record.len());
-        self.is_incomplete |= zxid <= 0 || self.bytes > EVENT_BYTES_MAX;
+        let lacks_zxid = zxid <= 0;
+        if lacks_zxid || self.bytes > EVENT_BYTES_MAX {
+            self.is_incomplete = true;
+        }
         if !self.is_incomplete {
             *self.counts.entry(record.into()).or_default() += 1;
         }

@@ -15,7 +15,7 @@ use super::frames::{self, PROBE_XID, REQUEST_HEADER_LEN};
 
 /// The most unanswered requests of a session.
 pub const REQUESTS_MAX: usize = 1024;
-/// The total size of unanswered requests from which no further one is forwarded.
+/// No further request is forwarded once the unanswered ones have this many bytes.
 pub const BYTES_MAX: usize = 1 << 20;
 
 /// How often a write is sent again. A member must be asked about every copy.
@@ -34,8 +34,8 @@ pub struct Request {
     /// The xids of a write's earlier copies. One of them may have been applied although a move did not find it, because
     /// a deposed ZooKeeper leader still answers the handshake and the sync.
     earlier_xids: Vec<i32>,
-    /// A zxid that was applied before the request was sent. A later reply's zxid is no such bound: if it waited for a
-    /// long read, it can be above that of the next write.
+    /// A zxid that was applied before the request was sent. The zxid of a reply that arrives later cannot replace it: a
+    /// reply that has waited for a long read can have a higher zxid than the next write.
     sent_after_zxid: i64,
     /// The frame as the member received it.
     pub frame: Box<[u8]>,
@@ -52,7 +52,8 @@ impl Request {
         std::iter::once(self.reply_xid).chain(self.earlier_xids.iter().copied())
     }
 
-    /// Advances `last_xid`, and writes the result into the frame.
+    /// Advances `last_xid`, and makes the result this request's xid. It wraps around to 1, because negative xids are
+    /// reserved.
     fn take_next_xid(&mut self, last_xid: &mut i32) {
         *last_xid = last_xid.checked_add(1).unwrap_or(1);
         self.reply_xid = *last_xid;

@@ -49,10 +49,14 @@ enum Phase {
     /// Waiting for a member's handshake.
     Opening(Box<Opening>),
     Forwarding,
-    /// Waiting for the outstanding replies before a planned move to this member.
-    Leaving(Rc<str>),
-    /// The member has closed the connection, and the health check with this number will show why.
-    InDoubt(u64),
+    /// Waiting for the outstanding replies before a planned move to the member `to`.
+    Leaving {
+        to: Rc<str>,
+    },
+    /// The member has closed the connection, and the health check with the number `check` will show why.
+    InDoubt {
+        check: u64,
+    },
     Moving(Box<Move>),
     Closed(CloseReason),
 }
@@ -75,8 +79,8 @@ pub struct Session {
     heard_at: Millis,
     /// When the client last received a reply, or began to wait for one.
     waiting_since: Millis,
-    /// A stalled member may still have a handshake of this session. If it acts on it, the current member closes the
-    /// connection although the client has not reconnected.
+    /// Whether a stalled member may still have a handshake of this session. If that handshake takes effect, the current
+    /// member closes the connection although the client has not reconnected.
     has_stray_handshake: bool,
     /// Whether the client's next frame has had to wait.
     is_holding_frame: bool,
@@ -145,7 +149,7 @@ impl Session {
     /// Returns whether the driver may send the reply with this xid while it arrives. Only Keeper's multiRead needs
     /// that.
     pub(crate) fn may_stream(&self, reply_xid: i32) -> bool {
-        let is_forwarding = matches!(self.phase, Phase::Forwarding | Phase::Leaving(_));
+        let is_forwarding = matches!(self.phase, Phase::Forwarding | Phase::Leaving { .. });
         if self.extensions() == Extensions::Off || !is_forwarding {
             return false;
         }
@@ -187,7 +191,9 @@ impl Session {
         }
         let offer = match self.phase {
             Phase::Accepted => self.open(frame, cx),
-            Phase::Forwarding if !matches!(self.discovery, Discovery::Pending(_)) => self.forward_request(frame, cx),
+            Phase::Forwarding if !matches!(self.discovery, Discovery::Pending { .. }) => {
+                self.forward_request(frame, cx)
+            }
             _ => Offer::Later,
         };
 
@@ -204,9 +210,9 @@ impl Session {
     pub fn on_member_frame(&mut self, frame: &[u8], cx: &mut Context<'_>) {
         match self.phase {
             Phase::Opening(_) => self.on_opened(frame, cx),
-            Phase::Forwarding | Phase::Leaving(_) => self.forward_to_client(frame, cx),
+            Phase::Forwarding | Phase::Leaving { .. } => self.forward_to_client(frame, cx),
             Phase::Moving(_) => self.continue_move(frame, cx),
-            Phase::Accepted | Phase::InDoubt(_) | Phase::Closed(_) => {}
+            Phase::Accepted | Phase::InDoubt { .. } | Phase::Closed(_) => {}
         }
     }
 
@@ -214,9 +220,9 @@ impl Session {
     pub fn on_member_closed(&mut self, cx: &mut Context<'_>) {
         match self.phase {
             Phase::Opening(_) => self.open_on_next_member(cx),
-            Phase::Forwarding | Phase::Leaving(_) => self.investigate_close(cx),
+            Phase::Forwarding | Phase::Leaving { .. } => self.investigate_close(cx),
             Phase::Moving(_) => self.on_attempt_closed(cx),
-            Phase::Accepted | Phase::InDoubt(_) | Phase::Closed(_) => {}
+            Phase::Accepted | Phase::InDoubt { .. } | Phase::Closed(_) => {}
         }
     }
 
@@ -225,13 +231,14 @@ impl Session {
         let has_failed = self.member.as_ref().is_some_and(|name| cx.pool.has_failed(name));
         match &self.phase {
             Phase::Closed(_) => {}
-            Phase::Forwarding | Phase::Leaving(_) if has_failed => self.leave_silent_member(cx),
-            Phase::Forwarding | Phase::Leaving(_) => self.leave_if_stranded(cx),
+            Phase::Forwarding | Phase::Leaving { .. } if has_failed => self.leave_silent_member(cx),
+            Phase::Forwarding | Phase::Leaving { .. } => self.leave_if_stranded(cx),
             _ if self.is_past_deadline(cx.now) => self.close(CloseReason::TimedOut, cx),
             Phase::Opening(_) if has_failed => self.open_on_next_member(cx),
-            Phase::InDoubt(check) => self.await_verdict(*check, cx),
+            Phase::InDoubt { check } => self.await_verdict(*check, cx),
             Phase::Moving(attempt) if has_failed || attempt.retry_at().is_some_and(|at| cx.now >= at) => {
-                // Only a Ringkeeper ensemble refuses the next move if the client has reconnected after all.
+                // The failed member may still act on this attempt's handshake. Moving again after the close that this
+                // causes is safe only with Ringkeeper, which refuses the move if the client has reconnected elsewhere.
                 if has_failed && self.member.as_ref().is_some_and(|name| cx.pool.is_ringkeeper(name)) {
                     self.has_stray_handshake = true;
                 }
@@ -287,7 +294,8 @@ impl Session {
         cx.links.send_to_member(&[&request.frame]);
 
         if op == OpCode::Auth && !portable.watches.is_empty() {
-            // The reply has no zxid. A replay from an earlier one would report changes that the client could not read.
+            // The reply to an auth packet has no zxid, so a probe fetches one. A replay from an earlier zxid would
+            // report changes that the client had no right to read at the time.
             let probe = self.requests.push_probe();
             cx.links.send_to_member(&[&probe.frame]);
         } else if is_set_watches(op) {
@@ -321,7 +329,7 @@ impl Session {
         if cx.now >= self.reconsider_at {
             self.reconsider_member(cx);
         }
-        if self.requests.is_empty() && matches!(self.phase, Phase::Leaving(_)) {
+        if self.requests.is_empty() && matches!(self.phase, Phase::Leaving { .. }) {
             self.start_planned_move(cx);
         }
     }
@@ -403,7 +411,7 @@ impl Session {
 /// exchange cannot be repeated. So does any request whose effect or reply the proxy cannot identify.
 fn trackable(frame: &[u8], extensions: Extensions) -> Option<(OpCode, i32)> {
     let header: RequestHeader = decode(frame).ok()?;
-    let (op, _) = extensions.interpret(header.op);
+    let (op, _keeper_op) = extensions.interpret(header.op);
     let op = op.filter(|op| op.is_client_request() && *op != OpCode::Sasl)?;
     (header.xid != xid::NOTIFICATION).then_some((op, header.xid))
 }

@@ -16,7 +16,7 @@ use tree::watch::{Watch, WatcherType};
 use tree::watch_fire::EventKind;
 
 /// The kinds of watch on a path, as bits, in the order of the lists of setWatches2. A watch that `exists` set on an
-/// existing node is a data watch: in the list for missing nodes, it would report a creation.
+/// existing node counts as `DATA`. If it were restored as `EXIST`, the member would report that the node was created.
 const DATA: u8 = 1;
 const EXIST: u8 = 2;
 const CHILD: u8 = 4;

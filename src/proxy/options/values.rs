@@ -55,7 +55,8 @@ pub(super) fn client_listen(text: &str) -> Result<Address, ValueError> {
 /// Parses the address of the metrics port, which has no default port.
 pub(super) fn metrics_listen(text: &str) -> Result<Address, ValueError> {
     let address = client_listen(text)?;
-    if text.trim_matches(['[', ']']) == &*address.host {
+    let lacks_port = text.trim_matches(['[', ']']) == &*address.host;
+    if lacks_port {
         let example = Address {
             port: METRICS_PORT_EXAMPLE,
             ..address
@@ -121,7 +122,8 @@ fn size(text: &str) -> Option<u64> {
         _ => return None,
     };
     let size = number.trim().parse::<f64>().ok()? * f64::from(unit_bytes);
-    (0.0..u64::MAX as f64).contains(&size).then(|| size.round() as u64)
+    let fits_u64 = (0.0..u64::MAX as f64).contains(&size);
+    fits_u64.then(|| size.round() as u64)
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ impl Relay {
     pub(super) fn receive_from_member(&mut self, cx: &mut Context<'_>, now: Millis) -> Result<bool, End> {
         if self.sockets.was_disconnected {
             self.sockets.was_disconnected = false;
-            self.from_member = self.sockets.worker.inbox();
+            self.from_member = self.sockets.worker.new_inbox();
             self.long_reply = None;
         }
         let awaits_memory = self.long_reply.as_ref().is_some_and(|reply| reply.rest.is_waiting);
@@ -109,7 +109,8 @@ impl Relay {
                     };
                     self.session.on_member_frame(frame.bytes(), &mut cx);
                 }
-                // Instead of a handshake, another service may answer.
+                // An invalid first frame means that another service has answered at this address, so try the next
+                // member.
                 Err(_) if !self.sockets.is_established => self.on_member_closed(now),
                 Err(_) => return Err(End::Abort(Some(Rejection::ReplyLength))),
             }

@@ -16,8 +16,8 @@ pub(crate) struct Capacity {
 }
 
 impl Pool {
-    /// Returns the capacity for a proxy with `threads` pools, unless it has no known limit even after a failure.
-    /// `sends_header` is set if the proxy uses the members' PROXY protocol ports.
+    /// Returns the capacity for a proxy with `threads` pools, or `None` if no limit is known that would apply after a
+    /// member's failure. `sends_header` is set if the proxy uses the members' PROXY protocol ports.
     pub(crate) fn capacity(&self, threads: usize, sends_header: bool) -> Option<Capacity> {
         let is_own = |member: &&Member| member.ensemble.is_some() && !member.is_foreign;
         let mut rooms = Vec::new();
@@ -92,8 +92,9 @@ mod tests {
         let capacity = |limits: &[i32]| pool(limits, None).capacity(threads, sends_header);
         let limited = |current, after_failure| Some(Capacity { current, after_failure });
 
-        // A limit of 0 means none. Two connections of each limit are the threads' health connections.
-        assert_eq!(capacity(&[60, 100, 60]), limited(Some(214), 116));
+        // A limit of 0 means none. The threads' health connections take 2 of each limit, so 60 leaves room for 58
+        // clients. `limited` takes the current capacity, and the capacity after a failure.
+        assert_eq!(capacity(&[60, 100, 60]), limited(Some(58 + 98 + 58), 58 + 58));
         assert_eq!(capacity(&[0, 60, 1]), limited(None, 58));
         assert_eq!(capacity(&[60]), limited(Some(58), 58));
         assert_eq!(capacity(&[0, 60, 0]), None);

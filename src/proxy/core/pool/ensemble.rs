@@ -21,22 +21,28 @@ use crate::core::{SessionKey, Status};
 
 /// How long the initial check may wait for members that are not yet known to be silent.
 const INITIAL_CHECK_MAX_MS: i64 = 2_000;
+/// Stands for an ensemble that has not been chosen yet. No member names this id.
+const NO_CHOICE: u64 = 0;
 
 /// The id of a proxy's ensemble. Clones share it, and the first pool that chooses one does so for all.
 #[derive(Clone, Debug, Default)]
-pub struct EnsembleChoice(Arc<AtomicU64>);
+pub struct EnsembleChoice {
+    /// The id, or [`NO_CHOICE`].
+    id: Arc<AtomicU64>,
+}
 
 impl EnsembleChoice {
-    /// Returns the chosen id. No member names the id 0, which stands for no choice.
+    /// Returns the chosen id, if there is one.
     pub(super) fn get(&self) -> Option<EnsembleId> {
-        let id = self.0.load(Ordering::Relaxed);
-        (id != 0).then(|| EnsembleId::new(id))
+        let id = self.id.load(Ordering::Relaxed);
+        (id != NO_CHOICE).then(|| EnsembleId::new(id))
     }
 
-    /// Chooses `new`, unless another pool has changed the choice from `old`. Returns whether it did.
+    /// Changes the choice from `old` to `new`. Returns false, and changes nothing, if another pool has already changed
+    /// it.
     pub(super) fn replace(&self, old: Option<EnsembleId>, new: EnsembleId) -> bool {
-        let old = old.map_or(0, EnsembleId::to_u64);
-        self.0
+        let old = old.map_or(NO_CHOICE, EnsembleId::to_u64);
+        self.id
             .compare_exchange(old, new.to_u64(), Ordering::Relaxed, Ordering::Relaxed)
             .is_ok()
     }
@@ -55,7 +61,7 @@ impl Pool {
     /// Uses `choice` from now on, and returns whether it is a new one. In that case the initial check starts again, and
     /// the caller must replace the member list before it yields.
     pub(crate) fn set_choice(&mut self, choice: &EnsembleChoice) -> bool {
-        let is_new = !Arc::ptr_eq(&self.choice.0, &choice.0);
+        let is_new = !Arc::ptr_eq(&self.choice.id, &choice.id);
         if is_new {
             self.choice = choice.clone();
             self.initial_check.get_or_insert_default().ends_at = None;
@@ -70,7 +76,8 @@ impl Pool {
         }
     }
 
-    /// Returns whether a new session must wait for the initial check. It is then woken at its end.
+    /// Makes a new session wait if the initial check is still running, and returns whether it must wait. The session is
+    /// woken when the check ends.
     pub(in crate::core) fn defer_if_checking(&mut self, key: SessionKey) -> bool {
         let Some(initial_check) = &mut self.initial_check else {
             return false;
@@ -110,10 +117,11 @@ impl Pool {
             self.actions.extend(initial_check.waiting.into_iter().map(Action::Wake));
         }
 
-        let is_disputed = match self.choice.get() {
-            Some(_) => false,
-            None => self.choose(),
-        };
+        let mut is_disputed = false;
+        if self.choice.get().is_none() {
+            self.choose();
+            is_disputed = self.members_disagree();
+        }
         let chosen = self.follow_successor(now);
         self.reject_foreign_members(chosen, is_disputed, now);
         self.report_configs(chosen);
@@ -157,9 +165,9 @@ impl Pool {
         now < ends_at && !has_majority && self.listed().any(is_pending)
     }
 
-    /// Chooses the id that more members have named than any other, and than have named none. Returns whether members
-    /// have named different ids.
-    fn choose(&self) -> bool {
+    /// Chooses the id that most members have named, if there is no tie. The members that have named no id compete as
+    /// one more group, and nothing is chosen if that group is the largest.
+    fn choose(&self) {
         let counts = self.count_answers();
         let is_ahead = |id: &Option<EnsembleId>, count: &usize| {
             let mut others = counts.iter().filter(|(other, _)| *other != id);
@@ -172,7 +180,11 @@ impl Pool {
                 tracing::info!(ensemble = %id, members, "using only the members of this ensemble from now on");
             }
         }
-        counts.keys().flatten().count() > 1
+    }
+
+    /// Returns whether the members have named different ids.
+    fn members_disagree(&self) -> bool {
+        self.count_answers().keys().flatten().count() > 1
     }
 
     /// Counts the members that have answered, by the id that they have named.

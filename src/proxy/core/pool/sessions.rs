@@ -115,8 +115,8 @@ impl Pool {
         }
     }
 
-    /// Records that a member has answered a step of a move, for which the proxy connected to it at `connected_at`. A
-    /// move that began a whole interval after the health check cannot be what delays it.
+    /// Records that a member has answered a step of a move, for which the proxy connected to it at `connected_at`. That
+    /// excuses an overdue health check, unless the check had already waited for a whole interval when the move began.
     pub(in crate::core) fn on_move_answered(&mut self, name: &str, connected_at: Millis, now: Millis) {
         let interval_ms = self.settings.check_interval_ms;
         let Some(member) = self.member_mut(name) else { return };
@@ -138,7 +138,7 @@ impl Pool {
             .is_some_and(|member| member.has_extension == Some(true))
     }
 
-    /// Returns a zxid that a member has applied.
+    /// Returns a zxid that a member is known to have applied, from its last health check, or 0 if none is known.
     pub(in crate::core) fn applied_zxid(&self, name: &str) -> i64 {
         self.member(name).map_or(0, |member| member.check.zxid)
     }

@@ -38,7 +38,7 @@ impl Session {
         };
         let check = cx.pool.request_check(name, cx.now);
         self.deadline = Some(self.hold_deadline(cx.now));
-        self.phase = Phase::InDoubt(check);
+        self.phase = Phase::InDoubt { check };
         self.await_verdict(check, cx);
     }
 
@@ -77,7 +77,7 @@ impl Session {
     }
 
     /// Moves the session if its connection probably leads to a process that has ended. A member's machine can restart
-    /// before the member counts as silent. It never closes its earlier connections.
+    /// before the member counts as silent, and the restarted machine does not close the earlier connections.
     pub(super) fn leave_if_stranded(&mut self, cx: &mut Context<'_>) {
         self.deadline = None;
         let waited_ms = if self.requests.is_empty() {
@@ -110,7 +110,8 @@ impl Session {
             return Some(CloseReason::TimedOut);
         }
         // Resuming renews a session, which would also keep a dead client's locks.
-        if cx.now > self.heard_at.plus(self.timeout_ms * 2 / 3) {
+        let client_gives_up_at = self.heard_at.plus(self.timeout_ms * 2 / 3);
+        if cx.now > client_gives_up_at {
             return Some(CloseReason::ClientSilent);
         }
 
@@ -133,13 +134,13 @@ impl Session {
 
         let is_allowed = |member: &Member| loses_nothing(portable, self.extensions(), member);
         if let Some(to) = cx.pool.plan_move(name, self.client, cx.now, is_allowed) {
-            self.phase = Phase::Leaving(to);
+            self.phase = Phase::Leaving { to };
         }
     }
 
     /// Starts the move if it is still harmless after the last replies.
     pub(super) fn start_planned_move(&mut self, cx: &mut Context<'_>) {
-        let Phase::Leaving(to) = std::mem::replace(&mut self.phase, Phase::Forwarding) else {
+        let Phase::Leaving { to } = std::mem::replace(&mut self.phase, Phase::Forwarding) else {
             return;
         };
         let Some(portable) = &self.portable else { return };

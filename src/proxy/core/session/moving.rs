@@ -28,7 +28,8 @@ use crate::core::portable::{LastEvents, Portable};
 use crate::core::requests::{Request, Requests};
 use crate::core::{CloseReason, Context, MoveCause};
 
-/// The bounds of the pause after every member was tried. In between, it is about the time that the move has taken.
+/// The bounds of the pause after every member was tried. Within them, the pause is about as long as the move has taken
+/// so far.
 const RETRY_PAUSE_MIN_MS: i64 = 10;
 const RETRY_PAUSE_MAX_MS: i64 = 200;
 /// A time that is never reached.
@@ -151,6 +152,7 @@ impl Session {
         let needs = Needs::to_move(portable, &self.requests, self.extensions());
         let preferred = attempt.preferred.take();
         let is_suitable = |member: &Member| needs.are_met_by(member) && !attempt.unsuitable.contains(&member.name);
+        // Once a member has proved unsuitable, waiting makes sense only while a suitable one is in step.
         if !attempt.unsuitable.is_empty() && !cx.pool.has_member(|member| member.is_in_step() && is_suitable(member)) {
             return self.close(CloseReason::NoHistory, cx);
         }
@@ -382,6 +384,7 @@ fn request_replay(portable: &Portable, requests: &Requests, cx: &mut Context<'_>
     let batch_count = batches.len();
     let results_after = requests.writes_after_zxid().unwrap_or(portable.replied_zxid);
     for (index, watches) in batches.into_iter().enumerate() {
+        // Only the last request lists the writes.
         let is_last = index + 1 == batch_count;
         let write_xids = if is_last {
             requests.write_xids().collect()

@@ -33,7 +33,8 @@ impl Opening {
 }
 
 impl Session {
-    /// Handles the client's handshake, and passes it to a member. It must wait until the pool has checked its members.
+    /// Handles the client's handshake, and passes it to a member. Returns [`Offer::Later`] until the pool has checked
+    /// its members.
     pub(super) fn open(&mut self, frame: &[u8], cx: &mut Context<'_>) -> Offer {
         // A proxy's own handshake would circle forever if a member's address led back to that proxy.
         if ProxyHello::find(frame).is_some() {
@@ -67,6 +68,7 @@ impl Session {
     /// Sends the handshake to a member that has not been tried, or closes the connection if there is none.
     pub(super) fn open_on_next_member(&mut self, cx: &mut Context<'_>) {
         self.disconnect(cx);
+        // The opening is taken out while `connect` borrows the whole session, and is put back below.
         let Phase::Opening(mut opening) = std::mem::replace(&mut self.phase, Phase::Accepted) else {
             return;
         };
@@ -89,14 +91,17 @@ impl Session {
         };
         let granted = Credentials::granted(&response);
         let is_own_ensemble = cx.pool.check_ensemble_of(name, frame, cx.now);
-        let is_trusted = is_own_ensemble && (granted.is_some() || cx.pool.trusts_refusal(name));
-        if !is_trusted {
+        if !is_own_ensemble {
+            return self.open_on_next_member(cx);
+        }
+        // A refusal tells the client that its session has expired, so it must come from a member that can know.
+        if granted.is_none() && !cx.pool.trusts_refusal(name) {
             return self.open_on_next_member(cx);
         }
 
-        let for_client = opening.response_for_client(response);
+        let client_response = opening.response_for_client(response);
         let Some(credentials) = granted else {
-            cx.links.send_to_client(&[&for_client]);
+            cx.links.send_to_client(&[&client_response]);
             return self.close(CloseReason::ClosedByMember, cx);
         };
 
@@ -117,10 +122,11 @@ impl Session {
         if welcome.is_none() && cx.pool.settings.requires_extension {
             return self.open_on_next_member(cx);
         }
-        cx.links.send_to_client(&[&for_client]);
+        cx.links.send_to_client(&[&client_response]);
         self.timeout_ms = credentials.timeout_ms.into();
 
-        // A read-only member's state may include transactions that were never committed.
+        // A session on a read-only member never moves, because that member may have transactions that were never
+        // committed.
         if response.read_only != Some(true) {
             let zxid = welcome.map_or(opening.last_zxid_seen, |welcome| welcome.zxid);
             self.portable = Some(Box::new(Portable::new(credentials, zxid, opening.has_client_address)));

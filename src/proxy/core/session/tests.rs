@@ -291,7 +291,8 @@ fn a_member_that_is_behind_the_client_does_not_get_the_session() {
     let mut fixture = Fixture::new(RINGKEEPER);
     fixture.call(&read(1, OpCode::GetData, "/a"), MEMBER_ZXID + 1);
     fixture.kill_member();
-    assert!(fixture.attach().is_empty());
+    let sent_after_sync = fixture.attach();
+    assert!(sent_after_sync.is_empty());
     assert_eq!(fixture.member(), None);
 }
 
@@ -303,7 +304,8 @@ fn auth_packets_are_repeated_once_each_before_the_sync() {
     }
     fixture.kill_member();
     fixture.receive(&granted(RINGKEEPER));
-    assert_eq!(fixture.links.to_member[1..], [auth(b"b"), auth(b"a"), frames::sync()]);
+    let after_handshake = &fixture.links.to_member[1..];
+    assert_eq!(after_handshake, [auth(b"b"), auth(b"a"), frames::sync()]);
 }
 
 #[test]

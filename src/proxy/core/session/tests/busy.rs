@@ -41,6 +41,7 @@ fn a_move_that_began_after_the_overdue_check_does_not_excuse_it() {
     let stalled = MEMBERS.into_iter().find(|name| **name != *current).unwrap();
     let stalled: Rc<str> = stalled.into();
     fixture.faults.insert(Rc::clone(&stalled), Fault::Frozen);
+    // The stalled member's check has waited for several intervals when the move to it begins.
     fixture.advance(400);
     fixture.kill_member();
 
@@ -49,6 +50,7 @@ fn a_move_that_began_after_the_overdue_check_does_not_excuse_it() {
     fixture.receive(&granted(RINGKEEPER));
     assert_eq!(fixture.member(), Some(Rc::clone(&stalled)));
 
+    // The check has now waited for a second, which exceeds its timeout of 700 ms.
     fixture.advance(300);
     assert_ne!(fixture.member(), Some(stalled));
 }

@@ -13,9 +13,13 @@ const C: i64 = 3;
 const UNKNOWN: i64 = ProxyEnsemble::UNKNOWN.id;
 const STANDALONE: i64 = ProxyEnsemble::STANDALONE.id;
 
-/// Results of [`usable`].
+/// Results of [`usable`]: which of [`NAMES`] would get sessions.
 const NONE_USABLE: [bool; 3] = [false; 3];
 const ALL_USABLE: [bool; 3] = [true; 3];
+const ONLY_FIRST: [bool; 3] = [true, false, false];
+const ONLY_THIRD: [bool; 3] = [false, false, true];
+const FIRST_AND_SECOND: [bool; 3] = [true, true, false];
+const SECOND_AND_THIRD: [bool; 3] = [false, true, true];
 
 /// Returns the response to a handshake from a member of the ensemble `id`.
 fn granted_by(id: i64) -> Vec<u8> {
@@ -52,13 +56,13 @@ fn the_ensemble_that_most_members_name_is_chosen() {
     // Each case has the answers of the members, and which of them are usable afterwards.
     let cases: [(&[Option<i64>], _); 8] = [
         (&[Some(A)], NONE_USABLE),
-        (&[Some(A), Some(A)], [true, true, false]),
-        (&[Some(A), Some(B), Some(B)], [false, true, true]),
-        (&[Some(A), None, None], [true, false, false]),
+        (&[Some(A), Some(A)], FIRST_AND_SECOND),
+        (&[Some(A), Some(B), Some(B)], SECOND_AND_THIRD),
+        (&[Some(A), None, None], ONLY_FIRST),
         (&[Some(A), Some(B), None], NONE_USABLE),
         (&[Some(A), Some(A), Some(UNKNOWN)], ALL_USABLE),
         (&[Some(A), Some(UNKNOWN), Some(UNKNOWN)], ALL_USABLE),
-        (&[Some(STANDALONE), Some(A), Some(A)], [false, true, true]),
+        (&[Some(STANDALONE), Some(A), Some(A)], SECOND_AND_THIRD),
     ];
     for (ids, expected) in cases {
         let mut pool = new_pool(&EnsembleChoice::default());
@@ -70,11 +74,11 @@ fn the_ensemble_that_most_members_name_is_chosen() {
 /// Regression: while the ensemble had no leader, clients reached a ZooKeeper server at a configured address.
 #[test]
 fn a_fallback_address_is_used_only_if_it_names_the_ensemble() {
-    for (id, is_used) in [(A, true), (UNKNOWN, false)] {
+    for (id, expected) in [(A, ALL_USABLE), (UNKNOWN, FIRST_AND_SECOND)] {
         let mut pool = new_pool(&EnsembleChoice::default());
         pool.mark_fallbacks(|name| name == NAMES[2]);
         answer(&mut pool, &[Some(A), Some(A), Some(id)], Millis::new(0));
-        assert_eq!(usable(&pool), [true, true, is_used]);
+        assert_eq!(usable(&pool), expected);
     }
 }
 
@@ -87,7 +91,7 @@ fn a_third_member_ends_a_tie() {
         pool.on_tick(now);
         answer(&mut pool, &[Some(A), Some(B), Some(B)], now);
     }
-    assert_eq!(usable(&pool), [false, true, true]);
+    assert_eq!(usable(&pool), SECOND_AND_THIRD);
 }
 
 #[test]
@@ -97,7 +101,7 @@ fn all_pools_use_the_first_choice() {
     let mut second = new_pool(&choice);
     answer(&mut first, &[Some(A), Some(A)], Millis::new(0));
     answer(&mut second, &[Some(B), Some(B), Some(A)], Millis::new(0));
-    assert_eq!(usable(&second), [false, false, true]);
+    assert_eq!(usable(&second), ONLY_THIRD);
 }
 
 /// The health connections still lead to the right members, but the names do not.
@@ -105,10 +109,13 @@ fn all_pools_use_the_first_choice() {
 fn a_client_receives_no_answer_of_another_ensemble() {
     let refused = ConnectResponse::refused(Some(false));
     let refused_by_other = ProxyEnsemble { id: B }.append_to(RINGKEEPER.unwrap().append_to(refused));
+    // A refusal that names no ensemble is distrusted only if the member's health check is failing.
+    let check_passes = true;
+    let check_fails = false;
     for (frame, is_checked) in [
-        (granted_by(B), true),
-        (refused_by_other, true),
-        (encode(&refused), false),
+        (granted_by(B), check_passes),
+        (refused_by_other, check_passes),
+        (encode(&refused), check_fails),
     ] {
         let mut fixture = Fixture::new(RINGKEEPER);
         fixture.pool = new_pool(&EnsembleChoice::default());
@@ -234,11 +241,11 @@ fn the_proxy_follows_most_of_its_addresses_once_its_ensemble_has_been_absent_for
 
         // The proxy follows after 10 s.
         assert_eq!(threads.run_seconds(&restored, 9), NONE_USABLE);
-        assert_eq!(threads.run_seconds(&restored, 3), [true, true, false]);
+        assert_eq!(threads.run_seconds(&restored, 3), FIRST_AND_SECOND);
         assert_eq!(threads.forgotten_configs, threads.pools.len());
         assert_eq!(
             threads.run_seconds(&[up(B, 1), up(B, 2), up(A, 3)], 30),
-            [true, true, false]
+            FIRST_AND_SECOND
         );
     }
 }
@@ -254,8 +261,8 @@ fn the_proxy_stays_unless_its_ensemble_is_absent_and_several_servers_at_most_add
         (&NAMES[1..], [up(B, 1), up(B, 2), None], NONE_USABLE),
         (&NAMES[2..], [up(B, 1), up(B, 2), None], NONE_USABLE),
         (&NAMES, [up(STANDALONE, 1), up(STANDALONE, 2), None], NONE_USABLE),
-        (&NAMES, [up(B, 1), up(B, 2), up(A, 3)], [false, false, true]),
-        (&NAMES, [up(B, 1), up(B, 2), up(UNKNOWN, 3)], [false, false, true]),
+        (&NAMES, [up(B, 1), up(B, 2), up(A, 3)], ONLY_THIRD),
+        (&NAMES, [up(B, 1), up(B, 2), up(UNKNOWN, 3)], ONLY_THIRD),
     ];
     for (configured, servers, expected) in cases {
         assert_eq!(

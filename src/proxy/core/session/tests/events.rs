@@ -78,7 +78,8 @@ fn many_watches_are_restored_in_batches() {
     }
     fixture.kill_member();
     let sent = fixture.attach();
-    assert!(sent.iter().all(|frame| frame.len() < BATCH_BYTES_MAX + 100));
+    let overhead_max = 100; // The request's header and its other fields.
+    assert!(sent.iter().all(|frame| frame.len() < BATCH_BYTES_MAX + overhead_max));
 
     let requests: Vec<_> = sent.iter().map(|frame| resume_request(frame)).collect();
     let watch_count = |request: &ResumeRequest<'_>| request.watches.data_watches.as_ref().map_or(0, Vec::len);
@@ -86,7 +87,11 @@ fn many_watches_are_restored_in_batches() {
     assert_eq!(watch_counts, [130, 130, 40]);
 
     let last_flags: Vec<bool> = requests.iter().map(|request| request.is_last).collect();
-    assert_eq!(last_flags, [false, false, true]);
+    assert_eq!(
+        last_flags,
+        [false, false, true],
+        "only the third batch is marked as the last"
+    );
 }
 
 /// Regression: the replay began before the auth packet, and reported changes that the client had no right to see.

@@ -2,6 +2,9 @@
 
 use super::*;
 
+/// The time after which a session asks again whether it should move: a quarter of its timeout.
+const RECONSIDER_MS: i64 = TIMEOUT_MS as i64 / 4;
+
 #[test]
 fn a_session_is_not_taken_back_from_a_member_that_still_serves() {
     let mut fixture = Fixture::new(RINGKEEPER);
@@ -38,10 +41,11 @@ fn a_close_that_arrives_after_the_member_has_recovered_moves_the_session() {
 fn an_overdue_request_moves_its_session_when_the_health_connection_closes() {
     let mut fixture = Fixture::new(RINGKEEPER);
     let first = fixture.member().unwrap();
+    // A reply is overdue after half of the check timeout, 350 ms, which passes at the last tick below.
     fixture.send(&write(1, "/a"));
     fixture.advance(300);
     fixture.pool.on_check_closed(&first, fixture.now);
-    fixture.advance(100);
+    fixture.advance(TICK_MS);
     assert!(fixture.member().is_some_and(|member| member != first));
 }
 
@@ -52,14 +56,17 @@ fn sessions_leave_a_frozen_member_only_if_another_answers() {
     fixture.faults.extend(MEMBERS.map(|name| (name.into(), Fault::Frozen)));
     fixture.advance(3_000);
     assert_eq!(fixture.member(), first);
+}
 
+#[test]
+fn sessions_leave_a_frozen_member_after_the_check_timeout() {
     let mut fixture = Fixture::new(RINGKEEPER);
     let first = fixture.member();
     fixture.inject_fault(Fault::Frozen);
     fixture.advance(Settings::default().check_timeout_ms);
     assert_eq!(fixture.member(), first);
 
-    fixture.advance(100);
+    fixture.advance(TICK_MS);
     assert!(fixture.member().is_some());
     assert_ne!(fixture.member(), first);
 }
@@ -70,7 +77,7 @@ fn a_planned_move_waits_for_the_outstanding_replies() {
     let first = fixture.member().unwrap();
     let other = MEMBERS.into_iter().find(|name| **name != *first).unwrap();
     fixture.pool.set_members(&[(other, 1)], fixture.now);
-    fixture.advance(2_000);
+    fixture.advance(RECONSIDER_MS);
 
     let xids = [fixture.send(&write(1, "/a")), fixture.send(&write(2, "/b"))];
     fixture.receive(&reply(xids[0], 11));
@@ -79,7 +86,7 @@ fn a_planned_move_waits_for_the_outstanding_replies() {
 
     fixture.receive(&reply(xids[1], 12));
     fixture.attach();
-    fixture.advance(100);
+    fixture.advance(TICK_MS);
     assert_eq!(fixture.offer(&write(3, "/c")), Offer::Taken);
 
     let members: Vec<_> = fixture.pool.members().collect();
@@ -106,7 +113,7 @@ fn a_session_whose_planned_move_is_rejected_returns_and_stays() {
         other.connect(&[], &mut cx, |member| member.name == first);
     }
 
-    fixture.advance(2_000);
+    fixture.advance(RECONSIDER_MS);
     fixture.call(&read(1, OpCode::GetData, "/a"), REPLY_ZXID);
     assert_ne!(fixture.member().unwrap(), first);
 
@@ -117,7 +124,7 @@ fn a_session_whose_planned_move_is_rejected_returns_and_stays() {
     assert_eq!(fixture.session.close_reason(), None);
 
     // No further move is planned.
-    fixture.advance(2_000);
+    fixture.advance(RECONSIDER_MS);
     fixture.call(&read(1, OpCode::GetData, "/a"), REPLY_ZXID);
     assert_eq!(fixture.member().unwrap(), first);
     assert_eq!(fixture.session.close_reason(), None);
@@ -128,7 +135,7 @@ fn a_session_whose_planned_move_is_rejected_returns_and_stays() {
 fn a_session_that_was_answered_after_a_lost_health_connection_is_not_taken_back() {
     let mut fixture = Fixture::new(RINGKEEPER);
     fixture.pool.on_check_closed(&fixture.member().unwrap(), fixture.now);
-    fixture.advance(2_000);
+    fixture.advance(RECONSIDER_MS);
     fixture.call(&read(1, OpCode::GetData, "/a"), REPLY_ZXID);
     fixture.run(Session::on_member_closed);
     assert_eq!(fixture.session.close_reason(), Some(CloseReason::ClosedByMember));
@@ -142,6 +149,7 @@ fn a_session_that_its_own_abandoned_handshake_may_have_displaced_moves_again() {
         fixture.kill_member();
         fixture.faults.clear();
         fixture.inject_fault(Fault::Frozen);
+        // Long enough for the frozen member to fail its check, so that the move abandons it.
         fixture.advance(1_200);
         fixture.attach();
         assert_eq!(fixture.session.deadline(), None, "the move has ended");

@@ -34,6 +34,7 @@ fn a_sasl_session_stays_on_a_frozen_member_until_it_must_close() {
     let sasl = frames::request(1, OpCode::Sasl.to_wire(), &empty_token);
     fixture.call(&sasl, 0);
     fixture.inject_fault(Fault::Frozen);
+    // The session is held for 2 s from when the member has failed its check, which takes 800 ms.
     fixture.advance(2_000);
     assert_eq!(fixture.member(), first);
 
