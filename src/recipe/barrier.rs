@@ -26,6 +26,7 @@ use tree::code::Code;
 
 use crate::ephemerals::{Cleanup, Ephemerals, random_uuid};
 use crate::paths::{child, validate};
+use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::waiting;
 
 /// The znode that lets all participants enter a double barrier.
@@ -66,7 +67,7 @@ pub(super) async fn until_deleted(
 ) -> Result<Option<()>, ClientError> {
     loop {
         let changes = client.change_count();
-        if client.exists(path, true).await?.is_none() {
+        if client.exists(path, SET_WATCH).await?.is_none() {
             return Ok(Some(()));
         }
         if !client.wait_for_change_until(changes, deadline).await {
@@ -126,11 +127,13 @@ impl DoubleBarrier {
         self.waiting(deadline).arrive(deadline).await
     }
 
-    /// Returns a copy whose client handles an outage as a wait with this deadline should.
+    /// Returns a copy for a wait. An outage is limited by the connect timeout if the wait has a deadline, and by the
+    /// retry policy otherwise.
     fn waiting(&self, deadline: Option<Millis>) -> DoubleBarrier {
         DoubleBarrier::new(&waiting(&self.client, deadline), &self.path, self.members, &self.owner)
     }
 
+    /// Creates this participant's znode and waits for the group. Starts again whenever the session ends.
     async fn arrive(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let client = &self.client;
         let ready = self.ready_path();
@@ -139,12 +142,13 @@ impl DoubleBarrier {
         let mut arrival = self.new_arrival();
         loop {
             // Set the watch first, because our arrival may complete the group.
-            let ready_stat = client.exists(&ready, true).await?;
+            let ready_stat = client.exists(&ready, SET_WATCH).await?;
             if let Some(znode) = Ephemerals::create_or_replace(client, &arrival.path, self.owner.as_bytes()).await? {
                 let arrival_zxid = *arrival.czxid.get_or_insert(znode.token());
                 // A `ready` that was created before we arrived belongs to an earlier group.
-                let saw_ready = take_creations(&events, &ready).iter().any(|zxid| arrival_zxid < *zxid)
-                    || ready_stat.is_some_and(|stat| arrival_zxid < stat.czxid);
+                let is_after_arrival = |zxid: i64| arrival_zxid < zxid;
+                let was_notified = take_creations(&events, &ready).into_iter().any(is_after_arrival);
+                let saw_ready = was_notified || ready_stat.is_some_and(|stat| is_after_arrival(stat.czxid));
 
                 let outcome = self
                     .wait_for_group(znode.session(), arrival_zxid, saw_ready, &events, deadline)
@@ -169,7 +173,7 @@ impl DoubleBarrier {
     /// Updates `arrival` after its session has ended. Its znode may still exist, because the server expires it later.
     async fn prepare_next_session(&self, arrival: &mut Arrival) -> Result<(), ClientError> {
         self.client.sync(&arrival.path).await?;
-        match self.client.exists(&arrival.path, false).await? {
+        match self.client.exists(&arrival.path, NO_WATCH).await? {
             Some(stat) => arrival.czxid = arrival.czxid.or(Some(stat.czxid)),
             // Use a new name, because a group that is leaving may still wait for the old one.
             None if arrival.czxid.is_some() => *arrival = self.new_arrival(),
@@ -193,8 +197,11 @@ impl DoubleBarrier {
         while client.session() == Some(session) {
             let changes = client.change_count();
             // Check the events too, because a participant may have entered, left and deleted `ready` before we read it.
-            saw_ready |= !take_creations(events, &ready).is_empty();
-            let ready_stat = client.exists(&ready, true).await?;
+            let creations = take_creations(events, &ready);
+            if !creations.is_empty() {
+                saw_ready = true;
+            }
+            let ready_stat = client.exists(&ready, SET_WATCH).await?;
             if saw_ready || ready_stat.is_some_and(|stat| arrival_zxid < stat.czxid) {
                 return Ok(WaitOutcome::Admitted);
             }
@@ -221,8 +228,8 @@ impl DoubleBarrier {
         Ok(WaitOutcome::SessionEnded)
     }
 
-    /// Creates `ready`, as the participant that has arrived with the transaction `arrival_zxid`. Returns false if it
-    /// already exists, or the outcome is unknown.
+    /// Creates `ready`, as the participant that has arrived with the transaction `arrival_zxid`. Returns whether
+    /// `ready` was created: false if it already exists, or the outcome is unknown.
     async fn create_ready(&self, arrival_zxid: i64, events: &Events) -> Result<bool, ClientError> {
         let ready = self.ready_path();
         let created = match self.client.create(&ready, &[], CreateMode::Persistent).await {
@@ -245,7 +252,7 @@ impl DoubleBarrier {
 
     /// Lists the barrier's children, without the server's own znode at the root.
     async fn children(&self) -> Result<Vec<String>, ClientError> {
-        let mut names = self.client.children(&self.path, false).await?.unwrap_or_default();
+        let mut names = self.client.children(&self.path, NO_WATCH).await?.unwrap_or_default();
         names.retain(|name| name != "zookeeper");
         Ok(names)
     }
@@ -271,7 +278,7 @@ impl DoubleBarrier {
     /// Returns whether a participant is present that arrived before the transaction `czxid`.
     async fn is_occupied(&self, czxid: i64) -> Result<bool, ClientError> {
         for name in self.children().await? {
-            let member = self.client.exists(&child(&self.path, &name), false).await?;
+            let member = self.client.exists(&child(&self.path, &name), NO_WATCH).await?;
             if name != READY && member.is_some_and(|member| member.czxid < czxid) {
                 return Ok(true);
             }

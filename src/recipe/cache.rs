@@ -34,7 +34,10 @@ pub(crate) const ROUNDS_MAX: usize = 100;
 /// It uses [`Client::watch`], with its limit on ZooKeeper 3.6 to 3.8. If the server has no persistent watches, each
 /// change causes a full read.
 #[derive(Debug)]
-pub struct Cache(Background<Contents>);
+pub struct Cache {
+    /// The task that follows the subtree, and the contents that it has read.
+    task: Background<Contents>,
+}
 
 /// The contents of a [`Cache`] at one time.
 ///
@@ -79,7 +82,10 @@ impl Cache {
         });
         let background = client.for_background().retrying();
         let root = root.to_owned();
-        let task = |shared: Arc<Shared<Contents>>| async move { Err(run(&background, &root, depth, &shared).await) };
+        let task = |shared: Arc<Shared<Contents>>| async move {
+            let error = run(&background, &root, depth, &shared).await;
+            Err(error)
+        };
         let contents = Contents {
             snapshot,
             ..Contents::default()
@@ -88,18 +94,19 @@ impl Cache {
         let handle = Background::spawn(client, contents, task, no_cleanup);
 
         handle.when(Contents::finish_loading).await?;
-        Ok(Cache(handle))
+        Ok(Cache { task: handle })
     }
 
     /// Returns the znode at `path`, which is relative to the root, as in `db/url`. It sends no request.
     pub fn get(&self, path: &str) -> Option<Znode> {
-        self.0.read(|contents| contents.snapshot.view.0.get(path).cloned())
+        self.task
+            .read(|contents| contents.snapshot.view.znodes().get(path).cloned())
     }
 
     /// Returns the current contents, or during an outage the last known ones. This copies nothing, but the next change
     /// copies the subtree if the snapshot is still in use.
     pub fn snapshot(&self) -> Arc<Snapshot> {
-        self.0.read(|contents| contents.snapshot.clone())
+        self.task.read(|contents| contents.snapshot.clone())
     }
 
     /// Waits until the cache has every write that was acknowledged before the call. [`Snapshot::check_access`]
@@ -112,18 +119,18 @@ impl Cache {
     /// Any other error if the cache has stopped. [`get`](Cache::get) and [`snapshot`](Cache::snapshot) then keep
     /// returning its last contents.
     pub async fn sync(&self) -> Result<(), ClientError> {
-        let client = self.0.client().retrying();
+        let client = self.task.client().retrying();
         let root = self.snapshot().path.clone();
         recovering(&client, || client.sync(&root)).await?;
 
-        let number = self.0.update(|contents| {
+        let number = self.task.update(|contents| {
             contents.syncs_requested += 1;
             contents.syncs_requested
         });
-        let outcome = self.0.when(|contents| contents.sync_outcome(number)).await?;
+        let outcome = self.task.when(|contents| contents.sync_outcome(number)).await?;
         outcome?;
 
-        self.0.check()?;
+        self.task.check()?;
         self.snapshot().check_root_access()
     }
 
@@ -142,7 +149,7 @@ impl Cache {
     /// # Cancel safety
     /// No change is lost if the future is dropped.
     pub async fn changed(&self) -> Result<Vec<ZnodeChange>, ClientError> {
-        self.0.when(Contents::take_report).await?
+        self.task.when(Contents::take_report).await?
     }
 }
 
@@ -196,7 +203,8 @@ impl Snapshot {
 /// Follows the subtree through all transient errors, and returns the error that stops the cache.
 async fn run(client: &Client, root: &str, depth: Depth, shared: &Shared<Contents>) -> ClientError {
     let is_loaded = || shared.read(|contents| contents.is_loaded);
-    // An attempt that returns its error as `Ok` is not retried.
+    // `recovering` retries only `Err`. An oversized reply during the first load must fail `Cache::start` instead, so
+    // that error is returned as `Ok`.
     let attempt = || async {
         let Err(error) = follow(client, root, depth, shared).await;
         if is_oversized(&error) {
@@ -275,7 +283,8 @@ fn publish(root: &str, batch: Batch, shared: &Shared<Contents>) -> Result<(), Cl
     Ok(())
 }
 
-/// Returns whether a reply is too large for the client, or probably for a proxy, because the read was already retried.
+/// Returns whether a read has failed because its reply is too large. A connection loss counts too: the read was already
+/// retried, so a proxy has probably closed the connection because of the reply's size.
 fn is_oversized(error: &ClientError) -> bool {
     error.code() == REPLY_TOO_LARGE || *error == ClientError::ConnectionLoss
 }
@@ -291,12 +300,14 @@ impl Contents {
         let snapshot = Arc::make_mut(&mut self.snapshot);
         if is_full {
             // A znode that a full read has not found was deleted.
-            for path in snapshot.view.0.keys().chain(&snapshot.denied) {
+            for path in snapshot.view.znodes().keys().chain(&snapshot.denied) {
                 znodes.entry(path.clone()).or_insert(ZnodeState::Absent);
             }
         }
 
-        self.has_other_change |= snapshot.is_consistent != is_consistent;
+        if snapshot.is_consistent != is_consistent {
+            self.has_other_change = true;
+        }
         snapshot.is_consistent = is_consistent;
         self.is_loaded = true;
         self.read_error = None;
@@ -308,24 +319,27 @@ impl Contents {
             } else {
                 snapshot.denied.remove(&path)
             };
-            self.has_other_change |= has_access_changed;
+            if has_access_changed {
+                self.has_other_change = true;
+            }
 
             if path == SUBTREE_ROOT {
                 let root = state.into_znode();
-                self.has_other_change |=
-                    ZnodeChange::between(SUBTREE_ROOT, snapshot.root.as_ref(), root.as_ref()).is_some();
+                if ZnodeChange::between(SUBTREE_ROOT, snapshot.root.as_ref(), root.as_ref()).is_some() {
+                    self.has_other_change = true;
+                }
                 snapshot.root = root;
                 continue;
             }
 
             let previous = match state.into_znode() {
-                Some(znode) => snapshot.view.0.insert(path.clone(), znode),
-                None => snapshot.view.0.remove(&path),
+                Some(znode) => snapshot.view.znodes_mut().insert(path.clone(), znode),
+                None => snapshot.view.znodes_mut().remove(&path),
             };
 
             // Keep the last reported state only for as long as the znode differs from it.
             let reported = self.reported.remove(&path).unwrap_or(previous);
-            if reported.as_ref() != snapshot.view.0.get(&path) {
+            if reported.as_ref() != snapshot.view.znodes().get(&path) {
                 self.reported.insert(path, reported);
             }
         }
@@ -365,7 +379,7 @@ impl Contents {
     /// Returns the changes since the last report, or `None` if nothing at all has changed.
     fn take_changes(&mut self) -> Option<Vec<ZnodeChange>> {
         let reported = take(&mut self.reported);
-        let view = &self.snapshot.view.0;
+        let view = self.snapshot.view.znodes();
         let changes: Vec<_> = reported
             .iter()
             .filter_map(|(path, old)| ZnodeChange::between(path, old.as_ref(), view.get(path)))

@@ -15,6 +15,7 @@ use tree::code::Code;
 
 use crate::cache::{ROUNDS_MAX, Snapshot};
 use crate::paths::{child, or_root, validate};
+use crate::reads::NO_WATCH;
 use crate::view::{Depth, View};
 
 /// How often a read or a write is attempted while other clients change the same settings.
@@ -102,7 +103,7 @@ fn unstable_error(root: &str, reads: usize) -> ClientError {
 }
 
 fn settings(view: &View) -> RawSettings {
-    let znodes = view.0.iter().filter(|(path, node)| is_setting(view, path, node));
+    let znodes = view.znodes().iter().filter(|(path, node)| is_setting(view, path, node));
     znodes.map(|(path, node)| (key_of(path), node.data.clone())).collect()
 }
 
@@ -117,7 +118,7 @@ fn is_setting(view: &View, path: &str, node: &Znode) -> bool {
 
 fn has_children(view: &View, path: &str) -> bool {
     let prefix = format!("{path}/");
-    let mut following = view.0.range(prefix.clone()..);
+    let mut following = view.znodes().range(prefix.clone()..);
     following.next().is_some_and(|(next, _)| next.starts_with(&prefix))
 }
 
@@ -138,7 +139,7 @@ pub async fn write(
     validate(root)?;
     for _ in 0..ATTEMPTS_MAX {
         client.sync(root).await?;
-        let view = View::read(client, root, Depth::All, false).await?;
+        let view = View::read(client, root, Depth::All, NO_WATCH).await?;
         let mut plan = Plan {
             client,
             root,
@@ -153,7 +154,7 @@ pub async fn write(
         }
 
         // The root appears together with its first settings, so that no reader sees it empty.
-        if client.exists(root, false).await?.is_none() {
+        if client.exists(root, NO_WATCH).await?.is_none() {
             let create_root = client.create_op(root.to_owned(), &[], CreateMode::Persistent);
             plan.ops.insert(0, create_root);
         }
@@ -190,7 +191,11 @@ struct Plan<'a> {
 impl<'a> Plan<'a> {
     fn set(&mut self, wanted: &'a [(String, String)]) {
         // Archaius's layout has dots in the names of the root's children.
-        let is_flat = self.view.0.keys().any(|path| path.contains('.') && !path.contains('/'));
+        let is_flat = self
+            .view
+            .znodes()
+            .keys()
+            .any(|path| path.contains('.') && !path.contains('/'));
         for (key, value) in wanted {
             let mut paths = self.paths_of(key);
             if paths.is_empty() {
@@ -207,7 +212,7 @@ impl<'a> Plan<'a> {
     fn create_ancestors(&mut self, path: &str) {
         for (end, _) in path.match_indices('/') {
             let ancestor = &path[..end];
-            if !self.view.0.contains_key(ancestor) {
+            if !self.view.znodes().contains_key(ancestor) {
                 self.put(ancestor, &[]);
             }
         }
@@ -226,7 +231,7 @@ impl<'a> Plan<'a> {
             // An empty znode without children would be read as a setting.
             for (end, _) in path.rmatch_indices('/') {
                 let parent = &path[..end];
-                let is_empty = self.view.0.get(parent).is_some_and(|node| node.data.is_empty());
+                let is_empty = self.view.znodes().get(parent).is_some_and(|node| node.data.is_empty());
                 if is_empty && !has_children(&self.view, parent) {
                     self.delete(parent);
                 }
@@ -238,7 +243,7 @@ impl<'a> Plan<'a> {
     fn paths_of(&self, key: &str) -> Vec<String> {
         // In both layouts, the path starts with the key's first component.
         let first = key.split('.').next().unwrap_or(key);
-        let following = self.view.0.range(first.to_owned()..);
+        let following = self.view.znodes().range(first.to_owned()..);
 
         let mut paths = Vec::new();
         for (path, node) in following.take_while(|(path, _)| path.starts_with(first)) {
@@ -261,7 +266,7 @@ impl<'a> Plan<'a> {
             data: data.to_vec(),
             stat,
         };
-        let previous = self.view.0.insert(below.to_owned(), node);
+        let previous = self.view.znodes_mut().insert(below.to_owned(), node);
 
         let op = match previous {
             Some(_) => MultiOp::SetData(SetDataRequest {
@@ -276,7 +281,9 @@ impl<'a> Plan<'a> {
 
     /// Deletes a znode, unless another client has given it a value since it was read.
     fn delete(&mut self, below: &str) {
-        let Some(node) = self.view.0.remove(below) else { return };
+        let Some(node) = self.view.znodes_mut().remove(below) else {
+            return;
+        };
         let path = child(self.root, below);
         self.ops.push(MultiOp::Delete(DeleteRequest {
             path: Some(path.into()),

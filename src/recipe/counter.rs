@@ -13,6 +13,7 @@ use client::znodes::{CreateMode, parent, set};
 use tree::code::Code;
 
 use crate::once::{ExactlyOnce, OnceError};
+use crate::reads::NO_WATCH;
 
 /// How the number is encoded in the znode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +127,7 @@ impl Counter {
 
     /// Reads the counter. A missing or empty znode has the value 0.
     async fn read(&self) -> Result<Reading, ClientError> {
-        let node = self.client.get(&self.path, false).await?;
+        let node = self.client.get(&self.path, NO_WATCH).await?;
         let (value, form) = match &node {
             Some(node) if !node.data.is_empty() => Form::read(&node.data, self.form)
                 .map_err(|error| ClientError::invalid_data(&self.path, error.to_string()))?,

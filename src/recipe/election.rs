@@ -13,6 +13,7 @@ use client::handle::Client;
 use client::znodes::Znode;
 
 use crate::lock::Contender;
+use crate::reads::NO_WATCH;
 use crate::view::{Depth, View};
 pub use candidate::{Election, Leadership};
 
@@ -39,7 +40,7 @@ pub struct Participant {
 /// # Errors
 /// If the server rejects a request.
 pub async fn participants(client: &Client, path: &str) -> Result<Vec<Participant>, ClientError> {
-    let view = View::read(client, path, Depth::One, false).await?;
+    let view = View::read(client, path, Depth::One, NO_WATCH).await?;
     Ok(in_order(&view))
 }
 
@@ -69,7 +70,7 @@ impl Participant {
 /// Returns the participants among the children of a lock, in queue order.
 fn in_order(view: &View) -> Vec<Participant> {
     let mut contenders: Vec<_> = view
-        .0
+        .znodes()
         .iter()
         .filter_map(|(name, node)| Some((Contender::of(name)?, node)))
         .collect();
@@ -116,10 +117,12 @@ mod tests {
         ];
         let view = View(nodes.into_iter().map(|(name, node)| (name.to_owned(), node)).collect());
 
-        let listed: Vec<_> = in_order(&view)
-            .into_iter()
-            .map(|candidate| (candidate.owner, candidate.is_holder))
-            .collect();
-        assert_eq!(listed, [("ours".into(), true), ("kazoo".into(), false)]);
+        let [leader, waiter] = &in_order(&view)[..] else {
+            panic!("expected two candidates")
+        };
+        assert_eq!(leader.owner, "ours");
+        assert!(leader.is_holder);
+        assert_eq!(waiter.owner, "kazoo");
+        assert!(!waiter.is_holder);
     }
 }

@@ -15,6 +15,7 @@ use futures_lite::future;
 use tree::code::Code;
 
 use crate::paths::{child, or_root, validate};
+use crate::reads::NO_WATCH;
 use crate::recovery::recovering;
 
 /// The number of digits appended to the name of a sequential znode.
@@ -82,22 +83,28 @@ pub fn sequence_number(name: &str) -> Option<i64> {
 }
 
 /// A random name prefix, by which the creator can find its znode after a lost reply.
-struct NameId([u64; 2]);
+struct NameId {
+    high: u64,
+    low: u64,
+}
 
 impl NameId {
     fn new(client: &Client) -> NameId {
-        NameId([client.random(), client.random()])
+        NameId {
+            high: client.random(),
+            low: client.random(),
+        }
     }
 
     /// Returns the name prefix in Curator's or kazoo's format. The kazoo form starts with a letter, so that it sorts
     /// after Curator's sequence numbers.
     fn prefix(&self, ending: &str) -> String {
         if ending.starts_with('-') {
-            return format!("_c_{}{ending}", uuid(self.0));
+            return format!("_c_{}{ending}", uuid([self.high, self.low]));
         }
-        let [high, low] = self.0;
         // Force the first hexadecimal digit to be a letter.
-        let high = high | (0xa << 60);
+        let high = self.high | (0xa << 60);
+        let low = self.low;
         format!("{high:016x}{low:016x}{ending}")
     }
 }
@@ -228,7 +235,7 @@ impl Ephemerals {
             ops.push(client.create_op(path, data, CreateMode::Ephemeral));
 
             match client.bound_to(session).multi(ops).await {
-                Ok((_, czxid)) => return Ok(Some(ephemerals(czxid))),
+                Ok((_outcomes, czxid)) => return Ok(Some(ephemerals(czxid))),
                 Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
                     client.ensure(parent(path), CreateMode::Container).await?;
                 }
@@ -238,7 +245,7 @@ impl Ephemerals {
                 // The znode exists, or the outcome is unknown. Either way, it may be ours.
                 Err(_) => {
                     client.sync(path).await?;
-                    let existing = client.exists(path, false).await?;
+                    let existing = client.exists(path, NO_WATCH).await?;
                     if let Some(stat) = existing
                         && stat.ephemeral_owner == session
                         && has_data(client, path, data).await?
@@ -279,7 +286,7 @@ impl Ephemerals {
                 Err(Failure::SessionLost) => {}
                 Err(Failure::ConnectionLoss) => {
                     client.sync(path).await?;
-                    match client.get(path, false).await? {
+                    match client.get(path, NO_WATCH).await? {
                         Some(node) if node.data == data.as_bytes() => return Ok(Some(ephemerals(node.stat.czxid))),
                         Some(_) => return Ok(None),
                         None => {}
@@ -368,7 +375,7 @@ impl Ephemerals {
         let own = Ephemerals::for_deletion(client, vec![path], session);
         let remove = || async {
             own.client.sync(&own.paths[0]).await?;
-            match own.client.get(&own.paths[0], false).await? {
+            match own.client.get(&own.paths[0], NO_WATCH).await? {
                 Some(znode) if znode.stat.ephemeral_owner == session && znode.data == data => own.try_delete().await,
                 _ => Ok(()),
             }
@@ -422,7 +429,7 @@ fn created_paths(outcomes: Vec<OpOutcome>) -> Vec<String> {
 /// Returns the znodes below `dir` whose paths start with one of the prefixes, in order of sequence number.
 async fn find(client: &Client, dir: &str, prefixes: &[String]) -> Result<Vec<String>, ClientError> {
     client.sync(dir).await?;
-    let children = client.children(dir, false).await?.unwrap_or_default();
+    let children = client.children(dir, NO_WATCH).await?.unwrap_or_default();
     let paths = children.into_iter().map(|name| child(dir, &name));
     let mut ours: Vec<String> = paths
         .filter(|path| prefixes.iter().any(|prefix| path.starts_with(prefix.as_str())))
@@ -440,13 +447,13 @@ async fn czxid_if_complete(
     if paths.len() != expected_count {
         return Ok(None);
     }
-    let stat = client.exists(&paths[0], false).await?;
+    let stat = client.exists(&paths[0], NO_WATCH).await?;
     Ok(stat.map(|stat| stat.czxid))
 }
 
 /// Returns whether the znode at `path` exists and has `data`.
 async fn has_data(client: &Client, path: &str, data: &[u8]) -> Result<bool, ClientError> {
-    let znode = client.get(path, false).await?;
+    let znode = client.get(path, NO_WATCH).await?;
     Ok(znode.is_some_and(|znode| znode.data == data))
 }
 

@@ -48,7 +48,7 @@ impl Member {
             };
         }
 
-        // kazoo's ShallowParty.
+        // kazoo's ShallowParty names the znode `<id>-<name>`.
         let is_id = |id: &str| id.len() == ID_LEN && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         if let Some((id, name)) = node.split_once('-')
             && is_id(id)
@@ -68,7 +68,11 @@ impl Member {
 
 /// Returns all members of the group, sorted by name.
 pub fn members(view: &View) -> Vec<Member> {
-    let mut members: Vec<Member> = view.0.iter().map(|(node, znode)| Member::of(node, znode)).collect();
+    let mut members: Vec<Member> = view
+        .znodes()
+        .iter()
+        .map(|(node, znode)| Member::of(node, znode))
+        .collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
     members
 }

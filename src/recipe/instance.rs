@@ -6,7 +6,7 @@
 //! Curator casts each payload to the application's class, and fails for the whole service if one does not fit. A weight
 //! is therefore stored in a field of its own, which Curator ignores.
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
@@ -46,8 +46,7 @@ pub struct Instance {
     #[serde(default)]
     pub uri_spec: Option<UriSpec>,
     /// Whether the instance accepts traffic. Curator writes this field only if the application asks for it.
-    // Cloning the flag returns its value, so the field is left out when it is true.
-    #[serde(default = "enabled_by_default", skip_serializing_if = "Clone::clone")]
+    #[serde(default = "enabled_by_default", skip_serializing_if = "is_true")]
     pub enabled: bool,
 }
 
@@ -103,6 +102,11 @@ fn default_service_type() -> String {
 
 fn enabled_by_default() -> bool {
     true
+}
+
+/// Returns the flag. serde passes the field by reference.
+fn is_true(flag: &impl Borrow<bool>) -> bool {
+    *flag.borrow()
 }
 
 /// Deserializes a port. Like Curator, it also accepts a number in quotes.
@@ -318,6 +322,8 @@ mod tests {
 
     #[test]
     fn serverset_and_nerve_formats_are_read() {
+        let enabled = true;
+        let disabled = false;
         let assert_read = |json: &str, address: &str, enabled: bool| {
             let instance = Instance::read("x", json.as_bytes()).unwrap();
             assert_eq!(instance.address().as_deref(), Some(address), "{json}");
@@ -326,13 +332,13 @@ mod tests {
 
         let serverset =
             r#"{"serviceEndpoint":{"host":"h","port":1},"additionalEndpoints":{},"status":"ALIVE","shard":0}"#;
-        assert_read(serverset, "h:1", true);
-        assert_read(&serverset.replace("ALIVE", "STOPPING"), "h:1", false);
-        assert_read(r#"{"host":"n","port":2,"name":"i"}"#, "n:2", true);
+        assert_read(serverset, "h:1", enabled);
+        assert_read(&serverset.replace("ALIVE", "STOPPING"), "h:1", disabled);
+        assert_read(r#"{"host":"n","port":2,"name":"i"}"#, "n:2", enabled);
         assert_read(
             r#"{"name":"s","address":"::1","port":"80","unknown":[1]}"#,
             "[::1]:80",
-            true,
+            enabled,
         );
 
         assert!(Instance::read("x", br#"{"name":"s","port":"many"}"#).is_err());

@@ -19,6 +19,7 @@ use proto::record::{CheckVersionRequest, MultiOp, MultiRequest, Request, SyncReq
 use tree::code::Code;
 
 use crate::ephemerals::Ephemerals;
+use crate::reads::SET_WATCH;
 
 /// Probes per session timeout.
 const PROBES: i64 = 32;
@@ -41,8 +42,8 @@ impl Ephemerals {
         }
     }
 
-    /// Renews the lease until it is long enough to start work. Returns at once if it already is, and false if the
-    /// znodes are gone.
+    /// Renews the lease until it is long enough to start work. Sends nothing if the lease is already that long. Returns
+    /// whether the znodes still exist.
     ///
     /// # Errors
     /// If the ACL does not allow reading the znodes.
@@ -88,8 +89,14 @@ impl Ephemerals {
         let deleted = async {
             loop {
                 let changes = client.change_count();
-                if matches!(client.state(), State::Connected { .. }) && !self.exist(true).await? {
-                    return Ok(());
+                // During an outage a read could fail, and only `expiring` decides.
+                let is_connected = matches!(client.state(), State::Connected { .. });
+                if is_connected {
+                    // The watches end the wait below when a znode is deleted.
+                    let still_exist = self.exist(SET_WATCH).await?;
+                    if !still_exist {
+                        return Ok(());
+                    }
                 }
                 client.wait_for_change(changes).await;
             }
@@ -102,6 +109,7 @@ impl Ephemerals {
         };
 
         let ended = future::or(expiring, future::or(deleted, renewing));
+        // The end of the session also puts the znodes at risk.
         self.during_session(pin!(ended)).await.unwrap_or(Ok(()))
     }
 

@@ -20,6 +20,7 @@ use ids::Millis;
 use crate::ephemerals::{DIGITS, Ephemerals, sequence_number};
 use crate::guard::LockGuard;
 use crate::paths::{child, validate};
+use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::{recovering, waiting};
 
 /// The interval between deadlock checks, in ms.
@@ -91,7 +92,9 @@ impl<'n> Contender<'n> {
     pub fn of(name: &'n str) -> Option<Contender<'n>> {
         let number = sequence_number(name)?;
         let ending = &name[..name.len() - DIGITS];
-        (ending.ends_with('-') || ending.ends_with("__")).then_some(Contender { number, name })
+        // Curator's endings end with a dash or two underscores, and kazoo's with two underscores.
+        let is_contender = ending.ends_with('-') || ending.ends_with("__");
+        is_contender.then_some(Contender { number, name })
     }
 
     /// Returns whether the contender asks for a shared lock.
@@ -184,10 +187,11 @@ impl Lock {
     /// Waits until no earlier contender blocks us.
     async fn wait_turn(&self, znodes: &Ephemerals, deadline: Option<Millis>) -> Result<WaitOutcome, ClientError> {
         let client = znodes.client();
+        // Where a child's name begins in its path: after the parent and a slash.
         let name_start = self.dir.trim_end_matches('/').len() + 1;
         loop {
             let changes = client.change_count();
-            let children = client.children(&self.dir, false).await?.unwrap_or_default();
+            let children = client.children(&self.dir, NO_WATCH).await?.unwrap_or_default();
             let is_listed = |path: &String| children.iter().any(|name| path[name_start..] == *name);
             let is_queued = znodes.paths().iter().all(is_listed) && znodes.has_session();
             if !is_queued || is_deadlocked(&children, znodes.name()) {
@@ -202,7 +206,7 @@ impl Lock {
             }
 
             // Watch only the blocker. If it is already gone, list the queue again at once.
-            let watched = client.get(&child(&self.dir, blocker), true).await?;
+            let watched = client.get(&child(&self.dir, blocker), SET_WATCH).await?;
             if watched.is_some() {
                 let next_check = client.now().plus(DEADLOCK_CHECK_MS);
                 let wake_at = deadline.map_or(next_check, |deadline| deadline.min(next_check));

@@ -14,6 +14,7 @@ use proto::record::MultiOp;
 
 use crate::ephemerals::random_uuid;
 use crate::paths::{child, or_root, validate};
+use crate::reads::NO_WATCH;
 
 /// Applies transactions exactly once.
 pub struct ExactlyOnce {
@@ -89,7 +90,7 @@ impl ExactlyOnce {
             }
 
             match self.client.bound_to(session).multi(all_ops).await {
-                Ok((mut outcomes, _)) => {
+                Ok((mut outcomes, _zxid)) => {
                     self.marker = Some(Marker { path: marker, session });
                     outcomes.truncate(ops.len());
                     return Ok(Some(outcomes));
@@ -123,6 +124,6 @@ impl ExactlyOnce {
 
     async fn marker_exists(&self, marker: &str) -> Result<bool, ClientError> {
         self.client.sync(marker).await?;
-        Ok(self.client.exists(marker, false).await?.is_some())
+        Ok(self.client.exists(marker, NO_WATCH).await?.is_some())
     }
 }

@@ -20,6 +20,7 @@ use tree::code::Code;
 use crate::ephemerals::{Ephemerals, sequence_number};
 use crate::once::{ExactlyOnce, OnceError};
 use crate::paths::{child, or_root};
+use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::waiting;
 use crate::sequence::catch_up;
 use index::EntryIndex;
@@ -148,7 +149,7 @@ impl Queue {
             return Ok(());
         }
 
-        let stat = self.client.exists(entries, false).await?;
+        let stat = self.client.exists(entries, NO_WATCH).await?;
         let len = stat.unwrap_or_default().num_children;
         if len as usize + count > ITEMS_MAX as usize {
             let problem = format!("the queue is full: it has {len} items, and the limit is {ITEMS_MAX}");
@@ -215,7 +216,7 @@ impl Queue {
         let mut is_last_try = false;
         loop {
             let changes = self.client.change_count();
-            let Some(claims) = claimant.children(&self.claims_path(), true).await? else {
+            let Some(claims) = claimant.children(&self.claims_path(), SET_WATCH).await? else {
                 // A child watch cannot be set on a missing znode.
                 self.create_parents().await?;
                 continue;
@@ -252,7 +253,7 @@ impl Queue {
         let Some(taken) = Ephemerals::claim(claimant, &claim_path, &self.owner).await? else {
             return Ok(None);
         };
-        let Some(node) = claimant.get(&entry_path, false).await? else {
+        let Some(node) = claimant.get(&entry_path, NO_WATCH).await? else {
             // Another consumer finished the item between our listing and our claim.
             self.index.remove(wanted);
             taken.remove().await;
@@ -306,7 +307,7 @@ impl Item {
     async fn was_deleted(&self) -> Result<bool, ClientError> {
         let read_claim = async {
             self.client.sync(self.claim_path()).await?;
-            self.client.exists(self.claim_path(), false).await
+            self.client.exists(self.claim_path(), NO_WATCH).await
         };
         let Some(claim) = self.taken.during_session(read_claim).await else {
             return Err(ClientError::ConnectionLoss);
@@ -324,8 +325,9 @@ impl Item {
     /// Releases the claim, so that another consumer can take the item.
     pub async fn put_back(self) {
         // If our claim was deleted, the znode may now be the next consumer's claim.
-        let is_ours = self.taken.during_session(self.taken.exist(false)).await;
-        if is_ours != Some(Ok(false)) {
+        let still_exists = self.taken.during_session(self.taken.exist(NO_WATCH)).await;
+        let is_certainly_gone = still_exists == Some(Ok(false));
+        if !is_certainly_gone {
             self.taken.remove().await;
         }
     }

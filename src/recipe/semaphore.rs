@@ -19,6 +19,7 @@ use crate::ephemerals::Ephemerals;
 use crate::guard::LockGuard;
 use crate::lock::{Lock, Mode};
 use crate::paths::{child, or_root, validate};
+use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::{recovering, waiting};
 
 /// The library whose znode layout the semaphore uses.
@@ -167,7 +168,7 @@ impl Semaphore {
         let client = &self.client;
         while client.session() == Some(internal_lock.session()) {
             let changes = client.change_count();
-            let taken = client.children(&paths.leases, true).await?.unwrap_or_default();
+            let taken = client.children(&paths.leases, SET_WATCH).await?.unwrap_or_default();
             if taken.len() >= self.leases as usize {
                 let has_changed = client.wait_for_change_until(changes, deadline).await;
                 if !has_changed {
@@ -193,7 +194,7 @@ impl Semaphore {
     async fn check_lease_count(&self) -> Result<(), ClientError> {
         let wanted = self.leases.to_string();
         loop {
-            match self.client.get(&self.path, false).await? {
+            match self.client.get(&self.path, NO_WATCH).await? {
                 Some(node) if node.data == wanted.as_bytes() => return Ok(()),
                 Some(node) if node.data.is_empty() => {
                     try_set(&self.client, &self.path, wanted.as_bytes(), node.stat.version).await?;

@@ -10,6 +10,7 @@ use proto::record::Stat;
 use tree::code::Code;
 
 use crate::ephemerals::{DIGITS, sequence_number};
+use crate::reads::NO_WATCH;
 
 /// How far [`advance`] moves a counter at most. Each step costs the server two operations.
 pub const GAP_MAX: i64 = 10_000_000;
@@ -18,8 +19,8 @@ const BATCH_BYTES: usize = 64 << 10;
 /// The encoded size of a create and a delete, without their paths.
 const STEP_BYTES: usize = 100;
 
-/// Returns the number that the next sequential child gets. `cversion` is creates plus deletes, and wraps.
-/// `num_children` is creates minus deletes.
+/// Returns the number that the next sequential child gets, which is the number of children ever created. `cversion` is
+/// creates plus deletes, and `num_children` is creates minus deletes, so their sum is twice the creates.
 pub fn next_number(parent: &Stat) -> i64 {
     let twice_creates = parent.cversion.wrapping_add(parent.num_children);
     i64::from(twice_creates.cast_unsigned() / 2)
@@ -27,7 +28,7 @@ pub fn next_number(parent: &Stat) -> i64 {
 
 /// Advances the counter of `parent` to the number after that of its last child, if it is behind.
 pub(crate) async fn catch_up(client: &Client, parent: &str) -> Result<(), ClientError> {
-    let names = client.children(parent, false).await?.unwrap_or_default();
+    let names = client.children(parent, NO_WATCH).await?.unwrap_or_default();
     let Some(last) = names.iter().filter_map(|name| sequence_number(name)).max() else {
         return Ok(());
     };
@@ -41,7 +42,8 @@ pub(crate) async fn catch_up(client: &Client, parent: &str) -> Result<(), Client
     Err(ClientError::invalid_data(parent, problem))
 }
 
-/// Advances the counter of `parent` to `wanted`, if it is behind. Returns false if that exceeds [`GAP_MAX`].
+/// Advances the counter of `parent` to `wanted`, if it is behind. Returns false, and stops, if the counter is more than
+/// [`GAP_MAX`] behind.
 ///
 /// No request sets the counter. So each step creates a sequential child, and deletes it by its expected name in the
 /// same transaction. No client ever lists that child, and the transaction fails if another client has advanced the
@@ -56,7 +58,7 @@ pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool,
     let mut refused = None;
     loop {
         client.sync(parent).await?;
-        let Some(stat) = client.exists(parent, false).await? else {
+        let Some(stat) = client.exists(parent, NO_WATCH).await? else {
             return Err(ClientError::refused(Code::NoNode.to_i32(), parent));
         };
         let next = next_number(&stat);

@@ -10,6 +10,7 @@ use tree::code::Code;
 use crate::cache::Snapshot;
 use crate::instance::Instance;
 use crate::paths::{child, validate};
+use crate::reads::NO_WATCH;
 use crate::registration::Registration;
 use crate::view::{Depth, View};
 
@@ -56,7 +57,7 @@ pub async fn register(client: &Client, service: &str, instance: &Instance) -> Re
 /// If the service does not exist or may not be written, or if other clients were first 100 times.
 pub async fn next_turn(client: &Client, service: &str) -> Result<u32, ClientError> {
     for _ in 0..TURN_ATTEMPTS_MAX {
-        let Some(node) = client.get(service, false).await? else {
+        let Some(node) = client.get(service, NO_WATCH).await? else {
             return Err(ClientError::refused(Code::NoNode.to_i32(), service));
         };
         match client.set(service, &node.data, node.stat.version).await {
@@ -83,7 +84,7 @@ impl ServiceListing {
 
     fn of(view: &View) -> ServiceListing {
         let mut listing = ServiceListing::default();
-        for (name, node) in &view.0 {
+        for (name, node) in view.znodes() {
             if node.data.is_empty() {
                 listing.services.push(name.clone());
                 continue;

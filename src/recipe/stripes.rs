@@ -8,6 +8,7 @@ use client::handle::Client;
 
 use crate::contended::{try_create, try_set};
 use crate::paths::child;
+use crate::reads::NO_WATCH;
 
 /// The maximum number of locks under one parent.
 pub const STRIPES_MAX: i64 = 100_000;
@@ -22,7 +23,7 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
     }
     let wanted = count.to_string();
     loop {
-        match client.get(root, false).await? {
+        match client.get(root, NO_WATCH).await? {
             Some(node) if node.data == wanted.as_bytes() => {
                 let index = crc32fast::hash(key.as_bytes()) % count;
                 return Ok(child(root, &index.to_string()));

@@ -22,6 +22,7 @@ use crate::ephemerals::{Ephemerals, sequence_number};
 use crate::lock::{Lock, Mode};
 use crate::once::{ExactlyOnce, OnceError};
 use crate::paths::{child, or_root};
+use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::waiting;
 use crate::sequence::{catch_up, next_number};
 use offsets::{MESSAGE, Offsets, message_path};
@@ -167,10 +168,11 @@ impl Topic {
         // Ages are measured on the leader's clock, from the message that was just published.
         let mut now_ms = None;
         if let Some(offset) = published_offset {
-            let stat = self.client.exists(&self.message_path(offset), false).await?;
+            let stat = self.client.exists(&self.message_path(offset), NO_WATCH).await?;
             now_ms = stat.map(|stat| stat.ctime);
         }
 
+        // The oldest `excess` messages are deleted whatever their age.
         let excess = offsets.count() - i64::from(self.retention.count);
         let mut old = Vec::new();
         for (position, offset) in (0..).zip(offsets.ascending()) {
@@ -191,7 +193,7 @@ impl Topic {
         let (Some(now_ms), Some(age_ms)) = (now_ms, self.retention.age_ms) else {
             return Ok(false);
         };
-        let stat = self.client.exists(message, false).await?;
+        let stat = self.client.exists(message, NO_WATCH).await?;
         Ok(stat.is_none_or(|stat| stat.ctime + age_ms < now_ms))
     }
 
@@ -217,7 +219,8 @@ impl Topic {
     /// If the server rejects a request.
     pub async fn range(&self) -> Result<(i64, i64), ClientError> {
         let offsets = self.offsets().await?;
-        Ok((offsets.first_from(0).unwrap_or(offsets.next), offsets.next))
+        let oldest = offsets.first_from(0).unwrap_or(offsets.next);
+        Ok((oldest, offsets.next))
     }
 
     /// Returns whether a message was published at `offset` or later. This takes one request, but always returns false
@@ -226,7 +229,7 @@ impl Topic {
     /// # Errors
     /// If the server rejects a request.
     pub async fn has_reached(&self, offset: i64) -> Result<bool, ClientError> {
-        let stat = self.client.exists(&self.messages_path(), false).await?;
+        let stat = self.client.exists(&self.messages_path(), NO_WATCH).await?;
         Ok(stat.is_some_and(|stat| offset < next_number(&stat)))
     }
 
@@ -251,7 +254,7 @@ impl Topic {
         loop {
             let changes = self.client.change_count();
             let path = self.message_path(offset);
-            if let Some(node) = self.client.get(&path, false).await? {
+            if let Some(node) = self.client.get(&path, NO_WATCH).await? {
                 return Ok(Some(Message {
                     offset,
                     data: node.data,
@@ -259,7 +262,8 @@ impl Topic {
                 }));
             }
 
-            // The message counts as deleted only if it was published before the read, and not just after it.
+            // A missing message was deleted only if its offset was already below the end before the read. Otherwise it
+            // may have been published just after the read.
             if offset < known_end {
                 offset += 1;
             }
@@ -275,7 +279,12 @@ impl Topic {
             }
 
             // This sets the watch for the message's creation.
-            if self.client.exists(&self.message_path(offset), true).await?.is_some() {
+            if self
+                .client
+                .exists(&self.message_path(offset), SET_WATCH)
+                .await?
+                .is_some()
+            {
                 continue;
             }
             let has_changed = self.client.wait_for_change_until(changes, deadline).await;
@@ -311,7 +320,7 @@ impl Topic {
             return Ok(None);
         };
 
-        let node = held.client().get(&path, false).await?;
+        let node = held.client().get(&path, NO_WATCH).await?;
         let (data, version) = match node {
             Some(node) => (node.data, node.stat.version),
             None => (Vec::new(), 0),
@@ -383,7 +392,7 @@ impl Subscription {
     /// Fails if the subscription is no longer ours.
     async fn was_written(&self, data: &[u8]) -> Result<bool, ClientError> {
         self.client.sync(&self.path).await?;
-        let Some(node) = self.client.get(&self.path, false).await? else {
+        let Some(node) = self.client.get(&self.path, NO_WATCH).await? else {
             return Err(ClientError::SessionExpired);
         };
         let is_held = self.client.session() == Some(self.held.session());

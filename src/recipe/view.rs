@@ -12,7 +12,7 @@ use client::handle::Client;
 use client::znodes::Znode;
 
 use crate::paths::{SUBTREE_ROOT, absolute, or_root, validate};
-use crate::reads::{children_requests, data_requests, decode_children, decode_znode};
+use crate::reads::{SET_WATCH, children_requests, data_requests, decode_children, decode_znode};
 
 /// The znodes of a subtree, by their path relative to its root, without a leading slash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,6 +87,18 @@ async fn list_children(
 }
 
 impl View {
+    /// Returns the znodes by their relative path.
+    pub(crate) fn znodes(&self) -> &BTreeMap<String, Znode> {
+        let View(znodes) = self;
+        znodes
+    }
+
+    /// Returns the znodes by their relative path, to change them.
+    pub(crate) fn znodes_mut(&mut self) -> &mut BTreeMap<String, Znode> {
+        let View(znodes) = self;
+        znodes
+    }
+
     /// Reads the znodes below `root`. If `watch` is true, sets watches for any change to them.
     ///
     /// # Errors
@@ -96,7 +108,7 @@ impl View {
         validate(root)?;
         if watch {
             // Only `exists` can set a watch on a missing znode.
-            client.exists(root, true).await?;
+            client.exists(root, SET_WATCH).await?;
         }
 
         let mut nodes = BTreeMap::new();
@@ -117,10 +129,10 @@ impl View {
 
     /// Returns the changes since `before`.
     pub fn diff(&self, before: &View) -> Vec<ZnodeChange> {
-        let deleted = before.0.keys().filter(|path| !self.0.contains_key(*path));
-        let paths = self.0.keys().chain(deleted);
+        let deleted = before.znodes().keys().filter(|path| !self.znodes().contains_key(*path));
+        let paths = self.znodes().keys().chain(deleted);
         paths
-            .filter_map(|path| ZnodeChange::between(path, before.0.get(path), self.0.get(path)))
+            .filter_map(|path| ZnodeChange::between(path, before.znodes().get(path), self.znodes().get(path)))
             .collect()
     }
 
@@ -128,12 +140,18 @@ impl View {
     #[doc(hidden)]
     pub fn changes<'v>(&'v self, before: &'v View) -> Vec<Change<'v>> {
         let identity = |node: &Znode| (node.stat.czxid, node.stat.mzxid);
-        let created_or_updated = self.0.iter().filter_map(|(path, node)| match before.0.get(path) {
-            None => Some(Change::Came(path, node)),
-            Some(old) if identity(old) != identity(node) => Some(Change::Became(path, node)),
-            Some(_) => None,
-        });
-        let deleted = before.0.iter().filter(|(path, _)| !self.0.contains_key(*path));
+        let created_or_updated = self
+            .znodes()
+            .iter()
+            .filter_map(|(path, node)| match before.znodes().get(path) {
+                None => Some(Change::Came(path, node)),
+                Some(old) if identity(old) != identity(node) => Some(Change::Became(path, node)),
+                Some(_) => None,
+            });
+        let deleted = before
+            .znodes()
+            .iter()
+            .filter(|(path, _)| !self.znodes().contains_key(*path));
         created_or_updated
             .chain(deleted.map(|(path, node)| Change::Went(path, node)))
             .collect()
@@ -156,7 +174,8 @@ mod tests {
                 mzxid,
                 ..Stat::default()
             };
-            view.0.insert(path.to_owned(), Znode { data: Vec::new(), stat });
+            view.znodes_mut()
+                .insert(path.to_owned(), Znode { data: Vec::new(), stat });
         }
         view
     }
@@ -165,10 +184,10 @@ mod tests {
     fn changes_are_detected_by_zxid() {
         let before = view(&[("same", 1, 1), ("set", 2, 2), ("made_again", 3, 3), ("gone", 4, 4)]);
         let after = view(&[("same", 1, 1), ("set", 2, 7), ("made_again", 8, 8), ("new", 9, 9)]);
-        let made_again = &after.0["made_again"];
-        let new = &after.0["new"];
-        let set = &after.0["set"];
-        let gone = &before.0["gone"];
+        let made_again = &after.znodes()["made_again"];
+        let new = &after.znodes()["new"];
+        let set = &after.znodes()["set"];
+        let gone = &before.znodes()["gone"];
 
         let expected = [
             ZnodeChange::Updated("made_again".into(), made_again.clone()),

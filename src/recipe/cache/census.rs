@@ -87,7 +87,9 @@ impl Census {
         }
         // If two full reads leave the same difference, the server counts differently, and a third would not help.
         let previous = replace(&mut self.surplus, surplus);
-        surplus == 0 || surplus == previous || contents.has_denied()
+        let is_repeated = surplus == previous;
+        // The descendants of an unreadable znode explain any difference.
+        surplus == 0 || is_repeated || contents.has_denied()
     }
 }
 
@@ -120,9 +122,9 @@ impl PendingContents<'_> {
         let mut count = states.filter(|state| !matches!(state, ZnodeState::Absent)).count();
         if let Some(Snapshot { root, view, denied, .. }) = self.retained() {
             let was_known = |path: &&String| {
-                view.0.contains_key(*path) || denied.contains(*path) || (path.is_empty() && root.is_some())
+                view.znodes().contains_key(*path) || denied.contains(*path) || (path.is_empty() && root.is_some())
             };
-            count += view.0.len() + denied.len();
+            count += view.znodes().len() + denied.len();
             if root.is_some() {
                 count += 1;
             }

@@ -20,14 +20,14 @@ use super::batch::{Batch, ZnodeState};
 use super::census::{Census, Count, PendingContents};
 use super::{ROUNDS_MAX, Snapshot};
 use crate::paths::{SUBTREE_ROOT, absolute};
-use crate::reads::{children_requests, data_requests, decode_children, decode_znode};
+use crate::reads::{SET_WATCH, children_requests, data_requests, decode_children, decode_znode};
 use crate::recovery::lacks_persistent_watches;
 use crate::view::Depth;
 
 /// The interval between checks for changes that cause no event.
 pub(super) const RECHECK_INTERVAL_MS: i64 = 5_000;
-/// A periodic check counts the znodes only after this multiple of the time that a count takes. ZooKeeper scans its
-/// whole tree for a count, so 1,000 idle caches use at most a tenth of one of its CPUs.
+/// The time between two periodic counts of the znodes is at least this multiple of the time that one count takes.
+/// ZooKeeper scans its whole tree for a count, so 1,000 idle caches use at most a tenth of one of its CPUs.
 const COUNT_INTERVAL_FACTOR: i64 = 10_000;
 
 /// Follows one subtree. It cannot be used after an error or a cancelled call.
@@ -140,7 +140,9 @@ impl<'a> Reader<'a> {
     /// Tries the denied znodes again. If one has become readable or is gone, the next batch is the whole subtree.
     pub async fn retry_denied(&mut self, published: &Snapshot) -> Result<(), ClientError> {
         let states = self.read_znodes(published.denied.iter().cloned().collect()).await?;
-        self.needs_full_read |= states.iter().any(|(_, state)| !state.is_denied());
+        if states.iter().any(|(_, state)| !state.is_denied()) {
+            self.needs_full_read = true;
+        }
         Ok(())
     }
 
@@ -148,7 +150,9 @@ impl<'a> Reader<'a> {
     /// With one-time watches it reads the whole subtree instead, because a withheld event also uses up its watch.
     pub fn request_count(&mut self) {
         self.needs_count = true;
-        self.needs_full_read |= self.uses_one_time_watches();
+        if self.uses_one_time_watches() {
+            self.needs_full_read = true;
+        }
     }
 
     /// Returns whether a periodic check may count the znodes.
@@ -178,7 +182,9 @@ impl<'a> Reader<'a> {
         let (states, count) = future::try_zip(self.read_znodes(stale), self.count()).await?;
         self.record_round();
         // The children of a znode that has become unreadable are left out too.
-        self.needs_full_read |= states.iter().any(|(_, state)| state.is_denied());
+        if states.iter().any(|(_, state)| state.is_denied()) {
+            self.needs_full_read = true;
+        }
         batch.znodes.extend(states);
         Ok(count)
     }
@@ -213,6 +219,7 @@ impl<'a> Reader<'a> {
         Ok(!self.needs_full_read && self.stale.is_empty())
     }
 
+    /// Takes the waiting events. Marks their znodes as stale, or asks for a full read if they do not show all changes.
     async fn take_events(&mut self) -> Result<(), ClientError> {
         match &mut self.watch {
             Watch::Persistent(watcher) => {
@@ -231,7 +238,10 @@ impl<'a> Reader<'a> {
             Watch::OneTime { events, session } => {
                 let current = self.client.connected().await?;
                 let event_count = std::iter::from_fn(|| events.take()).count();
-                self.needs_full_read |= event_count > 0 || current != *session;
+                let has_lost_watches = current != *session;
+                if event_count > 0 || has_lost_watches {
+                    self.needs_full_read = true;
+                }
                 *session = current;
             }
         }
@@ -248,7 +258,7 @@ impl<'a> Reader<'a> {
 
         if self.uses_one_time_watches() {
             // Only `exists` can set a watch on a missing znode.
-            match self.client.exists(self.root, true).await {
+            match self.client.exists(self.root, SET_WATCH).await {
                 Err(error) if !error.is(Code::NoAuth) => return Err(error),
                 _ => {}
             }

@@ -19,6 +19,7 @@ use crate::cache::Cache;
 use crate::guard::LockGuard;
 use crate::lock::{Lock, Mode};
 use crate::paths::validate;
+use crate::reads::NO_WATCH;
 use crate::recovery::recovering;
 use crate::view::Depth;
 
@@ -30,11 +31,16 @@ const NOTICE_DIVISOR: i64 = 20;
 /// leaves the election, so stop the leader's work first.
 #[derive(Debug)]
 #[must_use = "dropping the candidate leaves the election"]
-pub struct Election(Background<CandidateState>);
+pub struct Election {
+    /// The task that campaigns and observes the queue.
+    task: Background<CandidateState>,
+}
 
 /// One term of a leader. A term that has ended never resumes. Dropping this handle does not end it.
 #[derive(Clone, Debug)]
-pub struct Leadership(Arc<LockGuard>);
+pub struct Leadership {
+    guard: Arc<LockGuard>,
+}
 
 #[derive(Debug, Default)]
 struct CandidateState {
@@ -45,7 +51,9 @@ struct CandidateState {
 }
 
 /// Ends a term when the task that holds it moves on, fails or is cancelled.
-struct EndOnDrop(Leadership);
+struct EndOnDrop {
+    term: Leadership,
+}
 
 impl Election {
     /// Joins the election at `path` in the background. Other clients see this candidate as `name`.
@@ -65,19 +73,19 @@ impl Election {
         };
         let no_cleanup = async {};
         let handle = Background::spawn(client, CandidateState::default(), task, no_cleanup);
-        Ok(Election(handle))
+        Ok(Election { task: handle })
     }
 
     /// Returns whether this candidate is the leader. It reads the clock, so it is also right after the process was
     /// paused.
     pub fn is_leader(&self) -> bool {
-        self.0.read(|state| state.leadership().is_some())
+        self.task.read(|state| state.leadership().is_some())
     }
 
     /// Returns the leader, or `None` if none is known. During an outage, another candidate remains the last known
     /// leader.
     pub fn leader(&self) -> Option<Participant> {
-        self.0.read(CandidateState::leader)
+        self.task.read(CandidateState::leader)
     }
 
     /// Waits until the [leader](Election::leader) differs from `known`, and returns it.
@@ -85,7 +93,7 @@ impl Election {
     /// # Errors
     /// The same as [`elected`](Election::elected).
     pub async fn leader_changed(&self, known: Option<&Participant>) -> Result<Option<Participant>, ClientError> {
-        let changed = self.0.when(|state| {
+        let changed = self.task.when(|state| {
             let leader = state.leader();
             (leader.as_ref() != known).then_some(leader)
         });
@@ -98,7 +106,7 @@ impl Election {
     /// If the candidate has left the election: the server has rejected a request, the client is closed, or its retry
     /// policy has given up.
     pub async fn elected(&self) -> Result<Leadership, ClientError> {
-        self.0.when(|state| state.leadership()).await
+        self.task.when(|state| state.leadership()).await
     }
 
     /// Starts `work` in each term, and drops its future when the term ends. Returns the result of the first run that
@@ -133,27 +141,27 @@ impl Election {
 impl Leadership {
     /// Returns the fencing token, which is greater than that of every earlier term of any candidate.
     pub fn token(&self) -> i64 {
-        self.0.token()
+        self.guard.token()
     }
 
     /// Returns a znode that a transaction can check, as with [`LockGuard::znode`].
     pub fn znode(&self) -> &str {
-        self.0.znode()
+        self.guard.znode()
     }
 
     /// Returns whether the term still lasts.
     pub fn is_held(&self) -> bool {
-        self.0.is_held()
+        self.guard.is_held()
     }
 
     /// Waits until the term has ended, as [`LockGuard::lost`] does.
     pub async fn lost(&self) {
-        self.0.lost().await;
+        self.guard.lost().await;
     }
 
     /// Waits until the term has ended or may end within `notice`, as [`LockGuard::at_risk`] does.
     pub async fn at_risk(&self, notice: Duration) {
-        self.0.at_risk(notice).await;
+        self.guard.at_risk(notice).await;
     }
 }
 
@@ -188,19 +196,19 @@ impl CandidateState {
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        let EndOnDrop(Leadership(guard)) = self;
-        guard.revoke();
+        self.term.guard.revoke();
     }
 }
 
 /// Takes the election's lock for one term after another.
 async fn campaign(client: &Client, lock: &Lock, shared: &Shared<CandidateState>) -> Result<Infallible, ClientError> {
     loop {
-        let term = Leadership(Arc::new(lock.lock().await?));
-        let _end = EndOnDrop(term.clone());
+        let guard = Arc::new(lock.lock().await?);
+        let term = Leadership { guard };
+        let _end = EndOnDrop { term: term.clone() };
         let path = term.znode();
         let token = term.token();
-        let Some(znode) = client.get(path, false).await? else {
+        let Some(znode) = client.get(path, NO_WATCH).await? else {
             continue;
         };
         tracing::info!(path, token, "became the leader");
@@ -235,11 +243,13 @@ async fn observe(client: &Client, path: &str, shared: &Shared<CandidateState>) -
             });
         }
         shared.update(|state| state.first = first);
+        // An unreadable queue needs no handling: `first_candidate` then finds none.
         is_readable(cache.changed().await)?;
     }
 }
 
-/// Returns whether a cache could read its root. One that could not recovers by itself.
+/// Returns whether a cache could read its root. `NoAuth` is not an error here, because the cache recovers from it by
+/// itself.
 fn is_readable<T>(result: Result<T, ClientError>) -> Result<bool, ClientError> {
     match result {
         Ok(_) => Ok(true),

@@ -12,6 +12,7 @@ use std::ops::Bound;
 use client::{Change, Client, ClientError, WatchEvent, WatchScope, Watcher};
 
 use super::{Entry, parse_entry};
+use crate::reads::SET_WATCH;
 use crate::recovery::lacks_persistent_watches;
 
 /// The entries of one queue, in the order in which they are taken. Claims are not tracked.
@@ -57,7 +58,8 @@ impl EntryIndex {
 
         let needs_listings = matches!(self.updates, Updates::Listings);
         if self.is_stale || (needs_listings && previous.is_none()) {
-            // Events from before the listing are harmless, because those that undo them follow.
+            // An event from before the listing may still be applied later. That is harmless, because the event of any
+            // newer change to the same entry follows it.
             let names = self.list(needs_listings).await?;
             self.entries = names.iter().map(|name| parse_entry(name)).collect();
             self.is_stale = false;
@@ -81,7 +83,7 @@ impl EntryIndex {
                 return Ok(Vec::new());
             }
             // A child watch cannot be set on a missing znode, so watch for its creation.
-            if self.client.exists(&self.path, true).await?.is_none() {
+            if self.client.exists(&self.path, SET_WATCH).await?.is_none() {
                 return Ok(Vec::new());
             }
         }

@@ -13,6 +13,7 @@ use futures_lite::future;
 use proto::record::Stat;
 
 use crate::ephemerals::{DIGITS, sequence_number};
+use crate::reads::NO_WATCH;
 use crate::sequence::next_number;
 
 /// The prefix before the offset in a message's name.
@@ -41,7 +42,7 @@ impl Offsets {
     pub async fn read(client: &Client, parent: &str) -> Result<Offsets, ClientError> {
         let mut counter = 0;
         for _ in 0..ATTEMPTS_MAX {
-            let stat = client.exists(parent, false).await?;
+            let stat = client.exists(parent, NO_WATCH).await?;
             if stat.is_none() {
                 client.ensure(parent, CreateMode::Persistent).await?;
             }
@@ -61,14 +62,15 @@ impl Offsets {
 
     /// Finds the offsets by listing the messages. `counter` is the parent's sequence counter.
     async fn list(client: &Client, parent: &str, counter: i64) -> Result<Offsets, ClientError> {
-        let names = client.children(parent, false).await?.unwrap_or_default();
+        let names = client.children(parent, NO_WATCH).await?.unwrap_or_default();
         let messages = names.iter().filter(|name| name.starts_with(MESSAGE));
         let mut runs: Vec<_> = messages
             .filter_map(|name| sequence_number(name))
             .map(|offset| offset..offset + 1)
             .collect();
         runs.sort_unstable_by_key(|run| run.start);
-        let next = runs.last().map_or(0, |run| run.end).max(counter);
+        let after_last_message = runs.last().map_or(0, |run| run.end);
+        let next = after_last_message.max(counter);
         Ok(Offsets {
             runs,
             next,
@@ -96,7 +98,7 @@ impl Offsets {
 /// none.
 async fn is_plausible(client: &Client, parent: &str, offsets: &Range<i64>) -> Result<bool, ClientError> {
     // The four reads are pipelined.
-    let stat = |offset| async move { client.exists(&message_path(parent, offset), false).await };
+    let stat = |offset| async move { client.exists(&message_path(parent, offset), NO_WATCH).await };
     let at_start = future::zip(stat(offsets.start - 1), stat(offsets.start));
     let at_end = future::zip(stat(offsets.end - 1), stat(offsets.end));
     let ((before, first), (last, after)) = Box::pin(future::zip(at_start, at_end)).await;
@@ -116,7 +118,7 @@ async fn is_plausible(client: &Client, parent: &str, offsets: &Range<i64>) -> Re
     }
 
     // A message that was published in the meantime has also advanced the counter.
-    let stat = client.exists(parent, false).await?;
+    let stat = client.exists(parent, NO_WATCH).await?;
     Ok(stat.is_some_and(|stat| next_number(&stat) > offsets.end))
 }
 
