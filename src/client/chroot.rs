@@ -11,11 +11,13 @@ use crate::path::SEQUENTIAL_FLAGS;
 
 /// The znode that a client treats as its root, without a trailing slash. It is empty for the real root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Chroot(Arc<str>);
+pub(crate) struct Chroot {
+    root: Arc<str>,
+}
 
 impl From<Box<str>> for Chroot {
     fn from(path: Box<str>) -> Chroot {
-        Chroot(path.into())
+        Chroot { root: path.into() }
     }
 }
 
@@ -23,18 +25,18 @@ impl Chroot {
     /// Returns the absolute path of `path`.
     pub fn absolute<'p>(&self, path: &'p str) -> Cow<'p, str> {
         let is_malformed = !path.starts_with('/') || path.starts_with("//");
-        if self.0.is_empty() || is_malformed {
+        if self.root.is_empty() || is_malformed {
             path.into()
         } else if path == "/" {
-            self.0.to_string().into()
+            self.root.to_string().into()
         } else {
-            format!("{}{path}", self.0).into()
+            format!("{}{path}", self.root).into()
         }
     }
 
     /// Returns the path that the user sees, or `None` if `absolute` is outside the chroot.
     pub fn relative<'p>(&self, absolute: &'p str) -> Option<&'p str> {
-        match absolute.strip_prefix(&*self.0)? {
+        match absolute.strip_prefix(&*self.root)? {
             "" => Some("/"),
             below => below.starts_with('/').then_some(below),
         }
@@ -42,7 +44,7 @@ impl Chroot {
 
     /// Returns `request` with absolute paths.
     pub fn apply<'r, 'a>(&self, request: &'r Request<'a>) -> Cow<'r, Request<'a>> {
-        if self.0.is_empty() {
+        if self.root.is_empty() {
             return Cow::Borrowed(request);
         }
         let mut request = request.clone();
@@ -111,10 +113,11 @@ impl Chroot {
         }
     }
 
-    /// A sequential create of `/` keeps its slash. Without it, the new znode would be a sibling of the chroot.
+    /// Makes the path of a create absolute. A sequential create of `/` keeps its slash, because otherwise the new znode
+    /// would be a sibling of the chroot.
     fn prefix_created(&self, path: &mut Option<Cow<'_, str>>, flags: i32) {
         if SEQUENTIAL_FLAGS.contains(&flags) && path.as_deref() == Some("/") {
-            *path = Some(format!("{}/", self.0).into());
+            *path = Some(format!("{}/", self.root).into());
         } else {
             self.prefix_nullable(path);
         }

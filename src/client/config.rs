@@ -208,6 +208,7 @@ fn drive(client: &Client, handles_dropped: oneshot::Receiver<()>, followed_serve
 /// Closes the session once no handle is left. Returns when the client is closed, for that or another reason.
 async fn close_when_unused(handles_dropped: oneshot::Receiver<()>, client: &Client) {
     let closing = async {
+        // Nothing is ever sent: the receiver completes with an error when the last handle is dropped.
         let _ = handles_dropped.await;
         client.close().await;
     };

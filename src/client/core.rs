@@ -249,8 +249,8 @@ impl Core {
 
     /// Like [`submit`](Core::submit), for an encoded frame that sets no watch and whose reply body is not needed.
     ///
-    /// If the returned flag is true, the xid has been written into the frame, and the driver must send it now, after
-    /// all earlier output. Otherwise the core has queued a copy.
+    /// Returns the request's id, and whether the driver must send the frame. If it must, the xid has been written into
+    /// the frame, and the frame must be sent now, after all earlier output. Otherwise the core has queued a copy.
     ///
     /// # Panics
     /// Like `submit`, and if the session has ended.

@@ -85,6 +85,7 @@ impl Query<'_> {
 
         // The server may be slow, or it is an HTTP server that waits for the rest of a request.
         let diagnosis = diagnose(self.server, Port::Client, self.tls);
+        // If the port is certainly wrong, give up. If it is probably wrong, wait only for the rest of the timeout.
         let timeout = match &diagnosis {
             Some(problem) if problem.is_certain => Err(timed_out),
             Some(_) => Ok(TIMEOUT.saturating_sub(began.elapsed()).max(PATIENCE)),

@@ -99,6 +99,7 @@ impl Client {
     /// second, the session is left to expire.
     pub async fn close(&self) {
         let closed = async {
+            // If the request fails, the session is left to expire.
             let _ = self.request(&Request::CloseSession).await;
         };
         let deadline = self.now().plus(CLOSE_TIMEOUT_MS);
@@ -389,7 +390,7 @@ struct PendingReply<'c> {
 impl PendingReply<'_> {
     /// Waits for the reply. Cancels the request if the handle's connect timeout passes first.
     async fn wait(&mut self) -> Result<Reply, Failure> {
-        let (_, receiver) = self.submitted.as_mut().map_err(|failure| *failure)?;
+        let (_id, receiver) = self.submitted.as_mut().map_err(|failure| *failure)?;
         let answered = async { receiver.await.ok() };
         let unreachable = async {
             self.client.until_unreachable().await;

@@ -133,7 +133,8 @@ pub struct ReconfigPreview {
 /// # Errors
 /// If it cannot be read or parsed.
 pub async fn current(client: &Client) -> Result<EnsembleConfig, ClientError> {
-    let node = client.without_chroot().get(CONFIG, false).await?;
+    let watch = false;
+    let node = client.without_chroot().get(CONFIG, watch).await?;
     parse(node.as_ref().map_or(&[], |node| &node.data))
 }
 
@@ -239,7 +240,7 @@ pub async fn voters_min(
     }
 }
 
-/// Ignores `BadVersion`, which the probe provokes on purpose.
+/// Returns `code`, unless it is `BadVersion`, which the requests of [`preflight`] provoke on purpose.
 fn unexpected_error(code: i32) -> Option<i32> {
     (code != Code::BadVersion.to_i32()).then_some(code)
 }
@@ -306,7 +307,8 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
 
 /// Reads and watches the configuration, and returns the addresses of the members that have a client port.
 async fn watch_client_addresses(client: &Client, known: &[Address]) -> Option<Vec<Address>> {
-    let Ok(Some(node)) = client.get(CONFIG, true).await else {
+    let watch = true;
+    let Ok(Some(node)) = client.get(CONFIG, watch).await else {
         return None;
     };
     let config = parse(&node.data).ok()?;
@@ -436,6 +438,7 @@ impl ReconfigPreview {
             next.verifier().is_quorum(counts)
         };
 
+        // If the quorum needs lagging members, it depends on whether they catch up in time.
         if is_quorum(&["up"]) {
             Some(true)
         } else if is_quorum(&["up", "lagging"]) {

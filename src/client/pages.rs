@@ -90,12 +90,14 @@ impl Client {
         Ok(Some((Page::new(response.children, after, trailer), response.stat)))
     }
 
-    /// Like [`page_after`](Client::page_after), for a list that was begun. It ends if the znode has been deleted.
+    /// Reads the next page of a list, after the name `after`. If the znode has been deleted, returns an empty last
+    /// page.
     ///
     /// # Errors
     /// If the server rejects the request, or no server responds.
     pub async fn next_page(&self, path: &str, after: &str) -> Result<Page, ClientError> {
-        let found = self.page_after(path, after, false).await?;
+        let watch = false;
+        let found = self.page_after(path, after, watch).await?;
         Ok(found.map(|(page, _)| page).unwrap_or_default())
     }
 }

@@ -114,7 +114,8 @@ impl Pass<'_> {
     /// Moves the unlisted znodes that still exist to the stack.
     async fn list(&mut self) -> Result<(), ClientError> {
         let paths = take(&mut self.unlisted);
-        let pages = self.client.first_pages(&paths, false).await;
+        let watch = false;
+        let pages = self.client.first_pages(&paths, watch).await;
         for (path, page) in paths.into_iter().zip(pages) {
             if let Some(page) = page? {
                 self.push(path, page);

@@ -61,8 +61,8 @@ impl Roster {
     }
 
     /// Asks the listed members too, and returns the client address of each, or `None` if it is unknown. `named` are the
-    /// servers that the user has named. A member without a client port in the list is assumed to use that of the first,
-    /// and with TLS so is every member.
+    /// servers that the user has named. A member without a client port in the list is assumed to use the port of the
+    /// first named server. With TLS, that is assumed for every member.
     pub async fn locate(&mut self, named: &[Address]) -> Vec<(Sid, Option<Address>)> {
         for _ in 0..ROUNDS_MAX {
             let listed: Vec<Address> = self.listed(named).into_iter().map(|(_, address)| address).collect();

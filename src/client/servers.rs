@@ -76,7 +76,7 @@ impl Servers {
                 self.pick().expect("the server list is not empty")
             }
         };
-        self.balancer.mark(&server.to_string(), false, FIXED_TIME);
+        self.balancer.mark_down(&server.to_string(), FIXED_TIME);
         server
     }
 
@@ -90,7 +90,7 @@ impl Servers {
 
     fn begin_round(&mut self) {
         for server in &self.all {
-            self.balancer.mark(&server.to_string(), true, FIXED_TIME);
+            self.balancer.mark_up(&server.to_string(), FIXED_TIME);
         }
     }
 
@@ -118,7 +118,7 @@ impl Servers {
 
     /// Tries all other servers before this one.
     pub fn avoid(&mut self, server: &Address) {
-        self.balancer.mark(&server.to_string(), false, FIXED_TIME);
+        self.balancer.mark_down(&server.to_string(), FIXED_TIME);
     }
 
     /// Returns whether a full round of attempts has just failed.
@@ -135,9 +135,10 @@ impl Servers {
 
     /// Replaces the server list. Returns whether the client should disconnect from its current server.
     ///
-    /// The probabilities are ZooKeeper's. Let there be S servers before and T now, of which o are in both lists. If the
-    /// client's server remains, the client moves to a new server with probability 1 − S/T. If its server is removed, it
-    /// moves to one of the remaining old servers with probability o(S − T) / T(S − o).
+    /// The probabilities are ZooKeeper's. There were `old` servers and are now `new`, of which `kept` are in both
+    /// lists. If the client's server remains in a longer list, the client moves to an added server with probability
+    /// `1 - old / new`. If its server is removed and the list has not grown, it moves to a kept server with probability
+    /// `kept * (old - new) / (new * (old - kept))`, and otherwise to an added one.
     #[expect(clippy::cast_precision_loss, reason = "lists are short")]
     pub fn replace(&mut self, servers: Vec<Address>, current: Option<&Address>) -> bool {
         let next = Servers::new(servers, self.policy, self.random.next_u64());
@@ -231,12 +232,18 @@ mod tests {
         ] {
             let (clients, moved) = spread(before.clone(), after.clone());
             let share = CLIENTS / after.len() as u32;
+            // The margins for chance: 5% of a server's share, and 1.5% of all clients.
+            let share_margin = share / 20;
+            let moves_margin = 300;
             assert_eq!(clients.len(), after.len());
             assert!(
-                clients.values().all(|count| count.abs_diff(share) < share / 20),
+                clients.values().all(|count| count.abs_diff(share) < share_margin),
                 "{before:?} {after:?} {clients:?}"
             );
-            assert!(moved.abs_diff(expected_moves) < 300, "{before:?} {after:?}: {moved}");
+            assert!(
+                moved.abs_diff(expected_moves) < moves_margin,
+                "{before:?} {after:?}: {moved}"
+            );
         }
     }
 }

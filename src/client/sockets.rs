@@ -44,12 +44,14 @@ const READ_BYTES: usize = 64 << 10;
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// Wakes the thread that runs a future.
-struct EventFdWaker(OwnedFd);
+struct EventFdWaker {
+    eventfd: OwnedFd,
+}
 
 impl Wake for EventFdWaker {
     fn wake(self: Arc<Self>) {
         // The write fails only if the eventfd counter is full, and then a wake-up is already pending.
-        let _ = rustix::io::write(&self.0, &1u64.to_ne_bytes());
+        let _ = rustix::io::write(&self.eventfd, &1u64.to_ne_bytes());
     }
 }
 
@@ -106,12 +108,15 @@ pub(crate) fn client_with(servers: Vec<Address>, config: SessionConfig, options:
 
 /// Sessions that are driven together.
 #[derive(Clone, Default)]
-pub struct Sessions(Rc<RefCell<Vec<DrivenSession>>>);
+pub struct Sessions {
+    /// The sessions that were added, until [`run`](Sessions::run) takes them over.
+    added: Rc<RefCell<Vec<DrivenSession>>>,
+}
 
 impl Sessions {
     /// Adds a session, which is driven until it is closed. It accepts background tasks from now on.
     pub fn add(&self, client: &Client) {
-        self.0.borrow_mut().push(DrivenSession::new(client.clone()));
+        self.added.borrow_mut().push(DrivenSession::new(client.clone()));
     }
 
     /// Runs a future to completion, and drives the sessions meanwhile.
@@ -120,7 +125,7 @@ impl Sessions {
     /// If the eventfd cannot be created, or polling fails.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
         let descriptor = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        let wake_event = Arc::new(EventFdWaker(descriptor));
+        let wake_event = Arc::new(EventFdWaker { eventfd: descriptor });
         let waker = Waker::from(Arc::clone(&wake_event));
         let mut future = pin!(future);
         let mut sessions: Vec<DrivenSession> = Vec::new();
@@ -132,7 +137,7 @@ impl Sessions {
             let polled = future.as_mut().poll(&mut context);
 
             // The future may have added sessions, and submitted requests.
-            sessions.extend(self.0.take());
+            sessions.extend(self.added.take());
             for session in &mut sessions {
                 session.tasks.poll(&mut context);
                 session.client.on_time(now());
@@ -163,7 +168,7 @@ pub fn run<T>(client: &Client, future: impl Future<Output = T>) -> io::Result<T>
 
 /// Sleeps until there is something to do.
 fn wait(wake_event: &EventFdWaker, waker: &Waker, sessions: &[DrivenSession]) -> io::Result<()> {
-    let mut descriptors = vec![PollFd::new(&wake_event.0, PollFlags::IN)];
+    let mut descriptors = vec![PollFd::new(&wake_event.eventfd, PollFlags::IN)];
     let mut deadlines = Vec::new();
     for session in sessions {
         deadlines.push(session.port_check.next_time());
@@ -192,7 +197,7 @@ fn wait(wake_event: &EventFdWaker, waker: &Waker, sessions: &[DrivenSession]) ->
         session.client.after_sleep();
     }
     // Reset the eventfd. The read fails if there was no wake-up.
-    let _ = rustix::io::read(&wake_event.0, &mut [0; 8]);
+    let _ = rustix::io::read(&wake_event.eventfd, &mut [0; 8]);
     Ok(())
 }
 

@@ -76,6 +76,7 @@ pub async fn survey<T: Send + 'static>(
         let (sender, receiver) = oneshot::channel();
         let server = server.clone();
         let ask = ask.clone();
+        // The send fails if the survey was cancelled.
         let query = move || drop(sender.send(ask(&server)));
         let started = thread::Builder::new().name("ask".to_owned()).spawn(query);
         queries.push(started.map(|_| receiver));
@@ -260,7 +261,9 @@ mod tests {
         assert_eq!(stats.mode, "leader");
         assert_eq!(stats.version, "3.9.5-abc");
         assert_eq!(stats.zxid, 0x2_0000_00ca);
-        assert_eq!(stats.latency_ms, (0.7143, 18));
+        let average_ms = 0.7143;
+        let max_ms = 18;
+        assert_eq!(stats.latency_ms, (average_ms, max_ms));
         assert_eq!(stats.received, 372);
         assert_eq!(stats.nodes, 31);
         assert_eq!(stats.monitored["global_sessions"], "4");

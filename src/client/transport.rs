@@ -101,6 +101,7 @@ impl fmt::Debug for Tls {
 /// the message for the user, since only the caller knows which options the user can change.
 #[cfg(feature = "tls")]
 pub fn enable(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static, describe: Describe) {
+    // `set` fails after the first call, whose settings then stay.
     let _ = PROCESS_WIDE.set(Tls {
         settings: Arc::new(settings),
         describe,

@@ -86,22 +86,24 @@ type Batch<'a> = [Vec<Option<Cow<'a, str>>>; WatchKind::ALL.len()];
 
 /// The watched paths of one session, by kind.
 #[derive(Clone, Debug, Default)]
-pub struct Watches(BTreeMap<WatchKind, BTreeSet<Box<str>>>);
+pub struct Watches {
+    by_kind: BTreeMap<WatchKind, BTreeSet<Box<str>>>,
+}
 
 impl Watches {
     /// Records a watch that the server has set.
     pub fn add(&mut self, kind: WatchKind, path: &str) {
-        self.0.entry(kind).or_default().insert(path.into());
+        self.by_kind.entry(kind).or_default().insert(path.into());
     }
 
     /// Forgets a watch that the server has removed.
     pub fn remove(&mut self, kind: WatchKind, path: &str) {
-        self.0.entry(kind).or_default().remove(path);
+        self.by_kind.entry(kind).or_default().remove(path);
     }
 
     /// Returns whether `path` has a watch of a kind that is not in `kinds`.
     pub(crate) fn has_other(&self, kinds: &[WatchKind], path: &str) -> bool {
-        self.0
+        self.by_kind
             .iter()
             .any(|(kind, paths)| !kinds.contains(kind) && paths.contains(path))
     }
@@ -117,7 +119,7 @@ impl Watches {
 
     /// Forgets all watches, because the session has ended.
     pub fn clear(&mut self) {
-        self.0.clear();
+        self.by_kind.clear();
     }
 
     /// Returns the requests that restore the watches on a new connection, for a client that has seen all changes up to
@@ -128,7 +130,7 @@ impl Watches {
         let mut batches: Vec<Batch<'_>> = Vec::new();
         // Begin as if a batch were full, so that the first path starts one.
         let mut len = BATCH_BYTES;
-        for (kind, paths) in &self.0 {
+        for (kind, paths) in &self.by_kind {
             for path in paths {
                 if len + path.len() > BATCH_BYTES {
                     batches.push(Batch::default());
@@ -178,7 +180,7 @@ mod tests {
     fn kinds(watches: &Watches, path: &str) -> Vec<WatchKind> {
         WatchKind::ALL
             .into_iter()
-            .filter(|kind| watches.0.get(kind).is_some_and(|paths| paths.contains(path)))
+            .filter(|kind| watches.by_kind.get(kind).is_some_and(|paths| paths.contains(path)))
             .collect()
     }
 

@@ -248,7 +248,7 @@ impl<'a> Transaction<'a> {
             };
 
             match self.client.multi(ops).await {
-                Ok((outcomes, _)) => return Ok(outcomes),
+                Ok((outcomes, _zxid)) => return Ok(outcomes),
                 Err(MultiError::Refused { op, code }) => match self.parents.get(&op) {
                     Some((parent, mode)) if code == Code::NoNode.to_i32() && retries_left > 0 => {
                         retries_left -= 1;

@@ -22,7 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE: &[u8] = b"srvr / HTTP/1.0\r\n\r\n";
 /// The number of bytes that identify a response.
 const PREFIX_LEN: usize = 5;
-/// How the responses to `srvr` begin: of a server that serves, that does not, that denies it, and of ClickHouse Keeper.
+/// How a response to `srvr` begins if the server is serving, is not serving, denies the command, or is ClickHouse
+/// Keeper.
 const SRVR_PREFIXES: [&[u8; PREFIX_LEN]; 4] = [b"Zooke", b"This ", b"srvr ", b"Click"];
 
 /// The first bytes of a TLS record: its content type, and then the major version.

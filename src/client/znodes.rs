@@ -25,7 +25,7 @@ use crate::path::{is_invalid_in_op, validate};
 pub(crate) const ANY_VERSION: i32 = -1;
 /// How many connections one read may lose, as it does if its reply is too large for a proxy.
 const READ_ATTEMPTS_MAX: usize = 20;
-/// After this many attempts the read is probably the cause, and pauses before each further one.
+/// After this many lost connections, the read itself is probably the cause, so it pauses before each further attempt.
 const READ_ATTEMPTS_WITHOUT_PAUSE: usize = 3;
 /// The pause between reads, as a fraction of the session timeout. It leaves a lock time to renew its lease.
 const READ_PAUSE_DIVISOR: i64 = 16;
@@ -483,7 +483,8 @@ impl Client {
     /// Returns whether a znode exists, even if the client may not read it.
     async fn is_present(&self, path: &str) -> Result<bool, ClientError> {
         self.sync(path).await?;
-        match self.exists(path, false).await {
+        let watch = false;
+        match self.exists(path, watch).await {
             Err(error) if error.is(Code::NoAuth) => Ok(true),
             result => result.map(|stat| stat.is_some()),
         }

@@ -105,7 +105,9 @@ impl Backend {
     fn share(&self, now: Millis) -> u64 {
         let Health::Up(since) = self.health else { return 0 };
         let ramped_ms = (now.to_i64() - since.to_i64()).clamp(1, RAMP_MS).unsigned_abs();
-        u64::from(self.weight) * (ramped_ms * SHARE_PER_WEIGHT).div_ceil(RAMP_MS.unsigned_abs())
+        // Rounding up gives a backend that has just recovered a share above zero.
+        let share_per_weight = (ramped_ms * SHARE_PER_WEIGHT).div_ceil(RAMP_MS.unsigned_abs());
+        u64::from(self.weight) * share_per_weight
     }
 
     /// Returns the share after the ramp-up.
@@ -115,6 +117,7 @@ impl Backend {
 
     /// Returns whether this backend has fewer open requests than `other`, relative to weight.
     fn is_less_loaded(&self, other: &Backend, now: Millis) -> bool {
+        // This compares `open / share` of both backends, without dividing.
         self.open * other.share(now) < other.open * self.share(now)
     }
 }
@@ -186,6 +189,18 @@ impl Balancer {
                 backend.health = Health::Up(now);
             }
         }
+    }
+
+    /// Marks a backend as up, as [`mark`](Balancer::mark) does.
+    pub(crate) fn mark_up(&mut self, name: &str, now: Millis) {
+        let is_up = true;
+        self.mark(name, is_up, now);
+    }
+
+    /// Marks a backend as down, as [`mark`](Balancer::mark) does.
+    pub(crate) fn mark_down(&mut self, name: &str, now: Millis) {
+        let is_up = false;
+        self.mark(name, is_up, now);
     }
 
     /// Chooses the backend for the next request and counts that request as open. Only the hash policies use `key`.
@@ -325,7 +340,7 @@ impl Balancer {
         }
 
         // A recovering backend regains its keys gradually, and keeps each key once it has it. Each key has a fixed rank
-        // below 2^32, and returns once the ramp-up has passed that fraction.
+        // below 2^32, and returns once `key_rank / 2^32 < share / full_share`. The comparison below has no divisions.
         let key_rank = u64::from(crc32fast::hash(key).rotate_left(16));
         let has_regained_key = key_rank * backend.full_share() < share << 32;
         has_regained_key && (self.policy != Policy::Bounded || self.has_room(backend, now))
@@ -335,6 +350,7 @@ impl Balancer {
     fn has_room(&self, backend: &Backend, now: Millis) -> bool {
         let total_open: u64 = self.backends.iter().map(|backend| backend.open).sum();
         let total_share: u64 = self.backends.iter().map(|backend| backend.share(now)).sum();
+        // The fair load is `(total_open + 1) * share / total_share`, and the limit is a percentage of it, rounded up.
         let open_max = ((total_open + 1) * backend.share(now) * LOAD_MAX_PERCENT).div_ceil(total_share * 100);
         backend.open < open_max
     }

@@ -59,6 +59,7 @@ impl Ring {
         let total: u64 = list.iter().map(|(_, weight)| u64::from(*weight)).sum();
         let mut points = Vec::new();
         for (index, (name, weight)) in list.iter().enumerate() {
+            // `MD5_DIGESTS`, scaled by the backend's weight relative to the average, `total / list.len()`.
             let digests = MD5_DIGESTS * list.len() as u64 * u64::from(*weight) / total;
             for number in 0..digests.max(1) {
                 let digest = Md5::digest(format!("{name}-{number}"));

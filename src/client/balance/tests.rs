@@ -86,25 +86,25 @@ fn a_down_backend_gets_no_requests_and_ramps_up_after_recovery() {
         let mut fixture = Fixture::new(policy, &[1, 1, 1]);
         let before = fixture.spread(Requests::EndAtOnce)["b:1"];
 
-        fixture.balancer.mark("b:1", false, fixture.now);
+        fixture.balancer.mark_down("b:1", fixture.now);
         assert_eq!(fixture.spread(Requests::EndAtOnce).get("b:1"), None, "{policy:?}");
 
-        fixture.balancer.mark("b:1", true, fixture.now);
+        fixture.balancer.mark_up("b:1", fixture.now);
         fixture.now = fixture.now.plus(RAMP_MS / 10);
         // The policies that compare loads see only idle backends here, so they are left out.
         if policy != Policy::LeastConnections && policy != Policy::TwoChoices {
             let early = fixture.spread(Requests::EndAtOnce)["b:1"];
+            // A tenth of the ramp-up has passed, and a quarter leaves room for chance.
             assert!(early > 0 && early < before / 4, "{policy:?}: {early} of {before}");
         }
 
         fixture.now = fixture.now.plus(RAMP_MS);
-        assert!(
-            is_near(fixture.spread(Requests::EndAtOnce)["b:1"], before, 6),
-            "{policy:?}"
-        );
+        let after_ramp_up = fixture.spread(Requests::EndAtOnce)["b:1"];
+        let tolerance_percent = 6;
+        assert!(is_near(after_ramp_up, before, tolerance_percent), "{policy:?}");
 
         for name in NAMES {
-            fixture.balancer.mark(name, false, fixture.now);
+            fixture.balancer.mark_down(name, fixture.now);
         }
         assert_eq!(fixture.pick(1), None);
     }
@@ -129,10 +129,10 @@ fn only_the_keys_of_a_removed_backend_move() {
 
         // Marking a backend down moves the same keys as removing it, and marking it up moves them back.
         let mut marked = Fixture::new(policy, &[1; 5]);
-        marked.balancer.mark("e:1", false, marked.now);
+        marked.balancer.mark_down("e:1", marked.now);
         assert_eq!(marked.owners(), after);
 
-        marked.balancer.mark("e:1", true, marked.now);
+        marked.balancer.mark_up("e:1", marked.now);
         marked.now = marked.now.plus(RAMP_MS);
         assert_eq!(marked.owners(), before);
     }
@@ -175,12 +175,12 @@ fn round_robin_interleaves_a_heavy_backend() {
 fn moves_restore_the_shares_of_a_recovered_backend_and_then_end() {
     for (_, policy) in POLICIES {
         let mut fixture = Fixture::new(policy, &[1, 1, 2]);
-        fixture.balancer.mark(NAMES[2], false, fixture.now);
+        fixture.balancer.mark_down(NAMES[2], fixture.now);
         let mut placed: Vec<String> = (0..2_000)
             .map(|key| fixture.pick(key).expect("a backend is up"))
             .collect();
 
-        fixture.balancer.mark(NAMES[2], true, fixture.now);
+        fixture.balancer.mark_up(NAMES[2], fixture.now);
         let balancer = &mut fixture.balancer;
         let now = fixture.now.plus(RAMP_MS);
         let mut move_all = || {
@@ -197,7 +197,9 @@ fn moves_restore_the_shares_of_a_recovered_backend_and_then_end() {
             moves
         };
 
-        assert!((0..5).any(|_| move_all() == 0), "{policy:?} keeps moving");
+        let rounds_max = 5;
+        let has_settled = (0..rounds_max).any(|_| move_all() == 0);
+        assert!(has_settled, "{policy:?} keeps moving");
 
         // The backend has half of the total weight, so it should get about 1,000 of the 2,000 keys.
         let share = placed.iter().filter(|name| *name == NAMES[2]).count();
@@ -218,7 +220,7 @@ fn nothing_moves_to_a_backend_that_is_not_allowed() {
             Some(NAMES[1])
         );
 
-        balancer.mark(NAMES[1], false, now);
+        balancer.mark_down(NAMES[1], now);
         assert_eq!(
             balancer.move_target(NAMES[1], b"key", now, |name| name == NAMES[2]),
             Some(NAMES[2])

@@ -24,7 +24,8 @@ impl Core {
         self.servers.others(first)
     }
 
-    /// Returns the handshake, if it opens a new session. A driver may send that to several servers at once.
+    /// Encodes the handshake, or returns `None` if a session is being resumed. A driver may send the handshake of a new
+    /// session to several servers at once.
     pub fn new_session_frame(&self) -> Option<Vec<u8>> {
         self.established.is_none().then(|| self.handshake_frame())
     }
@@ -51,6 +52,7 @@ impl Core {
     }
 
     fn handshake_frame(&self) -> Vec<u8> {
+        // A new session is requested with the id 0 and a password of zeros.
         let (session_id, password) = match self.established {
             Some(session) => (session.id, session.password),
             None => (0, [0; PASSWORD_LEN]),
@@ -113,9 +115,10 @@ impl Core {
 
         if let Some(token) = self.first_sasl_token() {
             out.push(Action::Send(sasl_frame(token)));
+            let sasl_timeout_ms = timeout_ms / 3;
             self.phase = Phase::Authenticating {
                 server,
-                deadline: now.plus(timeout_ms / 3),
+                deadline: now.plus(sasl_timeout_ms),
                 expected_token: None,
                 is_read_only,
             };

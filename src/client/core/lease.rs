@@ -110,7 +110,8 @@ impl Lease {
         self.answers.clear();
         self.attempts = 0;
 
-        // The leader has restarted the timer with the new timeout, which another member may have limited.
+        // A handshake proves nothing by itself, so it never extends the lease. It can shorten the lease of a resumed
+        // session: the leader has restarted the timer, and this member may have granted a shorter timeout.
         let until = if is_same_session {
             self.until.min(lease_end(sent, timeout_ms))
         } else {
@@ -142,6 +143,7 @@ impl Lease {
 
         // Step 2: an answer through the leader proves that the member has reported older activity.
         if reach != Reach::Member {
+            // The leader has pinged the member at least once between this time and `sent`.
             let leader_pinged = sent.plus(-self.timeout_ms / LEADER_PING_DIVISOR);
             if let Some(latest) = self.answers.iter().rfind(|trip| trip.answered <= leader_pinged) {
                 self.reported = self.reported.max(latest.sent);
@@ -168,8 +170,10 @@ impl Lease {
         self.attempts += 1;
         let is_hurried = self.is_needed && self.attempts < server_count;
         if is_hurried && let Some(round_trip_ms) = self.answers.iter().map(|trip| trip.duration_ms()).min() {
-            let handshake_ms = (self.timeout_ms / HANDSHAKE_DIVISOR).max(round_trip_ms * HANDSHAKE_ROUND_TRIPS);
-            return usual_ms.min(handshake_ms);
+            let brief_ms = self.timeout_ms / HANDSHAKE_DIVISOR;
+            let needed_ms = round_trip_ms * HANDSHAKE_ROUND_TRIPS;
+            let hurried_ms = brief_ms.max(needed_ms);
+            return hurried_ms.min(usual_ms);
         }
         usual_ms
     }

@@ -74,7 +74,8 @@ impl Core {
         self.received = received;
     }
 
-    /// Returns the xid of the next reply, unless that is a transaction's, which must not fail after it was applied.
+    /// Returns the xid of the next reply, if the member answers its request alone. A request that has gone through the
+    /// leader may have been applied, so it must not be reported as failed.
     fn awaited_read(&self) -> Option<i32> {
         let oldest = self.sent.front()?;
         (oldest.request.reach == Reach::Member).then_some(oldest.xid)
@@ -89,7 +90,7 @@ impl OversizedReply {
         &bytes[discarded_len..]
     }
 
-    /// Returns `None` if `header` is not that of the reply to `xid`.
+    /// Starts to discard a reply of `body_len` bytes. Returns `None` if `header` is not that of the reply to `xid`.
     fn new(header: &[u8], body_len: usize, xid: i32) -> Option<OversizedReply> {
         let header: ReplyHeader = decode(header).ok()?;
         if header.xid != xid {

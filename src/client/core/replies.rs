@@ -115,9 +115,10 @@ impl Core {
     pub(super) fn note_answer(&mut self, reach: Reach, sent_at: Millis, now: Millis) {
         self.lease.on_answer(reach, sent_at, now);
         if let Some(session) = &mut self.established {
-            // The margin must not use up a short timeout.
+            // The margin takes at most a quarter of a short timeout.
             let margin_ms = MARGIN_MS.min(session.timeout_ms / 4);
-            session.lives_until = session.lives_until.max(sent_at.plus(session.timeout_ms - margin_ms));
+            let renewed_until = sent_at.plus(session.timeout_ms - margin_ms);
+            session.lives_until = session.lives_until.max(renewed_until);
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A page of a very long child list can take longer than the usual limit, and pings are answered after it. The limit
 //! for pages therefore doubles each time that one exceeds it, so that repeating the read succeeds in the end.
 
-/// With the default timeout, this allows seven minutes.
+/// How often the limit for pages can double. With the default timeout, it then reaches seven minutes.
 const DOUBLINGS_MAX: u32 = 6;
 
 /// The next reply that the client expects.
@@ -51,7 +51,13 @@ mod tests {
         silence.on_exceeded(Awaited::Page);
         silence.on_exceeded(Awaited::Page);
 
-        assert_eq!(silence.limit_ms(9000, Awaited::Other), 6000);
-        assert_eq!(silence.limit_ms(9000, Awaited::Page), 24_000);
+        let timeout_ms = 9_000;
+        let usual_ms = timeout_ms * 2 / 3;
+        assert_eq!(silence.limit_ms(timeout_ms, Awaited::Other), usual_ms);
+        assert_eq!(
+            silence.limit_ms(timeout_ms, Awaited::Page),
+            4 * usual_ms,
+            "two pages were late"
+        );
     }
 }

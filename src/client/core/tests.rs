@@ -413,7 +413,8 @@ fn a_submitted_frame_gets_its_xid_in_place() {
 
     let (late, is_sent) = fixture.core.submit_frame(&mut frame, fixture.now);
     assert!(is_sent);
-    assert_eq!(frame[BODY_START..][..4], 2_i32.to_be_bytes());
+    let header: RequestHeader = decode(&frame[BODY_START..]).unwrap();
+    assert_eq!(header.xid, 2);
 
     let answers = fixture.receive(&[reply(1, OK), reply(2, OK)].concat());
     assert_eq!(answers, [success(early), success(late)]);
@@ -466,8 +467,10 @@ fn sasl_completes_before_any_request_is_sent() {
             }
         }
     }
+}
 
-    // The client must reject a server that cannot prove that it knows the password.
+#[test]
+fn a_server_that_cannot_prove_that_it_knows_the_password_is_rejected() {
     let mut fixture = Fixture::new(1);
     fixture.core.config.identities = vec![(SASL.into(), b"bob:secret".as_slice().into())];
     fixture.connect(SESSION);

@@ -28,7 +28,8 @@ impl ZxidFloor {
         (!self.needs_writable).then_some(self.zxid)
     }
 
-    /// Ends the search for a server, and returns the zxid that the session counts as seen.
+    /// Resets the floor, because a server has granted a session. Returns the zxid that this session counts as seen: the
+    /// floor if the server is read-only, and 0 otherwise.
     pub fn on_session(&mut self, is_read_only: bool) -> i64 {
         let floor = std::mem::take(self);
         if is_read_only { floor.zxid } else { 0 }

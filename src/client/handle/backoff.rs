@@ -116,7 +116,8 @@ impl Backoff {
     fn next_pause_ms(&mut self) -> i64 {
         let longest = millis(self.client.retry_policy.pause(self.retry_count));
         self.retry_count = self.retry_count.saturating_add(1);
-        let jitter = self.client.random().cast_signed().rem_euclid(longest / 2 + 1);
+        let jitter_max = longest / 2;
+        let jitter = self.client.random().cast_signed().rem_euclid(jitter_max + 1);
         longest - jitter
     }
 }

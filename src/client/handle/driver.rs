@@ -40,6 +40,7 @@ impl Client {
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let spawner = self.shared.lock().spawner.clone();
         if let Some(spawner) = spawner {
+            // The send fails if the driver has ended, and the task is then dropped.
             let _ = spawner.unbounded_send(Box::pin(task));
         }
     }

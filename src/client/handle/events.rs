@@ -13,8 +13,8 @@ use crate::watches::WatchKind;
 
 /// Added to the mode of an `addWatch`, this gives the watcher type of its `removeWatches`.
 const WATCHER_TYPE_OFFSET: i32 = 4;
-/// The watcher type that selects all watches on a path. It is used where it has the same effect, because ZooKeeper
-/// before 3.9 has no types for persistent watches, and logs an error for them.
+/// The watcher type that selects all watches on a path. It replaces the exact type if the path has no other watch,
+/// because ZooKeeper before 3.9 has no types for persistent watches, and logs an error for them.
 const WATCHER_TYPE_ANY: i32 = 3;
 
 /// The watch events that the session receives after the call to [`Client::events`].
@@ -130,7 +130,7 @@ fn remove_unused_watch(session: &mut Session, subtree: &Chroot, mode: i32) {
         path: Some(path),
         watcher_type,
     });
-    // It is submitted under the lock, so that it precedes the `addWatch` of any later watcher. If there is no room or
-    // it fails, the watch stays until the session ends, and its events are ignored.
+    // The request is submitted under the lock, so that it precedes the `addWatch` of any later watcher. If the queue
+    // has no room or the request fails, the watch stays until the session ends, and its events are ignored.
     session.try_submit(&request, &[]);
 }

@@ -71,8 +71,9 @@ mod tests {
         assert_eq!(log.states.len(), STATES_MAX);
 
         // Positions 0 to 2 were dropped, and the expiry was at position 1.
-        assert_eq!(log.read(1), Some((State::Lost, 3)));
-        assert_eq!(log.read(2), Some((State::Suspended, 4)));
+        let oldest_kept = 3;
+        assert_eq!(log.read(1), Some((State::Lost, oldest_kept)));
+        assert_eq!(log.read(2), Some((State::Suspended, oldest_kept + 1)));
         assert_eq!(log.read(log.current() + 1), None);
     }
 }

@@ -15,7 +15,9 @@ use crate::core::State;
 ///
 /// A reader that is more than 1,000 states behind misses the oldest. If those include an expiry, it gets
 /// [`State::Lost`].
-pub struct States(Pin<Box<dyn Stream<Item = State> + Send + Sync>>);
+pub struct States {
+    stream: Pin<Box<dyn Stream<Item = State> + Send + Sync>>,
+}
 
 impl Client {
     /// Subscribes to the states of the session.
@@ -29,7 +31,9 @@ impl Client {
             let reader = if state.is_final() { None } else { Some((shared, next)) };
             Some((state, reader))
         });
-        States(Box::pin(states.fuse()))
+        States {
+            stream: Box::pin(states.fuse()),
+        }
     }
 }
 
@@ -47,7 +51,7 @@ impl Stream for States {
     type Item = State;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<State>> {
-        self.0.as_mut().poll_next(context)
+        self.stream.as_mut().poll_next(context)
     }
 }
 

@@ -12,6 +12,8 @@ use crate::core::frames::bare;
 const CONNECT_TIMEOUT_MS: i64 = 100;
 const LIMIT_MS: i64 = 1_000;
 const DAY_MS: i64 = 86_400_000;
+/// The `watch` argument of a read that sets none.
+const NO_WATCH: bool = false;
 
 /// Returns a client without a connection, and with room for one request.
 fn disconnected() -> Client {
@@ -64,8 +66,8 @@ fn poll_after<T>(client: &Client, ms: i64, future: Pin<&mut impl Future<Output =
 fn an_operation_times_out_although_retrying_ones_fill_the_queue() {
     let client = disconnected();
     let retrying = client.retrying();
-    let mut waiting = pin!(retrying.get("/a", false));
-    let mut single = pin!(client.get("/a", false));
+    let mut waiting = pin!(retrying.get("/a", NO_WATCH));
+    let mut single = pin!(client.get("/a", NO_WATCH));
     assert_eq!(poll_after(&client, 0, waiting.as_mut()), None);
     assert_eq!(poll_after(&client, CONNECT_TIMEOUT_MS - 1, single.as_mut()), None);
     assert_eq!(
@@ -127,7 +129,7 @@ fn a_backoff_ends_with_its_limit_a_permanent_error_or_the_client() {
 #[test]
 fn a_read_that_keeps_losing_the_connection_pauses() {
     let client = disconnected();
-    let mut read = pin!(client.children("/a", false));
+    let mut read = pin!(client.children("/a", NO_WATCH));
     let mut is_sent_after = |ms| {
         client.take_actions();
         assert_eq!(poll_after(&client, ms, read.as_mut()), None);

@@ -94,7 +94,8 @@ impl Client {
             .await;
     }
 
-    /// Like [`wait_for_change`](Client::wait_for_change), but returns false once `deadline` is reached.
+    /// Waits until the change counter exceeds `before`, or `deadline` is reached. Returns true after a change, and
+    /// false once the deadline is reached, even if there was a change too.
     pub async fn wait_for_change_until(&self, before: u64, deadline: Option<Millis>) -> bool {
         let changed = self.shared.when(|session| match deadline {
             Some(deadline) if session.check_deadline(deadline) => Some(false),

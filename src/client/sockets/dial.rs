@@ -165,10 +165,11 @@ impl Dial {
     }
 }
 
-/// Closes the sessions that the losing servers may still open. If that fails, they expire.
+/// Closes the sessions that the losing servers may still open.
 impl Drop for Dial {
     fn drop(&mut self) {
         for link in &mut self.handshaking {
+            // If the send fails, the session expires.
             let _ = link.send(&framed(FIRST_XID, &Request::CloseSession));
         }
     }

@@ -87,7 +87,9 @@ mod tests {
 
     #[test]
     fn only_a_server_that_refuses_clients_has_a_reason() {
-        assert!(reason("Zxid: 0x4\nMode: leader\n", 5).unwrap().contains("set up again"));
+        let last_zxid_seen = 5;
+        let is_behind = reason("Zxid: 0x4\nMode: leader\n", last_zxid_seen).unwrap();
+        assert!(is_behind.contains("set up again"));
 
         let reason = |response| reason(response, 0);
         assert!(reason("Mode: read-only\n").unwrap().contains("read-only"));
