@@ -337,7 +337,9 @@ impl Connection {
             return Ok(());
         }
         self.is_flushing.set(true);
-        let _reset = ResetOnDrop(&self.is_flushing);
+        let _reset = ResetOnDrop {
+            flag: &self.is_flushing,
+        };
 
         while self.pending_bytes() > 0 {
             match self.try_send()? {
@@ -414,6 +416,7 @@ impl Connection {
     pub async fn finish(&self, inbox: &mut ReceiveBuffer, timeout: Duration) {
         let shut_down = async {
             self.flush().await?;
+            // `flush` has returned at once if another task is flushing, so wait for that task.
             while self.is_flushing.get() && !self.is_closed() {
                 runtime::sleep(FLUSH_POLL_INTERVAL).await;
             }
@@ -454,11 +457,13 @@ fn canonical(mut address: SocketAddr) -> SocketAddr {
 }
 
 /// Clears a flag when it is dropped, and so also when its future is cancelled.
-struct ResetOnDrop<'c>(&'c Cell<bool>);
+struct ResetOnDrop<'c> {
+    flag: &'c Cell<bool>,
+}
 
 impl Drop for ResetOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.set(false);
+        self.flag.set(false);
     }
 }
 

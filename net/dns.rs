@@ -52,6 +52,7 @@ impl From<io::Error> for LookupError {
     /// The resolver reports most causes only as text.
     fn from(error: io::Error) -> LookupError {
         let detail = error.to_string().replace("failed to lookup address information: ", "");
+        // The first letter is left out to match both "Temporary" and "temporary".
         let is_temporary = detail.contains("emporary") || error.raw_os_error().is_some();
         if is_temporary {
             LookupError::Unavailable(detail)
@@ -126,10 +127,12 @@ impl Resolver {
             let needs_lookup =
                 known.running_since.is_none() && known.finished_at.is_none_or(|at| runtime::since(at) >= REFRESH_AFTER);
             if needs_lookup {
+                // The lookup runs without its future, and stores its own result.
                 drop(self.known.addresses.start(&self.pool, host));
             }
             match (known.answer, known.error) {
                 (Some(mut addresses), _) => {
+                    // `false` sorts first, so the preferred address moves to the front.
                     addresses.sort_by_key(|address| Some(address.ip()) != known.preferred);
                     return Ok(addresses.iter().map(SocketAddr::ip).collect());
                 }
@@ -155,6 +158,7 @@ impl Resolver {
         let is_running = self.known.addresses.remembered(host).running_since.is_some();
         if !is_running {
             self.known.addresses.update(host, |known| known.is_member = true);
+            // The lookup runs without its future, and stores its own result.
             drop(self.known.addresses.start(&self.pool, host));
         }
         true
@@ -266,6 +270,7 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         let started = pool.spawn(move || {
             let answer = (lookups.look_up)(&owned_name);
             lookups.update(&owned_name, |known| known.record(&answer));
+            // The send fails if no caller waits for the answer.
             drop(sender.send(answer));
         });
         let started = started.map_err(|error| LookupError::Unavailable(error.to_string()));
@@ -428,7 +433,7 @@ mod tests {
         for name in 0..REMEMBERED_MAX {
             lookups.update(&name.to_string(), |known| known.record(&Ok(())));
         }
-        assert_eq!(lookups.lock().len(), 2);
+        assert_eq!(lookups.lock().len(), 2, "the member and the newest name remain");
         assert!(lookups.remembered("member").is_member);
     }
 

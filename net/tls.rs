@@ -208,7 +208,8 @@ impl Session {
     /// # Errors
     /// If the session's keys are exhausted, or the session has failed or is closed.
     pub fn encrypt(&mut self, plain: &[u8], received: &mut [u8], outgoing: &mut Vec<u8>) -> Result<(), Error> {
-        let room = plain.len() + (plain.len() / RECORD_MAX + 1) * OVERHEAD_MAX;
+        let records_max = plain.len() / RECORD_MAX + 1;
+        let room = plain.len() + records_max * OVERHEAD_MAX;
         self.write(received, outgoing, room, Write::Bytes(plain))
     }
 
@@ -261,7 +262,8 @@ enum Write<'p> {
     CloseNotify,
 }
 
-/// Tries to write. Returns false if rustls had to emit something else first.
+/// Appends the records for `write` to `outgoing`, and returns whether that is done. If rustls had to emit another
+/// message first, it returns false, and the caller must try again.
 fn try_write<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
     outgoing: &mut Vec<u8>,
@@ -374,6 +376,7 @@ fn append<E: RequiredSize>(
 
 /// Returns the length of the first record in `received`, including its header, if the record is complete.
 pub(crate) fn record_len(received: &[u8]) -> Option<usize> {
+    // The header has the content type, two bytes of version, and the length of the rest.
     let header @ [_, _, _, high, low] = received.first_chunk()?;
     let len = header.len() + usize::from(u16::from_be_bytes([*high, *low]));
     (len <= received.len()).then_some(len)

@@ -26,7 +26,10 @@ const RECEIVE_MAX_BYTES: usize = 128 * 1024;
 
 /// The block that an executor currently receives into.
 #[derive(Debug, Default)]
-pub struct Blocks(RefCell<BytesMut>);
+pub struct Blocks {
+    /// The part of the current block that nothing has been received into yet.
+    free: RefCell<BytesMut>,
+}
 
 impl Blocks {
     /// Creates an empty instance. Memory is allocated on the first receive.
@@ -46,7 +49,7 @@ impl Blocks {
             "a zero-length receive is indistinguishable from the end of the stream"
         );
 
-        let mut block = self.0.borrow_mut();
+        let mut block = self.free.borrow_mut();
         if block.len() < ROOM_MIN_BYTES.min(len_max_bytes) {
             *block = BytesMut::zeroed(BLOCK_BYTES);
         }

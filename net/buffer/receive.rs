@@ -195,13 +195,18 @@ impl ReceiveBuffer {
 
         // Grow no further than the end of the frame, so that data after a large frame goes into a normal-size block
         // again.
-        let wanted = match frame::split(self.bytes(), usize::MAX) {
+        let frame_len = match frame::split(self.bytes(), usize::MAX) {
             Ok(Split::Partial { total_len }) => total_len,
             Ok(Split::Frame { .. }) | Err(_) => usize::MAX,
         };
-        let grown = wanted.min(self.block.len() * 2).max(self.block.len() + 1);
-        self.block.reserve_exact(grown - self.block.len());
-        self.block.resize(grown, 0);
+        // The block gains at least one byte, because `space` is never empty. It at most doubles, so that a large length
+        // prefix alone allocates little.
+        let old_len = self.block.len();
+        let new_len_min = old_len + 1;
+        let new_len_max = old_len * 2;
+        let new_len = frame_len.min(new_len_max).max(new_len_min);
+        self.block.reserve_exact(new_len - old_len);
+        self.block.resize(new_len, 0);
     }
 
     /// Records that `count_bytes` were written to the start of `space`.
@@ -277,6 +282,7 @@ mod tests {
     #[test]
     fn a_claimed_length_reserves_nothing() {
         let mut buffer = ReceiveBuffer::new(&Pool::new());
+        // A length prefix that claims a megabyte, and the first byte of the body.
         buffer.append(&[0, 0x0f, 0xff, 0xff, 1]);
         assert_eq!(buffer.next_frame(frame::LEN_MAX_DEFAULT), Ok(None));
 
@@ -287,6 +293,7 @@ mod tests {
             buffer.block.capacity()
         );
 
+        // The block is at most twice as long as the 5 + 40,000 bytes that have arrived.
         buffer.append(&vec![0; 40_000]);
         assert!(buffer.block.len() <= 2 * 40_005);
     }

@@ -170,7 +170,12 @@ impl ReplyBuffer {
 
         let mut small_at = self.small_sent;
         for shared in &self.shared {
-            if !push(&self.small[small_at..shared.small_end]) || !push(&shared.bytes) {
+            let has_room = push(&self.small[small_at..shared.small_end]);
+            if !has_room {
+                return used;
+            }
+            let has_room = push(&shared.bytes);
+            if !has_room {
                 return used;
             }
             small_at = shared.small_end;
@@ -348,7 +353,7 @@ mod tests {
                 expected.extend_from_slice(&piece);
                 buffer.raw_shared(Bytes::from(piece));
             }
-            assert_eq!(buffer.small.len(), 17, "small pieces are stored contiguously");
+            assert_eq!(buffer.small.len(), 3 + 7 + 7, "small pieces are stored contiguously");
             assert_eq!(buffer.shared.len(), 3, "large pieces are held by reference");
             assert!(drain(&mut buffer, step) == expected, "in steps of {step}");
         }

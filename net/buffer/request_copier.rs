@@ -37,6 +37,7 @@ impl RequestCopier {
         }
 
         let from_here = &frame.with_rest()[from..];
+        // Both lengths end where the received data ends, so their difference is the body's offset in the shared copy.
         let at = match self.distance_to_end.checked_sub(from_here.len()) {
             Some(at) if at + body.len() <= self.copy.len() => at,
             // The shared copy does not hold the whole body, so a new one starts here.
@@ -109,7 +110,9 @@ mod tests {
         let first = next();
         let second = next();
         let large = next();
-        assert_eq!(second.as_ptr() as usize - first.as_ptr() as usize, 100 + 4, "one copy");
+        // In a shared copy, only a length prefix separates two bodies.
+        let distance = second.as_ptr() as usize - first.as_ptr() as usize;
+        assert_eq!(distance, first.len() + proto::frame::HEADER_LEN, "one copy");
         assert_eq!(large.len(), SHARED_COPY_MAX_BYTES + 1);
         assert!(large.is_unique(), "a large request has its own allocation");
     }

@@ -21,11 +21,15 @@ use crate::{
 
 /// Runs an executor's TLS handshakes on a helper thread, which starts with the first handshake.
 #[derive(Debug)]
-pub struct Handshakes(ThreadPool);
+pub struct Handshakes {
+    thread: ThreadPool,
+}
 
 impl Default for Handshakes {
     fn default() -> Handshakes {
-        Handshakes(ThreadPool::serial("handshakes"))
+        Handshakes {
+            thread: ThreadPool::serial("handshakes"),
+        }
     }
 }
 
@@ -60,7 +64,7 @@ impl Handshakes {
         let plain = loop {
             received.extend_from_slice(inbox.bytes());
             inbox.skip(inbox.bytes().len());
-            let step = self.0.run(move || advance(session, received));
+            let step = self.thread.run(move || advance(session, received));
             let output = step.await.map_err(io::Error::other)?;
             session = output.session;
             received = output.received;
@@ -96,6 +100,7 @@ async fn receive_more(connection: &Connection, inbox: &mut ReceiveBuffer, held_l
         if held_len + inbox.bytes().len() > HELD_MAX_BYTES {
             return Err(io::Error::other("the TLS handshake exceeds the size limit"));
         }
+        // Held bytes may begin a record that the new ones complete, so only the next step can tell.
         if held_len > 0 || record_len(inbox.bytes()).is_some() {
             return Ok(());
         }

@@ -125,6 +125,7 @@ fn a_slow_reader_gets_everything_in_order() {
         for number in 0..VALUES / 2 {
             queue_reply(&connection, &value(number));
         }
+        // Repeat the attempt until the socket's buffers are certainly full.
         let mut flushed = Flushed::All;
         for _ in 0..1000 {
             flushed = connection.try_flush().unwrap();
@@ -162,6 +163,7 @@ fn close_wakes_the_reader_and_the_writer() {
     let client = |mut peer: Peer| {
         MAY_READ.wait();
         let mut sink = Vec::new();
+        // The connection may end with a reset, which is fine here.
         let _ = peer.read_to_end(&mut sink);
     };
 

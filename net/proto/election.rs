@@ -311,6 +311,7 @@ fn decode_capabilities(reader: &mut Reader<'_>) -> Option<i32> {
 /// If the result exceeds `NOTIFICATION_LEN_MAX`. Configurations are shorter than that.
 pub fn encode_notification(notification: &Notification<'_>, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
+    // The length prefix is a placeholder until the body has been written.
     let length_at = writer.position();
     writer.i32(0);
 
@@ -354,7 +355,8 @@ pub fn fuzz_election(bytes: &[u8]) {
     };
     if !message.addresses.is_empty() {
         let mut again = Vec::new();
-        encode_initial(&message, true, &mut again);
+        let has_many = true;
+        encode_initial(&message, has_many, &mut again);
         let len = again.len();
         assert_eq!(split_initial(&again), Ok(Initial::Whole { message, len }));
     }

@@ -130,8 +130,8 @@ impl Extensions {
         found.map_or(Extensions::Off, |announcement| announcement.extensions)
     }
 
-    /// Returns the length limit for the frame that `received` starts with. It is `usual`, unless that may be a
-    /// multiRead.
+    /// Returns the length limit for the frame that `received` starts with: a higher one if the frame may be Keeper's
+    /// multiRead, and `usual` otherwise.
     #[inline]
     pub fn frame_len_max(self, received: &[u8], usual: usize) -> usize {
         if self != Extensions::Off && may_be_multi_read(received) {

@@ -44,7 +44,8 @@ pub enum HeaderError {
     /// The signature is missing.
     #[error("the connection does not start with a PROXY protocol version 2 header")]
     Signature,
-    /// The version, command or address family is not supported.
+    /// The version, command or address family is not supported. Holds the byte with the version and the command, and
+    /// then the byte with the family.
     #[error("the PROXY protocol header has an unsupported command or address family: {0:#04x} {1:#04x}")]
     Unsupported(u8, u8),
     /// An address or field extends beyond the header, or a subject is invalid.
@@ -200,11 +201,11 @@ mod tests {
 
     #[test]
     fn an_ipv4_header_has_the_specified_layout() {
-        let bytes = [
-            SIGNATURE,
-            &[0x21, 0x11, 0, 12, 10, 0, 0, 1, 10, 0, 0, 2, 0x12, 0x34, 0x08, 0x85][..],
-        ]
-        .concat();
+        let command_and_family = [0x21, 0x11];
+        let body_len = [0, 12];
+        let addresses = [10, 0, 0, 1, 10, 0, 0, 2];
+        let ports = [0x12, 0x34, 0x08, 0x85];
+        let bytes = [&SIGNATURE[..], &command_and_family, &body_len, &addresses, &ports].concat();
         assert_eq!(header("10.0.0.1:4660", "10.0.0.2:2181", None).encode(), bytes);
     }
 

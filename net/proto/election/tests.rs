@@ -55,6 +55,9 @@ fn config_of_six() -> String {
 
 /// The offset of the configuration in a notification's body. Its length precedes it.
 const CONFIG_AT: usize = 44;
+/// The values of `has_many`: whether an initial message has the version that allows several addresses.
+const ONE_ADDRESS: bool = false;
+const MANY_ADDRESSES: bool = true;
 /// The length of the body of [`notification`].
 const WHOLE_LEN: usize = CONFIG_AT + "version=0".len();
 
@@ -88,13 +91,13 @@ fn captured_initial_messages_round_trip() {
     let two = initial(2, &[address("127.0.0.1", 32032)]);
 
     for (bytes, message, has_many) in [
-        (captured!("e01_initial_v1_sid5"), five, false),
+        (captured!("e01_initial_v1_sid5"), five, ONE_ADDRESS),
         (
             captured!("e02_initial_v2_sid5_two_addrs"),
             five_with_two_addresses,
-            true,
+            MANY_ADDRESSES,
         ),
-        (captured!("e06_initial_v1_dialback_from_sid2"), two, false),
+        (captured!("e06_initial_v1_dialback_from_sid2"), two, ONE_ADDRESS),
     ] {
         assert_eq!(encoded_initial(&message, has_many), bytes);
         let len = bytes.len();
@@ -195,13 +198,14 @@ fn invalid_initial_messages_are_rejected() {
     }
 
     assert_eq!(split_with_addresses(3, b"\xff:1"), Err(InitialError::Address));
+    let valid_text = b"[::1]:5|b:6";
     let addresses = [address("::1", 5), address("b", 6)];
     let expected = Initial::Whole {
         message: initial(1, &addresses),
-        len: 31,
+        len: INITIAL_HEADER_LEN + valid_text.len(),
     };
-    assert_eq!(split_with_addresses(11, b"[::1]:5|b:6"), Ok(expected));
-    assert!(encoded_initial(&initial(1, &addresses), true).ends_with(b"[::1]:5|b:6"));
+    assert_eq!(split_with_addresses(valid_text.len() as i32, valid_text), Ok(expected));
+    assert!(encoded_initial(&initial(1, &addresses), MANY_ADDRESSES).ends_with(b"[::1]:5|b:6"));
 }
 
 #[test]
@@ -297,7 +301,8 @@ fn capabilities_are_sent_in_a_trailer_that_java_ignores() {
     };
     let bytes = encoded(&ours);
     assert_eq!(decode_notification(&bytes[frame::HEADER_LEN..]).unwrap(), ours);
-    assert_eq!(bytes.len(), encoded(&notification()).len() + 8);
+    let trailer_len = 2 * size_of::<i32>(); // The magic number and the capabilities.
+    assert_eq!(bytes.len(), encoded(&notification()).len() + trailer_len);
 
     let cut = decode_notification(&bytes[frame::HEADER_LEN..bytes.len() - 1]).unwrap();
     assert_eq!(cut, notification(), "a partial trailer is ignored");

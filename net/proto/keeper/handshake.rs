@@ -20,7 +20,8 @@ pub struct ProxyExtensions(pub Option<Extensions>);
 impl ProxyExtensions {
     /// Appends the byte to a handshake that has all other records.
     pub fn append_to(self, mut frame: Vec<u8>) -> Vec<u8> {
-        let byte = match self.0 {
+        let ProxyExtensions(extensions) = self;
+        let byte = match extensions {
             None => UNDECIDED,
             Some(Extensions::Off) => OFF,
             Some(Extensions::Reads) => READS,

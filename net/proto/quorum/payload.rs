@@ -69,7 +69,8 @@ impl Capabilities {
 
     /// Returns whether all of these bits are set.
     pub const fn has(self, bits: u32) -> bool {
-        self.0 & bits == bits
+        let Capabilities(supported) = self;
+        supported & bits == bits
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Option<Capabilities>, DecodeError> {
@@ -85,8 +86,9 @@ impl Capabilities {
     }
 
     fn write(self, writer: &mut Writer<'_>) {
+        let Capabilities(bits) = self;
         writer.i32(TRAILER_MAGIC);
-        writer.i32(self.0.cast_signed());
+        writer.i32(bits.cast_signed());
     }
 }
 
@@ -195,7 +197,9 @@ pub fn decode_epoch(data: &[u8]) -> Result<i32, DecodeError> {
 /// If the data is truncated.
 pub fn decode_digest(data: &[u8]) -> Result<(i64, i64), DecodeError> {
     let mut reader = Reader::new(data);
-    Ok((reader.i64()?, reader.i64()?))
+    let difference = reader.i64()?;
+    let since_zxid = reader.i64()?;
+    Ok((difference, since_zxid))
 }
 
 /// Decodes the sessions in a PING response, each with its timeout in ms.
@@ -206,7 +210,9 @@ pub fn decode_touched(data: &[u8]) -> Result<Vec<(i64, i32)>, DecodeError> {
     let mut reader = Reader::new(data);
     let mut touched = Vec::with_capacity(data.len() / TOUCH_LEN);
     while !reader.rest().is_empty() {
-        touched.push((reader.i64()?, reader.i32()?));
+        let session = reader.i64()?;
+        let timeout_ms = reader.i32()?;
+        touched.push((session, timeout_ms));
     }
     Ok(touched)
 }
@@ -224,7 +230,9 @@ pub fn encode_touched(session: i64, timeout_ms: i32, out: &mut Vec<u8>) {
 /// If the data is truncated.
 pub fn decode_revalidate(data: &[u8]) -> Result<(i64, i32), DecodeError> {
     let mut reader = Reader::new(data);
-    Ok((reader.i64()?, reader.i32()?))
+    let session = reader.i64()?;
+    let timeout_ms = reader.i32()?;
+    Ok((session, timeout_ms))
 }
 
 /// Decodes the session and whether it is valid from a REVALIDATE response.
@@ -233,7 +241,9 @@ pub fn decode_revalidate(data: &[u8]) -> Result<(i64, i32), DecodeError> {
 /// If the data is truncated.
 pub fn decode_revalidated(data: &[u8]) -> Result<(i64, bool), DecodeError> {
     let mut reader = Reader::new(data);
-    Ok((reader.i64()?, reader.bool()?))
+    let session = reader.i64()?;
+    let is_valid = reader.bool()?;
+    Ok((session, is_valid))
 }
 
 /// Decodes the member and whether it was reached from a PROBE response.
@@ -242,7 +252,9 @@ pub fn decode_revalidated(data: &[u8]) -> Result<(i64, bool), DecodeError> {
 /// If the data is truncated.
 pub fn decode_probed(data: &[u8]) -> Result<(i64, bool), DecodeError> {
     let mut reader = Reader::new(data);
-    Ok((reader.i64()?, reader.bool()?))
+    let member = reader.i64()?;
+    let was_reached = reader.bool()?;
+    Ok((member, was_reached))
 }
 
 /// Appends the payload of a REVALIDATE response.
@@ -314,7 +326,9 @@ pub fn decode_ensemble(data: &[u8]) -> Result<Option<(bool, i64)>, DecodeError> 
         return Ok(None);
     }
     let mut reader = Reader::new(data);
-    Ok(Some((reader.bool()?, reader.i64()?)))
+    let is_decided = reader.bool()?;
+    let id = reader.i64()?;
+    Ok(Some((is_decided, id)))
 }
 
 /// Appends the payload of ENSEMBLE.
@@ -354,6 +368,7 @@ pub(super) fn fuzz_payload(packet: &RawPacket) {
         assert_eq!(out, **data);
     }
 
+    // The remaining decoders must only not panic.
     _ = decode_epoch(data);
     _ = decode_revalidate(data);
     _ = decode_revalidated(data);

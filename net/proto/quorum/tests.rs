@@ -128,9 +128,14 @@ fn the_limit_applies_to_all_identities_together() {
         })
     };
 
+    // Each identity takes 114 bytes with its two lengths, so 9 fit into the limit of 1,124 and 10 do not.
     assert!(Decoder::new(limits).decode(&with_ids(9)).unwrap().is_some());
     assert!(Decoder::new(limits).decode(&with_ids(10)).is_err());
+}
 
+#[test]
+fn a_null_identity_is_rejected() {
+    let limits = Limits::from_settings(100, Some(0));
     // One identity, whose scheme and id are null.
     let null = [&packet("q13_COMMIT")[..HEAD_LEN], &1i32.to_be_bytes(), &[0xff; 8]].concat();
     assert_eq!(
@@ -158,8 +163,10 @@ fn learner_info_has_a_sid_and_optional_capabilities() {
     let mut bytes = Vec::new();
     ours.encode(&mut bytes);
 
-    assert_eq!(bytes.len(), 28);
-    assert_eq!(bytes[..20], hello, "the part that ZooKeeper reads");
+    let java_len = 20;
+    let trailer_len = 8;
+    assert_eq!(bytes.len(), java_len + trailer_len);
+    assert_eq!(bytes[..java_len], hello, "the part that ZooKeeper reads");
     assert_eq!(LearnerInfo::decode(&bytes), Ok(ours));
 
     let named = LearnerInfo {
@@ -172,9 +179,11 @@ fn learner_info_has_a_sid_and_optional_capabilities() {
     let mut longer = Vec::new();
     named.encode(&mut longer);
 
-    assert_eq!(longer.len(), 36);
+    assert_eq!(longer.len(), java_len + trailer_len + size_of::<i64>());
     assert_eq!(LearnerInfo::decode(&longer), Ok(named));
-    bytes[20] = b'X';
+
+    // Damage the trailer's magic number.
+    bytes[java_len] = b'X';
     assert_eq!(LearnerInfo::decode(&bytes), Ok(java), "an unknown trailer is ignored");
 }
 
@@ -213,23 +222,26 @@ fn leader_info_has_capabilities_after_the_version() {
 fn captured_payloads_decode_to_the_expected_values() {
     assert_eq!(payload::decode_epoch(&data("q03_ACKEPOCH")), Ok(0));
     assert_eq!(payload::decode_touched(&data("j05_PING_reply")), Ok(vec![]));
+    let touched_session = 0x0200_001a_5be1_0000;
+    let timeout_ms = 10_000;
     assert_eq!(
         payload::decode_touched(&data("j06_PING_reply_with_touch")),
-        Ok(vec![(0x0200_001a_5be1_0000, 10_000)])
+        Ok(vec![(touched_session, timeout_ms)])
     );
     assert!(payload::decode_touched(&data("j06_PING_reply_with_touch")[..11]).is_err());
-    assert_eq!(
-        payload::decode_revalidate(&data("q20_REVALIDATE_request")),
-        Ok((0x0500_1122_3344_0000, 8000))
-    );
-    assert_eq!(
-        payload::decode_revalidated(&data("q21_REVALIDATE_reply")),
-        Ok((0x0500_1122_3344_0000, true))
-    );
-    assert_eq!(
-        payload::decode_designated(&data("q16_COMMITANDACTIVATE")),
-        Ok((4, Bytes::new()))
-    );
+
+    let revalidated_session = 0x0500_1122_3344_0000;
+    let (session, timeout_ms) = payload::decode_revalidate(&data("q20_REVALIDATE_request")).unwrap();
+    assert_eq!(session, revalidated_session);
+    assert_eq!(timeout_ms, 8000);
+
+    let (session, is_valid) = payload::decode_revalidated(&data("q21_REVALIDATE_reply")).unwrap();
+    assert_eq!(session, revalidated_session);
+    assert!(is_valid);
+
+    let (leader, entry) = payload::decode_designated(&data("q16_COMMITANDACTIVATE")).unwrap();
+    assert_eq!(leader, 4);
+    assert!(entry.is_empty());
 
     let (leader, entry) = payload::decode_designated(&data("q17_INFORMANDACTIVATE")).unwrap();
     assert_eq!(leader, 4);

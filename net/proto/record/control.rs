@@ -175,6 +175,7 @@ impl<'a> Record<'a> for ControlCaller {
     records!(@body ControlCaller { session: i64, ip: String, identities: Vec<(String, String)>, });
 }
 
+/// An identity of a [`ControlCaller`]: its scheme and its id.
 impl<'a> Record<'a> for (String, String) {
     const LEN_MIN: usize = 2 * size_of::<i32>();
 
@@ -183,8 +184,9 @@ impl<'a> Record<'a> for (String, String) {
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
-        Record::encode(&self.0, writer);
-        Record::encode(&self.1, writer);
+        let (scheme, id) = self;
+        Record::encode(scheme, writer);
+        Record::encode(id, writer);
     }
 }
 
@@ -231,7 +233,8 @@ impl ControlEnvelope {
         }
     }
 
-    /// Takes as many of `items` as fit into the reply, each with its length and one number.
+    /// Takes as many of `items` as fit into the reply. Besides its text, each item is counted with an i32 for its
+    /// length and an i64 for a number that the reply may list with it.
     pub fn fit(&self, items: impl Iterator<Item = String>) -> impl Iterator<Item = String> {
         let mut left_bytes = usize::try_from(self.list_len_max).unwrap_or(0);
         items.map_while(move |item| {

@@ -141,6 +141,7 @@ impl MultiOp<'_> {
     /// Applies the checks that ZooKeeper's decoder makes on creates without a TTL field. createTTL is validated when it
     /// is prepared.
     fn check(&self) -> Result<(), DecodeError> {
+        // The highest create mode, and the two modes that need a TTL field.
         const FLAGS_MAX: i32 = 6;
         const TTL_FLAGS: [i32; 2] = [5, 6];
         let (MultiOp::Create(create) | MultiOp::Create2(create) | MultiOp::CreateContainer(create)) = self else {

@@ -217,7 +217,10 @@ mod tests {
         assert_eq!(decode(&frame), Ok(expected));
         assert_eq!(ProxyHello::find(&frame), Some(hello));
         assert_eq!(ProxyHello::find(&[encode(&old), vec![0; 16]].concat()), None);
+    }
 
+    #[test]
+    fn each_extension_leaves_the_response_before_it_readable() {
         let welcome = ProxyWelcome {
             zxid: 9,
             replays_after: 3,
