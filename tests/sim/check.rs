@@ -78,7 +78,7 @@ pub struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    /// Borrows only these parts of [`Checks`], so that the check which receives them can be mutable.
+    /// Collects the facts from single fields of [`Checks`], so that another field can be borrowed mutably meanwhile.
     fn new(now: Micros, rules: &'a Rules, history: &'a History, roles: &'a Roles) -> Facts<'a> {
         Facts {
             now,
@@ -131,6 +131,8 @@ impl Checks {
     /// If it reveals a violation.
     pub fn on_event(&mut self, now: Micros, node: NodeId, event: CheckEvent) -> Result<(), String> {
         self.check_deadlines(now)?;
+        // A member of an earlier ensemble reports on another history. Its only relevant report is that it serves, which
+        // is a violation.
         if self.quorums.is_foreign(node) && !matches!(event, CheckEvent::Serving { .. }) {
             return Ok(());
         }
@@ -147,6 +149,7 @@ impl Checks {
                     self.commit(now, node, position.zxid)?;
                 }
             }
+            // The zxid that begins an epoch is no transaction, so no quorum needs to have it.
             CheckEvent::CatchesUp(zxid) if self.history.get(zxid).is_some() => {
                 self.quorums.check_commit(zxid, &self.history)?;
             }
@@ -184,7 +187,7 @@ impl Checks {
             }
             CheckEvent::FoundDamage => self.on_damage(now, node)?,
             CheckEvent::Healed { needs_repair } => self.chores.on_healed(node, needs_repair, &self.rules)?,
-            CheckEvent::Needs(chore, is_needed) => self.chores.set(node, chore, is_needed, now, &self.rules),
+            CheckEvent::Needs { chore, is_needed } => self.chores.set(node, chore, is_needed, now, &self.rules),
             CheckEvent::Wiped => self.on_wiped(node),
             CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,
             CheckEvent::Logged(lines) => self.progress.count(now, node, Activity::LogLine, lines)?,
@@ -223,7 +226,8 @@ impl Checks {
         }
     }
 
-    /// Replaces the planned fault at `index`, whose target was open, with the concrete `fault` that begins now.
+    /// Replaces the planned fault at `index`, which was aimed at the leader, with the `fault` that hits that member
+    /// now.
     pub fn on_aimed(&mut self, now: Micros, index: usize, fault: Fault) {
         let planned = &mut self.rules.plan.faults[index];
         planned.fault = fault;
@@ -339,7 +343,8 @@ impl Checks {
         self.promises.on_wiped(member);
     }
 
-    /// Continues with the history that `recover` or `restore` has kept. Its end may never have been committed.
+    /// Continues with the history up to `last`, which `recover` or `restore` has kept. The last transactions of that
+    /// history may never have been committed.
     fn rewind(&mut self, now: Micros, last: Zxid) -> Result<(), String> {
         self.finish(now)?;
         self.history.rewind(last);

@@ -155,7 +155,7 @@ impl SimDisk {
         .await;
     }
 
-    /// Gives the disk other contents, and cancels all operations. Its faults stay.
+    /// Gives the disk other contents, and cancels all operations. The injected faults stay active.
     pub(crate) fn replace(&mut self, mem: MemDisk) {
         mem.set_capacity(self.mem.capacity());
         self.mem = mem;
@@ -188,7 +188,8 @@ impl SimDisk {
         std::mem::take(&mut self.queue.borrow_mut().unscheduled)
     }
 
-    /// Completes the operation with this id, whose latency has elapsed. Returns false if it was cancelled.
+    /// Completes the operation with this id, whose latency has elapsed. Returns whether the operation was still in
+    /// flight, which is not so after a crash has cancelled it.
     pub(crate) fn finish(&self, id: u64) -> bool {
         let queue = &mut *self.queue.borrow_mut();
         let Some(operation) = queue.in_flight.remove(&id) else {
@@ -289,6 +290,7 @@ impl Queue {
         } else {
             1
         };
+        // A disk that is always slow hides the smaller faults and spikes.
         let slowness = self.base_slowness.max(self.slowness * spike);
         (latency * slowness).min(LATENCY_MAX)
     }

@@ -78,7 +78,7 @@ struct Cursor {
 struct DurableHistory {
     /// The newest snapshot.
     snapshot: Zxid,
-    /// The last transaction. The log adds to the snapshot only if it begins early enough.
+    /// The last transaction. The log counts only if it continues the snapshot without a gap.
     last: Zxid,
 }
 
@@ -109,6 +109,7 @@ impl FileReader {
             "epochs" => {
                 let mut slots: Vec<Slot> = read_slots(bytes).collect();
                 slots.sort_by_key(|slot| slot.number);
+                // The newest slot is the last one.
                 epochs = slots.pop().unwrap_or_default().epochs;
                 fallback = slots.pop().unwrap_or_default().epochs;
             }
@@ -145,7 +146,8 @@ impl FileReader {
         Stored { epochs, last }
     }
 
-    /// Returns the zxid of the file at `path` within the server's directory, if it is a snapshot that is not intact.
+    /// Verifies the file at `path` if it is a snapshot that has not passed before. Returns the snapshot's zxid if it is
+    /// broken. `path` is relative to the server's directory.
     fn verify_once(&mut self, path: &str, bytes: &[u8]) -> Option<Zxid> {
         let (_, name) = path.rsplit_once('/')?;
         if !integrity::is_snapshot(name) || self.verified.contains(path) {

@@ -105,7 +105,8 @@ enum Protocol {
 }
 
 impl Protocol {
-    /// Returns about how many ordinary seeds take as long as one under `profile`. A sweep runs that much fewer of them.
+    /// Returns the cost of a seed under `profile`, relative to an ordinary seed. A sweep divides its number of seeds by
+    /// this cost.
     fn cost(self, profile: Profile) -> u64 {
         match self {
             Protocol::Overload => 10,
@@ -115,8 +116,8 @@ impl Protocol {
         }
     }
 
-    /// Returns whether it can run under `profile`.
-    fn has(self, profile: Profile) -> bool {
+    /// Returns whether the protocol can run under `profile`.
+    fn supports(self, profile: Profile) -> bool {
         match self {
             Protocol::Disaster => !matches!(profile, Profile::Members | Profile::Wipes | Profile::Lasting),
             Protocol::Overload => profile == Profile::Calm,
@@ -179,7 +180,7 @@ impl Options {
         if self.bug.is_some() && matches!(self.protocol, Protocol::Disaster | Protocol::Overload) {
             return Err("this --protocol has no --bug".to_owned());
         }
-        if self.protocol == Protocol::Disaster && !self.protocol.has(self.profile) {
+        if self.protocol == Protocol::Disaster && !self.protocol.supports(self.profile) {
             return Err("--protocol disaster does not have this profile; try chaos".to_owned());
         }
         Ok(())
@@ -191,7 +192,7 @@ impl Options {
         let mut seed = self.seed;
         for profile in Profile::ALL {
             for &protocol in Protocol::value_variants() {
-                if protocol == Protocol::Paxos || !protocol.has(profile) {
+                if protocol == Protocol::Paxos || !protocol.supports(profile) {
                     continue;
                 }
 
@@ -262,7 +263,7 @@ impl Options {
         })
     }
 
-    /// Returns the one of the protocol's `bugs` that `--bug` names.
+    /// Looks up the value of `--bug` among the protocol's `bugs`. Returns `None` if the option is absent.
     fn bug<T: Copy, const N: usize>(&self, bugs: [(impl AsRef<str>, T); N]) -> Result<Option<T>, String> {
         let Some(name) = &self.bug else { return Ok(None) };
         choose(name, bugs)

@@ -86,7 +86,12 @@ pub enum Action {
     /// Send a message, possibly to this member itself.
     Send(Member, Message),
     /// Make the record durable, then call `on_durable` with its version. A newer record may be written instead.
-    Persist(u64, Record),
+    Persist {
+        /// The version of the record.
+        version: u64,
+        /// The state to store.
+        record: Record,
+    },
     /// The value is decided. The decision is final.
     Decide(Value),
 }
@@ -149,12 +154,19 @@ pub struct Paxos<Q> {
     version: u64,
     /// The last version that is durable.
     durable: u64,
-    /// The queued messages in order, each with the version that must be durable before it is sent.
-    waiting: VecDeque<(u64, Member, Message)>,
+    /// The messages that wait for the disk, in order.
+    waiting: VecDeque<Waiting>,
     /// The highest round seen in any message.
     round_seen: u64,
     attempt: Option<Attempt>,
     decided: Option<Value>,
+}
+
+/// A message that may be sent only when a version of the record is durable.
+struct Waiting {
+    needed_version: u64,
+    to: Member,
+    message: Message,
 }
 
 /// The state of this member's current proposal.
@@ -263,10 +275,9 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             self.version
         );
         self.durable = self.durable.max(version);
-        while let Some(&(needed_version, to, message)) = self.waiting.front()
-            && needed_version <= self.durable
-        {
-            self.waiting.pop_front();
+
+        let may_be_sent = |waiting: &mut Waiting| waiting.needed_version <= self.durable;
+        while let Some(Waiting { to, message, .. }) = self.waiting.pop_front_if(may_be_sent) {
             out.push(Action::Send(to, message));
         }
     }
@@ -361,7 +372,10 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
 
     fn persist(&mut self, out: &mut Vec<Action>) {
         self.version += 1;
-        out.push(Action::Persist(self.version, self.record));
+        out.push(Action::Persist {
+            version: self.version,
+            record: self.record,
+        });
     }
 
     /// Sends a message to all members, including this one, once the current record is durable.
@@ -377,7 +391,11 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         if self.version <= self.durable || (is_answer && self.bug == Bug::AckBeforeDisk) {
             out.push(Action::Send(to, message));
         } else {
-            self.waiting.push_back((self.version, to, message));
+            self.waiting.push_back(Waiting {
+                needed_version: self.version,
+                to,
+                message,
+            });
         }
     }
 

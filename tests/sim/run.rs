@@ -131,7 +131,7 @@ pub fn assert_passes(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) {
     }
 }
 
-/// Runs `seeds` on this thread until one fails, and returns it with the violation.
+/// Runs `seeds` on this thread until one fails. Returns that seed and the description of its violation.
 pub fn first_failure(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
     for seed in seeds {
         let outcome = play(trial, seed, trial.plan(seed), Detail::Nothing);

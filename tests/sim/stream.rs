@@ -82,10 +82,26 @@ pub enum StreamEvent {
     DialTimeout(StreamId),
     /// The next piece of data from this side arrives.
     Pump(StreamId, Side),
-    /// This side's kernel gives up on unacknowledged bytes, if the stall with this number is still ongoing.
-    GiveUp(StreamId, Side, u32),
-    /// This side learns that the connection has ended, either from the peer or from a middlebox.
-    End(StreamId, Side, CloseCause, Via),
+    /// A sender's kernel gives up on unacknowledged bytes.
+    GiveUp {
+        /// The connection.
+        conn: StreamId,
+        /// The sender.
+        side: Side,
+        /// The number of the stall. The event has no effect if that stall is over.
+        stall: u32,
+    },
+    /// One side learns that the connection has ended.
+    End {
+        /// The connection.
+        conn: StreamId,
+        /// The side that is notified.
+        side: Side,
+        /// The cause.
+        why: CloseCause,
+        /// The source of the notice.
+        via: Via,
+    },
 }
 
 /// The source of a notice that a connection has ended.
@@ -330,7 +346,12 @@ impl Streams {
                 let is_late = self.random.chance(LATE_NOTICE_PERCENT);
                 let delay_max = if is_late { 30 * SECOND } else { 300 * MILLI };
                 let delay = self.random.bits() % delay_max;
-                let reset = StreamEvent::End(conn, side, CloseCause::Reset, Via::Middlebox);
+                let reset = StreamEvent::End {
+                    conn,
+                    side,
+                    why: CloseCause::Reset,
+                    via: Via::Middlebox,
+                };
                 self.effects.schedule(delay, reset);
             }
         }
@@ -349,8 +370,8 @@ impl Streams {
         }
     }
 
-    /// Lets the data arrive that has waited for room at `node`. Its kernel announces that room, so no retransmission is
-    /// needed.
+    /// Resumes the flows that wait for buffer space at `node`. The node's kernel announces the free space, so they
+    /// resume without a retransmission delay.
     pub fn open_windows(&mut self, node: NodeId) {
         self.host_mut(node).held_len = 0;
         for &conn in &self.live {
@@ -378,12 +399,12 @@ impl Streams {
                 }
             }
             StreamEvent::Pump(conn, side) => self.on_pump(network, now, conn, side),
-            StreamEvent::GiveUp(conn, side, stall) => {
+            StreamEvent::GiveUp { conn, side, stall } => {
                 if self.conns[conn].flows[side].is_stalled(stall) {
                     self.end(conn, side, CloseCause::TimedOut);
                 }
             }
-            StreamEvent::End(conn, side, why, via) => {
+            StreamEvent::End { conn, side, why, via } => {
                 let (to, from) = self.node_and_peer(conn, side);
                 if via == Via::Middlebox || !network.is_cut(from, to) {
                     self.end(conn, side, why);
@@ -419,7 +440,12 @@ impl Streams {
         let host = &self.hosts[to];
         let listener = if host.ports.contains(&port) { host.process } else { None };
         let Some(process) = listener else {
-            let event = StreamEvent::End(conn, Side::Dialer, CloseCause::Refused, Via::Wire);
+            let event = StreamEvent::End {
+                conn,
+                side: Side::Dialer,
+                why: CloseCause::Refused,
+                via: Via::Wire,
+            };
             self.effects.schedule(latency, event);
             return;
         };
@@ -495,7 +521,7 @@ impl Streams {
         if self.random.chance(GIVE_UP_PERCENT) {
             let delay = GIVE_UP.draw(&mut self.random);
             if !flow.is_empty() {
-                self.effects.schedule(delay, StreamEvent::GiveUp(conn, side, stall));
+                self.effects.schedule(delay, StreamEvent::GiveUp { conn, side, stall });
             }
         }
     }
@@ -529,7 +555,12 @@ impl Streams {
     fn reset_peer_of(&mut self, network: &mut Network, conn: StreamId, side: Side) {
         let (from, to) = self.node_and_peer(conn, side);
         let latency = network.latency(from, to);
-        let reset = StreamEvent::End(conn, side.other(), CloseCause::Reset, Via::Wire);
+        let reset = StreamEvent::End {
+            conn,
+            side: side.other(),
+            why: CloseCause::Reset,
+            via: Via::Wire,
+        };
         self.effects.schedule(latency, reset);
     }
 

@@ -22,7 +22,7 @@ struct Task<T> {
 
 impl<T> Task<T> {
     fn poll_if_woken(&mut self) -> Poll<T> {
-        let was_woken = self.woken.0.swap(false, Ordering::Relaxed);
+        let was_woken = self.woken.is_set.swap(false, Ordering::Relaxed);
         if !was_woken {
             return Poll::Pending;
         }
@@ -31,11 +31,13 @@ impl<T> Task<T> {
 }
 
 /// Records that a task was woken.
-struct Flag(AtomicBool);
+struct Flag {
+    is_set: AtomicBool,
+}
 
 impl Wake for Flag {
     fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
+        self.is_set.store(true, Ordering::Relaxed);
     }
 }
 
@@ -48,7 +50,9 @@ impl<T> Default for Tasks<T> {
 impl<T> Tasks<T> {
     /// Adds a future. It is first polled by the next [`run`](Tasks::run).
     pub fn spawn(&mut self, future: impl Future<Output = T> + 'static) {
-        let woken = Arc::new(Flag(AtomicBool::new(true)));
+        let woken = Arc::new(Flag {
+            is_set: AtomicBool::new(true),
+        });
         let waker = Waker::from(Arc::clone(&woken));
         self.tasks.push(Task {
             future: Box::pin(future),
@@ -82,7 +86,7 @@ impl<T> Tasks<T> {
 
     /// Returns whether any future has been woken.
     pub fn is_woken(&self) -> bool {
-        self.tasks.iter().any(|task| task.woken.0.load(Ordering::Relaxed))
+        self.tasks.iter().any(|task| task.woken.is_set.load(Ordering::Relaxed))
     }
 
     /// Returns the number of pending futures.

@@ -103,13 +103,14 @@ mod tests {
     #[test]
     fn a_change_of_drift_does_not_jump() {
         const TEN_PERCENT_PPM: i64 = 100_000;
-        let mut clock = Clock::new(0, 0, TEN_PERCENT_PPM);
+        let uptime = 0;
+        let mut clock = Clock::new(0, uptime, TEN_PERCENT_PPM);
         assert_eq!(clock.steady(SECOND), 1100 * MILLI);
 
         clock.set_drift(SECOND, -TEN_PERCENT_PPM);
 
         assert_eq!(clock.steady(SECOND), 1100 * MILLI);
         assert_eq!(clock.steady(2 * SECOND), 2 * SECOND);
-        assert_eq!(clock.true_time(90), 100);
+        assert_eq!(clock.true_time(90), 100, "the clock is now slow by a tenth");
     }
 }

@@ -45,7 +45,7 @@ impl Trace {
         Self {
             detail,
             lines: VecDeque::new(),
-            fingerprint: Fingerprint(0),
+            fingerprint: Fingerprint::default(),
             events: 0,
         }
     }
@@ -134,7 +134,9 @@ impl fmt::Display for Trace {
 /// A fast hasher whose output is the same on every platform: a rotate and a multiply per word, with a final mixing
 /// step.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Fingerprint(u64);
+pub struct Fingerprint {
+    state: u64,
+}
 
 impl Hasher for Fingerprint {
     fn write(&mut self, bytes: &[u8]) {
@@ -162,11 +164,11 @@ impl Hasher for Fingerprint {
 
     fn write_u64(&mut self, value: u64) {
         // An odd constant with well-distributed bits: 2^64 divided by the golden ratio.
-        self.0 = (self.0.rotate_left(23) ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.state = (self.state.rotate_left(23) ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 
     fn finish(&self) -> u64 {
-        let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (self.state ^ (self.state >> 32)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed ^ (mixed >> 29)
     }
 }

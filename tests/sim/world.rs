@@ -59,8 +59,8 @@ pub trait Node: Sized {
     fn on_event(&mut self, event: Event<Self::Datagram>, context: &mut Context<'_, Self>);
 
     /// Begins or ends a fault that only the process can model: a stall, a signal or a failure of name lookups. The
-    /// process may be paused, so it must act only on a later event. A new process is told of the faults that have
-    /// begun.
+    /// process may be paused, so it must act only on a later event. A new process gets this call for each fault that is
+    /// already active.
     fn on_fault(&mut self, _fault: &Fault, _begins: bool, _context: &mut Context<'_, Self>) {}
 
     /// Returns whether the node acts as a leader, so that faults can be aimed at it.
@@ -380,6 +380,7 @@ impl<N: Node> World<N> {
         match event {
             ScheduledEvent::Boot(node) => self.boot(node),
             ScheduledEvent::Timer { node, process, token } => {
+                // A timer dies with the process that has set it.
                 if self.machines[node].boot_count == process {
                     self.deliver(node, Event::Timer { token });
                 }

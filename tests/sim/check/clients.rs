@@ -31,7 +31,7 @@ use crate::model::Session;
 use crate::model::wire::decode::decode_handshake;
 use crate::model::wire::encode::Handshake;
 use crate::model::wire::next_frame;
-use crate::network::{NodeId, NodeSet};
+use crate::network::{NodeId, NodeSet, set_of};
 use crate::schedule::Micros;
 use crate::stream::StreamId;
 use crate::world::Traffic;
@@ -70,10 +70,10 @@ pub struct Route {
 }
 
 impl Route {
-    /// Returns the nodes that the connection may pass. Through a proxy, that can be any.
+    /// Returns the nodes whose faults can affect the connection. A proxy may use any node.
     fn nodes(self) -> NodeSet {
         match self.server {
-            Some(server) => 1 << server | 1 << self.client,
+            Some(server) => set_of([server, self.client]),
             None => NodeSet::MAX,
         }
     }
@@ -88,7 +88,7 @@ pub struct SessionRecord {
     opened_by: Option<NodeId>,
     /// Its latest connection.
     conn: Option<StreamId>,
-    /// The attempts to resume it whose outcome the client has not learned, oldest first.
+    /// The handshakes that resume the session and have no known outcome, oldest first.
     open_attempts: Vec<Attempt>,
     lifetime: Lifetime,
     requests: RequestLog,
@@ -175,7 +175,7 @@ impl Clients {
     /// Handles what `proxy` does for a connection.
     ///
     /// # Errors
-    /// If it must not do that.
+    /// If the proxy moves a session that it must let expire.
     pub fn on_proxy_event(
         &mut self,
         proxy: NodeId,
@@ -238,7 +238,7 @@ impl Clients {
     /// Checks that no reply, no close of a connection and no expiry is overdue.
     ///
     /// # Errors
-    /// If one is.
+    /// If a client has waited for too long, or a session has outlived its timeout.
     pub fn check_deadlines(&self, facts: Facts<'_>) -> Result<(), String> {
         for stream in self.streams.values() {
             let last_write_sent_at = match stream.route.server {
@@ -407,7 +407,7 @@ impl Clients {
         }
     }
 
-    /// Ends a connection. `lost_at` is set if the client has not ended it itself.
+    /// Stops following a connection. `lost_at` is when the server or the network ended it, or `None` if the client did.
     fn end(&mut self, stream: Stream, lost_at: Option<Micros>, rules: &Rules) {
         match (stream.phase, lost_at) {
             (Phase::Served(connection), _) => {

@@ -18,10 +18,19 @@ use crate::network::NodeId;
 pub struct Contents {
     /// Its last transaction.
     pub zxid: Zxid,
-    /// The timeout in ms and the ephemerals of each session, in order.
-    pub sessions: BTreeMap<Session, (i32, Vec<Path>)>,
+    /// Its open sessions.
+    pub sessions: BTreeMap<Session, StoredSession>,
     /// Its znodes.
     pub znodes: BTreeMap<Path, StoredZnode>,
+}
+
+/// Everything that a tree has of a session.
+#[derive(Debug, Default, PartialEq)]
+pub struct StoredSession {
+    /// Its timeout.
+    pub timeout_ms: i32,
+    /// The paths of its ephemerals, in order.
+    pub ephemerals: Vec<Path>,
 }
 
 /// Everything in a znode.
@@ -71,8 +80,11 @@ impl Contents {
     fn of(state: &State) -> Contents {
         let mut contents = Contents::default();
         for (session, open) in state.sessions() {
-            let ephemerals = open.ephemerals.iter().cloned().collect();
-            contents.sessions.insert(*session, (open.timeout_ms, ephemerals));
+            let stored = StoredSession {
+                timeout_ms: open.timeout_ms,
+                ephemerals: open.ephemerals.iter().cloned().collect(),
+            };
+            contents.sessions.insert(*session, stored);
         }
         for (path, znode) in state.znodes() {
             let stored = StoredZnode {

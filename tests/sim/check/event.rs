@@ -49,7 +49,7 @@ pub enum CheckEvent {
     },
     /// A member stops serving clients.
     Idle,
-    /// A standalone server has restarted. It will reuse the zxids after this one, which it had not logged.
+    /// A standalone server has restarted with a log that ends at this zxid. It will use the later zxids again.
     ReusesZxids(Zxid),
     /// `recover` or `restore` has made the history that ends with this transaction the ensemble's.
     Rewound(Zxid),
@@ -83,11 +83,16 @@ pub enum CheckEvent {
     FoundDamage,
     /// A server has logged that a restart does not need its damaged files any more.
     Healed {
-        /// Whether it still does.
+        /// Whether a restart would in fact still read a damaged file.
         needs_repair: bool,
     },
-    /// Whether a server's files need this work.
-    Needs(Chore, bool),
+    /// A server's files have been inspected for outstanding work.
+    Needs {
+        /// The kind of work.
+        chore: Chore,
+        /// Whether the files need that work.
+        is_needed: bool,
+    },
     /// A member starts with a new, empty directory.
     Wiped,
     /// A server or a proxy starts to connect.

@@ -19,7 +19,8 @@ use crate::model::{CONFIG, Zxid};
 use crate::network::NodeId;
 use crate::schedule::Micros;
 
-/// How many bytes fewer than the model the server may count. The model ignores the changing length of a quota's usage.
+/// The server may count up to this many bytes less than the model. The model ignores the changing length of a quota's
+/// usage.
 const DATA_LIMIT_SLACK_BYTES: u64 = 32;
 
 /// The history of an ensemble.
@@ -154,6 +155,7 @@ impl History {
         let mut upto_tip = self.entries.range(..=tip);
         let (last_txn, _) = upto_tip.next_back().expect("no zxid is below the first");
 
+        // An epoch's transactions have no gap, so it suffices to find how far the history follows the epoch of `zxid`.
         let epoch = epoch_of(zxid);
         let mut ancestors = self.lineage(*last_txn).map(Entry::zxid);
         let Some(end_of_epoch) = ancestors.find(|ancestor| epoch_of(*ancestor) <= epoch) else {
@@ -366,7 +368,8 @@ impl Entry {
             return Ok(());
         };
         let allowed_bytes = after.allowed_bytes(before, limit_bytes);
-        if after.bytes > before.bytes.max(allowed_bytes + DATA_LIMIT_SLACK_BYTES) {
+        let grows = after.bytes > before.bytes;
+        if grows && after.bytes > allowed_bytes + DATA_LIMIT_SLACK_BYTES {
             return Err(format!(
                 "data limit: a write grows the data to {} bytes, of {allowed_bytes}",
                 after.bytes

@@ -13,7 +13,7 @@ use crate::files::OnDisk;
 use crate::model::Zxid;
 use crate::model::request::Mode;
 use crate::model::state::Znode;
-use crate::network::{NodeId, NodeSet, contains};
+use crate::network::{NodeId, NodeSet, contains, only};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The time that the leader may need to delete all znodes that one sweep finds, and to commit that.
@@ -25,10 +25,10 @@ const SLOW_SNAPSHOT_TIME: Micros = 5 * SECOND;
 /// A server postpones a snapshot until its log has half the size of the tree. One transaction for each this many bytes
 /// of the tree is enough to reach that size.
 const TREE_BYTES_PER_TRANSACTION: u64 = 64;
-/// The transactions after a snapshot are counted at every zxid that is a multiple of this.
+/// Counting the transactions after a snapshot is slow, so it happens only at zxids that are multiples of this.
 const COUNT_INTERVAL: Zxid = 32;
 /// The time in which the scrubber reads all files of a run and repairs one, apart from its pauses.
-pub const SCRUB_TIME: Micros = 4 * SECOND;
+const SCRUB_TIME: Micros = 4 * SECOND;
 
 /// The work that running servers have yet to do on their files.
 #[derive(Debug, Default)]
@@ -61,11 +61,7 @@ impl Chores {
         let tree_bytes = history.committed_state().memory().bytes;
         self.tree_bytes_max = self.tree_bytes_max.max(tree_bytes);
 
-        // The most transactions that the log may have after the newest snapshot.
-        let snap_count = rules.snap_count.min(u32::MAX as usize);
-        let txns_for_tree = (self.tree_bytes_max / TREE_BYTES_PER_TRANSACTION) as usize;
-        let txns_max = 2 * snap_count + txns_for_tree;
-
+        let txns_max = self.txns_after_snapshot_max(rules);
         let was_due = self.due.contains_key(&(member, Chore::Snapshot));
         let should_count = was_due || disk.durable.last.is_multiple_of(COUNT_INTERVAL);
         let has_long_log = || {
@@ -78,8 +74,16 @@ impl Chores {
         self.set(member, Chore::Snapshot, is_due, now, rules);
     }
 
-    /// Checks a server's claim that it has healed its files. It may not have found all damage yet, unless only one file
-    /// has any.
+    /// Returns the most transactions that a log may have after its newest snapshot.
+    fn txns_after_snapshot_max(&self, rules: &Rules) -> usize {
+        // An unset `snapCount` is `usize::MAX`, which would overflow below.
+        let snap_count = rules.snap_count.min(u32::MAX as usize);
+        let txns_for_tree = (self.tree_bytes_max / TREE_BYTES_PER_TRANSACTION) as usize;
+        2 * snap_count + txns_for_tree
+    }
+
+    /// Checks a server's claim that it has healed its files. The check applies only to runs that damage a single file.
+    /// In other runs, the server may not have found all damage yet.
     ///
     /// # Errors
     /// If a restart still needs that file.
@@ -89,7 +93,7 @@ impl Chores {
             return Ok(());
         }
 
-        self.healed |= 1 << member;
+        self.healed |= only(member);
         if needs_repair {
             return Err(format!(
                 "scrubbing: n{member} logs that it has healed, but a restart still needs a damaged file"
@@ -100,7 +104,7 @@ impl Chores {
 
     /// Records a truncation, which may remove the snapshot that has healed a server's files.
     pub fn on_truncation(&mut self, member: NodeId) {
-        self.healed &= !(1 << member);
+        self.healed &= !only(member);
     }
 
     /// Checks a server that finds damage at its start.
@@ -129,7 +133,7 @@ impl Chores {
     /// Checks that no work is overdue.
     ///
     /// # Errors
-    /// If some is.
+    /// If a server has exceeded the time for a chore.
     pub fn check(&self, facts: Facts<'_>) -> Result<(), String> {
         let Some(healthy_since) = facts.healthy_since() else {
             return Ok(());
@@ -196,12 +200,12 @@ pub fn check_due(znode: Option<&Znode>, now_ms: i64, rules: &Rules) -> Result<()
 /// Checks that no znode is overdue while the ensemble is healthy.
 ///
 /// # Errors
-/// If one is.
+/// If a znode still exists long after it became due.
 pub fn check_reaped(facts: Facts<'_>) -> Result<(), String> {
     let Facts {
         now, rules, history, ..
     } = facts;
-    let wait_max = rules.timing.reap_interval + REAP_TIME + 2 * rules.latency_max;
+    let wait_max = rules.timing.reap_interval + REAP_TIME + rules.round_trips(1);
     let is_settled = facts.healthy_since().is_some_and(|since| now >= since + wait_max);
     if !is_settled || has_wrong_clocks(rules) {
         return Ok(());
@@ -226,7 +230,7 @@ pub fn check_reaped(facts: Facts<'_>) -> Result<(), String> {
 /// Checks that a member which finds damage at its start had no time to repair it before.
 ///
 /// # Errors
-/// If it had.
+/// If the member had served without faults for as long as a repair takes.
 pub fn check_scrubbed(member: NodeId, facts: Facts<'_>) -> Result<(), String> {
     let Facts { rules, roles, .. } = facts;
     let Some(pause) = rules.timing.scrub_pause else {
@@ -248,7 +252,9 @@ pub fn check_scrubbed(member: NodeId, facts: Facts<'_>) -> Result<(), String> {
         |planned: &PlannedFault| matches!(planned.fault, Fault::Damage { .. }) && planned.begin >= from;
     let is_damaged_since = rules.plan.faults.iter().any(is_recent_damage);
     let was_serving = matches!(roles.at(member, from), Role::Serving { .. });
-    if was_serving && !is_damaged_since && rules.plan.is_undisturbed(rules.all_servers(), from, stopped_at - 1) {
+    // The fault that stopped the member is no excuse.
+    let before_stop = stopped_at - 1;
+    if was_serving && !is_damaged_since && rules.plan.is_undisturbed(rules.all_servers(), from, before_stop) {
         return Err(format!(
             "scrubbing: n{member} has not repaired its files from {} to {}",
             ms(from),
@@ -268,7 +274,7 @@ fn time_allowed(chore: Chore, rules: &Rules) -> Micros {
 }
 
 /// Returns the time within which a scrubber with this pause finds damage and repairs it.
-fn repair_time(scrub_pause: Micros) -> Micros {
+pub fn repair_time(scrub_pause: Micros) -> Micros {
     SCRUB_TIME + 2 * scrub_pause
 }
 
@@ -281,7 +287,7 @@ fn damages_one_file(rules: &Rules) -> bool {
         }
     }
     match damages[..] {
-        [only] => !matches!(only, Damage::WrongSnapshots(_)),
+        [damage] => !matches!(damage, Damage::WrongSnapshots { .. }),
         _ => false,
     }
 }
@@ -290,7 +296,7 @@ fn deletes_file(fault: &Fault) -> bool {
     let Fault::Damage { damage, .. } = fault else {
         return false;
     };
-    matches!(damage, Damage::DeletedFile(_) | Damage::DeletedRecentSegment)
+    matches!(damage, Damage::DeletedFile { .. } | Damage::DeletedRecentSegment)
 }
 
 /// Returns how long after its last write the leader may delete a znode. Returns `None` if it may never do so.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::network::{NodeId, NodeSet, contains};
+use crate::network::{NodeId, NodeSet, contains, only, set_of};
 
 /// A member list. A server's id is its node plus one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -44,8 +44,8 @@ impl MemberList {
         list
     }
 
-    /// Returns whether `nodes` contain more than half of the voters. With groups, they need more than half of the
-    /// weight in more than half of the groups that have any.
+    /// Returns whether `nodes` contain more than half of the voters. With groups, `nodes` must instead win more than
+    /// half of the groups, each with more than half of its weight. Groups without weight are ignored.
     pub fn has_quorum(&self, nodes: NodeSet) -> bool {
         if self.groups.is_empty() {
             return 2 * (nodes & self.voters).count_ones() > self.voters.count_ones();
@@ -65,6 +65,7 @@ impl MemberList {
         2 * won_groups > weighted_groups
     }
 
+    /// Returns the total weight of the voters among `nodes`. The default weight is 1.
     fn weight(&self, nodes: NodeSet) -> u64 {
         let members = (0..NodeSet::BITS as usize).filter(|node| contains(nodes & self.voters, *node));
         members.map(|node| self.weights.get(&node).copied().unwrap_or(1)).sum()
@@ -77,9 +78,9 @@ impl MemberList {
                 let node = node_of(id);
                 self.remove(node);
                 if value.contains(":observer") {
-                    self.observers |= 1 << node;
+                    self.observers |= only(node);
                 } else {
-                    self.voters |= 1 << node;
+                    self.voters |= only(node);
                 }
             }
             Some(("group", _)) => {
@@ -95,14 +96,9 @@ impl MemberList {
     }
 
     fn remove(&mut self, node: NodeId) {
-        self.voters &= !(1 << node);
-        self.observers &= !(1 << node);
+        self.voters &= !only(node);
+        self.observers &= !only(node);
     }
-}
-
-/// Returns the set of these nodes.
-pub fn set_of(nodes: impl IntoIterator<Item = NodeId>) -> NodeSet {
-    nodes.into_iter().fold(0, |set, node| set | 1 << node)
 }
 
 fn node_of(id: &str) -> NodeId {

@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::members::set_of;
 use super::quorums::Quorums;
 use super::rules::Rules;
 use super::{Facts, ms};
 use crate::faults::lasting::BEGUN_BY;
 use crate::faults::{Fault, PlannedFault};
-use crate::network::{NodeId, NodeSet, contains};
+use crate::network::{NodeId, NodeSet, contains, only, set_of};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The time in which an ensemble must adapt to faults that stay. Several winners may have to be tried in turn.
@@ -107,7 +106,7 @@ impl Progress {
     /// reach it.
     ///
     /// # Errors
-    /// If that was possible, and has not happened.
+    /// If a member could have led, but the service was not steady.
     pub fn check_lasting_faults(&mut self, facts: Facts<'_>, quorums: &Quorums) -> Result<(), String> {
         let rules = facts.rules;
         if !rules.has_lasting_faults || facts.now < STEADY.end || self.has_checked_steady {
@@ -147,15 +146,15 @@ impl Progress {
 /// If one does.
 pub fn check_deposed(facts: Facts<'_>) -> Result<(), String> {
     let Facts { now, rules, roles, .. } = facts;
-    // The leader may take that long to notice, and then its learner.
-    let since = now.saturating_sub(2 * rules.timing.sync_limit + 4 * rules.latency_max);
+    // The deposed leader may need `syncLimit` to notice, and its learner may then need `syncLimit` again.
+    let since = now.saturating_sub(2 * rules.timing.sync_limit + rules.round_trips(2));
     let steady_epoch = |member| roles.steady_epoch(member, since, now);
     let newest = (0..rules.servers).filter_map(steady_epoch).max();
 
     for member in 0..rules.servers {
         let epoch = steady_epoch(member);
         let is_deposed = epoch.is_some() && epoch < newest;
-        if is_deposed && rules.plan.is_undisturbed(1 << member, since, now) {
+        if is_deposed && rules.plan.is_undisturbed(only(member), since, now) {
             return Err(format!(
                 "progress: n{member} serves under a leader that was replaced before {}",
                 ms(since)
@@ -192,13 +191,15 @@ fn hits_known_limitation(rules: &Rules) -> bool {
     has_cuts && rules.plan.faults.iter().any(only_votes)
 }
 
-/// Returns the healthy members whose links to `member` work in both directions, if that one is healthy too.
+/// Returns the healthy members whose links to `member` work in both directions. The set is empty if `member` has a
+/// fault itself.
 fn reached_by(member: NodeId, rules: &Rules) -> NodeSet {
     let is_reached = |other: &NodeId| rules.plan.is_undisturbed(set_of([member, *other]), 0, STEADY.end);
     set_of((0..rules.servers).filter(is_reached))
 }
 
-/// Returns whether a quorum can reach `member`, without any whose history is newer. A leader cannot fetch transactions.
+/// Returns whether a quorum can reach `member`. Members with a newer history do not count, because a leader cannot
+/// fetch transactions from them.
 fn can_lead(member: NodeId, facts: Facts<'_>, quorums: &Quorums) -> bool {
     let rules = facts.rules;
     let rank = |member| {
@@ -210,8 +211,8 @@ fn can_lead(member: NodeId, facts: Facts<'_>, quorums: &Quorums) -> bool {
     rules.members.has_quorum(supporters)
 }
 
-/// Returns the members that have joined the ensemble, and have a transaction. An empty one trusts only a quorum of
-/// others, which it may not reach.
+/// Returns the members that have joined the ensemble, and have a transaction. An empty member follows only a leader
+/// that a quorum confirms, and the faults may keep it from reaching a quorum.
 fn with_data(rules: &Rules, quorums: &Quorums) -> NodeSet {
     let has_data = |member: &NodeId| {
         let stored = quorums.stored(*member);

@@ -94,7 +94,7 @@ impl Promises {
         let Stored { epochs, last } = disk.registered;
         let has_new_generation = epochs.generation > before.generation;
         let is_adoption = epochs.current > before.current || has_new_generation;
-        let initial_end = self.initial_history_ends.get(&epochs.current).copied().unwrap_or(0);
+        let initial_end = initial_end_of(&self.initial_history_ends, epochs.current);
         if is_adoption && epochs.current == epochs.accepted && last < initial_end {
             let epoch = epochs.current;
             return Err(format!(
@@ -131,14 +131,15 @@ impl Promises {
         Ok(())
     }
 
-    /// Checks that a member's disk still has what the member has acknowledged, and what was committed when it
-    /// connected.
+    /// Checks that a member's disk still has the transactions that the member has acknowledged and that were committed
+    /// when it connected.
     ///
     /// # Errors
-    /// If it has not, although nothing has damaged it.
+    /// If the disk has lost one of them, although no fault has damaged it.
     pub fn check_kept(&self, member: NodeId, history: &History, rules: &Rules) -> Result<(), String> {
         let promises = &self.members[&member];
         let kept = history.last_upto(promises.kept);
+        // While the member switches to a leader's snapshot, either generation may have the transactions.
         let last = promises.disk.durable.last.max(promises.disk.registered.last);
         let may_be_damaged = || rules.is_scripted || contains(rules.plan.damaged_disks(Micros::MAX), member);
         if last < kept && !may_be_damaged() {
@@ -178,7 +179,7 @@ impl Promises {
         }
 
         let durable = promises.disk.durable;
-        // Neither of these two special values claims a history.
+        // Two special values of `last` claim no history: a negative one, and the start of the next epoch.
         let abstains = (last as i64).is_negative();
         let asks_for_snapshot = last == start_of_epoch(epoch + 1);
         let claims_more = last > durable.last && !abstains && !asks_for_snapshot;
@@ -217,7 +218,7 @@ impl Promises {
         let durable = promises.disk.durable;
         let upto = if zxid == start_of_epoch(epoch) {
             promises.acknowledge_epoch(member, epoch)?;
-            self.initial_history_ends.get(&epoch).copied().unwrap_or(0)
+            initial_end_of(&self.initial_history_ends, epoch)
         } else {
             zxid
         };
@@ -241,7 +242,9 @@ impl Promises {
         promises.last_at_adoption.get_or_insert(adoption.last);
     }
 
-    /// Records that a member logs the list at `zxid`, while it regards the version `committed` as committed.
+    /// Records that a member logs the list at `zxid`, while it regards the version `committed` as committed. The member
+    /// must store the preceding list before the new one is durable, unless it does not know that the preceding list is
+    /// committed.
     pub fn on_logs_members(&mut self, member: NodeId, zxid: Zxid, committed: Zxid, history: &History) {
         let change = history.get(zxid).and_then(|entry| entry.members.as_ref());
         let previous = change.and_then(|change| change.previous.as_ref());
@@ -282,11 +285,7 @@ impl Promises {
     /// If the member has lost something that it promised or acknowledged.
     pub fn on_recovered(&mut self, member: NodeId, recovered: Stored, history: &History) -> Result<(), String> {
         let promises = self.members.entry(member).or_default();
-        let initial_end = self
-            .initial_history_ends
-            .get(&recovered.epochs.current)
-            .copied()
-            .unwrap_or(0);
+        let initial_end = initial_end_of(&self.initial_history_ends, recovered.epochs.current);
         if let Err(problem) = promises.check_recovered(recovered, initial_end, history) {
             return Err(format!("promises: n{member} restarted {problem}"));
         }
@@ -299,6 +298,11 @@ impl Promises {
         promises.acknowledged = promises.acknowledged.max(recovered.last);
         Ok(())
     }
+}
+
+/// Returns the last zxid of an epoch's initial history, or 0 if no leader has adopted the epoch.
+fn initial_end_of(initial_history_ends: &BTreeMap<u32, Zxid>, epoch: u32) -> Zxid {
+    initial_history_ends.get(&epoch).copied().unwrap_or(0)
 }
 
 impl MemberPromises {

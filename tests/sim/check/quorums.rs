@@ -13,17 +13,17 @@ use std::rc::Rc;
 
 use super::event::{Adoption, Promise};
 use super::history::{History, MemberChange, epoch_of, start_of_epoch};
-use super::members::{MemberList, set_of};
+use super::members::MemberList;
 use super::rules::Rules;
 use super::{Facts, ms};
 use crate::files::{OnDisk, Stored};
 use crate::model::Zxid;
-use crate::network::{NodeId, NodeSet, contains};
+use crate::network::{NodeId, NodeSet, contains, only, set_of};
 use crate::schedule::{Micros, SECOND};
 
 /// The time within which two running members learn what data the other has.
 const INTRODUCTION_TIME: Micros = SECOND;
-/// For how many suspect timeouts empty members wait for a voter that does not answer.
+/// Empty members wait this many times `ringkeeper.suspectAfterMs` for a voter that does not answer.
 const GRACE_FACTOR: Micros = 6;
 
 /// The disks of all members, and their promises.
@@ -52,6 +52,14 @@ struct MemberDisk {
     may_be_damaged: bool,
     /// Whether it has lost data, and no leader has given it a new state yet.
     has_lost_data: bool,
+}
+
+/// The member lists in each of which a leader needs a quorum.
+struct ListsInEffect<'a> {
+    /// The newest list in the leader's history.
+    list: &'a MemberList,
+    /// The list before it, while the change is not yet on a quorum of both lists.
+    earlier: Option<&'a MemberList>,
 }
 
 /// The members that have promised a leader's epoch, including the leader.
@@ -159,7 +167,7 @@ impl Quorums {
         }
 
         let committed = history.last_upto(start_of_epoch(epoch));
-        let (list, _) = self.lists_at(last, history);
+        let list = self.lists_at(last, history).list;
         // A later leader commits its history when it begins to serve, even if it has no transaction of its own.
         let in_later_epoch = self.select(|member| member.stored.epochs.current > epoch);
         let is_deposed = history.last() > committed || list.has_quorum(in_later_epoch);
@@ -175,7 +183,7 @@ impl Quorums {
     /// Checks that a quorum of intact members has promised the epoch to `leader`.
     fn check_support(&self, leader: NodeId, adoption: &Adoption, history: &History) -> Result<(), String> {
         let Adoption { epoch, last, .. } = *adoption;
-        let (list, earlier) = self.lists_at(last, history);
+        let ListsInEffect { list, earlier } = self.lists_at(last, history);
         let Support { promised, not_ahead } = self.support_of(leader, adoption);
         let intact = self.select(|member| !member.has_lost_data);
         let change = history.get(last).and_then(|entry| entry.members.as_deref());
@@ -183,15 +191,17 @@ impl Quorums {
             list.voters & !self.list_of(change.previous.as_deref()).voters
         });
 
-        // A voter that only the new list has may be ahead, because it cannot be elected until it knows that the list is
-        // committed.
+        let intact_not_ahead = not_ahead & intact;
         let has_quorum = match earlier {
-            Some(earlier) => earlier.has_quorum(not_ahead & intact) && list.has_quorum(promised & intact),
-            // Joiners that are ahead count too, provided that the voters which may have more than the leader are no
-            // quorum. Their further transactions then cannot have been committed.
+            // The change is not committed. A voter that only the new list has may be ahead of the leader, because such
+            // a voter cannot be elected until it knows that the list is committed.
+            Some(earlier) => earlier.has_quorum(intact_not_ahead) && list.has_quorum(promised & intact),
+            // A joiner that is ahead counts too, unless the voters that may be ahead are a quorum. Without such a
+            // quorum, the joiner's further transactions cannot have been committed.
             None => {
-                let supporters = not_ahead | (promised & joiners);
-                list.has_quorum(supporters & intact) && !list.has_quorum(!(not_ahead & intact))
+                let supporters = (not_ahead | (promised & joiners)) & intact;
+                let possibly_ahead = !intact_not_ahead;
+                list.has_quorum(supporters) && !list.has_quorum(possibly_ahead)
             }
         };
         if has_quorum {
@@ -228,7 +238,7 @@ impl Quorums {
                 "quorum: n{leader} serves in epoch {epoch}, which only {holders:#b} of {list:?} have"
             ))
         };
-        let (list, earlier) = self.lists_at(last, history);
+        let ListsInEffect { list, earlier } = self.lists_at(last, history);
         check(list)?;
         if let Some(earlier) = earlier {
             check(earlier)?;
@@ -259,20 +269,22 @@ impl Quorums {
         Ok(())
     }
 
+    /// Returns the members that have promised the epoch of `adoption` to `leader`. Histories are ranked by their
+    /// current epoch, and then by their last zxid.
     fn support_of(&self, leader: NodeId, adoption: &Adoption) -> Support {
         let leader_epochs = self.stored(leader).epochs;
         let leader_rank = (leader_epochs.current, adoption.last);
 
         let mut promised: NodeSet = 0;
         if leader_epochs.accepted >= adoption.epoch {
-            promised |= 1 << leader;
+            promised |= only(leader);
         }
         let mut not_ahead = promised;
         for &(member, stored) in self.promises_to(leader, adoption.epoch) {
-            promised |= 1 << member;
+            promised |= only(member);
             let rank = (stored.epochs.current, stored.last);
             if rank <= leader_rank {
-                not_ahead |= 1 << member;
+                not_ahead |= only(member);
             }
         }
         Support { promised, not_ahead }
@@ -283,23 +295,25 @@ impl Quorums {
         self.promises.get(&(epoch, leader)).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the newest member list in the history up to `last`. Also returns the previous list if that is still in
-    /// effect, because the change is not on a quorum of both lists.
-    fn lists_at<'a>(&'a self, last: Zxid, history: &'a History) -> (&'a MemberList, Option<&'a MemberList>) {
+    /// Returns the member lists that are in effect for a leader whose history ends at `last`.
+    fn lists_at<'a>(&'a self, last: Zxid, history: &'a History) -> ListsInEffect<'a> {
         let Some(change) = history.get(last).and_then(|entry| entry.members.as_deref()) else {
-            return (&self.initial_list, None);
+            return ListsInEffect {
+                list: &self.initial_list,
+                earlier: None,
+            };
         };
         let earlier = self.list_of(change.previous.as_deref());
         let holders = self.holders(change.zxid, history);
         let may_be_committed =
             history.is_committed(change.zxid) || (earlier.has_quorum(holders) && change.list.has_quorum(holders));
-        if may_be_committed {
-            (&change.list, None)
-        } else {
-            (&change.list, Some(earlier))
+        ListsInEffect {
+            list: &change.list,
+            earlier: if may_be_committed { None } else { Some(earlier) },
         }
     }
 
+    /// Returns the list after `change`, or the initial list if there has been no change.
     fn list_of<'a>(&'a self, change: Option<&'a MemberChange>) -> &'a MemberList {
         change.map_or(&self.initial_list, |change| &change.list)
     }
@@ -333,7 +347,7 @@ impl Quorums {
     /// Checks that the founders have waited for the other voters, and have met none that has data.
     ///
     /// # Errors
-    /// If they have not.
+    /// If the founders were too quick, or could have learned of the earlier ensemble.
     pub fn check_founding(&self, leader: NodeId, epoch: u32, facts: Facts<'_>) -> Result<(), String> {
         let Facts {
             now,
@@ -349,16 +363,16 @@ impl Quorums {
         };
 
         let time_together = longest_uptime(survivors).min(uptime(leader));
-        if time_together > INTRODUCTION_TIME + 2 * rules.latency_max {
+        if time_together > INTRODUCTION_TIME + rules.round_trips(1) {
             return Err(format!(
                 "lineage: n{leader} founds a new ensemble, although a member with data is running"
             ));
         }
 
         let promised = set_of(self.promises_to(leader, epoch).iter().map(|(member, _)| *member));
-        let founders = (promised & !survivors) | 1 << leader;
+        let founders = (promised & !survivors) | only(leader);
         let waited = longest_uptime(founders);
-        // A clock can be fast by a tenth.
+        // A clock can be fast by a tenth, so nine tenths of the grace period suffice.
         let grace_min = GRACE_FACTOR * rules.timing.suspect_after * 9 / 10;
         if survivors != 0 && waited < grace_min {
             return Err(format!(

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Facts;
-use super::members::set_of;
-use crate::network::{NodeId, NodeSet};
+use crate::network::{NodeId, NodeSet, only, set_of};
 use crate::schedule::Micros;
 
 /// What a member is doing.
@@ -89,14 +88,16 @@ impl Roles {
         let mut confirming = set_of(self.leaders.range(epoch..).map(|(_, leader)| *leader));
         for (learner, confirmed_at) in &self.confirmed_at {
             if *confirmed_at >= time {
-                confirming |= 1 << learner;
+                confirming |= only(*learner);
             }
         }
         confirming
     }
 
-    /// Returns whether a member has lost its leader, and then rejoined it or skipped an epoch, between the times `from`
-    /// and `to`. A handover leaves no request unanswered, so it may skip epochs.
+    /// Returns whether a member has lost its leader between the times `from` and `to`, and has then served in any epoch
+    /// but the next one.
+    ///
+    /// A handover does not count, even if it skips epochs, because it leaves no request unanswered.
     pub fn has_broken_succession(&self, member: NodeId, from: Micros, to: Micros) -> bool {
         let mut previous_epoch = None;
         let mut has_lost_leader = false;
@@ -196,6 +197,7 @@ impl Roles {
 
     /// Returns the longest time without a leader from `from` to `to`.
     pub fn leaderless_longest(&self, from: Micros, to: Micros) -> Micros {
+        // Leadership can begin or end only when a member changes its role, so only those times are examined.
         let changes = self.changes.iter().flatten();
         let mut times: Vec<Micros> = changes.map(|(since, _)| from.max(*since)).collect();
         times.sort_unstable();
@@ -217,7 +219,7 @@ impl Roles {
         self.of(member).partition_point(|(since, _)| *since <= time)
     }
 
-    /// Returns since when every role of a member `matches`, unless its current one does not.
+    /// Returns since when a member has only had roles that satisfy `matches`, or `None` if its current role does not.
     fn continuously_since(&self, member: NodeId, matches: impl Fn(Role) -> bool) -> Option<Micros> {
         let latest_first = self.of(member).iter().rev();
         let (since, _) = latest_first.take_while(|(_, role)| matches(*role)).last()?;
@@ -227,7 +229,7 @@ impl Roles {
 
 impl Facts<'_> {
     /// Returns since when all members have served in their current roles, and no fault has affected any node. Returns
-    /// `None` if one does not serve, if its disk may be full, or if it is overloaded.
+    /// `None` if a member does not serve, or if the run has full disks or overload.
     pub fn healthy_since(self) -> Option<Micros> {
         let Facts { now, rules, roles, .. } = self;
         let do_all_serve = (0..rules.servers).all(|member| roles.current(member).epoch().is_some());

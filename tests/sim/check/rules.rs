@@ -6,7 +6,7 @@ use super::members::MemberList;
 use crate::faults::{Fault, FaultPlan};
 use crate::model::limits::Limits;
 use crate::model::request::Dialect;
-use crate::network::{NodeId, NodeSet};
+use crate::network::{NodeId, NodeSet, first_nodes};
 use crate::schedule::Micros;
 
 /// The facts about a run that do not change.
@@ -93,9 +93,14 @@ pub struct Timing {
 }
 
 impl Rules {
+    /// Returns the longest time that `count` round trips take without a fault.
+    pub fn round_trips(&self, count: u64) -> Micros {
+        count * 2 * self.latency_max
+    }
+
     /// Returns the set of all servers.
     pub fn all_servers(&self) -> NodeSet {
-        (1 << self.servers) - 1
+        first_nodes(self.servers)
     }
 
     /// Returns whether the run damages the files of `server` at any time.

@@ -4,21 +4,22 @@ use std::rc::Rc;
 
 use super::Checks;
 use super::event::{Adoption, Change, CheckEvent, Position, Promise, Txn};
-use super::members::{MemberList, set_of};
+use super::members::MemberList;
 use super::rules::{Rules, Timing};
 use crate::faults::damage::Damage;
 use crate::faults::{Fault, FaultPlan, PlannedFault};
 use crate::files::{Epochs, OnDisk, Stored};
 use crate::model::Zxid;
 use crate::model::state::Stamp;
-use crate::network::NodeId;
-use crate::schedule::SECOND;
+use crate::network::{NodeId, set_of};
+use crate::schedule::{Micros, SECOND};
 use crate::stream::StreamId;
 use crate::world::Traffic;
 
 /// The first transaction of the first epoch.
 const FIRST_ZXID: Zxid = 1 << 32 | 1;
 
+/// Returns the list in which the servers with these ids vote. A server's id is its node plus one.
 fn members(ids: &[usize]) -> Rc<MemberList> {
     let lines: String = ids
         .iter()
@@ -27,6 +28,16 @@ fn members(ids: &[usize]) -> Rc<MemberList> {
     Rc::new(MemberList::parse(&lines))
 }
 
+/// The time of most events. The checks under test do not depend on it.
+const START: Micros = 0;
+/// The leader of the first epoch.
+const LEADER: NodeId = 0;
+/// The voter that follows [`LEADER`].
+const FOLLOWER: NodeId = 1;
+/// The voter that has missed the first election, and leads the second epoch in some tests.
+const CANDIDATE: NodeId = 2;
+/// A server that is not in the first member list.
+const OUTSIDER: NodeId = 3;
 /// The end of an empty log.
 const EMPTY: Zxid = 0;
 
@@ -103,7 +114,8 @@ fn commit() -> CheckEvent {
     }
 }
 
-/// Lets n0 lead n1 in the first epoch, among the voters n0 to n2. Returns the check that one of `events` then fails.
+/// Lets [`LEADER`] and [`FOLLOWER`] establish the first epoch, and then passes `events` to the checks. Returns the name
+/// of the first check that fails.
 fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Option<String> {
     let mut checks = Checks::new(Rules {
         servers: 5,
@@ -116,20 +128,20 @@ fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Optio
         leads: true,
     };
     let election = [
-        (0, promised_on_disk(1)),
-        (1, promised_on_disk(1)),
-        (1, promise(1, 0)),
-        (0, adoption(1)),
-        (0, logged_on_disk(EMPTY)),
-        (1, logged_on_disk(EMPTY)),
-        (0, serving),
+        (LEADER, promised_on_disk(1)),
+        (FOLLOWER, promised_on_disk(1)),
+        (FOLLOWER, promise(1, LEADER)),
+        (LEADER, adoption(1)),
+        (LEADER, logged_on_disk(EMPTY)),
+        (FOLLOWER, logged_on_disk(EMPTY)),
+        (LEADER, serving),
     ];
     for (node, event) in election {
-        checks.on_event(0, node, event).unwrap();
+        checks.on_event(START, node, event).unwrap();
     }
 
     for (node, event) in events {
-        if let Err(failure) = checks.on_event(0, node, event) {
+        if let Err(failure) = checks.on_event(START, node, event) {
             let (check, _) = failure.split_once(':').unwrap();
             return Some(check.to_owned());
         }
@@ -137,21 +149,24 @@ fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Optio
     None
 }
 
-/// Returns the events in which n0 proposes a transaction, `holders` store it, and n0 commits it.
+/// Returns the events in which the leader proposes a transaction, `holders` store it, and the leader commits it.
 fn commit_on(holders: &[NodeId], change: Change) -> Vec<(NodeId, CheckEvent)> {
-    let mut events = vec![(0, proposal(change))];
+    let mut events = vec![(LEADER, proposal(change))];
     for holder in holders {
         events.push((*holder, logged_on_disk(FIRST_ZXID)));
     }
-    events.push((0, commit()));
+    events.push((LEADER, commit()));
     events
 }
 
-/// Passes the reports of n0 to the checks of a run that damages one byte of its files.
+/// Passes the reports of [`LEADER`] to the checks of a run that damages one byte of its files.
 fn check_damaged_member(events: impl IntoIterator<Item = CheckEvent>) -> Result<(), String> {
     let fault = Fault::Damage {
-        node: 0,
-        damage: Damage::WrongByte(0, 0),
+        node: LEADER,
+        damage: Damage::WrongByte {
+            file_choice: 0,
+            byte_choice: 0,
+        },
     };
     let planned = PlannedFault {
         begin: 0,
@@ -169,38 +184,48 @@ fn check_damaged_member(events: impl IntoIterator<Item = CheckEvent>) -> Result<
     });
 
     for event in events {
-        checks.on_event(0, 0, event)?;
+        checks.on_event(START, LEADER, event)?;
     }
     Ok(())
 }
 
 #[test]
 fn a_commit_needs_the_disks_of_a_quorum_and_keeps_them() {
-    assert_eq!(failed_check(commit_on(&[0, 1], Change::Nothing)), None);
-    assert_eq!(failed_check(commit_on(&[0, 3], Change::Nothing)).unwrap(), "quorum");
+    assert_eq!(failed_check(commit_on(&[LEADER, FOLLOWER], Change::Nothing)), None);
+    assert_eq!(
+        failed_check(commit_on(&[LEADER, OUTSIDER], Change::Nothing)).unwrap(),
+        "quorum"
+    );
 
-    let mut dropped = commit_on(&[0, 1], Change::Nothing);
-    dropped.push((1, logged_on_disk(EMPTY)));
+    let mut dropped = commit_on(&[LEADER, FOLLOWER], Change::Nothing);
+    dropped.push((FOLLOWER, logged_on_disk(EMPTY)));
     assert_eq!(failed_check(dropped).unwrap(), "quorum");
 }
 
 #[test]
 fn a_reconfig_needs_a_quorum_of_both_lists() {
+    // The new list keeps only the leader, and adds the outsider and one more server.
     let change = || Change::Members(members(&[1, 4, 5]));
-    assert_eq!(failed_check(commit_on(&[0, 1, 3], change())), None);
-    assert_eq!(failed_check(commit_on(&[0, 1], change())).unwrap(), "quorum");
-    assert_eq!(failed_check(commit_on(&[0, 3], change())).unwrap(), "quorum");
+    assert_eq!(failed_check(commit_on(&[LEADER, FOLLOWER, OUTSIDER], change())), None);
+    assert_eq!(
+        failed_check(commit_on(&[LEADER, FOLLOWER], change())).unwrap(),
+        "quorum"
+    );
+    assert_eq!(
+        failed_check(commit_on(&[LEADER, OUTSIDER], change())).unwrap(),
+        "quorum"
+    );
 }
 
 #[test]
 fn a_learner_sends_only_what_its_disk_has() {
     let claims = [
-        promise(2, 0),
+        promise(2, LEADER),
         CheckEvent::Acknowledged(FIRST_ZXID),
         CheckEvent::Votes { last: FIRST_ZXID },
     ];
     for claim in claims {
-        assert_eq!(failed_check([(1, claim)]).unwrap(), "durability");
+        assert_eq!(failed_check([(FOLLOWER, claim)]).unwrap(), "durability");
     }
 }
 
@@ -227,8 +252,14 @@ fn a_promise_needs_both_slots_of_the_register() {
 
     let both_slots = on_disk(stored.epochs.accepted, stored.epochs.current, EMPTY);
 
-    assert_eq!(failed_check([(1, both_slots), (1, promise(2, 2))]), None);
-    assert_eq!(failed_check([(1, one_slot), (1, promise(2, 2))]).unwrap(), "durability");
+    assert_eq!(
+        failed_check([(FOLLOWER, both_slots), (FOLLOWER, promise(2, CANDIDATE))]),
+        None
+    );
+    assert_eq!(
+        failed_check([(FOLLOWER, one_slot), (FOLLOWER, promise(2, CANDIDATE))]).unwrap(),
+        "durability"
+    );
 }
 
 #[test]
@@ -259,13 +290,16 @@ fn a_connection_without_a_handshake_must_be_closed() {
         epoch: 0,
         leads: true,
     };
-    checks.on_event(0, 0, serving).unwrap();
+    checks.on_event(START, LEADER, serving).unwrap();
 
-    checks.on_traffic(0, 1, StreamId(0), Traffic::Dialed(0)).unwrap();
+    let client = 1;
+    checks
+        .on_traffic(START, client, StreamId(0), Traffic::Dialed(LEADER))
+        .unwrap();
 
-    // Any later event makes the checks look at their deadlines.
-    assert_eq!(checks.on_event(2 * SECOND, 0, CheckEvent::Dialed), Ok(()));
-    let failure = checks.on_event(3 * SECOND, 0, CheckEvent::Dialed).unwrap_err();
+    // Any later event makes the checks look at their deadlines. The server has a little more than two timeouts.
+    assert_eq!(checks.on_event(2 * SECOND, LEADER, CheckEvent::Dialed), Ok(()));
+    let failure = checks.on_event(3 * SECOND, LEADER, CheckEvent::Dialed).unwrap_err();
     assert!(failure.starts_with("eviction"));
 }
 
@@ -273,21 +307,24 @@ fn a_connection_without_a_handshake_must_be_closed() {
 fn the_promise_of_a_wiped_member_does_not_count() {
     let election = || {
         [
-            (2, promised_on_disk(2)),
-            (1, promised_on_disk(2)),
-            (1, promise(2, 2)),
-            (2, adoption(2)),
+            (CANDIDATE, promised_on_disk(2)),
+            (FOLLOWER, promised_on_disk(2)),
+            (FOLLOWER, promise(2, CANDIDATE)),
+            (CANDIDATE, adoption(2)),
         ]
     };
-    let wiped = [(1, CheckEvent::Wiped)].into_iter().chain(election());
+    let wiped = [(FOLLOWER, CheckEvent::Wiped)].into_iter().chain(election());
     assert_eq!(failed_check(election()), None);
     assert_eq!(failed_check(wiped).unwrap(), "election");
 }
 
 #[test]
 fn a_storm_of_connections_is_found() {
-    assert_eq!(failed_check(vec![(1, CheckEvent::Dialed); 10]), None);
-    assert_eq!(failed_check(vec![(1, CheckEvent::Dialed); 1000]).unwrap(), "storm");
+    assert_eq!(failed_check(vec![(FOLLOWER, CheckEvent::Dialed); 10]), None);
+    assert_eq!(
+        failed_check(vec![(FOLLOWER, CheckEvent::Dialed); 1000]).unwrap(),
+        "storm"
+    );
 }
 
 #[test]

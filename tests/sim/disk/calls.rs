@@ -9,8 +9,13 @@ use storage::mem::Call;
 /// A kind of call, on one kind of file or on any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Calls {
-    /// Writes to a file of this kind, after this many that succeed.
-    Writes(FileKind, u8),
+    /// Writes to a file.
+    Writes {
+        /// The kind of the file.
+        kind: FileKind,
+        /// The number of writes that succeed first.
+        skip: u8,
+    },
     /// Syncs of a file of this kind.
     Syncs(FileKind),
     /// Opening or creating a file.
@@ -39,10 +44,22 @@ pub enum FileKind {
 impl Calls {
     /// The targets of random faults.
     pub const ALL: [Calls; 11] = [
-        Calls::Writes(FileKind::Snapshot, 0),
-        Calls::Writes(FileKind::Snapshot, 1),
-        Calls::Writes(FileKind::Snapshot, 2),
-        Calls::Writes(FileKind::Other, 0),
+        Calls::Writes {
+            kind: FileKind::Snapshot,
+            skip: 0,
+        },
+        Calls::Writes {
+            kind: FileKind::Snapshot,
+            skip: 1,
+        },
+        Calls::Writes {
+            kind: FileKind::Snapshot,
+            skip: 2,
+        },
+        Calls::Writes {
+            kind: FileKind::Other,
+            skip: 0,
+        },
         Calls::Syncs(FileKind::Snapshot),
         Calls::Syncs(FileKind::Other),
         Calls::Opens,
@@ -56,10 +73,7 @@ impl Calls {
     /// target for later calls, or `None` if this call fails.
     pub(super) fn on_call(self, call: Call, file: FileKind, mem: &MemDisk) -> Option<Calls> {
         let is_target = match self {
-            Calls::Writes(kind, skip @ 1..) if call == Call::Write && kind == file => {
-                return Some(Calls::Writes(kind, skip - 1));
-            }
-            Calls::Writes(kind, _) => call == Call::Write && kind == file,
+            Calls::Writes { kind, .. } => call == Call::Write && kind == file,
             Calls::Syncs(kind) => call == Call::Sync && kind == file,
             Calls::Opens => call == Call::Open,
             Calls::Allocations => call == Call::Allocate,
@@ -69,6 +83,9 @@ impl Calls {
         };
         if !is_target {
             return Some(self);
+        }
+        if let Calls::Writes { kind, skip: skip @ 1.. } = self {
+            return Some(Calls::Writes { kind, skip: skip - 1 });
         }
 
         let successes_before = 0;

@@ -22,7 +22,7 @@ const LEADER_BOUND: Micros = 10 * SECOND;
 const FINISH_BOUND: Micros = 30 * SECOND;
 
 /// The checker of every run of an ensemble. It adds the checker `C` of a protocol.
-pub struct EnsembleChecker<C = ()> {
+pub struct EnsembleChecker<C = NoProtocolChecker> {
     checks: Checks,
     servers: usize,
     quiet_from: Micros,
@@ -104,9 +104,10 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         Ok(())
     }
 
-    /// Returns whether the intact members with data are no quorum, because one is damaged, or because the first term
-    /// after `recover` has failed. The ensemble must then wait, as a member that has never joined looks like one whose
-    /// disk was wiped.
+    /// Returns whether the intact members with data are no quorum, for one of two reasons: a member is damaged, or the
+    /// first term after `recover` has failed.
+    ///
+    /// The ensemble must then wait, because a member that has never joined looks like one whose disk was wiped.
     fn lacks_intact_quorum(&self, world: &mut World<Process>) -> bool {
         let members = convert::members(&world.setup_mut().config);
         let mut damaged_count = 0;
@@ -203,8 +204,10 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
     }
 }
 
-/// Adds no check.
-impl Checker<Process> for () {
+/// The protocol checker of a run that needs only the checks of the ensemble.
+pub struct NoProtocolChecker;
+
+impl Checker<Process> for NoProtocolChecker {
     fn on_report(&mut self, _at: Micros, _node: NodeId, _report: Report) -> Result<(), String> {
         Ok(())
     }

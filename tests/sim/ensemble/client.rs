@@ -52,7 +52,7 @@ const PRE_FAULT_LEAD_MAX: Micros = 2 * MILLI;
 const PRE_FAULT_CLOSE_PERCENT: usize = 15;
 /// The percentage of the other steps before a fault that end with a reconnect.
 const PRE_FAULT_RECONNECT_PERCENT: usize = 20;
-/// The percentage of closes after which a client that ever reconnects tries to resume the session.
+/// The percentage of closes after which the client tries to resume the session, in runs with reconnects.
 const RESUME_AFTER_CLOSE_PERCENT: usize = 30;
 /// The percentage of reconnects that leave requests in flight on the old connection.
 const BURST_BEFORE_RECONNECT_PERCENT: usize = 60;
@@ -211,11 +211,7 @@ impl Client {
     fn schedule_next_step(&self, context: &mut Context<'_, Process>) {
         let think_time_max = self.setup.workload.think_time_max;
         let pause = if self.setup.workload.steps_in_lockstep {
-            // All clients step at the multiples of `period`. Clocks drift, so a timer may fire slightly early. The
-            // multiple that is nearest to the current time therefore counts as this step.
-            let period = think_time_max / 2;
-            let phase = (context.world_time() + period / 2) % period;
-            period + period / 2 - phase
+            time_to_next_lockstep(context.world_time(), think_time_max / 2)
         } else {
             1 + context.random().bits() % think_time_max
         };
@@ -259,7 +255,7 @@ impl Client {
         }
     }
 
-    /// Reconnects, falls silent, sends requests, or does nothing. Returns whether it has done any of the first three.
+    /// Reconnects, falls silent, sends requests, or does nothing. Returns false if the client did nothing.
     fn take_random_action(&mut self, context: &mut Context<'_, Process>) -> bool {
         if context.random().chance(self.setup.workload.reconnect_percent) {
             if context.random().chance(BURST_BEFORE_RECONNECT_PERCENT) {
@@ -275,6 +271,7 @@ impl Client {
         }
 
         let has_sent = self.send_requests(context);
+        // The resume races with the close that was just sent.
         let may_resume = has_sent && self.is_closing() && self.may_reconnect();
         if may_resume && context.random().chance(RESUME_AFTER_CLOSE_PERCENT) {
             self.reconnect(context);
@@ -324,8 +321,7 @@ impl Client {
         }
     }
 
-    /// Sends this step's requests, if any. Returns whether it has sent one that is answered in order, unlike an auth
-    /// packet.
+    /// Sends this step's requests, if any. Returns whether the client has sent anything other than an auth packet.
     fn send_requests(&mut self, context: &mut Context<'_, Process>) -> bool {
         let outstanding = self.link.as_ref().map_or(0, |link| link.outstanding().len());
         self.maybe_authenticate_late(context);
@@ -425,6 +421,13 @@ impl Client {
         self.is_authenticated = true;
         self.send(Request::Auth(user), context);
     }
+}
+
+/// Returns the time until the next step of clients that all step at the multiples of `period`.
+fn time_to_next_lockstep(now: Micros, period: Micros) -> Micros {
+    // Clocks drift, so a timer may fire slightly early. The current step is therefore the nearest multiple.
+    let current_step_at = (now + period / 2) / period * period;
+    current_step_at + period - now
 }
 
 /// Returns the write with which a client finishes. No limit and no ACL can reject it.

@@ -12,7 +12,7 @@ use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 use zab::config::EnsembleConfig;
 
-use crate::check::contents::{Contents, StoredZnode};
+use crate::check::contents::{Contents, StoredSession, StoredZnode};
 use crate::check::event::{self, Change, Position};
 use crate::check::members::MemberList;
 use crate::model::acl::{Acl, AclEntry};
@@ -95,11 +95,11 @@ pub fn contents(tree: &Tree) -> Rc<Contents> {
     };
     for (session, timeout_ms) in tree.sessions() {
         let session = session.to_i64() as Session;
-        contents.sessions.insert(session, (timeout_ms, Vec::new()));
+        contents.sessions.entry(session).or_default().timeout_ms = timeout_ms;
     }
 
     for (owner, paths) in tree.ephemeral_owners() {
-        let (_, ephemerals) = contents.sessions.entry(owner.to_i64() as Session).or_default();
+        let StoredSession { ephemerals, .. } = contents.sessions.entry(owner.to_i64() as Session).or_default();
         ephemerals.extend(paths.map(Path::from));
         ephemerals.sort_unstable();
     }

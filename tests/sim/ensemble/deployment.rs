@@ -66,7 +66,7 @@ pub struct Deployment {
     pub request_len_max: usize,
     /// The size of a log segment in KiB. It is below what `zoo.cfg` allows.
     pub segment_kib: u32,
-    /// Replaces `ringkeeper.dataMemoryMb=auto`, which depends on the real host. 0 means no limit.
+    /// The data limit. It replaces `ringkeeper.dataMemoryMb=auto`, which depends on the real host. 0 means no limit.
     pub data_limit_bytes: u64,
     /// The size of each server's volume, if it is limited.
     pub volume_bytes: Option<u64>,
@@ -93,7 +93,7 @@ impl Deployment {
             priority_wait_ms: ZabLimits::default().priority_wait_ms,
             result_buffer_bytes_max: 0,
             load_threads: LoadThreads::One,
-            // At most, a slice has two units of work, or one child of a listing.
+            // With the most halvings, a slice has only two units of work, or one child of a listing.
             slice_halvings: random.pick(&[0, 0, 5, 7, 9]),
         };
 
@@ -256,7 +256,8 @@ impl Deployment {
 fn draw_settings(random: &mut Random) -> Vec<String> {
     // Some runs let a leader sync only one learner at a time, so that observers must retry.
     let (snap_syncs, diff_syncs) = if random.chance(25) { (1, 1) } else { (10, 100) };
-    // A value near the limit causes frequent handovers. A term must outlast a recipe's round, or none ever completes.
+    // A zxid counter that starts near its limit causes frequent handovers. A term still has at least 20 zxids, because
+    // no round of a recipe would complete otherwise.
     let first_counter = if random.chance(25) {
         ROLL_OVER_AT - 20 - random.below(300) as u32
     } else {

@@ -1,11 +1,12 @@
 //! Directed runs: some seeds have one sequence of faults and a workload that suits it, and nothing else.
 //!
-//! Each reaches a branch that independent choices reach about once in 20,000 seeds. The seed still chooses the members,
-//! the requests and the timing.
+//! Each kind of directed run reaches a branch that independent choices reach about once in 20,000 seeds. The seed still
+//! chooses the members, the requests and the timing.
 
 use support::random::Random;
 
 use super::Setup;
+use super::client::workload::PathWeights;
 use super::extra_faults::restart_all;
 use super::trial::RunParams;
 use crate::disk::Calls;
@@ -27,7 +28,11 @@ const LOSSES: u64 = 5;
 /// A session timeout that outlasts an election.
 const TIMEOUT_MIN_MS: i32 = 3000;
 /// The path weights with which clients use only children of the root.
-const ONLY_FLAT_PATHS: [u32; 3] = [1, 0, 0];
+const ONLY_FLAT_PATHS: PathWeights = PathWeights {
+    flat: 1,
+    nested: 0,
+    limited: 0,
+};
 /// Disks that are slower by this factor cannot commit a request that is sent just before a fault.
 const DISK_SLOWNESS: u64 = 40;
 

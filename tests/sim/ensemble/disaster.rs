@@ -24,8 +24,10 @@ const START_TIME: Micros = 1500 * MILLI;
 const OUTAGE: Micros = 10 * SECOND;
 /// The longest time for which the survivor is cut off before the disaster.
 const LAG_MAX: Micros = SECOND;
-/// How much later the wall clocks are at a second restore. Restores are ordered only if there was at most one election
-/// per second between them. A run has those of many days in a few seconds, because its zxid counter overflows early.
+/// How far the wall clocks jump ahead for a second restore.
+///
+/// Two restores are ordered only if at most one election per second happened between them. A run has many more, because
+/// its zxid counter overflows early.
 const SECOND_RESTORE_JUMP_MS: i64 = 600_000;
 
 /// Runs ensembles through a disaster, with the faults of one profile.

@@ -4,7 +4,7 @@ use support::random::Random;
 
 use super::Setup;
 use super::trial::RunParams;
-use crate::check::housekeeping::SCRUB_TIME;
+use crate::check::housekeeping::repair_time;
 use crate::choice::pick_weighted;
 use crate::faults::damage::Damage;
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, Profile};
@@ -15,6 +15,18 @@ use crate::schedule::{MILLI, Micros, SECOND};
 const SCRUB_PAUSE: Micros = 300 * MILLI;
 /// A crash hits the installation of a snapshot within this many disk operations.
 const SNAPSHOT_OPERATIONS_MAX: usize = 40;
+/// The fewest voters that still have a quorum after one of them has lost its data.
+const REDUNDANT_VOTERS_MIN: usize = 3;
+/// The percentage of [`DamageStyle::Mixed`] damage that happens while the server is down.
+const DOWN_PERCENT: usize = 70;
+/// The percentage of [`DamageStyle::Mixed`] damage after which the server is cut off.
+const DELAYED_HEALING_PERCENT: usize = 25;
+
+/// Returns whether the other voters are certain to be a quorum without any single one. With weights, they may not be.
+fn can_spare_voter(params: &RunParams) -> bool {
+    let voters = params.setup.servers - params.observers;
+    voters >= REDUNDANT_VOTERS_MIN && !params.has_groups
+}
 
 /// Delays the servers that are not members yet, so that they start without data while the others are running.
 pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
@@ -40,8 +52,7 @@ pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, params: &RunParams
 pub fn wipe(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     let servers = params.setup.servers;
     let is_voter = params.observers == 0 || random.chance(60);
-    // With weights, one member alone may be a quorum.
-    if is_voter && (servers - params.observers < 3 || params.has_groups) {
+    if is_voter && !can_spare_voter(params) {
         return;
     }
 
@@ -59,13 +70,14 @@ pub fn wipe(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
 /// How a run damages the files of one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageStyle {
-    /// In any way, while it runs or while it is down. It may need the others to heal.
+    /// Any damage, while the server runs or is down. The server may need the other members to heal.
     Mixed,
-    /// While it runs. Its scrubber gets the time to repair them, and a restart shows whether it has.
+    /// Damage while the server runs. The scrubber gets enough time for the repair, and a restart then tests the result.
     Scrubbed,
-    /// At the end of the faults. Few writes follow, so only its scrubber can make the damaged files unnecessary.
+    /// Damage at the end of the fault phase. Few writes follow, so only the scrubber can make the damaged files
+    /// unnecessary.
     Late,
-    /// While it is down, but so that it can recover without help.
+    /// Damage to redundant data while the server is down. The server recovers without help.
     Harmless,
 }
 
@@ -77,6 +89,7 @@ impl DamageStyle {
             Profile::Crashes | Profile::Chaos => 45,
             _ => 0,
         };
+        // A separate generator keeps this choice independent of the seed's other choices.
         let random = &mut Random::new(seed.rotate_left(32));
         if !random.chance(percent) {
             return None;
@@ -116,12 +129,13 @@ impl DamageStyle {
         }
     }
 
-    /// Adds the faults. Unless they are harmless, the other members must be a quorum.
+    /// Adds damage to the files of one random server. Adds nothing if the run wipes a disk, or if the server could lose
+    /// data that a quorum depends on.
     pub fn plan(self, random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
         let node = random.below(params.setup.servers);
         let voters = params.setup.servers - params.observers;
         let has_wipe = plan.has(Fault::is_wipe);
-        let is_needed_for_quorum = node < voters && (voters < 3 || params.has_groups);
+        let is_needed_for_quorum = node < voters && !can_spare_voter(params);
         if has_wipe || (is_needed_for_quorum && self != DamageStyle::Harmless) {
             return;
         }
@@ -136,10 +150,7 @@ impl DamageStyle {
         }
 
         if self == DamageStyle::Scrubbed {
-            let repaired_by = plan.disturbed_until(NodeSet::MAX, Micros::MAX) + SCRUB_TIME + 2 * SCRUB_PAUSE;
-            let begin = repaired_by + SECOND / 2;
-            plan.quiet_from = plan.quiet_from.max(begin + 100 * MILLI);
-            plan.add(begin, plan.quiet_from, Fault::crash(node, Crash::Process));
+            restart_after_repair(node, plan);
         }
     }
 
@@ -151,7 +162,7 @@ impl DamageStyle {
             _ => params.span / 3 + random.bits() % (params.span / 2),
         };
         let is_down = match self {
-            DamageStyle::Mixed => random.chance(70),
+            DamageStyle::Mixed => random.chance(DOWN_PERCENT),
             DamageStyle::Scrubbed | DamageStyle::Late => false,
             DamageStyle::Harmless => true,
         };
@@ -167,10 +178,21 @@ impl DamageStyle {
             plan.add(begin - MILLI, restarts_at, Fault::crash(node, Crash::Process));
         }
         plan.add(begin, begin + 1, Fault::Damage { node, damage });
-        if self == DamageStyle::Mixed && random.chance(25) {
+        if self == DamageStyle::Mixed && random.chance(DELAYED_HEALING_PERCENT) {
             delay_healing(random, node, begin, plan, params);
         }
     }
+}
+
+/// Restarts a damaged server after all other faults, once its scrubber must have repaired the files.
+fn restart_after_repair(node: NodeId, plan: &mut FaultPlan) {
+    const MARGIN: Micros = SECOND / 2;
+    const DOWNTIME_MIN: Micros = 100 * MILLI;
+
+    let healthy_from = plan.disturbed_until(NodeSet::MAX, Micros::MAX);
+    let killed_at = healthy_from + repair_time(SCRUB_PAUSE) + MARGIN;
+    plan.quiet_from = plan.quiet_from.max(killed_at + DOWNTIME_MIN);
+    plan.add(killed_at, plan.quiet_from, Fault::crash(node, Crash::Process));
 }
 
 /// Cuts a damaged server off from `begin` on, so that it cannot heal for a while. It may restart meanwhile.

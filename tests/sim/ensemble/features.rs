@@ -3,14 +3,22 @@
 use support::random::Random;
 
 use super::Setup;
-use super::client::workload::{Focus, Workload};
+use super::client::workload::{ControlWeights, Focus, Workload};
 use super::deployment::Deployment;
 use crate::faults::Profile;
 
 /// The weights of an operator who sends `transfer-leader`, `drain` and `close-session`.
-const ALL_CONTROLS: [u32; 3] = [2, 1, 1];
+const ALL_CONTROLS: ControlWeights = ControlWeights {
+    transfer_leader: 2,
+    drain: 1,
+    close_session: 1,
+};
 /// The weights of an operator who sends no request but `close-session`.
-const ONLY_CLOSES: [u32; 3] = [0, 0, 1];
+const ONLY_CLOSES: ControlWeights = ControlWeights {
+    transfer_leader: 0,
+    drain: 0,
+    close_session: 1,
+};
 
 /// Draws the limits and the pace of the servers, which apply with and without proxies.
 pub fn draw_limits(random: &mut Random, setup: &mut Setup) {
@@ -119,7 +127,7 @@ fn draw_session_features(random: &mut Random, setup: &mut Setup, nodes: usize) {
         setup.visitor = Some(nodes - 1);
     }
 
-    // A session that is closed has requests in flight only if they race with the operator's.
+    // `close-session` meets requests in flight only if the session's client and the operator act at the same moment.
     if random.chance(25) || setup.workload.control_weights == ONLY_CLOSES {
         setup.workload.steps_in_lockstep = true;
         setup.preemption_percent = random.pick(&[3, 10, 30]);
@@ -144,7 +152,8 @@ fn draw_priorities(random: &mut Random, profile: Profile, setup: &mut Setup) {
 
 /// Draws limits on connections, sessions and watches.
 ///
-/// A visitor reaches these limits, and so does a client if the server still has a connection that it has given up.
+/// A visitor reaches these limits. So does an ordinary client, if the server still counts a connection that the client
+/// has abandoned.
 fn draw_client_limits(random: &mut Random, percent: usize, clients: usize, deployment: &mut Deployment) {
     if random.chance(percent) {
         deployment.set(&format!("maxClientCnxns={}", 1 + random.below(2)));
@@ -161,10 +170,12 @@ fn draw_client_limits(random: &mut Random, percent: usize, clients: usize, deplo
 
 /// Gives each server a volume of a few log segments.
 pub fn limit_volume(random: &mut Random, deployment: &mut Deployment) {
+    const DATA_BYTES: u64 = 128 << 10;
+
     let log_bytes = random.pick(&[4, 5, 8]) * (u64::from(deployment.segment_kib) << 10);
     // As with `auto`, the data may take a third of the space that the segments leave.
     if deployment.data_limit_bytes == 0 {
-        deployment.data_limit_bytes = 128 << 10;
+        deployment.data_limit_bytes = DATA_BYTES;
     }
-    deployment.volume_bytes = Some(log_bytes + (384 << 10));
+    deployment.volume_bytes = Some(log_bytes + 3 * DATA_BYTES);
 }

@@ -43,7 +43,8 @@ impl Forger {
         }
     }
 
-    /// Passes an event to the server. If it may have started a round, forged answers follow.
+    /// Passes an event to the server. If the event may have started a confirmation round, the server also receives
+    /// forged answers.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         let mut may_be_sync = false;
         match &event {
@@ -58,7 +59,9 @@ impl Forger {
                 };
                 self.learners.insert(*conn, learner);
             }
-            Event::Closed { conn, .. } => _ = self.learners.remove(conn),
+            Event::Closed { conn, .. } => {
+                self.learners.remove(conn);
+            }
             Event::Bytes { conn, bytes } => match self.learners.get_mut(conn) {
                 Some(learner) => learner.receive(bytes),
                 // Bytes on any other connection may be a client's `sync`.

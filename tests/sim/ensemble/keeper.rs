@@ -46,9 +46,13 @@ impl KeeperTrial {
     }
 }
 
+fn has_proxies(seed: u64) -> bool {
+    seed.is_multiple_of(2)
+}
+
 impl Trial for KeeperTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
-        if seed.is_multiple_of(2) {
+        if has_proxies(seed) {
             self.proxied.plan(seed)
         } else {
             self.direct.plan(seed)
@@ -56,7 +60,7 @@ impl Trial for KeeperTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        if seed.is_multiple_of(2) {
+        if has_proxies(seed) {
             let extend = |setup: &mut Setup| self.extend(seed, setup);
             return self.proxied.play_with(extend, seed, plan, detail);
         }

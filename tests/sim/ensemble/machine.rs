@@ -148,6 +148,7 @@ impl Machine {
         self.step_began.update(|began| began + time);
     }
 
+    /// Starts a step of a thread at the monotonic time `at`, with no work counted yet.
     fn begin_step(&self, at: Micros) {
         self.step_began.set(at);
         self.step_work.set(Slice::begin());

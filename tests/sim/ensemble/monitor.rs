@@ -31,8 +31,8 @@ use crate::model::Zxid;
 use crate::network::contains;
 use crate::schedule::Micros;
 
-/// The most work in one turn: a slice for each of two members' connections, for held requests, for expired sessions and
-/// for commits, and one more for the last items of these slices.
+/// The most work in one turn, which is six slices. Two are for the connections of two members. Held requests, expired
+/// sessions and commits have one each. The sixth covers the last items, with which each slice may overrun.
 pub const TURN_UNITS_MAX: u64 = 6 * SLICE_UNITS;
 
 /// The mean number of turns until a snapshot finds a corrupt znode. A new leader needs about as many to become active.
@@ -259,7 +259,8 @@ impl ServerMonitor {
         }
     }
 
-    /// Reports what a learner takes for committed while it catches up. It applies that, but no client sees it yet.
+    /// Reports the transactions that a learner regards as committed while it catches up. The learner applies them, but
+    /// no client sees them yet.
     fn report_catching_up(&self, state: &mut State, member: &Member) {
         let peer = member.peer();
         let history = peer.history();
@@ -374,16 +375,17 @@ impl State {
     /// Counts down the turns in which a member with a wrong tree must end its term.
     fn check_leaves_term(&mut self, member: &Member) {
         let is_in_term = member.peer().leader().is_some();
-        let turns = if is_in_term {
-            self.turns_until_term_must_end
-        } else {
-            None
-        };
-        assert!(
-            turns != Some(0),
-            "identical trees: a member stays in its term with a tree that it knows to be wrong"
-        );
-        self.turns_until_term_must_end = turns.map(|turns| turns - 1);
+        if !is_in_term {
+            self.turns_until_term_must_end = None;
+        }
+
+        if let Some(turns_left) = &mut self.turns_until_term_must_end {
+            assert!(
+                *turns_left > 0,
+                "identical trees: a member stays in its term with a tree that it knows to be wrong"
+            );
+            *turns_left -= 1;
+        }
     }
 
     /// Checks that a member which has freed its tree neither votes nor has clients.

@@ -7,7 +7,8 @@
 //!
 //! Invariant: a disk is replaced only if neither the current nor any proposed configuration includes the server, and
 //! all other servers have stored the current one. A server with an older configuration would assume that the wiped
-//! server still has its data. So would a leader that has not noticed the end of its connection, and might add it.
+//! server still has its data. No leader may have a connection to the server either, because such a leader would assume
+//! the same, and might add the server again.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -45,7 +46,7 @@ pub struct Operator {
     /// For each server whose list was edited to add it again: the version that was in effect then. An edit replaces the
     /// lists in the data.
     edited_at: BTreeMap<NodeId, u64>,
-    /// For each server: the last configuration that it has received from a leader when that was already committed.
+    /// For each server: the version of the last configuration that a leader sent to it after the commit.
     received_versions: BTreeMap<NodeId, u64>,
     /// Whether a member has had other ports than its first ones.
     has_moved: bool,
@@ -196,10 +197,10 @@ impl Operator {
         self.proposed.push(config);
     }
 
-    /// Checks the configurations with which a server votes. If the proposed one was never committed, the one before it
-    /// is still in effect, and the server must require a quorum of that.
+    /// Checks the configurations with which a server votes. If the proposed configuration was never committed, its
+    /// predecessor is still in effect, and the server must require a quorum of the predecessor too.
     fn check_electorate(&self, node: NodeId, electorate: &Electorate) {
-        let (_, Some(proposed)) = electorate.versions() else {
+        let (_committed_version, Some(proposed)) = electorate.versions() else {
             return;
         };
         if self.received_versions.get(&node) == Some(&proposed) {
@@ -253,10 +254,11 @@ impl Operator {
         self.has_moved && saved.version() < self.current.version()
     }
 
-    /// Returns whether a server still has the list with which it was added again, and a voter has missed a change
-    /// before that.
+    /// Returns whether the operator has edited a server's list to add it again, while a voter still lacked the
+    /// configuration in effect. A server that has since saved another list does not count.
     pub fn has_edited_too_early(&self) -> bool {
         self.edited_at.iter().any(|(node, &version)| {
+            // An edited list has no version.
             let has_edited_list = self.saved_configs[node].version() == 0;
             has_edited_list && self.has_voter_before(version)
         })
@@ -266,7 +268,8 @@ impl Operator {
     fn has_voter_before(&self, version: u64) -> bool {
         self.saved_configs.iter().any(|(&node, saved)| {
             let is_voter = self.current.voters().contains(&sid_of(node));
-            is_voter && (1..version).contains(&saved.version())
+            let has_version = saved.version() > 0;
+            is_voter && has_version && saved.version() < version
         })
     }
 

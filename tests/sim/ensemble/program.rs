@@ -25,7 +25,7 @@ use crate::world::{Context, Event};
 /// The token of a timer that only gives the process a turn. The program's own timers have their time as their token.
 pub const WAKE_UP: u64 = u64::MAX;
 
-/// Sees what a program does on the network.
+/// Observes what a program does on the network, and may alter the bytes that it sends.
 pub trait Tap {
     /// The program's threads have run, and their outputs follow.
     fn after_threads(&mut self, _context: &mut Context<'_, Process>) {}
@@ -172,7 +172,8 @@ impl Program {
             && self.timer.is_none_or(|timer| next < timer)
         {
             self.timer = Some(next);
-            context.timer(next - now, next);
+            let token = next;
+            context.timer(next - now, token);
         }
     }
 

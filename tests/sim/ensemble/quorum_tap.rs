@@ -22,10 +22,10 @@ pub struct QuorumTap {
     epoch: Option<u32>,
     /// The epoch that the learner had promised when it connected.
     accepted: u32,
-    /// Whether the learner has hidden its history, so that the leader cannot count its promise. A repeated promise is
-    /// never counted, and is left out.
+    /// Whether the learner has hidden its history, so that the leader cannot count its promise. A repeated promise does
+    /// not set this flag, because a leader never counts one anyway.
     pub has_abstained: bool,
-    /// Whether the learner has acknowledged anything, which it first does for the epoch.
+    /// Whether the learner has adopted the epoch, which its first ACK shows.
     pub has_adopted: bool,
 }
 

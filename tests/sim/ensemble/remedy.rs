@@ -27,7 +27,9 @@ const REACTION_TIME: Duration = Duration::from_secs(2);
 
 /// The operator's backup, which is a committed state of any member. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Backup(Rc<RefCell<BackupState>>);
+pub struct Backup {
+    state: Rc<RefCell<BackupState>>,
+}
 
 #[derive(Debug, Default)]
 struct BackupState {
@@ -39,15 +41,18 @@ struct BackupState {
 impl Backup {
     /// Creates a backup that follows the members through `updates` states, and then stays as it is.
     pub fn with_updates(updates: usize) -> Backup {
-        Backup(Rc::new(RefCell::new(BackupState {
+        let state = BackupState {
             tree: None,
             updates_left: updates,
-        })))
+        };
+        Backup {
+            state: Rc::new(RefCell::new(state)),
+        }
     }
 
     /// Offers the tree of a member that serves clients.
     pub fn offer(&self, tree: &Tree) {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.state.borrow_mut();
         let saved = state.tree.as_ref().map(Tree::last_zxid).unwrap_or_default();
         if state.updates_left > 0 && tree.last_zxid() > saved {
             state.tree = Some(tree.clone());
@@ -71,6 +76,7 @@ pub async fn apply(remedy: Remedy, config: Config, backup: Backup) -> String {
     format!("{remedy:?} is done")
 }
 
+/// Runs `recover`, and accepts its plan. Returns the last transaction that it keeps.
 async fn recover_survivor(config: &Config) -> Result<ids::Zxid, RunError> {
     let mut last = ids::Zxid::ZERO;
     let accept = |plan: &recover::Plan| {
@@ -81,8 +87,9 @@ async fn recover_survivor(config: &Config) -> Result<ids::Zxid, RunError> {
     Ok(last)
 }
 
+/// Writes the backup to the member's new disk. Returns the backup's last transaction.
 async fn restore(config: &Config, backup: &Backup) -> Result<ids::Zxid, RunError> {
-    let saved = backup.0.borrow().tree.clone();
+    let saved = backup.state.borrow().tree.clone();
     let mut tree = saved.expect("harness: the ensemble served before the disaster");
     // The member may have been writing a snapshot of its own.
     tree.cancel_snapshot();
@@ -91,14 +98,18 @@ async fn restore(config: &Config, backup: &Backup) -> Result<ids::Zxid, RunError
     let paths = DataPaths::new(config);
     let last = tree.last_zxid();
     disk.create_dir(&paths.base).await.expect("the disk is new");
+
+    let epochs = MemberEpochs::settled(last.epoch());
+    let original_last_zxid = Some(last);
+    let original_seen_at_ms = None;
     import::write(
         &disk,
         &paths,
         config,
         &mut tree,
-        MemberEpochs::settled(last.epoch()),
-        Some(last),
-        None,
+        epochs,
+        original_last_zxid,
+        original_seen_at_ms,
     )
     .await?;
     Ok(last)

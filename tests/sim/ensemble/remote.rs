@@ -7,7 +7,9 @@ use crate::world::Event;
 
 /// The connections of a script.
 #[derive(Default)]
-pub struct Remote(BTreeMap<StreamId, Endpoint>);
+pub struct Remote {
+    endpoints: BTreeMap<StreamId, Endpoint>,
+}
 
 /// What has happened on one connection.
 #[derive(Default)]
@@ -24,20 +26,20 @@ impl Remote {
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>) {
         match event {
-            Event::Opened { conn } => self.endpoint_mut(conn).has_opened = true,
-            Event::Bytes { conn, bytes } => self.endpoint_mut(conn).received.extend(bytes),
-            Event::Closed { conn, .. } => self.endpoint_mut(conn).has_ended = true,
+            Event::Opened { conn } => self.endpoint_or_insert(conn).has_opened = true,
+            Event::Bytes { conn, bytes } => self.endpoint_or_insert(conn).received.extend(bytes),
+            Event::Closed { conn, .. } => self.endpoint_or_insert(conn).has_ended = true,
             _ => {}
         }
     }
 
     /// Returns a connection on which something has happened.
     pub fn endpoint(&self, conn: StreamId) -> Option<&Endpoint> {
-        self.0.get(&conn)
+        self.endpoints.get(&conn)
     }
 
-    /// Returns a connection, to read from it.
-    pub fn endpoint_mut(&mut self, conn: StreamId) -> &mut Endpoint {
-        self.0.entry(conn).or_default()
+    /// Returns the state of a connection, and creates it if nothing has happened on the connection yet.
+    pub fn endpoint_or_insert(&mut self, conn: StreamId) -> &mut Endpoint {
+        self.endpoints.entry(conn).or_default()
     }
 }

@@ -33,10 +33,10 @@ use crate::world::{Context, Event};
 
 /// The reason for the exit of a server that was asked to stop.
 pub const STOPPED: &str = "stopped";
-/// The percentage of servers that are killed after a failed call or after healing, so that they must recover from what
-/// that leaves.
+/// The percentage of servers that are killed after a failed disk call or after healing. The restart tests recovery from
+/// the files of that moment.
 const RESTART_PERCENT: usize = 50;
-/// How often the files are counted, and searched for damage while they have some.
+/// How often the files are searched for superfluous ones, and for damage that is not repaired yet.
 const INSPECTION_INTERVAL: Micros = 200 * MILLI;
 
 /// A simulated server process.
@@ -163,6 +163,7 @@ impl Server {
     /// Begins or ends a fault. It takes effect at the next event.
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         match fault {
+            // If the server is already stopping, the earlier reason stays.
             Fault::Stop { .. } => _ = self.stop.set(StopReason::Signal("SIGTERM")),
             Fault::Damage { .. } => self.tap.inspect_at = Some(0),
             Fault::CorruptTree { .. } => self.tap.monitor.set_tree_corrupt(begins),
@@ -240,6 +241,7 @@ impl ServerTap {
         }
         self.read_at_step = Some(steps);
 
+        // Recovery is still running, and may rewrite the end of the log.
         if self.monitor.tree().is_none() {
             self.files.rewind();
         }
@@ -266,7 +268,10 @@ impl ServerTap {
 
         let needs_repair = self.files.needs_repair(context.disk().mem(), self.generation());
         self.inspect_at = needs_repair.then_some(now + INSPECTION_INTERVAL);
-        context.report(Report::Check(CheckEvent::Needs(Chore::Repair, needs_repair)));
+        context.report(Report::Check(CheckEvent::Needs {
+            chore: Chore::Repair,
+            is_needed: needs_repair,
+        }));
     }
 
     /// Reports whether damage remains, if the scrubber has just logged that it is healed.
@@ -290,10 +295,14 @@ impl ServerTap {
         self.count_at = now + INSPECTION_INTERVAL;
 
         let superfluous = self.files.first_superfluous(context.disk().mem(), self.generation());
-        // With frequent snapshots, every count may find one that is about to be removed.
+        // With frequent snapshots, every count may find a file that is about to be removed. A purge is therefore due
+        // only if the same file is found twice.
         let needs_purge = superfluous.is_some() && superfluous == self.superfluous;
         self.superfluous = superfluous;
-        context.report(Report::Check(CheckEvent::Needs(Chore::Purge, needs_purge)));
+        context.report(Report::Check(CheckEvent::Needs {
+            chore: Chore::Purge,
+            is_needed: needs_purge,
+        }));
     }
 }
 

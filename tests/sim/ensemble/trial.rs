@@ -7,7 +7,7 @@ use std::sync::Arc;
 use support::random::Random;
 use zab::config::EnsembleConfig;
 
-use super::checker::EnsembleChecker;
+use super::checker::{EnsembleChecker, NoProtocolChecker};
 use super::client::workload::Workload;
 use super::deployment::Deployment;
 use super::directed::DirectedRun;
@@ -47,6 +47,13 @@ const CALM_END: Micros = 3500 * MILLI;
 const GROUPS_PERCENT: usize = 12;
 /// The percentage of single servers that are standalone, and not an ensemble of one.
 const STANDALONE_PERCENT: usize = 65;
+
+/// In `rolling`: the percentage of restarted servers whose tree is declared wrong.
+const DIVERGENCE_PERCENT: usize = 50;
+/// The percentage of runs with large writes, among those with a fault that needs them.
+const LARGE_WRITES_PERCENT: usize = 70;
+/// The percentage of suitable runs whose servers have a small volume.
+const SMALL_VOLUME_PERCENT: usize = 20;
 
 /// Runs ensembles with random clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
@@ -235,12 +242,13 @@ impl EnsembleTrial {
             replace_observers(random, &mut plan, params);
         }
         delay_joiners(random, &mut plan, params);
-        let is_rough = matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos);
-        if (is_rough || self.profile == Profile::Elections) && random.chance(35) {
+
+        let stresses_recovery = matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos);
+        let may_restart_all = stresses_recovery || self.profile == Profile::Elections;
+        if may_restart_all && random.chance(35) {
             restart_all(random, &mut plan, params);
         }
-
-        if is_rough && random.chance(10) {
+        if stresses_recovery && random.chance(10) {
             wipe(random, &mut plan, params);
         }
 
@@ -301,7 +309,8 @@ impl Trial for EnsembleTrial {
             style.plan(&mut random, &mut plan, &params);
         }
 
-        if matches!(self.profile, Profile::Failovers | Profile::Elections | Profile::Chaos) && random.chance(30) {
+        let may_corrupt_trees = matches!(self.profile, Profile::Failovers | Profile::Elections | Profile::Chaos);
+        if may_corrupt_trees && random.chance(30) {
             corrupt_trees(&mut random, &mut plan, &params);
         }
         plan
@@ -329,40 +338,49 @@ impl Trial for ServerBugTrial {
 }
 
 impl EnsembleTrial {
-    /// Runs one seed with these parameters, and with the features that only clients without proxies or recipes use.
+    /// Runs one seed with these parameters. It first adds the features that runs with proxies or recipes lack.
     pub(super) fn play_with(&self, mut params: RunParams, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         match DirectedRun::of(self.profile, seed, &params) {
             Some(run) => run.prepare(&mut params.setup),
             None => self.draw_features(&mut params, seed, &plan),
         }
-        let (mut world, mut checker) = params.start(self.profile, seed, plan, detail, ());
+        let (mut world, mut checker) = params.start(self.profile, seed, plan, detail, NoProtocolChecker);
         Outcome {
             result: checker.run(&mut world),
             trace: world.into_trace(),
         }
     }
 
+    /// Draws the optional settings and workloads of a run that is not directed, so that they suit its faults.
     fn draw_features(&self, params: &mut RunParams, seed: u64, plan: &FaultPlan) {
-        // Only in `rolling` does a member have time to heal before the next one fails.
-        params.setup.divergence_percent = if self.profile == Profile::Rolling { 50 } else { 0 };
-        params.setup.damaged = plan.damaged_disks(Micros::MAX);
+        // A separate generator keeps the features independent of the parameters and of the plan.
         let random = &mut Random::new(!seed);
-        let style = DamageStyle::of(self.profile, seed);
-        // Damaged files and replaced directories are set aside, and only an operator removes them.
-        let sets_files_aside =
-            style.is_some() || params.setup.divergence_percent > 0 || params.setup.operator.is_some();
-        features::draw(random, self.profile, &mut params.setup, params.nodes);
-        if let Some(style) = style {
-            style.prepare(random, &mut params.setup);
+        let setup = &mut params.setup;
+
+        // Only in `rolling` does a member have time to heal before the next one fails.
+        if self.profile == Profile::Rolling {
+            setup.divergence_percent = DIVERGENCE_PERCENT;
+        }
+        setup.damaged = plan.damaged_disks(Micros::MAX);
+
+        features::draw(random, self.profile, setup, params.nodes);
+        let damage_style = DamageStyle::of(self.profile, seed);
+        if let Some(style) = damage_style {
+            style.prepare(random, setup);
         }
 
-        if plan.has(needs_large_writes) && random.chance(70) {
-            params.setup.deployment.segment_kib = 64;
-            params.setup.workload.large_writer_percent = 100;
-            params.setup.workload.eager_percent = 40;
+        if plan.has(needs_large_writes) && random.chance(LARGE_WRITES_PERCENT) {
+            setup.deployment.segment_kib = 64;
+            setup.workload.large_writer_percent = 100;
+            setup.workload.eager_percent = 40;
         }
-        if random.chance(20) && !sets_files_aside && self.profile != Profile::Lasting {
-            features::limit_volume(random, &mut params.setup.deployment);
+
+        // A server sets damaged files and replaced directories aside. No operator removes them in a run, so they would
+        // fill a small volume.
+        let sets_files_aside = damage_style.is_some() || setup.divergence_percent > 0 || setup.operator.is_some();
+        let may_limit_volume = !sets_files_aside && self.profile != Profile::Lasting;
+        if random.chance(SMALL_VOLUME_PERCENT) && may_limit_volume {
+            features::limit_volume(random, &mut setup.deployment);
         }
     }
 }
@@ -374,7 +392,7 @@ fn needs_large_writes(fault: &Fault) -> bool {
         fault,
         Fault::FullDisk { .. }
             | Fault::OnLeader {
-                fault: CrashInTruncation(_) | FailingTruncation(_) | SlowLink(..),
+                fault: CrashInTruncation { .. } | FailingTruncation(_) | SlowLink { .. },
                 ..
             }
     )

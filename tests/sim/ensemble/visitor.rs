@@ -43,9 +43,9 @@ const VISIT_TIMER: u64 = 0;
 const UNUSED_SESSION_OFFSET: Session = 1000;
 /// The most visits that leak watches.
 const LEAKS: usize = 3;
-/// The length of each path that it watches to reach the limit on watches.
+/// The length of each path that the visitor watches to reach the limit on watches.
 const LONG_PATH_LEN: usize = 10_000;
-/// The timeouts that it requests. The first and the last are outside the servers' limits.
+/// The session timeouts that the visitor requests. The first and the last are outside the servers' limits.
 const TIMEOUTS_MS: [i32; 6] = [50, 400, 500, 700, 1200, 9000];
 
 /// The session that a visit asks for, unless it resumes one of its own.
@@ -67,7 +67,7 @@ const SESSION_KINDS: [(SessionKind, u32); 3] = [
 pub struct Visitor {
     servers: usize,
     request_len_max: usize,
-    /// The size of the watches that each further visit sets, if it leaks some.
+    /// For each future visit that leaks watches, the bytes of the paths that it watches.
     pending_leak_sizes: Vec<usize>,
     opened_sessions: OpenedSessions,
     requests: Requests,
@@ -201,8 +201,7 @@ impl Visitor {
         self.visits.push_back(Link::new(conn, context.steady()));
     }
 
-    /// Leaves the connection of a recent session. Returns the handshake that resumes it with the other terms of
-    /// `terms`.
+    /// Leaves the connection of a recent session. Returns `terms` with the id and the password of that session.
     fn return_to_session(&mut self, terms: Handshake, context: &mut Context<'_, Process>) -> Handshake {
         let age = context.random().below(self.sessions.len().min(RECENT_SESSIONS));
         let KnownSession {

@@ -1,8 +1,10 @@
 //! Damage to a server's snapshots, log and epochs.
 //!
-//! Invariant: a server can detect the damage, or does not need the damaged part. The last batches of a log are
-//! therefore only lost with all of it: damage there looks like a write that a crash has interrupted. A member that has
-//! never joined an ensemble is spared, because it leaves damage to the operator: its data may exist nowhere else.
+//! Invariant: a server can detect the damage, or does not need the damaged part. Damage to the last batches of a log
+//! looks like a write that a crash has interrupted, so these batches are lost only together with the whole log.
+//!
+//! A member that has never joined an ensemble is not damaged. Its data may exist nowhere else, so it would exit and
+//! leave the repair to the operator.
 
 use std::path::{Path, PathBuf};
 
@@ -10,11 +12,12 @@ use storage::MemDisk;
 use storage::disk::BLOCK;
 use support::random::Random;
 
+use crate::choice::pick_weighted;
 use crate::files::{self, Segment};
 
 /// The number of batches at the end of a log that are spared. The last one may be torn, and then proves nothing.
 const TAIL_BATCHES: usize = 2;
-/// The number of batches before those among which one is damaged.
+/// [`Damage::WrongRecentByte`] hits one of this many batches before the spared ones.
 const RECENT_BATCHES: usize = 20;
 /// The number of segments at the end of a log that may hold its last batch. The very last one can still be empty.
 const TAIL_SEGMENTS: usize = 2;
@@ -22,30 +25,97 @@ const TAIL_SEGMENTS: usize = 2;
 /// One in this many damaged bytes may be padding.
 const ANY_BYTE_PERIOD: u32 = 5;
 
-/// A kind of damage. A `u16` selects one of the files or batches that exist at the time, and a `u32` selects a byte.
+/// The bits that are inverted in a damaged byte.
+const FLIPPED_BITS: u8 = 0x55;
+/// The percentage of harmless damage that hits the epochs instead of a snapshot.
+const SLOT_PERCENT: usize = 30;
+
+/// A kind of damage.
+///
+/// Damage is planned before any file exists. Each `*_choice` is therefore a random number, which is later reduced to
+/// one of the files, batches or bytes on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Damage {
     /// A byte of a snapshot or segment changes.
-    WrongByte(u16, u32),
+    WrongByte {
+        /// Selects the file.
+        file_choice: u16,
+        /// Selects the byte in that file.
+        byte_choice: u32,
+    },
     /// A byte changes in one of the newest batches of the log.
-    WrongRecentByte(u16, u32),
+    WrongRecentByte {
+        /// Selects the batch.
+        batch_choice: u16,
+        /// Selects the byte in that batch.
+        byte_choice: u32,
+    },
     /// A byte changes in the segment before the newest one.
-    WrongEarlierByte(u32),
-    /// A byte changes in one slot of the epochs: the second if this is true, and otherwise the first.
-    WrongSlot(bool),
+    WrongEarlierByte {
+        /// Selects the byte.
+        byte_choice: u32,
+    },
+    /// A byte changes in one slot of the epochs.
+    WrongSlot(Slot),
     /// A byte changes in the newest snapshot, if an older one can replace it.
-    WrongNewestSnapshot(u32),
+    WrongNewestSnapshot {
+        /// Selects the byte.
+        byte_choice: u32,
+    },
     /// A byte changes in every snapshot.
-    WrongSnapshots(u32),
+    WrongSnapshots {
+        /// Selects the byte in each snapshot.
+        byte_choice: u32,
+    },
     /// A snapshot or segment loses its second half.
-    ShortenedFile(u16),
+    ShortenedFile {
+        /// Selects the file.
+        file_choice: u16,
+    },
     /// The segment before the newest one loses its last block.
     ShortenedRecentSegment,
     /// A snapshot or segment is deleted.
-    DeletedFile(u16),
+    DeletedFile {
+        /// Selects the file.
+        file_choice: u16,
+    },
     /// The segment before the newest one is deleted.
     DeletedRecentSegment,
     /// All segments are deleted.
+    DeletedLog,
+}
+
+/// One of the two blocks in which a member stores its epochs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Slot {
+    /// The first block of the file.
+    First,
+    /// The second block of the file.
+    Second,
+}
+
+impl Slot {
+    fn draw(random: &mut Random) -> Slot {
+        if random.chance(50) { Slot::Second } else { Slot::First }
+    }
+
+    /// Returns the offset of the slot in its file.
+    fn offset(self) -> usize {
+        match self {
+            Slot::First => 0,
+            Slot::Second => BLOCK,
+        }
+    }
+}
+
+/// What [`Damage::draw`] decides first, before it draws the details.
+#[derive(Clone, Copy)]
+enum Kind {
+    Scrubbable,
+    DeletedFile,
+    DeletedRecentSegment,
+    WrongSnapshots,
+    ShortenedFile,
     DeletedLog,
 }
 
@@ -53,44 +123,68 @@ impl Damage {
     /// Draws damage that a running server must survive, or any damage if the server `is_down`.
     pub fn draw(random: &mut Random, is_down: bool) -> Damage {
         let deleted_log_weight = if is_down { 1 } else { 0 };
-        match random.weighted(&[6, 2, 1, 2, 1, deleted_log_weight]) {
-            0 => Damage::draw_scrubbable(random),
-            1 => Damage::DeletedFile(random.bits() as u16),
-            2 => Damage::DeletedRecentSegment,
-            3 => Damage::WrongSnapshots(random.bits() as u32),
-            4 => Damage::ShortenedFile(random.bits() as u16),
-            _ => Damage::DeletedLog,
+        let kinds = [
+            (Kind::Scrubbable, 6),
+            (Kind::DeletedFile, 2),
+            (Kind::DeletedRecentSegment, 1),
+            (Kind::WrongSnapshots, 2),
+            (Kind::ShortenedFile, 1),
+            (Kind::DeletedLog, deleted_log_weight),
+        ];
+
+        match pick_weighted(random, kinds) {
+            Kind::Scrubbable => Damage::draw_scrubbable(random),
+            Kind::DeletedFile => Damage::DeletedFile {
+                file_choice: random.bits() as u16,
+            },
+            Kind::DeletedRecentSegment => Damage::DeletedRecentSegment,
+            Kind::WrongSnapshots => Damage::WrongSnapshots {
+                byte_choice: random.bits() as u32,
+            },
+            Kind::ShortenedFile => Damage::ShortenedFile {
+                file_choice: random.bits() as u16,
+            },
+            Kind::DeletedLog => Damage::DeletedLog,
         }
     }
 
     /// Draws damage that the scrubber finds.
     pub fn draw_scrubbable(random: &mut Random) -> Damage {
-        let choice = random.bits() as u16;
-        let offset = random.bits() as u32;
+        let file_or_batch_choice = random.bits() as u16;
+        let byte_choice = random.bits() as u32;
         match random.below(8) {
-            0 | 1 => Damage::WrongByte(choice, offset),
-            2 | 3 => Damage::WrongRecentByte(choice, offset),
-            4 | 5 => Damage::WrongEarlierByte(offset),
+            0 | 1 => Damage::WrongByte {
+                file_choice: file_or_batch_choice,
+                byte_choice,
+            },
+            2 | 3 => Damage::WrongRecentByte {
+                batch_choice: file_or_batch_choice,
+                byte_choice,
+            },
+            4 | 5 => Damage::WrongEarlierByte { byte_choice },
             6 => Damage::ShortenedRecentSegment,
-            _ => Damage::WrongSnapshots(offset),
+            _ => Damage::WrongSnapshots { byte_choice },
         }
     }
 
-    /// Draws damage despite which a server that is down recovers all its data.
+    /// Draws damage that [is harmless](Damage::is_harmless).
     pub fn draw_harmless(random: &mut Random) -> Damage {
-        if random.chance(30) {
-            Damage::WrongSlot(random.chance(50))
+        if random.chance(SLOT_PERCENT) {
+            Damage::WrongSlot(Slot::draw(random))
         } else {
-            Damage::WrongNewestSnapshot(random.bits() as u32)
+            Damage::WrongNewestSnapshot {
+                byte_choice: random.bits() as u32,
+            }
         }
     }
 
-    /// Returns whether a server that is down recovers all its data despite this damage.
+    /// Returns whether the damage hits only redundant data, so that the server's next start recovers everything.
     pub fn is_harmless(self) -> bool {
-        matches!(self, Damage::WrongSlot(_) | Damage::WrongNewestSnapshot(_))
+        matches!(self, Damage::WrongSlot(_) | Damage::WrongNewestSnapshot { .. })
     }
 
-    /// Damages `disk`, in another way if it has no such file. Returns the files that were changed or deleted.
+    /// Damages `disk`. If the disk has no suitable file, other damage is drawn instead. Returns the files that were
+    /// changed or deleted.
     pub fn apply_or_substitute(self, disk: &MemDisk, random: &mut Random) -> Vec<PathBuf> {
         let changed = self.apply(disk);
         if !changed.is_empty() {
@@ -98,9 +192,12 @@ impl Damage {
         }
 
         let substitute = if self.is_harmless() {
-            Damage::WrongSlot(random.chance(50))
+            Damage::WrongSlot(Slot::draw(random))
         } else {
-            Damage::WrongRecentByte(random.bits() as u16, random.bits() as u32)
+            Damage::WrongRecentByte {
+                batch_choice: random.bits() as u16,
+                byte_choice: random.bits() as u32,
+            }
         };
         substitute.apply(disk)
     }
@@ -113,16 +210,22 @@ impl Damage {
 
         match self {
             Damage::DeletedLog => delete(disk, files_named(disk, "segment")),
-            Damage::DeletedFile(file) => delete(disk, old_file(disk, file)),
+            Damage::DeletedFile { file_choice } => delete(disk, old_file(disk, file_choice)),
             Damage::DeletedRecentSegment => delete(disk, recent_segment(disk)),
-            Damage::ShortenedFile(file) => shorten(disk, old_file(disk, file), |len| len / 2),
+            Damage::ShortenedFile { file_choice } => shorten(disk, old_file(disk, file_choice), |len| len / 2),
             Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
-            Damage::WrongSnapshots(offset) => flip_in_each(disk, files_named(disk, "snapshot"), offset),
-            Damage::WrongByte(file, offset) => flip_in_each(disk, old_file(disk, file), offset),
-            Damage::WrongEarlierByte(offset) => flip_in_each(disk, recent_segment(disk), offset),
-            Damage::WrongNewestSnapshot(offset) => flip_in_each(disk, redundant_snapshot(disk), offset),
-            Damage::WrongRecentByte(batch, offset) => flip_at(disk, recent_byte(disk, batch, offset)),
-            Damage::WrongSlot(is_second) => flip_at(disk, redundant_slot(disk, is_second)),
+            Damage::WrongSnapshots { byte_choice } => flip_in_each(disk, files_named(disk, "snapshot"), byte_choice),
+            Damage::WrongByte {
+                file_choice,
+                byte_choice,
+            } => flip_in_each(disk, old_file(disk, file_choice), byte_choice),
+            Damage::WrongEarlierByte { byte_choice } => flip_in_each(disk, recent_segment(disk), byte_choice),
+            Damage::WrongNewestSnapshot { byte_choice } => flip_in_each(disk, redundant_snapshot(disk), byte_choice),
+            Damage::WrongRecentByte {
+                batch_choice,
+                byte_choice,
+            } => flip_at(disk, recent_byte(disk, batch_choice, byte_choice)),
+            Damage::WrongSlot(slot) => flip_at(disk, redundant_slot(disk, slot)),
         }
     }
 }
@@ -136,7 +239,8 @@ pub fn has_adopted_epoch(disk: &MemDisk) -> bool {
         .any(|epochs| epochs.current > 0)
 }
 
-/// Selects a byte of a file. Much of a file is padding, so that is usually the next one which is not zero.
+/// Returns the offset of the byte that `choice` selects in a file. Much of a file is padding, so the offset usually
+/// moves on to the next byte that is not zero.
 fn select_byte(disk: &MemDisk, path: &Path, choice: u32) -> usize {
     let bytes = disk.bytes(path).expect("the file was just listed");
     let offset = choice as usize % bytes.len();
@@ -167,7 +271,7 @@ fn flip_at(disk: &MemDisk, byte: Option<(PathBuf, usize)>) -> Vec<PathBuf> {
 }
 
 fn flip(disk: &MemDisk, path: &Path, offset: usize) {
-    disk.corrupt(path, |bytes| bytes[offset] ^= 0x55);
+    disk.corrupt(path, |bytes| bytes[offset] ^= FLIPPED_BITS);
 }
 
 fn shorten(disk: &MemDisk, path: Option<PathBuf>, new_len: impl Fn(usize) -> usize) -> Vec<PathBuf> {
@@ -191,10 +295,15 @@ fn old_file(disk: &MemDisk, choice: u16) -> Option<PathBuf> {
     let logs = segments.chunk_by(|one, other| one.parent() == other.parent());
     let old = logs.flat_map(|log| &log[..log.len().saturating_sub(TAIL_SEGMENTS)]);
     let candidates: Vec<PathBuf> = old.cloned().chain(files_named(disk, "snapshot")).collect();
-    candidates.get(usize::from(choice) % candidates.len().max(1)).cloned()
+
+    if candidates.is_empty() {
+        return None;
+    }
+    Some(candidates[usize::from(choice) % candidates.len()].clone())
 }
 
-/// Selects the last but one of the segments in use, if the last one has enough batches to prove that it was durable.
+/// Selects the segment before the newest one in use. The newest one must have enough batches to prove that its
+/// predecessor was durable.
 fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
     let with_batches = |path: PathBuf| {
         let batches = Segment::open(&disk.bytes(&path)?)?.batches().count();
@@ -219,7 +328,7 @@ fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
 }
 
 /// Selects a byte of a batch in the newest segment that is in use.
-fn recent_byte(disk: &MemDisk, batch_choice: u16, offset: u32) -> Option<(PathBuf, usize)> {
+fn recent_byte(disk: &MemDisk, batch_choice: u16, byte_choice: u32) -> Option<(PathBuf, usize)> {
     let with_batches = |path: PathBuf| {
         let bytes = disk.bytes(&path)?;
         let batches: Vec<_> = Segment::open(&bytes)?.batches().collect();
@@ -228,22 +337,27 @@ fn recent_byte(disk: &MemDisk, batch_choice: u16, offset: u32) -> Option<(PathBu
     let (path, batches) = files_named(disk, "segment").into_iter().rev().find_map(with_batches)?;
 
     let candidates = &batches[..batches.len().saturating_sub(TAIL_BATCHES)];
-    // Only recent batches are not covered by a snapshot.
-    let age = usize::from(batch_choice) % candidates.len().clamp(1, RECENT_BATCHES);
+    if candidates.is_empty() {
+        return None;
+    }
+
+    // A snapshot may cover the older batches, and recovery would then not read them.
+    let recent_count = candidates.len().min(RECENT_BATCHES);
+    let age = usize::from(batch_choice) % recent_count;
     let batch = candidates.iter().rev().nth(age)?;
-    Some((path, batch.start + offset as usize % batch.len()))
+    Some((path, batch.start + byte_choice as usize % batch.len()))
 }
 
 /// Selects a byte of the value in one slot of the epochs, if the other slot has the same value.
-fn redundant_slot(disk: &MemDisk, is_second: bool) -> Option<(PathBuf, usize)> {
+fn redundant_slot(disk: &MemDisk, slot: Slot) -> Option<(PathBuf, usize)> {
     let path = files_named(disk, "epochs")
         .into_iter()
         .find(|path| path.extension().is_none())?;
     let bytes = disk.bytes(&path)?;
     let (first, second) = bytes.split_at_checked(BLOCK)?;
     let is_redundant = files::read_epochs(first)? == files::read_epochs(second)?;
-    let slot_start = if is_second { BLOCK } else { 0 };
-    is_redundant.then_some((path, slot_start + files::SLOT_VALUE_AT + 1))
+    let second_byte_of_value = slot.offset() + files::SLOT_VALUE_AT + 1;
+    is_redundant.then_some((path, second_byte_of_value))
 }
 
 /// Returns the files that are named `<stem>.<number>`, in order, except for those that a member has set aside.

@@ -289,7 +289,8 @@ fn draw_related(random: &mut Random, planned: &PlannedFault, limits: &PlanLimits
 
 /// Draws the faults of `profile` that hit whichever member leads when they begin.
 fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> Vec<PlannedFault> {
-    // The most leaders that lose their last proposals, and the percentage of runs with each sequence of slow disks.
+    // At most `losses_max` leaders lose their last proposals. `slow_percent` is the chance of each of the two sequences
+    // with slow disks below.
     let (losses_max, slow_percent) = match profile {
         Profile::Members => (3, 10),
         Profile::Crashes | Profile::Partitions | Profile::Elections => (2, 10),
@@ -402,12 +403,14 @@ fn wall_jump(random: &mut Random, node: NodeId) -> Fault {
 fn drift(random: &mut Random, node: NodeId) -> Fault {
     // A poor oscillator is off by 200 ppm. A virtual machine's clock can temporarily be far worse.
     let ppm_max: i64 = if random.chance(30) { 100_000 } else { 500 };
+    // The clock is fast or slow with equal probability.
     let ppm = random.below(2 * ppm_max as usize) as i64 - ppm_max;
     Fault::Drift { node, ppm }
 }
 
 fn server_crash(random: &mut Random, node: NodeId, wipes_left: &mut usize) -> Fault {
     let how = match random.below(10) {
+        // Without a wipe left, these two cases are plain power failures.
         0 | 1 if *wipes_left > 0 => {
             *wipes_left -= 1;
             Crash::Wiped

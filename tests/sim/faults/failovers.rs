@@ -42,7 +42,8 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
         };
         round.draw(random, &mut plan);
 
-        failing_member = limits.servers - 1 - random.below(limits.servers.min(2));
+        let likely_leaders = limits.servers.min(2);
+        failing_member = limits.servers - 1 - random.below(likely_leaders);
         begin = end;
     }
     plan.faults
@@ -151,6 +152,7 @@ impl Round<'_> {
 
     /// Adds the failure itself.
     fn fail(&self, random: &mut Random, plan: &mut FaultPlan) {
+        // Of six cases, one resets a link, one cuts the power, one sends SIGTERM, and the rest kill the process.
         let fault = match random.below(6) {
             0 if self.late_member != self.failing_member => Fault::Break {
                 one: self.failing_member,

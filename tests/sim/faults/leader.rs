@@ -17,9 +17,9 @@ const MUTED: RandomDuration = RandomDuration {
     min: 30 * MILLI,
     spread: 220 * MILLI,
 };
-/// The longest time for which it then stays down.
+/// The longest time for which the leader stays down after that crash.
 const DOWN_MAX: Micros = 700 * MILLI;
-/// The time after its return within which a fault may hit its truncation.
+/// The time after the former leader's return within which a fault may hit the truncation of its log.
 const TRUNCATION_TIME: Micros = SECOND;
 /// A power failure hits a truncation within this many disk operations.
 const TRUNCATION_OPERATIONS: usize = 24;
@@ -32,24 +32,41 @@ const STALL: RandomDuration = RandomDuration {
 /// What happens to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LeaderFault {
-    /// Its packets to the other servers are lost, except for those to one of them, if that is given.
-    Muted(Option<NodeId>),
-    /// It is cut off from all other servers but this one.
-    Isolated(NodeId),
+    /// Its packets to the other servers are lost.
+    Muted {
+        /// The server that still receives them, if any.
+        except: Option<NodeId>,
+    },
+    /// It is cut off from the other servers.
+    Isolated {
+        /// The server that stays connected to it.
+        except: NodeId,
+    },
     /// It crashes.
     Crash(Crash),
     /// It gets SIGTERM.
     Stop,
     /// The replica of this server stalls.
     StallOther(NodeId),
-    /// It loses power this many disk operations into its next truncation.
-    CrashInTruncation(u64),
+    /// It loses power during its next truncation.
+    CrashInTruncation {
+        /// The number of disk operations from the start of the truncation to the crash.
+        operations: u64,
+    },
     /// The first one of these calls fails in its next truncation.
     FailingTruncation(Calls),
-    /// Its packets to this server take this much longer.
-    SlowLink(NodeId, Micros),
-    /// Its disk is slower by this factor, so that its followers can commit without it.
-    SlowDisk(u64),
+    /// Its packets to one server are slow.
+    SlowLink {
+        /// The receiver.
+        to: NodeId,
+        /// The additional latency.
+        extra_us: Micros,
+    },
+    /// Its disk is slow, so that its followers can commit without it.
+    SlowDisk {
+        /// The factor by which every operation's latency is multiplied.
+        times: u64,
+    },
     /// Its connections to this server are reset.
     Break(NodeId),
     /// Its thread with this role stalls.
@@ -57,7 +74,7 @@ pub enum LeaderFault {
 }
 
 impl LeaderFault {
-    /// Returns whether it begins only once there is a leader.
+    /// Returns whether the fault is postponed while no member leads.
     pub fn waits_for_leader(self) -> bool {
         matches!(self, LeaderFault::Stop | LeaderFault::StallOther(_))
     }
@@ -71,22 +88,22 @@ impl LeaderFault {
     pub fn aim(self, leader: NodeId, servers: usize) -> Fault {
         let others = first_nodes(servers) & !only(leader);
         match self {
-            LeaderFault::Muted(spared) => Fault::OneWay {
+            LeaderFault::Muted { except } => Fault::OneWay {
                 from: only(leader),
-                to: others & !spared.map_or(0, only),
+                to: others & !except.map_or(0, only),
             },
-            LeaderFault::Isolated(spared) => Fault::Partition {
+            LeaderFault::Isolated { except } => Fault::Partition {
                 one: only(leader),
-                other: others & !only(spared),
+                other: others & !only(except),
             },
             LeaderFault::Crash(how) => Fault::crash(leader, how),
-            LeaderFault::CrashInTruncation(count) => Fault::Crash {
+            LeaderFault::CrashInTruncation { operations } => Fault::Crash {
                 node: leader,
                 how: Crash::Power,
-                when: CrashPoint::InTruncation(count),
+                when: CrashPoint::InTruncation(operations),
             },
             LeaderFault::FailingTruncation(calls) => Fault::FailingTruncation { node: leader, calls },
-            LeaderFault::SlowLink(to, extra_us) => Fault::SlowLink {
+            LeaderFault::SlowLink { to, extra_us } => Fault::SlowLink {
                 from: leader,
                 to,
                 extra_us,
@@ -95,7 +112,7 @@ impl LeaderFault {
             LeaderFault::StallOther(node) => Fault::Stall { node, role: "replica" },
             LeaderFault::Break(other) => Fault::Break { one: leader, other },
             LeaderFault::Stall(role) => Fault::Stall { node: leader, role },
-            LeaderFault::SlowDisk(times) => Fault::SlowDisk { node: leader, times },
+            LeaderFault::SlowDisk { times } => Fault::SlowDisk { node: leader, times },
         }
     }
 }
@@ -112,7 +129,7 @@ pub(super) fn lose_proposals(random: &mut Random, limits: &PlanLimits) -> Vec<Pl
     } else {
         None
     };
-    let muted = LeaderFault::Muted(spared).among(limits.servers);
+    let muted = LeaderFault::Muted { except: spared }.among(limits.servers);
     let mut faults = vec![PlannedFault::new(begin, end, muted)];
 
     if random.chance(70) {
@@ -132,8 +149,8 @@ pub(super) fn lose_proposals(random: &mut Random, limits: &PlanLimits) -> Vec<Pl
 /// Draws the fault that hits a leader's next truncation, in about half of the cases.
 fn draw_truncation_fault(random: &mut Random) -> Option<LeaderFault> {
     if random.chance(30) {
-        let count = random.below(TRUNCATION_OPERATIONS) as u64;
-        Some(LeaderFault::CrashInTruncation(count))
+        let operations = random.below(TRUNCATION_OPERATIONS) as u64;
+        Some(LeaderFault::CrashInTruncation { operations })
     } else if random.chance(30) {
         let rarer_calls = random.pick(&[Calls::Opens, Calls::Allocations, Calls::DirectorySyncs]);
         let calls = random.pick(&[Calls::Removals, rarer_calls]);
@@ -143,26 +160,26 @@ fn draw_truncation_fault(random: &mut Random) -> Option<LeaderFault> {
     }
 }
 
-/// Generates the faults with which a leader loses many proposals, and meets a fault when it drops their segments.
+/// Generates faults that make a leader lose many proposals, and that disturb the removal of their segments.
 pub(super) fn lose_segments(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let begin = limits.span / 8 + random.bits() % (limits.span / 8);
-    let count = random.below(TRUNCATION_OPERATIONS) as u64;
+    let operations = random.below(TRUNCATION_OPERATIONS) as u64;
     let calls = random.pick(&[Calls::Removals, Calls::Removals, Calls::Opens]);
     let in_truncation = random.pick(&[
         LeaderFault::FailingTruncation(calls),
-        LeaderFault::CrashInTruncation(count),
+        LeaderFault::CrashInTruncation { operations },
     ]);
     disturb_truncation(limits.servers, begin..limits.span, in_truncation)
 }
 
-/// Generates the faults with which a leader loses its proposals from the start of `within`, and then meets
-/// `in_truncation`.
+/// Generates three faults: a leader's proposals are lost from the start of `within`, the leader crashes, and
+/// `in_truncation` hits it when it drops these proposals after its restart.
 pub fn disturb_truncation(servers: usize, within: Range<Micros>, in_truncation: LeaderFault) -> Vec<PlannedFault> {
     let begin = within.start;
     let fails_at = begin + MUTED.min + MUTED.spread;
     let end = fails_at + DOWN_MAX;
     vec![
-        PlannedFault::new(begin, end, LeaderFault::Muted(None).among(servers)),
+        PlannedFault::new(begin, end, LeaderFault::Muted { except: None }.among(servers)),
         PlannedFault::new(fails_at, end, LeaderFault::Crash(Crash::Process).among(servers)),
         PlannedFault::new(begin, within.end, in_truncation.among(servers)),
     ]
@@ -185,10 +202,15 @@ pub(super) fn favour_learner(random: &mut Random, limits: &PlanLimits) -> Vec<Pl
 ///
 /// Clients try to add that server just before a fault.
 pub fn favour_last_server(random: &mut Random, servers: usize, within: Range<Micros>) -> Vec<PlannedFault> {
+    let last_server = servers - 1;
     let fails_at = within.start + MUTED.draw(random);
     let end = (fails_at + 1 + random.bits() % DOWN_MAX).min(within.end);
     vec![
-        PlannedFault::new(within.start, end, LeaderFault::Isolated(servers - 1).among(servers)),
+        PlannedFault::new(
+            within.start,
+            end,
+            LeaderFault::Isolated { except: last_server }.among(servers),
+        ),
         PlannedFault::new(fails_at, end, LeaderFault::Crash(Crash::Process).among(servers)),
     ]
 }
@@ -198,7 +220,7 @@ pub(super) fn delay_learner(random: &mut Random, limits: &PlanLimits) -> Planned
     let begin = limits.span / 8 + random.bits() % (limits.span / 4);
     let learner = random.below(limits.servers);
     let extra_us = (50 + random.bits() % 150) * MILLI;
-    let fault = LeaderFault::SlowLink(learner, extra_us).among(limits.servers);
+    let fault = LeaderFault::SlowLink { to: learner, extra_us }.among(limits.servers);
     PlannedFault::new(begin, begin + limits.span / 2, fault)
 }
 
@@ -206,7 +228,8 @@ pub(super) fn delay_learner(random: &mut Random, limits: &PlanLimits) -> Planned
 pub(super) fn outrun_disk(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let begin = random.bits() % (limits.span / 2);
     let returns_at = begin + 1 + random.bits() % (limits.span / 4);
-    let slow_disk = LeaderFault::SlowDisk(32 << random.below(5)).among(limits.servers);
+    let times = 32 << random.below(5);
+    let slow_disk = LeaderFault::SlowDisk { times }.among(limits.servers);
     let follower = random.below(limits.servers);
     vec![
         PlannedFault::new(begin, returns_at + limits.span / 5, slow_disk),

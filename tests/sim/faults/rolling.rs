@@ -34,7 +34,9 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
 
     let mut faults = Vec::new();
     for round in 0..rounds {
-        let begin = (2 * round + 1) * half_round;
+        // The first half of a round is free of faults, so that the previous member recovers.
+        let round_begins = round * 2 * half_round;
+        let begin = round_begins + half_round;
         let end = begin + duration.draw(random);
         let fault = unplanned.swap_remove(random.below(unplanned.len()));
         faults.push(PlannedFault::new(begin, end, fault));

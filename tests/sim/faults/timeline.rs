@@ -69,7 +69,7 @@ impl PlannedFault {
         match self.fault {
             Fault::SlowDisk { .. }
             | Fault::OnLeader {
-                fault: LeaderFault::SlowDisk(_),
+                fault: LeaderFault::SlowDisk { .. },
                 ..
             } => self.end + disk::LATENCY_MAX,
             _ if self.fault.is_instant() => self.begin + AFTERMATH,

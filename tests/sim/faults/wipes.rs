@@ -14,6 +14,7 @@ const QUICK_RESTART_MAX: Micros = 150 * MILLI;
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let members = shuffled_nodes(random, limits.servers);
     let majority = members.len() / 2 + 1;
+    // At least one member keeps its data.
     let wipes_max = limits.wipes_max.min(members.len() - 1);
     let wiped = (majority + random.below(majority)).min(wipes_max);
     let outage_at = limits.span / 4 + random.bits() % (limits.span / 8);
@@ -22,6 +23,7 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
     for (index, node) in members.into_iter().enumerate() {
         let how = if index < wiped { Crash::Wiped } else { Crash::Power };
         let begin = outage_at + random.bits() % (5 * MILLI);
+        // One server in ten stays down to the end, half return at once, and the others return later.
         let downtime = match random.below(10) {
             0 => limits.span,
             1..6 => random.bits() % QUICK_RESTART_MAX,

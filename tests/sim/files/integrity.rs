@@ -19,8 +19,8 @@ struct SegmentState {
 }
 
 impl FileReader {
-    /// Returns the first file that the server should have removed: one of an earlier generation, or a snapshot too
-    /// many.
+    /// Returns the first file that the server should have removed: a file of an earlier generation, or the oldest
+    /// snapshot if there are too many.
     pub fn first_superfluous(&self, disk: &MemDisk, generation: u64) -> Option<String> {
         let paths = disk.paths();
         let names = |generation| {
@@ -65,6 +65,7 @@ impl FileReader {
             }
         }
 
+        // Recovery starts with the last segment that begins at or before the newest snapshot.
         let Some(first) = segments.iter().rposition(|segment| segment.previous_zxid <= newest) else {
             return false;
         };

@@ -61,8 +61,8 @@ impl Memory {
         }
     }
 
-    /// Returns how far a write may grow the data, if it leads from `before` to this. Only ephemerals and containers may
-    /// use the reserve, a tenth above the limit.
+    /// Returns the size up to which a write may grow the data, if the write turns `before` into `self`. Only ephemerals
+    /// and containers may use the reserve, a tenth above the limit.
     pub fn allowed_bytes(self, before: Memory, limit_bytes: u64) -> u64 {
         let reserve_bytes = if self.ordinary_bytes > before.ordinary_bytes {
             0
@@ -90,7 +90,10 @@ pub fn acl_bytes(acl: &Acl) -> u64 {
 
 /// Rounds a length up to a size of the allocator, which has four sizes for each doubling, at least 16 bytes apart.
 fn allocated(len: usize) -> u64 {
-    let step = (len.max(64) + 1).next_power_of_two() / 8;
+    // The range from half of `range_end` to `range_end` has four sizes, which are an eighth of `range_end` apart. Small
+    // lengths use the steps of the range that ends at 128.
+    let range_end = (len.max(64) + 1).next_power_of_two();
+    let step = range_end / 8;
     len.next_multiple_of(step) as u64
 }
 
@@ -116,6 +119,7 @@ pub(super) fn exceeds_quota(state: &State, path: &str, added: Usage) -> bool {
     let znode = state.get(&quota_path(covered, QUOTA_LIMITS)).expect("the quota exists");
     let limits = String::from_utf8_lossy(znode.data.bytes());
     let exceeds = |key: &str, used: i64, added: i64| match parse_limit(&limits, key) {
+        // A negative limit is not set.
         Some(limit) => limit >= 0 && added != 0 && used + added > limit,
         None => false,
     };

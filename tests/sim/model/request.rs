@@ -251,7 +251,7 @@ impl WatchSelector {
 }
 
 impl Dialect {
-    /// Returns the feature flags that announce it.
+    /// Returns the data of [`FLAGS_PATH`] that announces the dialect. It has one bit for each extension.
     pub fn flags(self) -> &'static [u8] {
         match self {
             Dialect::ZooKeeper => &[],

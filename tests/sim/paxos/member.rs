@@ -57,8 +57,11 @@ pub enum Report {
 /// The result of a task.
 enum TaskOutput {
     Opened(io::Result<SimFile>),
-    /// The write of this version of the record.
-    Wrote(u64, io::Result<()>),
+    /// The write of one version of the record.
+    Wrote {
+        version: u64,
+        result: io::Result<()>,
+    },
 }
 
 type IsQuorum = Box<dyn Fn(&BTreeSet<Member>) -> bool>;
@@ -69,7 +72,7 @@ pub struct Process {
     tasks: Tasks<TaskOutput>,
     file: Option<Rc<SimFile>>,
     is_writing: bool,
-    /// The newest record, if its write has not started yet.
+    /// The newest record with its version, if its write has not started yet.
     unwritten: Option<(u64, Record)>,
     /// The offset of on-disk versions. The protocol's versions restart at zero with each boot, and those on disk
     /// continue.
@@ -106,7 +109,7 @@ impl Process {
             register::encode(disk_version, &record, &mut block);
             let offset = register::offset(disk_version);
             let result = file.write_durable(block, BLOCK, offset, Wait::Async).await;
-            TaskOutput::Wrote(version, result)
+            TaskOutput::Wrote { version, result }
         });
     }
 
@@ -120,12 +123,15 @@ impl Process {
             for done in finished {
                 match done {
                     TaskOutput::Opened(Ok(file)) => self.file = Some(Rc::new(file)),
-                    TaskOutput::Wrote(version, Ok(())) => {
+                    TaskOutput::Wrote {
+                        version,
+                        result: Ok(()),
+                    } => {
                         self.is_writing = false;
                         self.core.on_durable(version, &mut self.actions);
                         self.execute_actions(context);
                     }
-                    TaskOutput::Opened(Err(error)) | TaskOutput::Wrote(_, Err(error)) => {
+                    TaskOutput::Opened(Err(error)) | TaskOutput::Wrote { result: Err(error), .. } => {
                         return context.exit(error.to_string());
                     }
                 }
@@ -137,7 +143,7 @@ impl Process {
         for action in std::mem::take(&mut self.actions) {
             match action {
                 Action::Send(to, message) => context.datagram(to as usize, message),
-                Action::Persist(version, record) => self.unwritten = Some((version, record)),
+                Action::Persist { version, record } => self.unwritten = Some((version, record)),
                 Action::Decide(value) => {
                     self.attempts = 0;
                     context.report(Report::Decided(value));

@@ -55,6 +55,7 @@ mod tests {
 
     #[test]
     fn groups_are_won_by_weight_and_counted_by_number() {
+        // Each pair is a member and its weight. The last group has no weight, so two of the other three are a quorum.
         let rule = QuorumRule::Groups(vec![
             vec![(0, 1), (1, 1), (2, 1)],
             vec![(3, 3), (4, 1)],
@@ -65,8 +66,8 @@ mod tests {
 
         assert!(is_quorum(&[0, 1, 3]));
         assert!(is_quorum(&[3, 5]));
-        assert!(!is_quorum(&[0, 3, 4]));
-        assert!(!is_quorum(&[0, 1, 2, 4, 6]));
+        assert!(!is_quorum(&[0, 3, 4]), "only the second group is won");
+        assert!(!is_quorum(&[0, 1, 2, 4, 6]), "only the first group is won");
     }
 
     #[test]

@@ -64,6 +64,7 @@ fn a_connection_that_leaks_watches_is_named_and_then_closed() {
 
         ensemble.run_for(SECOND);
         assert_eq!(ensemble.metric(leader, "zk_watch_count"), 1);
+        // Only the bystander's short watch remains.
         assert!(ensemble.metric(leader, "zk_watch_memory_bytes") < 1000);
 
         let mut resumed = ensemble
@@ -93,6 +94,7 @@ fn an_address_that_leaks_sessions_gets_no_more_until_they_expire() {
             }
             opened += 1;
         }
+        // The bystander has one of the sessions, and the server may exceed the limit by a tenth.
         let expected = LIMIT - 1..=LIMIT * 11 / 10;
         assert!(expected.contains(&opened), "{opened} sessions were opened");
         assert_eq!(ensemble.metric(leader, "zk_writes_refused"), SESSION_LIMIT);
@@ -140,27 +142,34 @@ fn a_list_that_exceeds_the_memory_of_connections_fails_with_its_cause() {
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.connectionMemoryMb=1"]);
         let mut session = ensemble.session(leader);
-        create_list(&mut session, "/wide", LONG_NAME_LEN, 1500);
+        let list_kib = 1500;
+        create_list(&mut session, "/wide", LONG_NAME_LEN, list_kib);
 
         assert_eq!(session.children("/wide", NO_WATCH), Err(code::MARSHALLING_ERROR));
         ensemble.assert_logged(leader, "its reply is too long");
-        assert_eq!(session.children("/", NO_WATCH).map(|names| names.len()), Ok(2));
+        let root_children = session.children("/", NO_WATCH).expect("the connection stays open");
+        assert_eq!(root_children.len(), 2, "the root has /wide and /zookeeper");
     });
 }
 
 #[test]
 fn a_connection_that_holds_the_memory_of_connections_is_closed() {
+    // Together, the replies need four times the memory of all connections.
     const LISTS: usize = 40;
+    const LIST_KIB: usize = 100;
+    const WRITES: usize = 2;
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.connectionMemoryMb=1"]);
         let mut bystander = ensemble.session(leader);
         let mut greedy = ensemble.session(leader);
-        create_list(&mut bystander, "/wide", LONG_NAME_LEN, 100);
+        create_list(&mut bystander, "/wide", LONG_NAME_LEN, LIST_KIB);
         let before = ensemble.status();
 
-        // The second write makes all replies due at once.
+        // While the followers are paused, the first write cannot commit, and the reads queue up after it. All reads
+        // must be answered before the second write applies, so their replies become due at once.
         let set = request::set_data("/", None);
-        let pauses = [(leader + 1) % 3, (leader + 2) % 3].map(|follower| ensemble.pause(follower));
+        let followers = ensemble.all_but(&[leader]);
+        let pauses: Vec<_> = followers.into_iter().map(|node| ensemble.pause(node)).collect();
         greedy.send(opcode::SET_DATA, &set);
         for _ in 0..LISTS {
             greedy.send(opcode::GET_CHILDREN, &request::read("/wide", NO_WATCH));
@@ -169,9 +178,11 @@ fn a_connection_that_holds_the_memory_of_connections_is_closed() {
         ensemble.run_for(20 * MILLI);
         ensemble.lift_all(pauses);
 
-        let end = (0..LISTS + 2).find_map(|_| greedy.receive_reply().err());
-        assert_eq!(end, Some(Received::Closed));
+        let first_error = (0..LISTS + WRITES).find_map(|_| greedy.receive_reply().err());
+        assert_eq!(first_error, Some(Received::Closed));
         assert_eq!(ensemble.metric(leader, "zk_connections_let_go"), 1);
+
+        // The other client and the ensemble are unaffected.
         let names = bystander.children("/wide", NO_WATCH).expect("it still serves the list");
         assert_eq!(names.len(), 96, "100 KiB are 12 batches of 8 names");
         assert_eq!(ensemble.status(), before);
@@ -185,10 +196,13 @@ fn many_long_reads_stay_sliced_while_their_data_is_overwritten() {
     const READERS: usize = 24;
     const VALUES: usize = 40;
     const VALUE_LEN: usize = 60_000;
+    const LIST_KIB: usize = 16;
+    const LISTS_PER_READER: usize = 10;
+    const VALUES_PER_READER: usize = 2;
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.connectionMemoryMb=8"]);
         let mut writer = ensemble.session(leader);
-        create_list(&mut writer, "/wide", SHORT_NAME_LEN, 16);
+        create_list(&mut writer, "/wide", SHORT_NAME_LEN, LIST_KIB);
         let paths: Vec<String> = (0..VALUES).map(|number| format!("/v{number}")).collect();
         for path in &paths {
             writer.create(path, &vec![1; VALUE_LEN], PERSISTENT).expect("it is new");
@@ -196,9 +210,10 @@ fn many_long_reads_stay_sliced_while_their_data_is_overwritten() {
         let mut readers: Vec<Session> = (0..READERS).map(|_| ensemble.session(leader)).collect();
         let before = ensemble.status();
 
+        // The lists make each multiRead take many turns, during which the writer replaces the values.
         for (number, reader) in readers.iter_mut().enumerate() {
-            let mut reads = vec![(opcode::GET_CHILDREN, request::read("/wide", NO_WATCH)); 10];
-            for path in &paths[number..number + 2] {
+            let mut reads = vec![(opcode::GET_CHILDREN, request::read("/wide", NO_WATCH)); LISTS_PER_READER];
+            for path in &paths[number..number + VALUES_PER_READER] {
                 reads.push((opcode::GET_DATA, request::read(path, NO_WATCH)));
             }
             reader.send(opcode::MULTI_READ, &multi(reads));
@@ -211,6 +226,8 @@ fn many_long_reads_stay_sliced_while_their_data_is_overwritten() {
         for _ in 0..VALUES {
             assert_eq!(writer.receive_reply().expect("it stays open").err, code::OK);
         }
+
+        // A reply that does not fit into the memory may fail, but not all of them.
         let mut errors = Vec::new();
         for reader in &mut readers {
             let err = reader.receive_reply().expect("it stays open").err;

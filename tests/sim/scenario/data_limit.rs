@@ -57,7 +57,11 @@ fn a_leak_stops_at_the_limit_under_every_leader() {
         ensemble.restart(&[leader]);
         ensemble.wait_for_agreement();
         let mut session = ensemble.session(leader);
-        assert_eq!(count_rejected_creates(&mut session, 2), 2);
+        assert_eq!(
+            count_rejected_creates(&mut session, 2),
+            2,
+            "the limit outlasts the election"
+        );
 
         // A delete makes room for one create. An ephemeral may then still use the reserve.
         session.delete("/leak/n0000000000", ANY_VERSION).unwrap();

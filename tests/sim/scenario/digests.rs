@@ -26,18 +26,19 @@ async fn alter_log(disk: &MemDisk, dir: &Path) {
     let options = options.with_segment_len(64 << 10);
 
     let after_seq = 0;
+    let ignore_progress = |_, _| ();
     let mut records = Vec::new();
     let collect = |seq, payload: &[u8]| {
         records.push((seq, payload.to_vec()));
         Ok(())
     };
-    let old_log = Log::open(disk.clone(), options.clone(), after_seq, collect, |_, _| ()).await;
+    let old_log = Log::open(disk.clone(), options.clone(), after_seq, collect, ignore_progress).await;
     drop(old_log.expect("the log is intact"));
     for path in disk.paths().iter().filter(|path| path.starts_with(dir)) {
         disk.remove_unrecorded(path);
     }
 
-    let new_log = Log::open(disk.clone(), options, after_seq, |_, _| Ok(()), |_, _| ()).await;
+    let new_log = Log::open(disk.clone(), options, after_seq, |_, _| Ok(()), ignore_progress).await;
     let (log, _) = new_log.expect("the disk works");
     for (seq, mut payload) in records {
         if let Some(at) = payload

@@ -184,8 +184,8 @@ fn a_follower_on_a_tight_volume_receives_a_snapshot() {
     });
 }
 
-/// The former leader's only snapshot then has writes that the new leader lacks. So it cannot truncate its log, and
-/// needs the new leader's state.
+/// To free its volume, the former leader keeps only a snapshot with writes that the new leader lacks. It cannot
+/// truncate these writes, so it needs the new leader's state.
 #[test]
 fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
     for_seeds(3, |seed| {
@@ -205,6 +205,7 @@ fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
             .set("/v", b"", ANY_VERSION)
             .expect("it serves");
 
+        // The free space is little more than one snapshot needs.
         leave_free(&ensemble, leader, 450 << 10);
         ensemble.spawn(&[leader]);
         ensemble.run_for(5 * SECOND);
@@ -217,7 +218,8 @@ fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
     });
 }
 
-/// Regression: the log took what the other file had left, so that no snapshot fitted even after its removal.
+/// Regression: the log took all space that the other program's file had left. No snapshot fitted then, even after that
+/// file was removed.
 #[test]
 fn a_volume_recovers_when_another_programs_file_is_gone() {
     for_seeds(SEEDS, |seed| {
@@ -297,7 +299,7 @@ fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk
         let mut old = session_with_data(&ensemble, leader, 1);
         ensemble.slow_link(leader, follower, 20 * MILLI);
 
-        // Together, they exceed the link's buffers.
+        // Together, these writes exceed the link's buffers.
         for _ in 0..20 {
             old.set("/v", &[7; VALUE_LEN], ANY_VERSION).expect("it serves");
         }
@@ -314,7 +316,8 @@ fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk
     });
 }
 
-/// Regression: the follower knew of no resume in the earlier epoch, and the leader took its word for that.
+/// Regression: the follower had not seen the resume in the earlier epoch, and the leader relied on the follower's
+/// answer.
 #[test]
 fn a_proxy_cannot_take_back_a_session_that_was_resumed_while_the_disks_were_full() {
     for_seeds(SEEDS, |seed| {

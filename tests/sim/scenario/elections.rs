@@ -111,7 +111,8 @@ fn without_a_quorum_a_member_answers_no_ping_and_then_closes() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [leader, survivor, other] = ensemble.roles();
-        let mut session = ensemble.session_with_timeout(survivor, 12_000);
+        let timeout_ms = 12_000;
+        let mut session = ensemble.session_with_timeout(survivor, timeout_ms);
 
         ensemble.kill(&[other, leader]);
         let killed_at = ensemble.now();
@@ -119,6 +120,7 @@ fn without_a_quorum_a_member_answers_no_ping_and_then_closes() {
         session.send(opcode::PING, &[]);
         assert_eq!(session.receive_reply(), Err(Received::Closed));
         let took = ensemble.now() - killed_at;
+        // A client waits for two thirds of its session timeout.
         assert!(took < 8 * SECOND, "the client would have given up by itself");
 
         ensemble.restart(&[other]);
@@ -136,7 +138,8 @@ fn reads_no_old_data_at_a_replaced_leader(outage: Outage) {
         let mut session = ensemble.session(leader);
         session.create("/value", b"old", PERSISTENT).expect("it is new");
 
-        // With this clock, the leader is the last to notice. The guarantee must not depend on who times out first.
+        // The leader's clock runs at a tenth of its speed, so the leader is the last to notice the outage. The
+        // guarantee must not depend on who times out first.
         ensemble.inject(Fault::Drift {
             node: leader,
             ppm: -900_000,

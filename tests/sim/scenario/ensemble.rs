@@ -20,13 +20,12 @@ use super::Seed;
 use super::observer::{Observer, Status};
 use super::request::PERSISTENT;
 use super::stream::{Run, SimStream, WAIT_MAX};
-use sim::check::members::set_of;
 use sim::ensemble::deployment::Deployment;
 use sim::ensemble::operator::Operator;
 use sim::ensemble::server::STOPPED;
 use sim::ensemble::{CLIENT_PORT, Process, Setup, line, log_capture};
 use sim::faults::{Crash, CrashPoint, Fault, FaultPlan};
-use sim::network::{NetworkQuality, NodeId};
+use sim::network::{NetworkQuality, NodeId, set_of};
 use sim::schedule::{MILLI, Micros, SECOND};
 use sim::world::{World, WorldConfig};
 
@@ -87,7 +86,10 @@ pub struct SimEnsemble {
 }
 
 /// A fault that lasts until it is passed to [`SimEnsemble::lift`].
-pub struct ActiveFault(usize);
+pub struct ActiveFault {
+    /// The fault's index in the world's plan.
+    index: usize,
+}
 
 /// Starting and stopping.
 impl SimEnsemble {
@@ -188,8 +190,8 @@ impl SimEnsemble {
         self.run.borrow_mut().world.setup_mut().deployment.set(line);
     }
 
-    /// Lets servers restart with the list that they have saved. A removed one gets its line added to the list in
-    /// effect.
+    /// Lets servers restart with the member list that they have saved. A removed server instead gets the list in
+    /// effect, with its own line added.
     pub fn keep_saved_lists(&self) {
         let mut run = self.run.borrow_mut();
         let operator = run.world.setup_mut().operator.as_ref();
@@ -228,13 +230,14 @@ impl SimEnsemble {
     /// Begins a fault.
     pub fn inject(&self, fault: Fault) -> ActiveFault {
         let index = self.run.borrow_mut().world.begin_fault(fault);
+        // Deliver the immediate effects of the fault.
         self.run_for(0);
-        ActiveFault(index)
+        ActiveFault { index }
     }
 
     /// Ends a fault.
     pub fn lift(&self, fault: ActiveFault) {
-        self.run.borrow_mut().world.end_fault(fault.0);
+        self.run.borrow_mut().world.end_fault(fault.index);
     }
 
     /// Ends several faults, in order.
@@ -335,7 +338,7 @@ impl SimEnsemble {
         self.now() - started_at
     }
 
-    /// Waits until these servers serve.
+    /// Waits until these servers serve, and returns how long that took.
     pub fn wait_until_serving(&self, nodes: &[NodeId]) -> Micros {
         self.wait_for("service", |servers| nodes.iter().all(|node| servers[*node].is_serving))
     }

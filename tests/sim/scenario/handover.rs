@@ -53,7 +53,7 @@ fn a_successor_that_misses_the_handover_is_elected() {
     survives_a_lost_handover(SUCCESSOR);
 }
 
-/// Regression: the second that a successor waits for its voters also had to suffice for storing the new epoch.
+/// Regression: a successor waits one second for its voters, and had to store the new epoch within the same second.
 #[test]
 fn a_successor_with_a_slow_disk_keeps_its_term() {
     for_seeds(SEEDS, |seed| {
@@ -92,6 +92,7 @@ fn a_single_voter_that_has_stopped_resumes_no_session() {
 
             ensemble.inject(Fault::Stop { node: 0 });
             ensemble.run_for(step * MILLI / 2);
+            // The handshake may succeed or fail, depending on the step. Only the clean exit matters.
             _ = Session::handshake_on(connection, &resume);
             assert_eq!(ensemble.wait_for_exit(0), STOPPED);
         }

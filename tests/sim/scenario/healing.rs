@@ -92,7 +92,8 @@ fn a_damaged_member_and_one_that_has_never_joined_form_no_quorum() {
     });
 }
 
-/// Regression: the healed member went on asking for snapshots, and the promise that comes with that is not counted.
+/// Regression: the healed member kept asking for snapshots. A leader does not count the promise of a member that asks
+/// for one.
 #[test]
 fn a_healed_member_counts_in_the_next_election_and_needs_no_further_snapshot() {
     for_seeds(SEEDS, |seed| {
@@ -128,6 +129,7 @@ fn a_member_without_room_for_the_state_pauses_between_attempts() {
 
         ensemble.lift(full);
         assert_all_have_znode(&ensemble);
+        // The member keeps trying during the 20 s, but on average less than once a second.
         assert!((3..=12).contains(&attempts), "{attempts} attempts");
         ensemble.assert_logged(0, "waits before it tries again");
     });

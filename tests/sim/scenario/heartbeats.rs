@@ -96,6 +96,7 @@ fn stalls_of_the_replica_add_up_only_in_close_succession() {
         let leader = ensemble.wait_for_agreement();
         let mut session = ensemble.session_with(leader, &short_handshake());
 
+        // One stall is too short to close the connection. The third follows the second so soon that both add up.
         for (running_time, is_kept) in [(SECOND, true), (SECOND, true), (100 * MILLI, false)] {
             ensemble.run_for(running_time);
             let stall = ensemble.stall(leader, "replica");
@@ -138,6 +139,7 @@ fn a_member_whose_replica_is_stalled_closes_its_connections() {
         let ping = short_session.try_call(opcode::PING, &[]);
         assert!(ping.is_err(), "the leader may soon expire this session");
 
+        // The stall has then lasted half a second less than `syncLimit`, and a second later it exceeds the limit.
         ensemble.run_for(SYNC_LIMIT - 3 * SECOND);
         assert!(long_session.exists("/", NO_WATCH).is_ok());
 
@@ -146,8 +148,8 @@ fn a_member_whose_replica_is_stalled_closes_its_connections() {
     });
 }
 
-/// Such a follower cannot report its sessions. If it kept serving, clients would hold locks that the leader has
-/// released.
+/// Without its link executor, a follower cannot report its sessions. If it kept serving, clients would hold locks that
+/// the leader has released.
 #[test]
 fn a_follower_whose_link_executor_is_stalled_stops_serving() {
     for_seeds(SEEDS, |seed| {
@@ -221,10 +223,11 @@ fn sessions_expire_with_a_short_suspicion_time() {
         let ensemble = SimEnsemble::start(seed, 1, Settings::with(&lines));
         drop(ensemble.session_with(0, &short_handshake()));
 
+        // The session has a timeout of 4 s.
         ensemble.run_for(3900 * MILLI);
         assert_eq!(ensemble.tree(0, |tree| tree.sessions().len()), 1);
 
-        // A timeout is rounded up to a tick.
+        // The expiry is rounded up to a tick of 2 s.
         ensemble.run_for(2200 * MILLI);
         assert_eq!(ensemble.tree(0, |tree| tree.sessions().len()), 0);
     });

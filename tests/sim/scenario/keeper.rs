@@ -219,7 +219,8 @@ fn populate(ensemble: &SimEnsemble, node: NodeId) -> Session {
     session
 }
 
-/// Requests the removal of `/t`, and a write that must follow it. Returns while the leader prepares the first.
+/// Requests the removal of `/t`, and a write that must follow it. Returns while the leader is still preparing the
+/// removal.
 fn begin_removal(ensemble: &SimEnsemble, session: &mut Session) {
     let proposals = ensemble.proposals();
     send(session, &remove("/t"));
@@ -289,8 +290,12 @@ fn every_recursive_watcher_gets_all_events_of_a_large_removal() {
         let deletions = &watchers[0].events;
         assert_eq!(deletions.len(), 1 + DESCENDANTS);
         assert!(watchers.iter().all(|watcher| watcher.events == *deletions));
+
+        // A persistent watch reports the removal of each child, and then that of its own znode.
         assert_eq!(persistent_watcher.events.len(), FAN_OUT + 1);
         assert!(persistent_watcher.events.iter().all(|event| event.path == "/t/0"));
+
+        // The two watches share the deletion of their common znode, which is reported once.
         assert_eq!(double_watcher.events.len(), deletions.len() + FAN_OUT);
         assert_eq!(ensemble.status(), before);
     });
@@ -369,16 +374,44 @@ fn a_session_expires_during_a_large_removal_of_its_ephemerals() {
 
 #[test]
 fn a_large_removal_is_not_applied_after_its_session_has_resumed() {
-    // The two offsets are those of the session's old and new member from the leader.
-    for (voters, old_offset, new_offset) in [(1, 0, 0), (3, 0, 1), (3, 1, 0), (3, 1, 2)] {
+    /// The session's old and new member. Each is counted from the leader, which is 0.
+    struct Move {
+        voters: usize,
+        from: usize,
+        to: usize,
+    }
+
+    let moves = [
+        Move {
+            voters: 1,
+            from: 0,
+            to: 0,
+        },
+        Move {
+            voters: 3,
+            from: 0,
+            to: 1,
+        },
+        Move {
+            voters: 3,
+            from: 1,
+            to: 0,
+        },
+        Move {
+            voters: 3,
+            from: 1,
+            to: 2,
+        },
+    ];
+    for Move { voters, from, to } in moves {
         for_seeds(1, |seed| {
             let ensemble = start_slow(seed, voters);
             let leader = ensemble.wait_for_agreement();
-            let mut old = populate(&ensemble, (leader + old_offset) % voters);
+            let mut old = populate(&ensemble, (leader + from) % voters);
             ensemble.run_for(100 * MILLI);
             begin_removal(&ensemble, &mut old);
 
-            let resumed = ensemble.handshake((leader + new_offset) % voters, &old.resume_handshake());
+            let resumed = ensemble.handshake((leader + to) % voters, &old.resume_handshake());
             let mut new = with_extensions(resumed.expect("it serves"));
             let was_removed = is_removed(&mut new);
             ensemble.run_for(SECOND);

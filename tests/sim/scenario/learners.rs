@@ -121,8 +121,9 @@ fn a_follower_whose_leader_dies_during_a_snapshot_serves_again_within_two_second
         let (mut ensemble, leader) = start(seed);
         let follower = (leader + 1) % 3;
         leave_behind(&mut ensemble, leader, follower);
-        // Filling such a segment takes 5 s.
-        begin_transfer(&mut ensemble, follower, 8 << 10);
+        // Filling a segment of this size takes 5 s.
+        let large_segment_kib = 8 << 10;
+        begin_transfer(&mut ensemble, follower, large_segment_kib);
 
         ensemble.kill(&[leader]);
         let took = ensemble.wait_until_serving(&[follower]);

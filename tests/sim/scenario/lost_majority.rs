@@ -103,7 +103,7 @@ fn empty_members_wait_for_a_slow_member_that_has_data() {
         ensemble.run_for(SECOND);
         let pause = ensemble.pause(0);
         ensemble.spawn(&[1, 2]);
-        // They wait for three seconds.
+        // The empty members wait three seconds for an answer, so the pause ends in time.
         assert_none_serves(&ensemble, 2 * SECOND);
         ensemble.lift(pause);
         assert_none_serves(&ensemble, 2 * INIT_LIMIT);

@@ -183,8 +183,8 @@ fn a_proposal_to_move_all_members_does_not_prevent_a_start() {
     });
 }
 
-/// Regression: the edit replaced the list that had removed the member. It then adopted an older list from a member that
-/// had missed the removal, and the two elected a second leader.
+/// Regression: the operator's edit replaced the list that had removed the member. The member then adopted an older list
+/// from a member that had missed the removal, and the two elected a second leader.
 #[test]
 fn a_member_with_an_edited_list_adopts_none_that_is_older_than_the_one_it_replaced() {
     for_seeds(SEEDS, |seed| {
@@ -216,8 +216,8 @@ fn a_member_with_an_edited_list_adopts_none_that_is_older_than_the_one_it_replac
     });
 }
 
-/// Regression: after an upgrade, members also required a quorum of the list before the last one, long after that had
-/// committed. An earlier release stores no list.
+/// Regression: an earlier release stores no member list. After an upgrade, members therefore also required a quorum of
+/// the previous list, long after the last change was committed.
 #[test]
 fn a_list_that_a_later_epoch_follows_is_committed() {
     for_seeds(SEEDS, |seed| {

@@ -86,6 +86,7 @@ fn a_local_session_expires_and_cannot_own_an_ephemeral_without_upgrades() {
         let last_heard = ensemble.now();
         assert!(session.connection().closes());
         let silence = ensemble.now() - last_heard;
+        // The timeout is 4 s, and is rounded up to a tick of 2 s. Each bound has a margin of a second.
         assert!((3 * SECOND..7 * SECOND).contains(&silence));
         assert_eq!(
             ensemble.session_with(follower, &session.resume_handshake()).id(),

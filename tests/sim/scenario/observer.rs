@@ -1,7 +1,7 @@
 //! Follows what the servers of a scenario report, so that a script need not ask them or read their logs.
 
 use sim::check::event::CheckEvent;
-use sim::ensemble::checker::EnsembleChecker;
+use sim::ensemble::checker::{EnsembleChecker, NoProtocolChecker};
 use sim::ensemble::{Process, Report, Setup};
 use sim::faults::{Crash, Profile};
 use sim::network::NodeId;
@@ -23,7 +23,7 @@ pub struct Status {
     pub snapshots_adopted: usize,
     /// How often it has found its data damaged at a start.
     pub damaged_starts: usize,
-    /// Why it has exited, until the script takes note of that.
+    /// Why it has exited, until the script takes the reason.
     pub exit: Option<String>,
 }
 
@@ -42,7 +42,7 @@ impl Observer {
         Observer {
             servers: vec![Status::default(); config.setup.servers],
             proposals: 0,
-            checker: Some(EnsembleChecker::new(config, Profile::Chaos, ())),
+            checker: Some(EnsembleChecker::new(config, Profile::Chaos, NoProtocolChecker)),
         }
     }
 }

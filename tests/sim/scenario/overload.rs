@@ -93,6 +93,7 @@ fn sessions_that_expire_together_are_closed_in_slices() {
         let ephemerals = ensemble.metric(leader, "zk_ephemerals_count");
         assert_eq!(ephemerals, (SESSIONS * EPHEMERALS) as i64);
 
+        // The sessions expire within their timeout of 4 s and a tick of 2 s.
         ensemble.run_for(7 * SECOND);
         for node in ensemble.all() {
             assert_eq!(ensemble.metric(node, "zk_ephemerals_count"), 0);
@@ -146,6 +147,8 @@ fn a_session_stays_alive_while_a_large_request_arrives_but_not_while_it_trickles
         let body = request::set_data("/", Some(&[0; 3 * PART_LEN]));
         let large = frame(&Writer::new().int(xid).int(opcode::SET_DATA).raw(&body).done());
 
+        // The request takes longer than the session timeout. One client sends a large part at a time, and the other
+        // only a few bytes.
         for (part, few_bytes) in large.chunks(PART_LEN).zip(large.chunks(8)) {
             let are_both_alive = ensemble.metric(leader, "zk_global_sessions") == 2;
             if are_both_alive {
@@ -300,6 +303,7 @@ fn withheld_events_are_sent_in_slices_when_the_client_authenticates() {
         session.send(opcode::AUTH, &auth_packet);
         session.send(opcode::SET_DATA, &set);
 
+        // The replies are those to the first write, the auth packet and the second write.
         for events_before_reply in [0, 0, 3 * BATCHES * ZNODES] {
             let reply = session.receive_reply().expect("the connection stays open");
             assert_eq!(reply.err, code::OK);

@@ -3,9 +3,8 @@
 use super::ensemble::{Settings, SimEnsemble};
 use super::request::PERSISTENT;
 use super::{SEEDS, Seed, for_seeds};
-use sim::check::members::set_of;
 use sim::faults::Fault;
-use sim::network::NodeId;
+use sim::network::{NodeId, set_of};
 use sim::schedule::{MILLI, SECOND};
 
 /// The tie-breaker. It has the highest id, so it wins every tie.
@@ -125,11 +124,13 @@ fn a_preferred_member_that_is_killed_every_20_s_causes_few_handovers() {
         ensemble.wait_for("preferred leader", |servers| servers[0].leads);
         ensemble.run_for(SECOND);
         let handovers = ensemble.metric(1, HANDOVER_METRIC) + ensemble.metric(2, HANDOVER_METRIC);
+        // Without a growing pause between handovers, each of the 30 restarts would cause one.
         assert!((2..=8).contains(&handovers), "{handovers} handovers");
     });
 }
 
-/// Starts an ensemble whose preferred member 2 is a follower. It must remain one while `faults` last, and then lead.
+/// Starts an ensemble whose preferred member 2 is a follower. That member must remain a follower while `faults` last,
+/// and then lead.
 fn assert_no_handover_during(faults: &[Fault]) {
     for_seeds(2, |seed| {
         let settings = Settings {

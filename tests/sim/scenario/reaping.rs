@@ -124,6 +124,7 @@ fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
                 server.lift(stall);
             }
 
+            // The set, the delete and the create all succeed.
             for _ in 0..3 {
                 assert_eq!(session.receive_reply().expect("it serves").err, code::OK);
             }

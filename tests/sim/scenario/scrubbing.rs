@@ -24,6 +24,8 @@ const FREQUENT_SCRUBBING: [&str; 2] = [NO_PURGING, "ringkeeper.scrub.pauseMs=100
 /// Enough time to find damage, and to write the snapshot that replaces it.
 const HEALING_TIME: Micros = 3 * SECOND;
 const DAMAGED_FILES: &str = "zk_scrub_damaged_files_count";
+/// The default of `autopurge.snapRetainCount`.
+const RETAINED_SNAPSHOTS: usize = 3;
 
 fn fill(session: &mut Session) {
     for number in 0..ZNODES {
@@ -119,6 +121,7 @@ fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one(
         damage_creation(&server, 0, IN_CLOSED_SEGMENT);
         server.run_for(HEALING_TIME);
 
+        // No write has happened since, so the new snapshot replaces the damaged one under the same name.
         let snapshots = server.files(0, "snapshot.");
         let offset_in_chunk = 30_000;
         server.damage(0, |disk| overwrite(disk, &snapshots[0], offset_in_chunk));
@@ -127,6 +130,7 @@ fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one(
         assert_eq!(server.files(0, "snapshot."), snapshots);
         server.assert_logged(0, "a chunk's checksum is wrong");
 
+        // After further transactions, the new snapshot has another name, and the damaged one is set aside.
         server.session(0).close();
         server.damage(0, |disk| overwrite(disk, &snapshots[0], 0));
         server.run_for(HEALING_TIME);
@@ -143,7 +147,7 @@ fn a_purge_never_leaves_only_damaged_snapshots() {
     for_seeds(SEEDS, |seed| {
         let lines = [NO_PURGING, "ringkeeper.scrub.pauseMs=0", "snapCount=2"];
         let (mut server, mut session) = start_filled(seed.with_log(), &lines);
-        while server.files(0, "snapshot.").len() < 4 {
+        while server.files(0, "snapshot.").len() <= RETAINED_SNAPSHOTS {
             session.set("/node00", &VALUE, ANY_VERSION).expect("it serves");
             server.run_for(10 * MILLI);
         }
@@ -152,8 +156,9 @@ fn a_purge_never_leaves_only_damaged_snapshots() {
         server.kill(&[0]);
         let snapshots = server.files(0, "snapshot.");
         server.damage(0, |disk| {
-            for path in snapshots.iter().rev().take(3) {
-                overwrite(disk, path, 5000);
+            let offset_in_chunk = 5000;
+            for path in snapshots.iter().rev().take(RETAINED_SNAPSHOTS) {
+                overwrite(disk, path, offset_in_chunk);
             }
         });
 

@@ -34,7 +34,8 @@ fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_m
     for_seeds(3, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         ensemble.create(0, "/count", b"");
-        // Like the proxy's health checks, these connections start the rings.
+        // A member keeps recent results for moves only once a proxy has connected. These connections stand for the
+        // proxy's health checks.
         let _checks = [0, 1, 2].map(|node| Proxied::open_on(ensemble.connection(node)));
         let mut session = Proxied::open_on(ensemble.connection(0));
         let watches = Watches {
@@ -265,7 +266,7 @@ fn a_follower_that_is_behind_completes_a_resume_after_the_previous_connections_w
         let mut old = ensemble.session(leader);
         ensemble.slow_link(leader, follower, 20 * MILLI);
 
-        // Together, they exceed the link's buffers.
+        // Together, these writes exceed the link's buffers.
         let writes = 20;
         for _ in 0..writes {
             old.set("/", &[7; 10_000], ANY_VERSION).expect("it serves");
@@ -321,7 +322,7 @@ fn a_disk_that_fails_during_a_stop_ends_it_at_once() {
         let mut server = SimEnsemble::start(seed, 1, Settings::default());
         let mut session = server.session(0);
 
-        // The sync takes at least 3 ms, so it outlasts the signal, and at most 750 ms.
+        // The sync takes 3 to 750 ms, so it is still running when the signal arrives.
         server.inject(Fault::SlowDisk { node: 0, times: 50 });
         server.inject(Fault::FailingSync { node: 0, skip: 0 });
         let before = server.proposals();

@@ -23,7 +23,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Runs the world until `is_reached`, or for `time`. Returns whether it was reached.
+    /// Runs the world until the condition `is_reached` holds, for at most `time`. Returns whether the condition holds.
     ///
     /// # Panics
     /// If a check fails.
@@ -55,6 +55,7 @@ impl Run {
         remote.endpoint(conn)
     }
 
+    /// Calls `act` in a turn of the script's node.
     fn act<T>(&mut self, act: impl FnOnce(&mut Remote, &mut Context<'_, Process>) -> T) -> T {
         self.world.act(self.script_node(), |process, context| match process {
             Process::Remote(remote) => act(remote, context),
@@ -94,7 +95,7 @@ impl Read for SimStream {
         if !is_readable(run) {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        run.act(|remote, _| remote.endpoint_mut(self.conn).received.read(buffer))
+        run.act(|remote, _| remote.endpoint_or_insert(self.conn).received.read(buffer))
     }
 }
 

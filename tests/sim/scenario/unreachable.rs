@@ -3,8 +3,8 @@
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use super::request::NO_WATCH;
 use super::{SEEDS, for_seeds};
-use sim::check::members::set_of;
 use sim::faults::Fault;
+use sim::network::set_of;
 use sim::schedule::{MILLI, SECOND};
 
 /// Regression: in a rolling update, the leader handed over to a member whose new address the others did not know yet.
@@ -30,8 +30,9 @@ fn a_successor_with_a_stale_address_is_replaced() {
     });
 }
 
-/// Regression: the votes and pings of such a leader kept its voters waiting until `initLimit`. The fault begins at each
-/// step of the election and of the new term. The remaining members are a bare quorum, so all of them must leave.
+/// Regression: the votes and pings of a leader that received nothing kept its voters waiting until `initLimit`. The
+/// fault begins at each step of the election and of the new term. The remaining members are a bare quorum, so all of
+/// them must leave.
 #[test]
 fn a_leader_that_can_send_but_not_receive_is_replaced() {
     const DEAF_WINNER: usize = 3;
@@ -211,8 +212,8 @@ fn a_paused_voter_does_not_keep_a_member_a_candidate() {
     });
 }
 
-/// Regression: member 3 heard no quorum, but stayed a candidate, because it counted a paused process. That one had last
-/// reported that it was empty, before it joined.
+/// Regression: member 3 heard no quorum, but stayed a candidate, because it counted a paused process. The paused
+/// member's last report dated from before it joined, and described it as empty.
 #[test]
 fn a_paused_voter_that_joined_late_does_not_keep_a_member_a_candidate() {
     for_seeds(SEEDS, |seed| {
@@ -241,7 +242,7 @@ fn a_member_that_reaches_only_the_leader_follows_it() {
     });
 }
 
-/// Regression: the member yielded, and took the leader's vote for one that lacked its latest writes.
+/// Regression: the member yielded, and then mistook the leader for a candidate that lacked the member's latest writes.
 #[test]
 fn a_member_in_a_minority_follows_a_leader_that_it_reaches() {
     for_seeds(SEEDS, |seed| {

@@ -8,7 +8,9 @@ use crate::network::NodeId;
 
 /// All connections that were ever dialed. A connection's id is its position.
 #[derive(Debug, Default)]
-pub(super) struct Conns(Vec<Conn>);
+pub(super) struct Conns {
+    by_id: Vec<Conn>,
+}
 
 /// One connection.
 #[derive(Debug)]
@@ -43,19 +45,19 @@ pub(super) struct BySide<T> {
 impl Conns {
     /// Returns the id that the next connection will get.
     pub(super) fn next_id(&self) -> StreamId {
-        StreamId(self.0.len() as u64)
+        StreamId(self.by_id.len() as u64)
     }
 
     /// Adds a connection under the next id, and returns that.
     pub(super) fn add(&mut self, conn: Conn) -> StreamId {
         let id = self.next_id();
-        self.0.push(conn);
+        self.by_id.push(conn);
         id
     }
 
     /// Returns a connection, unless it has not been dialed yet.
     pub(super) fn get(&self, id: StreamId) -> Option<&Conn> {
-        self.0.get(id.0 as usize)
+        self.by_id.get(id.0 as usize)
     }
 }
 
@@ -111,13 +113,13 @@ impl Index<StreamId> for Conns {
     type Output = Conn;
 
     fn index(&self, id: StreamId) -> &Conn {
-        &self.0[id.0 as usize]
+        &self.by_id[id.0 as usize]
     }
 }
 
 impl IndexMut<StreamId> for Conns {
     fn index_mut(&mut self, id: StreamId) -> &mut Conn {
-        &mut self.0[id.0 as usize]
+        &mut self.by_id[id.0 as usize]
     }
 }
 

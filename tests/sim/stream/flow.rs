@@ -75,7 +75,10 @@ impl Flow {
         assert!(!bytes.is_empty(), "an empty chunk is reserved for the end marker");
         self.len += bytes.len();
         self.was_full |= self.len >= WINDOW;
-        self.last_at = self.last_at.max(at) + bytes.len() as u64 / BANDWIDTH;
+
+        let first_byte_at = self.last_at.max(at);
+        let transfer_time = bytes.len() as u64 / BANDWIDTH;
+        self.last_at = first_byte_at + transfer_time;
         self.chunks.push_back(Chunk {
             at: self.last_at,
             bytes,
@@ -145,7 +148,7 @@ impl Flow {
 
     /// Removes the next piece, which is randomly one chunk, part of one, or all chunks that are due.
     ///
-    /// A piece that `is_unacked` counts against the window.
+    /// If the piece `is_unacked`, it counts against the window. Otherwise its acknowledgement frees the whole window.
     pub(super) fn take(&mut self, now: Micros, is_unacked: bool, random: &mut Random) -> Piece {
         let Some(front) = self.chunks.front_mut() else {
             return Piece::Nothing;

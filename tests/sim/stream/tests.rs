@@ -195,6 +195,7 @@ fn a_broken_connection_ends_in_mid_frame() {
         }
     }
 
+    // Of the 50 seeds, nearly all should cut the frame, and about a third should notify only one side early.
     assert!(partial_frames > 20, "{partial_frames} ended in the middle of a frame");
     assert!(half_open > 5, "{half_open} stayed half open");
 }

@@ -32,6 +32,7 @@ impl<N: Node> World<N> {
             return;
         }
 
+        // The moment of the crash never came, so disarm it.
         machine.crash_at_operation.take_if(|crash| crash.fault == index);
         machine.crash_in_turn.take_if(|crash| crash.fault == index);
         machine.crash_in_update.take_if(|crash| crash.fault == index);
@@ -107,7 +108,8 @@ impl<N: Node> World<N> {
 
         let are_files_changed = std::mem::take(&mut machine.are_files_changed);
         match how {
-            // Damage bypasses the record of operations, so a power failure would undo it after a server has found it.
+            // Damage bypasses the disk's record of operations, so a later power failure would undo it. Copying the
+            // files makes the damage permanent.
             Crash::Process if are_files_changed => machine.replace_disk(machine.disk.mem().copy()),
             Crash::Process => machine.disk.on_process_death(),
             Crash::Power => machine.replace_disk(machine.disk.mem().crash_by(self.random.bits())),

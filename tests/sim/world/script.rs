@@ -7,7 +7,8 @@ use crate::faults::Fault;
 use crate::schedule::Micros;
 
 impl<N: Node> World<N> {
-    /// Handles the next event. If none is due by `until`, advances the clock to that time and returns false.
+    /// Handles the next event that is due by `until`, and returns whether there was one. Without an event, the clock
+    /// advances to `until`.
     ///
     /// # Errors
     /// If the checker finds a violation.

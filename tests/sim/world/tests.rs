@@ -200,7 +200,8 @@ fn crashes_strike_at_an_operation_and_in_mid_turn() {
         for how in [Crash::Process, Crash::Power] {
             let (world, checker) = with_fault(Fault::Crash { node: 1, how, when }, Detail::Notes);
             assert_eq!(checker.crashes, 1, "{when:?}");
-            assert!(world.trace().to_string().contains("boots (2)"), "{}", world.trace());
+            let has_restarted = world.trace().to_string().contains("boots (2)");
+            assert!(has_restarted, "{}", world.trace());
         }
     }
 }

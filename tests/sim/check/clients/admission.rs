@@ -132,19 +132,25 @@ impl Admissions {
             return true;
         };
 
+        // A server refuses a client that has seen a later zxid than its own.
         let may_be_behind = match history.get(handshake.seen) {
             Some(seen) => seen.proposal.at > from || !history.is_committed(seen.zxid()),
             None => true,
         };
         let has_uncounted_sessions = rules.service.sessions.is_some() && rules.service.has_local_sessions;
-        let local_sessions = 0;
-        let highest_percent = session_percents(local_sessions, from, at, facts).into_iter().max();
+        let known_local_sessions = 0;
+        let highest_percent = session_percents(known_local_sessions, from, at, facts)
+            .into_iter()
+            .max();
         let may_be_full =
             has_uncounted_sessions || highest_percent.is_some_and(|percent| percent >= SESSION_PERCENT_MAX);
         let is_new_session = handshake.session == 0;
+
         may_be_behind || (is_new_session && may_be_full) || self.may_have_too_many_connections(route, from, at, facts)
     }
 
+    /// Returns whether the server may have counted more connections than a limit allows, between the times `from` and
+    /// `at`.
     fn may_have_too_many_connections(&self, route: Route, from: Micros, at: Micros, facts: Facts<'_>) -> bool {
         // A fault can hide the end of a connection from its server.
         let has_left =
@@ -187,8 +193,8 @@ impl ConnectionLimit {
     }
 }
 
-/// Returns whether two resumes of its session were in flight before the time `at`. The earlier one may then close the
-/// later connection.
+/// Returns whether leaders have ordered more than one resume of the session, from the start of `attempt` to the time
+/// `at`. An older resume may then have closed the connection of `attempt`.
 fn is_contested(attempt: &Attempt, at: Micros, facts: Facts<'_>) -> bool {
     let history = facts.history;
     let is_own_fence = |entry: &&Entry| entry.txn.is_fence && entry.txn.stamp.session == attempt.handshake.session;
@@ -196,10 +202,11 @@ fn is_contested(attempt: &Attempt, at: Micros, facts: Facts<'_>) -> bool {
     later_fences.filter(|entry| entry.proposal.at <= at).count() > 1
 }
 
-/// Returns a time shortly before an attempt, if the ensemble was healthy from then until shortly after its end `at`.
+/// Returns a time shortly before the client dialed, if the ensemble was healthy from then until shortly after the time
+/// `at`.
 fn healthy_since(route: Route, at: Micros, facts: Facts<'_>) -> Option<Micros> {
     let Facts { now, rules, roles, .. } = facts;
-    let margin = CLOSE_TIME + 4 * rules.latency_max;
+    let margin = CLOSE_TIME + rules.round_trips(2);
     let from = route.dialed_at.saturating_sub(margin);
     let to = at + margin;
     let is_steady = (0..rules.servers).all(|member| roles.steady_epoch(member, from, to).is_some());

@@ -31,7 +31,8 @@ pub struct Summary {
     pub lost_at: Option<Micros>,
     /// When the oldest request without a reply was sent.
     pub waiting_since: Option<Micros>,
-    /// When its client sent the last handshake that has no answer. That can still take the session away.
+    /// When the client sent its last unanswered handshake. That handshake can still take the session from this
+    /// connection.
     pub contested_at: Option<Micros>,
 }
 
@@ -75,14 +76,14 @@ impl Summary {
         let Some(sent_at) = self.contested_at else {
             return false;
         };
-        let due = sent_at + CLOSE_TIME + 4 * rules.latency_max;
+        let due = sent_at + CLOSE_TIME + rules.round_trips(2);
         let is_steady = |member| roles.steady_epoch(member, sent_at, due).is_some();
         let is_prompt = rules.plan.is_undisturbed(NodeSet::MAX, sent_at, due) && (0..rules.servers).all(is_steady);
         at <= due || !is_prompt || self.route.server.is_none()
     }
 
-    /// Returns whether the leader has refused a write of an earlier connection, while this one waited for a reply. Its
-    /// member cannot tell that refusal from the reply to a request with the same xid.
+    /// Returns whether the leader has refused a write of an earlier connection, while this one waited for a reply. The
+    /// connection's member cannot distinguish that refusal from the reply to a request with the same xid.
     fn may_be_hit_by_late_write(&self, at: Micros, facts: Facts<'_>) -> bool {
         let history = facts.history;
         let is_late_write = |entry: &Entry| entry.txn.is_late_write && entry.txn.stamp.session == self.session;
@@ -93,7 +94,7 @@ impl Summary {
     /// Returns whether a fault or an election allows `member` to close the connection at the time `at`.
     fn is_excused(&self, member: NodeId, at: Micros, timeout: Micros, facts: Facts<'_>) -> bool {
         let Facts { now, rules, roles, .. } = facts;
-        let margin = CLOSE_TIME + 2 * rules.latency_max;
+        let margin = CLOSE_TIME + rules.round_trips(1);
         let from = at.saturating_sub(margin);
         let to = at + margin;
         if to > now || !rules.plan.is_undisturbed(self.route.nodes(), self.route.dialed_at, to) {
@@ -117,6 +118,7 @@ impl Summary {
         facts: Facts<'_>,
     ) -> bool {
         let Facts { rules, roles, .. } = facts;
+        // Any other sequence than learner, idle and serving again allows the close.
         let around = roles_around(roles.of(member), period.start, period.end);
         let Some(&[(_, before), (idle_at, Role::Idle), (resumed_at, after)]) = around else {
             return true;
@@ -128,7 +130,11 @@ impl Summary {
             return true;
         };
 
-        let waiting_since = self.waiting_since.unwrap_or(idle_at).min(idle_at);
+        // The member counts from the oldest unanswered request, or from the loss of its leader if that was earlier.
+        let waiting_since = match self.waiting_since {
+            Some(sent_at) => sent_at.min(idle_at),
+            None => idle_at,
+        };
         let waited = resumed_at + margin - waiting_since;
         let is_direct_succession = next_epoch == epoch + 1 && roles.leader_of(next_epoch) != roles.leader_of(epoch);
         !is_direct_succession || rules.is_dynamic || waited > timeout / LEADERLESS_TIMEOUT_DIVISOR

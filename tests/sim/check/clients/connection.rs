@@ -25,7 +25,7 @@ use crate::model::wire::decode::decode_request;
 use crate::model::wire::replies::{decode_event, decode_results};
 use crate::model::wire::{self, AUTH_XID, NOTIFICATION_XID};
 use crate::model::{Session, Zxid};
-use crate::network::NodeId;
+use crate::network::{NodeId, set_of};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The longest time for which a healthy ensemble may let a connection wait, apart from the network's latency.
@@ -147,12 +147,10 @@ impl Connection {
 
         let Facts { now, rules, .. } = facts;
         // A proxy may move a session only within two thirds of a timeout after the last reply.
-        let move_deadline = self.replied_at + timeout * 2 / 3 + DIAL_TIME + 2 * rules.latency_max;
+        let move_deadline = self.replied_at + timeout * 2 / 3 + DIAL_TIME + rules.round_trips(1);
         let is_silent = self.pending.is_empty() && self.answered_auths == self.sent_auths;
         // The handshake may have waited for a member that was not listening yet, or for a lost packet.
-        let is_prompt = rules
-            .plan
-            .is_undisturbed(1 << proxy | 1 << member, self.replied_at, now);
+        let is_prompt = rules.plan.is_undisturbed(set_of([proxy, member]), self.replied_at, now);
         if is_silent && now > move_deadline && is_prompt && !rules.has_clock_drift() {
             return Err(format!(
                 "expiry: a proxy moves a session that has been silent since {}",
@@ -167,8 +165,10 @@ impl Connection {
         self.closing_since.get_or_insert(now);
     }
 
-    /// Returns what is needed of it after its end. `lost_at` is set if the client has not ended it itself.
+    /// Returns what the final checks need of a connection that has ended. `lost_at` is when the server or the network
+    /// ended it, or `None` if the client did.
     pub fn summary(&self, lost_at: Option<Micros>, record: &SessionRecord, rules: &Rules) -> Summary {
+        // A watch needs more memory than its path, so paths of three quarters of the limit may already exceed it.
         let watch_limit = rules.service.watch_bytes;
         let may_exceed_limit = watch_limit.is_some_and(|limit| self.requested_watch_bytes > limit * 3 / 4);
         let is_loss_expected = self.closing_since.is_some() || self.is_read_only || may_exceed_limit;
@@ -279,7 +279,7 @@ impl Connection {
     /// Checks that the connection does not wait without a reason.
     ///
     /// # Errors
-    /// If it does.
+    /// If a reply or the close of the connection is overdue.
     pub fn check_progress(&self, facts: Facts<'_>) -> Result<(), String> {
         let oldest_sent_at = self.pending.front().map(|pending| pending.sent_at);
         let Some(waiting_since) = oldest_sent_at.or(self.closing_since) else {
@@ -311,8 +311,8 @@ impl Connection {
         self.last_write_sent_at
     }
 
-    /// Checks that it does not wait for a write, although its member has executed one that was sent at the time
-    /// `overtaken_at`.
+    /// Checks that later writes have not overtaken the connection's oldest request, if that is a write. The newest
+    /// write that the member has executed was sent at the time `overtaken_at`.
     ///
     /// # Errors
     /// If it has waited for too long.
@@ -326,13 +326,14 @@ impl Connection {
         }
     }
 
-    /// Checks that its member does not keep it without a leader, or after its local session has timed out.
+    /// Checks that the member closes the connection when it has no leader for long, or when a local session has timed
+    /// out.
     ///
     /// # Errors
-    /// If it does.
+    /// If the connection is still open.
     pub fn check_eviction(&self, record: &SessionRecord, facts: Facts<'_>) -> Result<(), String> {
-        // A local session ends as soon as its member reads the request to close it. Its connection then waits with
-        // those of other sessions.
+        // A local session ends as soon as its member reads the request to close it. The session's own timeout then no
+        // longer limits how long the connection stays.
         let is_close = |pending: &Pending| *pending.request == Request::Close;
         let has_ended = !record.lifetime.was_opened() && self.pending.iter().any(is_close);
         let timeout = if has_ended {
@@ -366,7 +367,7 @@ impl Connection {
             return now > since + SEAMLESS_WAIT_MAX;
         }
 
-        let is_late = |since: Micros| now > since + WAIT_MAX + 6 * rules.latency_max;
+        let is_late = |since: Micros| now > since + WAIT_MAX + rules.round_trips(3);
         let is_undisturbed = || rules.plan.is_undisturbed(self.route.nodes(), self.route.dialed_at, now);
         if self.is_read_only {
             return is_late(since) && is_undisturbed();
@@ -381,12 +382,15 @@ impl Connection {
         is_late(since.max(healthy_since)) && is_undisturbed()
     }
 
+    /// Returns whether the connection's server has served throughout [`STEADY`] so far, and no fault has affected the
+    /// connection.
     fn has_steady_server(&self, facts: Facts<'_>) -> bool {
         let Facts { now, rules, roles, .. } = facts;
         let is_steady = |member| roles.steady_epoch(member, STEADY.start, now).is_some();
         self.route.server.is_some_and(is_steady) && rules.plan.is_undisturbed(self.route.nodes(), 0, now)
     }
 
+    /// Checks the reply to the request `pending`, and records it.
     fn on_reply(
         &mut self,
         pending: &Pending,
@@ -487,7 +491,8 @@ impl Connection {
             return Ok(());
         };
 
-        // The server checks the limit after each turn, in which it may set many watches.
+        // The server checks the limit after each turn, in which it may set many watches. It may therefore exceed the
+        // limit by half.
         if self.confirmed_watch_bytes > limit * 3 / 2 {
             return Err(format!(
                 "watch limit: the connection watches paths of {} bytes",
@@ -497,7 +502,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Records a valid reply. It `is_applied` if the transaction at `zxid` carries out the request.
+    /// Records a valid reply. `is_applied` is whether the transaction at `zxid` carries out the request.
     fn record_reply(
         &mut self,
         pending: &Pending,

@@ -1,13 +1,13 @@
 //! Checks the time within which a session may and must expire.
 //!
-//! It may expire a timeout after the last contact that its leader has learned of. A leader knows of the contacts that
-//! it has handled, and gives every session its full timeout when it begins to serve. It learns of any other contact
-//! from the client's member within a heartbeat, unless a fault delays that.
+//! A session may expire a timeout after the last contact that its leader has learned of. A leader knows of the contacts
+//! that it has handled, and gives every session its full timeout when it begins to serve. It learns of any other
+//! contact from the client's member within a heartbeat, unless a fault delays that.
 //!
-//! It must expire within a tick after its timeout, which begins again with each fault and each new leader.
+//! A session must expire within a tick after its timeout, which begins again with each fault and each new leader.
 //!
-//! A client may request another timeout when it resumes its session. A leader knows that one if it has learned of a
-//! contact since.
+//! A client may request another timeout when it resumes its session. A leader knows the new timeout once it has learned
+//! of a contact after the resume.
 
 use super::Route;
 use crate::check::event::Change;
@@ -15,7 +15,7 @@ use crate::check::history::{Entry, History, Proposal, epoch_of};
 use crate::check::{Facts, ms};
 use crate::faults::Fault;
 use crate::model::Zxid;
-use crate::network::NodeId;
+use crate::network::{NodeId, only};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The most time that a server's threads may need to pass something on.
@@ -109,7 +109,8 @@ impl Lifetime {
         self.is_timeout_contested = true;
     }
 
-    /// Records that a handshake is accepted. It `is_contested` if an earlier one with another timeout has no answer.
+    /// Records that a handshake is accepted. `is_contested` is whether an earlier handshake with another timeout is
+    /// still unanswered.
     pub fn on_granted(&mut self, route: Route, timeout: Micros, is_contested: bool, sent_at: Micros, facts: Facts<'_>) {
         self.on_requested(timeout);
         self.timeout = timeout;
@@ -188,7 +189,7 @@ impl Lifetime {
         // A proxy moves a session only within two thirds of a timeout after its client's last request.
         let renewal = if self.is_proxied { timeout * 2 / 3 } else { 0 };
         let lifetime = renewal + timeout + self.clock_error(facts) + rules.timing.tick;
-        let delay = report_time(facts) + PROCESSING_TIME + 2 * rules.latency_max;
+        let delay = report_time(facts) + PROCESSING_TIME + rules.round_trips(1);
 
         if now > silent_since + lifetime + delay {
             let silence = ms(now - silent_since);
@@ -221,7 +222,7 @@ impl Lifetime {
         self.has_ended_locally || self.close_zxid.is_some_and(closes)
     }
 
-    /// Returns whether it may have been ending at the time `at`.
+    /// Returns whether a server may have begun to end the session by the time `at`.
     pub fn may_have_ended_at(&self, at: Micros, facts: Facts<'_>) -> bool {
         let is_closing = self
             .closing_at
@@ -230,13 +231,14 @@ impl Lifetime {
             return true;
         }
 
-        // A local session ends without a transaction. Any other waits for one while the disk is full.
+        // A local session ends without a transaction. While the disk is full, a global session also ends before its
+        // transaction is logged.
         let rules = facts.rules;
         let may_end_unlogged = rules.service.has_local_sessions || rules.may_fill_disk || !self.was_opened();
         may_end_unlogged && self.may_have_timed_out_at(at, facts)
     }
 
-    /// Returns whether a leader may regard it as expired.
+    /// Returns whether a leader may regard the session as expired, even if no transaction has closed it yet.
     pub fn may_have_expired(&self, facts: Facts<'_>) -> bool {
         let now = facts.now;
         let may_wait_for_log = match facts.healthy_since() {
@@ -268,8 +270,11 @@ impl Lifetime {
         let last_known = self.contacts.iter().rfind(|contact| was_known(contact));
         let known_at = last_known.map_or(0, |contact| contact.sent_at);
         let reported_at = self.last_reported(at, facts).map_or(0, |contact| contact.sent_at);
+        let last_contact_at = known_at.max(reported_at);
+
+        // The timeout starts again with the leader's term, with the opening of the session, and with each contact.
         let timer_began = term_began.max(self.opened_at.unwrap_or(0));
-        let silent_since = timer_began.max(known_at).max(reported_at);
+        let silent_since = timer_began.max(last_contact_at);
 
         let timeout = self.timeouts_since(term_began, was_known).shortest;
         if at + self.tolerance(facts) < silent_since + timeout {
@@ -285,8 +290,9 @@ impl Lifetime {
 
     /// Returns the last contact that has reached the leader by the time `at`, whatever the faults were.
     ///
-    /// A member that cannot report stops serving within [`UNREPORTED_MAX`]. So if it has answered a contact, it has
-    /// reported those that were that much earlier, and such a report needs at most as long again.
+    /// A member that cannot report stops serving within [`UNREPORTED_MAX`]. A member that answers a request has
+    /// therefore reported all contacts that are older by that time. The report then needs about the same time to reach
+    /// the leader.
     fn last_reported(&self, at: Micros, facts: Facts<'_>) -> Option<&Contact> {
         let report_delay = UNREPORTED_MAX + self.longest_timeout() / 20;
         let implies_report =
@@ -298,6 +304,7 @@ impl Lifetime {
     }
 
     /// Returns the shortest and the longest timeout that a leader may apply, if it has served since the time `since`.
+    /// The range narrows to the latest timeout once the leader knows a contact after the resume, as `is_known` decides.
     fn timeouts_since(&self, since: Micros, is_known: impl Fn(&Contact) -> bool) -> Timeouts {
         let since = since.max(self.granted_at);
         let mut contacts = self.contacts.iter().filter(|contact| contact.sent_at >= since);
@@ -311,7 +318,8 @@ impl Lifetime {
         self.timeouts.map_or(0, |timeouts| timeouts.longest)
     }
 
-    /// Returns how much too early it may expire although the leader knows its last contact.
+    /// Returns by how much the session may expire too early, even if the leader knows its last contact. The causes are
+    /// dropped reports, the leader's clock, and the length of a turn.
     fn tolerance(&self, facts: Facts<'_>) -> Micros {
         self.longest_timeout() / REPORTS_PER_TIMEOUT + self.clock_error(facts) + TURN_TIME
     }
@@ -350,7 +358,7 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
     if !is_in_term(member) {
         return false;
     }
-    let members = 1 << member | 1 << leader;
+    let members = only(member) | only(leader);
     if rules.plan.is_undisturbed(members, from, to) {
         return true;
     }
@@ -366,7 +374,7 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
 /// Returns whether the member that has answered a contact may have been paused shortly before.
 fn follows_pause(contact: &Contact, facts: Facts<'_>) -> bool {
     let rules = facts.rules;
-    let members = contact.server.map_or(rules.all_servers(), |member| 1 << member);
+    let members = contact.server.map_or(rules.all_servers(), only);
     let is_no_pause = |fault: &Fault| !matches!(fault, Fault::Pause { .. });
     let Contact {
         sent_at, answered_at, ..
@@ -380,5 +388,5 @@ fn follows_pause(contact: &Contact, facts: Facts<'_>) -> bool {
 /// answer.
 fn report_time(facts: Facts<'_>) -> Micros {
     let rules = facts.rules;
-    rules.timing.heartbeat + PROCESSING_TIME + 2 * rules.latency_max
+    rules.timing.heartbeat + PROCESSING_TIME + rules.round_trips(1)
 }

@@ -61,7 +61,8 @@ impl Attempt {
         }
     }
 
-    /// Checks the answer in `frame`. Returns the connection if it is served.
+    /// Checks the answer in `frame`. Returns the new connection, or `None` if the server reports the session as
+    /// expired.
     ///
     /// # Errors
     /// If the answer is wrong.
@@ -134,7 +135,8 @@ impl Attempt {
         Connection::new(route, response.session_id as Session, seen, is_read_only, facts)
     }
 
-    /// Returns whether a proxy may have passed it to a second member, so that the first can still execute it.
+    /// Returns whether a proxy may have sent the handshake to a second member. The first member could then still
+    /// execute its copy.
     fn may_be_repeated(&self, route: Route, facts: Facts<'_>) -> bool {
         let Facts { now, rules, .. } = facts;
         let is_slow = now > self.sent_at + PROMPT_ANSWER_TIME;
@@ -236,7 +238,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Returns whether a quorum has confirmed a leader since the handshake, or a refusal does not depend on the leader.
+    /// Returns whether a quorum has confirmed a leader since the handshake. Also returns true if the client has seen a
+    /// lost write, which any member may refuse, or if the quorum is unknown because members can change.
     fn is_confirmed(&self, facts: Facts<'_>) -> bool {
         let Facts {
             rules, history, roles, ..

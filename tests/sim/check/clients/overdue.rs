@@ -26,7 +26,9 @@ pub const LEADERLESS_TIMEOUT_DIVISOR: Micros = 4;
 
 /// The connections that a client has left for another one, without closing them.
 #[derive(Default)]
-pub struct Abandoned(BTreeMap<StreamId, AbandonedConnection>);
+pub struct Abandoned {
+    connections: BTreeMap<StreamId, AbandonedConnection>,
+}
 
 struct AbandonedConnection {
     route: Route,
@@ -43,24 +45,27 @@ impl Abandoned {
             session,
             replaced_at: None,
         };
-        self.0.insert(route.conn, connection);
+        self.connections.insert(route.conn, connection);
     }
 
     /// Records that a session is granted on a new connection.
     pub fn on_granted(&mut self, session: Session, now: Micros) {
-        for connection in self.0.values_mut().filter(|connection| connection.session == session) {
-            connection.replaced_at.get_or_insert(now);
+        for connection in self.connections.values_mut() {
+            if connection.session == session {
+                connection.replaced_at.get_or_insert(now);
+            }
         }
     }
 
     /// Records that a connection has ended for its client.
     pub fn on_ended(&mut self, conn: StreamId) {
-        self.0.remove(&conn);
+        self.connections.remove(&conn);
     }
 
     /// Forgets the connections of a client that has crashed.
     pub fn on_crash(&mut self, client: NodeId) {
-        self.0.retain(|_, connection| connection.route.client != client);
+        self.connections
+            .retain(|_, connection| connection.route.client != client);
     }
 
     /// Checks that a session has only one connection for long.
@@ -68,7 +73,7 @@ impl Abandoned {
     /// # Errors
     /// If an earlier one is still open.
     pub fn check(&self, facts: Facts<'_>) -> Result<(), String> {
-        for AbandonedConnection { route, replaced_at, .. } in self.0.values() {
+        for AbandonedConnection { route, replaced_at, .. } in self.connections.values() {
             let Some(replaced_at) = *replaced_at else { continue };
             if is_late_while_healthy(*route, replaced_at, EVICTION_TIME, facts) {
                 let conn = route.conn.0;
@@ -87,7 +92,7 @@ impl Abandoned {
 /// # Errors
 /// If the server should have closed it.
 pub fn check_silent(route: Route, facts: Facts<'_>) -> Result<(), String> {
-    // A server looks for such connections once in each timeout.
+    // A server looks for silent connections once in each timeout, so it may find one only after two timeouts.
     let wait_max = 2 * facts.rules.timing.handshake_timeout + CLOSE_TIME;
     if is_late_while_healthy(route, route.dialed_at, wait_max, facts) {
         return Err(format!(
@@ -114,12 +119,13 @@ pub fn check_handshake(route: Route, sent_at: Micros, facts: Facts<'_>) -> Resul
     Ok(())
 }
 
-/// Checks a connection that has waited for the reply to a write or a handshake since the time `since`. Its member has
-/// executed a write of another connection that was sent at the time `overtaken_at`. That shows that it can, whatever
-/// the faults of other nodes are.
+/// Checks a connection that has waited for the reply to a write or a handshake since the time `since`.
+///
+/// The connection's member has executed another client's write, which was sent at the time `overtaken_at`. The member
+/// can therefore commit, whatever faults the other nodes have.
 ///
 /// # Errors
-/// If it has lost the request.
+/// If the member seems to have lost the request.
 pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts: Facts<'_>) -> Result<(), String> {
     let Facts { now, rules, roles, .. } = facts;
     let Some(member) = route.server else {
@@ -130,7 +136,7 @@ pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts:
     }
 
     let waiting_in_term_since = since.max(roles.last_change_of(member));
-    let is_late = overtaken_at > waiting_in_term_since + OVERTAKING_MAX + 6 * rules.latency_max;
+    let is_late = overtaken_at > waiting_in_term_since + OVERTAKING_MAX + rules.round_trips(3);
     let is_slow_disk = |fault: &Fault| matches!(fault, Fault::SlowDisk { .. });
     let plan = &rules.plan;
     if is_late && plan.is_undisturbed_but(is_slow_disk, route.nodes(), route.dialed_at, now) {
@@ -160,7 +166,9 @@ pub fn check_leaderless(route: Route, timeout: Micros, facts: Facts<'_>) -> Resu
     }
 
     // A clock can be slow by a tenth, so the member gets an eighth more.
-    let wait_max = timeout / LEADERLESS_TIMEOUT_DIVISOR * 9 / 8 + CLOSE_TIME + 4 * rules.latency_max;
+    let keep_time = timeout / LEADERLESS_TIMEOUT_DIVISOR;
+    let keep_time_on_slow_clock = keep_time + keep_time / 8;
+    let wait_max = keep_time_on_slow_clock + CLOSE_TIME + rules.round_trips(2);
     if now > idle_since.max(route.dialed_at) + wait_max {
         let conn = route.conn.0;
         return Err(format!(
@@ -182,6 +190,6 @@ fn is_late_while_healthy(route: Route, since: Micros, wait_max: Micros, facts: F
     let Some(healthy_since) = facts.healthy_since() else {
         return false;
     };
-    let deadline = since.max(healthy_since) + wait_max + 6 * facts.rules.latency_max;
+    let deadline = since.max(healthy_since) + wait_max + facts.rules.round_trips(3);
     facts.now > deadline && is_direct_and_undisturbed(route, facts)
 }

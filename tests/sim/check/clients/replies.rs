@@ -212,7 +212,8 @@ impl Reply<'_> {
         }
     }
 
-    /// Checks that the model predicts the failure of a write to znodes, in any state that the leader may have applied.
+    /// Checks that the model predicts the failure of a write to znodes, in at least one of the states that the leader
+    /// may have applied.
     fn check_predicted_failure(self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
         let write = WriteRequest {
             request: &self.pending.request,
@@ -253,8 +254,8 @@ impl Reply<'_> {
         self.results.contains(&Err(SYSTEM_ERROR)) && grows && counted_bytes_max > allowed_bytes
     }
 
-    /// Returns the most that the server may count for ACLs when it prepares `edits` as `entry`. It counts the ACLs of
-    /// the state that it has applied, and a new one for each write in flight that has one.
+    /// Returns the most bytes that the leader may count for ACLs when it prepares `edits` as `entry`. The leader counts
+    /// each distinct ACL in its applied state once, and every ACL in an unapplied write as a new one.
     fn acl_bytes_max(self, edits: &[Edit], entry: &Entry, history: &History) -> u64 {
         let applied = entry.proposal.applied;
         let mut acls: Vec<&Acl> = Vec::new();
@@ -282,6 +283,7 @@ impl Reply<'_> {
             _ => is_equivalent(found, predicted),
         };
         let pairs = self.results.iter().zip(predicted);
+        // The first difference is at this index. If there is none, both lists end here.
         let matching = pairs
             .take_while(|(found, predicted)| is_match(found, predicted))
             .count();

@@ -1,9 +1,11 @@
 //! Checks setWatches, with which a client restores its watches on a new connection.
 //!
 //! The server restores each watch at some zxid up to that of the reply. If the znode has changed since the zxid that
-//! the client names, it reports that instead. The events before the reply must fit one such zxid for each watch.
+//! the client names, the server reports that change instead. The events before the reply must fit one such zxid for
+//! each watch.
 //!
-//! The event of a znode that the connection may not read is *withheld* until it gains an identity that may.
+//! The event of a znode that the connection may not read is *withheld* until the connection gains an identity with that
+//! permission.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +50,9 @@ struct Remainder {
 
 /// The withheld events of a connection.
 #[derive(Debug, Default)]
-pub struct Withheld(Vec<WithheldEvent>);
+pub struct Withheld {
+    events: Vec<WithheldEvent>,
+}
 
 /// The event of a restored watch whose znode the connection may not read.
 #[derive(Debug)]
@@ -102,7 +106,7 @@ impl<'a> Restoration<'a> {
             };
             watches.add(path.clone(), *kind, remainder.watch);
             if remainder.withheld_event != Presence::Absent {
-                withheld.0.push(WithheldEvent {
+                withheld.events.push(WithheldEvent {
                     path: path.clone(),
                     presence: remainder.withheld_event,
                     rights: self.rights.clone(),
@@ -182,6 +186,7 @@ impl<'a> Restoration<'a> {
             return vec![self.outcome_at(self.upto, kind, path)];
         }
 
+        // The outcome can differ only between the first state and the states after each change of the znode.
         let mut zxids = Vec::new();
         for entry in self.history.between(self.after, self.upto) {
             if changed_paths(entry).any(|changed| changed == &**path) {
@@ -246,15 +251,15 @@ impl<'a> Restoration<'a> {
 }
 
 impl Withheld {
-    /// Removes the withheld event that matches `event`. Returns whether there was one, and whether `rights` allow it in
-    /// any state from `seen` on.
+    /// Removes the withheld event that matches `event`. Returns true if there was such an event, and `rights` allow
+    /// reading its znode in at least one state from `seen` on.
     pub fn release(&mut self, event: &Event, rights: &Rights, seen: Zxid, history: &History) -> bool {
         let is_same = |withheld: &WithheldEvent| withheld.path == event.path && withheld.rights != *rights;
-        let candidates = self.0.iter().enumerate().filter(|(_, withheld)| is_same(withheld));
+        let candidates = self.events.iter().enumerate().filter(|(_, withheld)| is_same(withheld));
         let Some((index, _)) = candidates.max_by_key(|(_, withheld)| withheld.presence) else {
             return false;
         };
-        self.0.remove(index);
+        self.events.remove(index);
         readability(&event.path, rights, seen, Zxid::MAX, history).any(|is_readable| is_readable)
     }
 
@@ -262,9 +267,9 @@ impl Withheld {
     /// server has received that packet in a state from `seen` to `zxid`.
     ///
     /// # Errors
-    /// If one has not.
+    /// If such an event is still missing.
     pub fn check_released(&mut self, rights: &Rights, seen: Zxid, zxid: Zxid, history: &History) -> Result<(), String> {
-        for withheld in &mut self.0 {
+        for withheld in &mut self.events {
             let has_new_identity = withheld.rights.users.len() < rights.users.len();
             if !has_new_identity {
                 continue;

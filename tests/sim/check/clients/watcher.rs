@@ -35,18 +35,21 @@ pub struct Event {
 /// Whether the server has a watch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Presence {
-    /// It has none.
+    /// The server does not have the watch.
     #[default]
     Absent,
     /// The client cannot know.
     Uncertain,
-    /// It has.
+    /// The server has the watch.
     Certain,
 }
 
 /// The watches of a connection.
 #[derive(Debug, Default)]
-pub struct WatchSet(BTreeMap<Path, [Presence; WatchKind::ALL.len()]>);
+pub struct WatchSet {
+    /// For each path, the presence of each kind of watch, indexed by [`WatchKind`].
+    by_path: BTreeMap<Path, [Presence; WatchKind::ALL.len()]>,
+}
 
 /// Follows the watches of one connection through its replies and events.
 pub struct Watcher {
@@ -77,12 +80,15 @@ struct Gap {
 impl WatchSet {
     /// Returns whether there is a watch.
     pub fn get(&self, path: &str, kind: WatchKind) -> Presence {
-        self.0.get(path).map_or(Presence::Absent, |kinds| kinds[kind as usize])
+        self.by_path
+            .get(path)
+            .map_or(Presence::Absent, |kinds| kinds[kind as usize])
     }
 
-    /// Adds a watch. The server has one watch for an existing and a missing znode.
+    /// Adds a watch. A data watch and an exist watch on one path are the same watch to the server, so a certain one
+    /// replaces the other.
     pub fn add(&mut self, path: Path, kind: WatchKind, presence: Presence) {
-        let kinds = self.0.entry(path).or_default();
+        let kinds = self.by_path.entry(path).or_default();
         if matches!(kind, WatchKind::Data | WatchKind::Exist) && presence == Presence::Certain {
             kinds[WatchKind::Data as usize] = Presence::Absent;
             kinds[WatchKind::Exist as usize] = Presence::Absent;
@@ -102,13 +108,16 @@ impl WatchSet {
         recursive.fold(own, Presence::max)
     }
 
+    /// Returns the highest presence among these kinds of watches on `path`.
     fn strongest(&self, path: &str, kinds: &[WatchKind]) -> Presence {
         kinds.iter().map(|kind| self.get(path, *kind)).max().unwrap_or_default()
     }
 
     /// Lowers the presence of these watches to at most `to`.
     fn weaken(&mut self, path: &str, kinds: &[WatchKind], to: Presence) {
-        let Some(present) = self.0.get_mut(path) else { return };
+        let Some(present) = self.by_path.get_mut(path) else {
+            return;
+        };
         for kind in kinds {
             present[*kind as usize] = present[*kind as usize].min(to);
         }
@@ -155,7 +164,8 @@ impl Watcher {
         }
     }
 
-    /// Checks a notification. While the connection `is_restoring` watches, the check waits for the reply.
+    /// Checks a notification. If the connection `is_restoring` watches, the event is kept, and checked with the reply
+    /// to setWatches.
     ///
     /// # Errors
     /// If it is not the next one that the watches imply.
@@ -234,7 +244,8 @@ impl Watcher {
                 };
                 self.watches.weaken(path, selector.kinds(), remaining);
             }
-            // A filtered list sets its watch even if it may not read a child. A proxy cannot tell, and may forget it.
+            // A filtered list sets its watch even if it may not read a child. A proxy sees only the error, and may
+            // forget the watch.
             Action::GetChildren { watch: true, .. } if result.is_err() => {
                 let znode = history.entry(zxid).state.get(path);
                 if znode.is_some_and(|znode| pending.rights.allow(&znode.acl, acl::READ)) {
@@ -253,6 +264,7 @@ impl Watcher {
         if self.is_proxied { Presence::Uncertain } else { direct }
     }
 
+    /// Checks that the `result` of checkWatches or removeWatches agrees with the known watches.
     fn check_presence(&self, path: &str, selector: WatchSelector, result: &OpResult) -> Result<(), String> {
         match (self.watches.strongest(path, selector.kinds()), result) {
             (Presence::Certain | Presence::Uncertain, Ok(_)) => Ok(()),
@@ -311,7 +323,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Ends the watches of an event without a zxid. Returns whether it was expected: withheld before, or part of a gap.
+    /// Ends the watches that an event without a zxid fires. Returns whether the event was expected, because the server
+    /// had withheld it or because a gap explains it.
     fn consume_missed(&mut self, event: &Event, history: &History) -> bool {
         let (_, rights) = self.rights_history.last().expect("a connection starts with rights");
         let was_withheld = self.withheld.release(event, rights, self.seen, history);
@@ -346,13 +359,14 @@ impl Watcher {
 
     /// Queues the events up to `zxid`, which the connection has now seen.
     fn advance(&mut self, zxid: Zxid, history: &History) {
-        if !self.watches.0.is_empty() {
+        if !self.watches.by_path.is_empty() {
             self.queued.extend(history.triggers(self.seen, zxid).cloned());
         }
         self.seen = self.seen.max(zxid);
     }
 
-    /// Drops the first `count` queued events, none of which may be due.
+    /// Drops the first `count` queued events, which have not arrived. Fails if the connection had to receive one of
+    /// them.
     fn skip(&mut self, count: usize, history: &History) -> Result<(), String> {
         for _ in 0..count {
             let trigger = self.queued.pop_front().expect("the caller has counted it");

@@ -20,7 +20,9 @@ use crate::model::{Session, Zxid};
 
 /// The requests of one session, in the order in which they were sent on all its connections.
 #[derive(Default)]
-pub struct RequestLog(Vec<LoggedRequest>);
+pub struct RequestLog {
+    entries: Vec<LoggedRequest>,
+}
 
 struct LoggedRequest {
     request: Rc<Request>,
@@ -43,19 +45,19 @@ pub struct WriteRequest<'a> {
 impl RequestLog {
     /// Adds a request, and returns its index.
     pub fn push(&mut self, request: Rc<Request>, rights: Rights) -> usize {
-        self.0.push(LoggedRequest {
+        self.entries.push(LoggedRequest {
             request,
             rights,
             reply_zxid: None,
             is_applied: false,
         });
-        self.0.len() - 1
+        self.entries.len() - 1
     }
 
     /// Records the reply to a request.
     pub fn on_answered(&mut self, index: usize, zxid: Zxid, is_applied: bool) {
-        self.0[index].reply_zxid = Some(zxid);
-        self.0[index].is_applied = is_applied;
+        self.entries[index].reply_zxid = Some(zxid);
+        self.entries[index].is_applied = is_applied;
     }
 
     /// Checks that `entries`, the committed transactions of the session, carry out its requests in order.
@@ -69,7 +71,7 @@ impl RequestLog {
 
     /// Returns the index of the request that `entry` carries out. It must be `next` or a later one.
     fn find_cause(&self, next: usize, session: Session, entry: &Entry, facts: Facts<'_>) -> Result<usize, String> {
-        let log = &self.0;
+        let log = &self.entries;
         let zxid = entry.zxid();
 
         // The cause is no later than the first request whose reply reflects the transaction.
@@ -109,6 +111,7 @@ impl LoggedRequest {
         self.reply_zxid.is_some() && (self.is_applied || self.request.is_sync())
     }
 
+    /// Returns whether this is an unanswered write that has exactly the effect of `entry`.
     fn may_have_caused(&self, session: Session, entry: &Entry, facts: Facts<'_>) -> bool {
         let caller = Caller {
             session,
@@ -124,8 +127,8 @@ impl LoggedRequest {
 }
 
 impl<'a> WriteRequest<'a> {
-    /// Predicts a write to znodes that is ordered as `entry`, once for each state that the leader may have applied by
-    /// then.
+    /// Predicts the write at the position of `entry` in the history. Some limits depend on how far the leader had
+    /// applied the history, so there is one prediction for each possible state.
     pub fn predict(self, entry: &'a Entry, facts: Facts<'a>) -> impl Iterator<Item = Prediction> {
         let history = facts.history;
         let before = &history.entry(entry.prev).state;
@@ -149,7 +152,8 @@ impl<'a> WriteRequest<'a> {
         match (self.request, &entry.txn.change) {
             (Request::Close, Change::CloseSession { is_requested: true }) => Ok(None),
             (Request::Reconfig { joining, leaving }, Change::Members(list)) => {
-                // The first list is the first leader's, which only the checks of quorums know.
+                // The history lacks the initial list. The first reconfig is therefore applied to its own result, which
+                // must not change.
                 let last_change = facts.history.entry(entry.prev).members.as_ref();
                 let before = last_change.map_or(list, |change| &change.list);
                 let expected = before.reconfigured(joining.as_deref(), leaving.as_deref());
@@ -209,7 +213,7 @@ pub fn check_all(sessions: &BTreeMap<Session, SessionRecord>, facts: Facts<'_>) 
         let Some(SessionRecord { requests, .. }) = sessions.get(&session) else {
             return Err(format!("sessions: no client has {session:#x}"));
         };
-        let mut reply_zxids = requests.0.iter().filter_map(|logged| logged.reply_zxid);
+        let mut reply_zxids = requests.entries.iter().filter_map(|logged| logged.reply_zxid);
         let has_seen_lost_write = reply_zxids.any(|zxid| !history.is_committed(zxid));
         if !has_seen_lost_write {
             requests.check(session, &entries, facts)?;

@@ -96,6 +96,7 @@ impl Client {
         self.next_xid = match self.behaviour.first_xid {
             FirstXid::Continue => self.next_xid.max(link.next_xid),
             FirstXid::Restart => 1,
+            // Pings are outstanding too, but use no xid. The difference can therefore fall below the first xid.
             FirstXid::Reuse => (link.next_xid - link.outstanding().len() as i32).max(1),
         };
 
@@ -113,7 +114,8 @@ impl Client {
             Received::Expired => {
                 self.reset_link(context);
                 self.forget_session();
-                // Like the real clients, it forgets its zxid, which a recovery may have lost.
+                // Like the real clients, forget the last zxid. The ensemble may have lost that transaction in a
+                // recovery.
                 self.handshake.seen = 0;
             }
             Received::Event(kind, path) => self.watches.on_event(kind, &path),

@@ -130,6 +130,7 @@ impl Link {
         }))
     }
 
+    /// Decodes a frame after the handshake. Returns `None` for an invalid frame, and for the reply to an auth packet.
     fn on_frame(&mut self, frame: &[u8], context: &mut Context<'_, Process>) -> Option<Received> {
         let (ReplyHeader { xid, zxid, err }, body) = wire::split(frame)?;
         let event = if xid == NOTIFICATION_XID {
@@ -142,7 +143,11 @@ impl Link {
             Some((kind, path)) => format!("c{} receives {kind:?} of {path} at {zxid:#x}", self.conn.0),
             None => format!("c{} receives {xid} at {zxid:#x}, with the error {err}", self.conn.0),
         });
-        self.seen = self.seen.max(zxid.max(0) as Zxid);
+
+        // A frame that reflects no state has a negative zxid.
+        if let Ok(zxid) = Zxid::try_from(zxid) {
+            self.seen = self.seen.max(zxid);
+        }
         match xid {
             AUTH_XID => None,
             NOTIFICATION_XID => event.map(|(kind, path)| Received::Event(kind, path)),

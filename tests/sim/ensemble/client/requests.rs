@@ -1,7 +1,7 @@
 //! Chooses random requests: every operation, with right and wrong versions, paths and ACLs.
 //!
-//! Invariant: all data but the empty and the null one is unique, so that a transaction tells which request has caused
-//! it.
+//! Invariant: every value is unique unless it is empty or null, so that a transaction identifies the request that
+//! caused it.
 
 mod fields;
 
@@ -53,7 +53,7 @@ pub const KINDS: [(Kind, u32); 17] = [
 const OPS_MAX: usize = 4;
 /// The number of reads in a multiRead that a server answers in one slice of the normal size.
 const SLICE_READS: usize = 256;
-/// The most large values in a request. That many just fit.
+/// The maximum number of large values in a request. One more could exceed `jute.maxbuffer`.
 const LARGE_VALUES_MAX: usize = 2;
 
 /// The percentage of reads that are an `exists` instead of a `getData`.
@@ -214,6 +214,7 @@ impl Requests {
         Requests {
             workload: setup.workload.clone(),
             dialect: Dialect::ZooKeeper,
+            // A slice has at least two units of work.
             slice_reads: (SLICE_READS >> setup.deployment.limits.slice_halvings).max(2),
             has_slow_work: setup.has_slow_work,
             writes_large_values: random.chance(setup.workload.large_writer_percent),
@@ -302,8 +303,8 @@ impl Requests {
         }
     }
 
-    /// Creates a znode and its ancestors, as ClickHouse does. Without its extensions, some ancestors are assumed to
-    /// exist.
+    /// Creates a znode and its ancestors, as ClickHouse does. Without Keeper's extensions, some ancestors are assumed
+    /// to exist.
     fn create_with_ancestors(&mut self, path: &str) -> Request {
         let mut paths: Vec<&str> = ancestry(path).filter(|path| *path != "/").collect();
         if self.dialect != Dialect::All {

@@ -21,9 +21,17 @@ const UNKNOWN_SESSION: Session = 1;
 /// The lowest weight of the requests on which a run concentrates.
 const FREQUENT_WEIGHT: u32 = 12;
 /// The [`Workload::path_weights`] that favour the znodes which may have a quota.
-const MOSTLY_LIMITED_PATHS: [u32; 3] = [2, 2, 5];
+const MOSTLY_LIMITED_PATHS: PathWeights = PathWeights {
+    flat: 2,
+    nested: 2,
+    limited: 5,
+};
 /// The [`Workload::path_weights`] that favour nested znodes, and avoid quotas.
-const MOSTLY_NESTED_PATHS: [u32; 3] = [3, 5, 0];
+const MOSTLY_NESTED_PATHS: PathWeights = PathWeights {
+    flat: 3,
+    nested: 5,
+    limited: 0,
+};
 /// Each focus with its relative frequency.
 const FOCUSES: [(Focus, u32); 6] = [
     (Focus::Everything, 2),
@@ -65,8 +73,8 @@ pub struct Workload {
     pub timeout_min_ms: i32,
     /// The relative frequency of each of the [`KINDS`] of requests.
     pub request_weights: [u32; KINDS.len()],
-    /// The relative frequencies of children of the root, of nested znodes, and of those that may have a quota.
-    pub path_weights: [u32; 3],
+    /// How often requests use each part of the tree.
+    pub path_weights: PathWeights,
     /// The number of children of the root that clients contend for.
     pub flat_paths: usize,
     /// The percentage of reads that set a watch.
@@ -81,10 +89,48 @@ pub struct Workload {
     pub uses_extensions: bool,
     /// The percentage of steps in which a client sends an operator's request.
     pub control_percent: usize,
-    /// The relative frequencies of `transfer-leader`, `drain` and `close-session` among those requests.
-    pub control_weights: [u32; 3],
+    /// How often each kind of an operator's request occurs.
+    pub control_weights: ControlWeights,
     /// The sessions that clients have opened.
     pub opened_sessions: OpenedSessions,
+}
+
+/// The relative frequencies with which requests use the parts of the tree.
+#[derive(Clone, Copy, Debug)]
+pub struct PathWeights {
+    /// Children of the root.
+    pub flat: u32,
+    /// Znodes in a deep subtree.
+    pub nested: u32,
+    /// Znodes that may have a quota.
+    pub limited: u32,
+}
+
+impl PathWeights {
+    /// Returns these weights, of which a random subset may be set to zero.
+    fn with_random_subset_disabled(self, random: &mut Random) -> PathWeights {
+        let [flat, nested, limited] = disable_random_subset([self.flat, self.nested, self.limited], random);
+        PathWeights { flat, nested, limited }
+    }
+}
+
+/// The relative frequencies of an operator's requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ControlWeights {
+    /// `transfer-leader --to`.
+    pub transfer_leader: u32,
+    /// `drain`.
+    pub drain: u32,
+    /// `close-session`.
+    pub close_session: u32,
+}
+
+/// A kind of an operator's request.
+#[derive(Clone, Copy)]
+enum Control {
+    TransferLeader,
+    Drain,
+    CloseSession,
 }
 
 /// A part of the service. Many bugs need several of its requests and settings together, which independent choices
@@ -124,7 +170,9 @@ impl Focus {
 
 /// The sessions that clients have opened, in order. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct OpenedSessions(Rc<RefCell<Vec<Session>>>);
+pub struct OpenedSessions {
+    sessions: Rc<RefCell<Vec<Session>>>,
+}
 
 impl Default for Workload {
     fn default() -> Workload {
@@ -143,7 +191,11 @@ impl Default for Workload {
             late_auth_percent: 0,
             timeout_min_ms: 400,
             request_weights: KINDS.map(|(_, weight)| weight),
-            path_weights: [5, 4, 2],
+            path_weights: PathWeights {
+                flat: 5,
+                nested: 4,
+                limited: 2,
+            },
             flat_paths: 8,
             watch_percent: 25,
             acl_percent: 0,
@@ -151,7 +203,7 @@ impl Default for Workload {
             large_writer_percent: 25,
             uses_extensions: false,
             control_percent: 0,
-            control_weights: [0; 3],
+            control_weights: ControlWeights::default(),
             opened_sessions: OpenedSessions::default(),
         }
     }
@@ -170,7 +222,7 @@ impl Workload {
             silence_permille: random.pick(&[0, 3, 10]),
             late_auth_percent: random.pick(&[0, 3, 20]),
             request_weights: disable_random_subset(defaults.request_weights, random),
-            path_weights: disable_random_subset(defaults.path_weights, random),
+            path_weights: defaults.path_weights.with_random_subset_disabled(random),
             flat_paths: random.pick(&[3, 8, 20]),
             watch_percent: random.pick(&[10, 30, 70]),
             acl_percent: random.pick(&[0, 10, 40]),
@@ -198,7 +250,11 @@ impl Workload {
                 // Only short connections have late writes with the same xids as new requests.
                 self.reconnect_percent = match self.focus {
                     Focus::Sessions => random.pick(&[2, 25]),
-                    _ => self.reconnect_percent.clamp(random.below(2), 4),
+                    _ => {
+                        let percent_min = random.below(2);
+                        let percent_max = 4;
+                        self.reconnect_percent.clamp(percent_min, percent_max)
+                    }
                 };
             }
             // The run is long, and a client must be patient enough to notice that it waits.
@@ -274,8 +330,7 @@ impl Workload {
     /// Lets connections use Keeper's extensions, most of which are for nested znodes.
     pub fn use_extensions(&mut self) {
         self.uses_extensions = true;
-        let [_flat, nested, _limited] = &mut self.path_weights;
-        *nested = 12;
+        self.path_weights.nested = 12;
     }
 
     /// Chooses the request of `transfer-leader --to`, `drain` or `close-session`.
@@ -288,11 +343,15 @@ impl Workload {
             is_dry_run: false,
         };
 
-        // The weights are those of `transfer-leader`, `drain` and `close-session`.
-        let request = match random.weighted(&self.control_weights) {
-            0 => transfer(member, Vec::new()),
-            1 => transfer(NO_MEMBER, vec![member]),
-            _ => ControlRequest::CloseSession {
+        let controls = [
+            (Control::TransferLeader, self.control_weights.transfer_leader),
+            (Control::Drain, self.control_weights.drain),
+            (Control::CloseSession, self.control_weights.close_session),
+        ];
+        let request = match pick_weighted(random, controls) {
+            Control::TransferLeader => transfer(member, Vec::new()),
+            Control::Drain => transfer(NO_MEMBER, vec![member]),
+            Control::CloseSession => ControlRequest::CloseSession {
                 session: self.opened_sessions.choose(random) as i64,
                 is_dry_run: false,
             },
@@ -304,12 +363,12 @@ impl Workload {
 impl OpenedSessions {
     /// Adds a new session.
     pub fn add(&self, session: Session) {
-        self.0.borrow_mut().push(session);
+        self.sessions.borrow_mut().push(session);
     }
 
     /// Chooses a recent session, or else one that does not exist.
     pub fn choose(&self, random: &mut Random) -> Session {
-        let sessions = self.0.borrow();
+        let sessions = self.sessions.borrow();
         if sessions.is_empty() {
             return UNKNOWN_SESSION;
         }

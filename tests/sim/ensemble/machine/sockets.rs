@@ -195,7 +195,7 @@ impl Sockets {
     }
 }
 
-/// Returns the connection that was accepted from `peer`.
+/// Returns the connection that was accepted from `peer`. The source port encodes the connection's id.
 pub fn stream_from(peer: SocketAddr) -> StreamId {
     StreamId((peer.port() - DYNAMIC_PORT_MIN).into())
 }
@@ -230,10 +230,10 @@ pub(super) fn listen(machine: &Machine, address: SocketAddr) -> io::Result<Box<d
     }
     listeners.insert(address, Backlog::default());
     machine.output(Output::Socket(SocketOp::Listen(address.port())));
-    Ok(Box::new(Listener(address)))
+    Ok(Box::new(Listener { address }))
 }
 
-/// Starts to connect to another machine. An address that the machine no longer has gets no answer.
+/// Starts to connect to another machine. If the target no longer has the address `to`, the attempt gets no answer.
 pub(super) fn connect(machine: &Machine, to: SocketAddr, timeout: Duration) -> io::Result<Box<dyn SimulatedStream>> {
     let node = node_at(to.ip())
         .filter(|&node| node != machine.node)
@@ -254,11 +254,13 @@ pub(super) fn connect(machine: &Machine, to: SocketAddr, timeout: Duration) -> i
         timeout: timeout.as_micros() as Micros,
     };
     machine.output(Output::Socket(dial));
-    Ok(Box::new(Stream(id)))
+    Ok(Box::new(Stream { id }))
 }
 
 /// The server's handle to a listening socket.
-struct Listener(SocketAddr);
+struct Listener {
+    address: SocketAddr,
+}
 
 impl SimulatedListener for Listener {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<Box<dyn SimulatedStream>> {
@@ -266,18 +268,18 @@ impl SimulatedListener for Listener {
             let sockets = &mut *machine.sockets.borrow_mut();
             let backlog = sockets
                 .listeners
-                .get_mut(&self.0)
+                .get_mut(&self.address)
                 .expect("it exists as long as its handle");
             backlog.waker = backlog.sockets.is_empty().then(|| cx.waker().clone());
             match backlog.sockets.pop_front() {
-                Some(id) => Poll::Ready(Box::new(Stream(id)) as _),
+                Some(id) => Poll::Ready(Box::new(Stream { id }) as _),
                 None => Poll::Pending,
             }
         })
     }
 
     fn local_addr(&self) -> SocketAddr {
-        self.0
+        self.address
     }
 }
 
@@ -285,9 +287,10 @@ impl Drop for Listener {
     fn drop(&mut self) {
         with_current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
-            let backlog = sockets.listeners.remove(&self.0).unwrap_or_default();
-            if sockets.listeners.keys().all(|bound| bound.port() != self.0.port()) {
-                machine.output(Output::Socket(SocketOp::StopListening(self.0.port())));
+            let backlog = sockets.listeners.remove(&self.address).unwrap_or_default();
+            let port = self.address.port();
+            if sockets.listeners.keys().all(|bound| bound.port() != port) {
+                machine.output(Output::Socket(SocketOp::StopListening(port)));
             }
             for id in backlog.sockets {
                 sockets.streams.remove(&id);
@@ -298,14 +301,16 @@ impl Drop for Listener {
 }
 
 /// The server's handle to a connection.
-struct Stream(SocketId);
+struct Stream {
+    id: SocketId,
+}
 
 impl Stream {
     /// Calls `act` with the state of this socket.
     fn with_socket<T>(&self, act: impl FnOnce(&mut Socket) -> T) -> T {
         current(|machine| {
             let streams = &mut machine.sockets.borrow_mut().streams;
-            act(streams.get_mut(&self.0).expect("it exists as long as its handle"))
+            act(streams.get_mut(&self.id).expect("it exists as long as its handle"))
         })
     }
 }
@@ -361,7 +366,7 @@ impl SimulatedStream for Stream {
                 let bytes = gather(slices, send_buffer_len - socket.unsent_len);
                 let len = bytes.len();
                 socket.unsent_len += len;
-                current(|machine| machine.output(Output::Socket(SocketOp::Send(self.0, bytes))));
+                current(|machine| machine.output(Output::Socket(SocketOp::Send(self.id, bytes))));
                 Poll::Ready(Ok(len))
             }
         })
@@ -370,7 +375,7 @@ impl SimulatedStream for Stream {
     fn shutdown(&self, keeps_reading: bool) {
         with_current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
-            let Some(socket) = sockets.streams.get_mut(&self.0) else {
+            let Some(socket) = sockets.streams.get_mut(&self.id) else {
                 return;
             };
             if socket.state != State::Open {
@@ -378,9 +383,9 @@ impl SimulatedStream for Stream {
             }
 
             let (state, operation) = if keeps_reading {
-                (State::Open, SocketOp::ShutDown(self.0))
+                (State::Open, SocketOp::ShutDown(self.id))
             } else {
-                (State::ShutDown, SocketOp::Close(self.0))
+                (State::ShutDown, SocketOp::Close(self.id))
             };
             socket.has_sent_end = true;
             socket.set_state(state);
@@ -408,10 +413,10 @@ impl SimulatedStream for Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         with_current(|machine| {
-            let socket = machine.sockets.borrow_mut().streams.remove(&self.0);
+            let socket = machine.sockets.borrow_mut().streams.remove(&self.id);
             let operation = match socket {
-                Some(socket) if socket.closes_gracefully() => SocketOp::Close(self.0),
-                _ => SocketOp::Abort(self.0),
+                Some(socket) if socket.closes_gracefully() => SocketOp::Close(self.id),
+                _ => SocketOp::Abort(self.id),
             };
             machine.output(Output::Socket(operation));
         });

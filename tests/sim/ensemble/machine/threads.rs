@@ -17,13 +17,13 @@ use crate::schedule::Micros;
 const LEAD_MAX: Micros = 100;
 /// The cost of a step without counted work. It lets time pass while a task waits by yielding.
 const STEP_COST: Micros = 1;
-/// The longest time until a pool runs a call.
+/// The longest time, in microseconds, until a pool runs a call.
 const CALL_DELAY_MAX: usize = 500;
 /// The pools in which servers and proxies look up names.
 const LOOKUP_POOLS: [&str; 2] = ["names", "dns"];
-/// The longest time for a lookup that waits for an unreachable name server.
+/// The longest time, in microseconds, for a lookup that waits for an unreachable name server.
 const SLOW_LOOKUP_MAX: usize = 1_500_000;
-/// The longest time for which the kernel runs something else instead of an executor.
+/// The longest time, in microseconds, for which the kernel runs something else instead of an executor.
 const PREEMPTION_MAX: usize = 3000;
 /// If sliced work is slow: the percentage of its steps after which the executor also waits for a CPU.
 const SLOW_STEP_PERCENT: usize = 20;
@@ -179,14 +179,15 @@ impl Threads {
         }
     }
 
-    /// Collects the executors that can take a step at the time `now`. Returns when the first of the others can.
+    /// Collects the executors that can take a step at the time `now`. Returns the earliest time at which one of the
+    /// remaining executors can take a step.
     fn find_ready(&mut self, now: Micros) -> Option<Micros> {
         self.ready.clear();
         let mut earliest: Option<Micros> = None;
         for (index, thread) in self.executors.iter().enumerate() {
             match thread.next_step(&self.stalled) {
                 Some(at) if at <= now => self.ready.push(index),
-                // A busy executor continues when its work is done, and not as soon as it may, which would take more
+                // A busy executor could continue `LEAD_MAX` before its work ends. Waiting for the end takes fewer
                 // events.
                 Some(at) => {
                     let at = at.max(thread.clock);

@@ -95,7 +95,7 @@ impl Tamperer {
         }
     }
 
-    /// Returns what the member receives instead of a request.
+    /// Returns what the member receives instead of a request, or `None` if the request is dropped.
     pub fn on_request(&mut self, frame: Vec<u8>, is_moving: bool) -> Option<Vec<u8>> {
         let (Some(bug), Some((header, body))) = (self.bug, split::<RequestHeader>(&frame)) else {
             return Some(frame);
@@ -124,7 +124,7 @@ impl Tamperer {
         }
     }
 
-    /// Returns what the session receives instead of a member's frame.
+    /// Returns what the session receives instead of a member's frame, or `None` if the frame is withheld.
     pub fn on_member_frame(&mut self, frame: Vec<u8>) -> Option<Vec<u8>> {
         let Ok(header) = decode::<ReplyHeader>(&frame) else {
             return Some(frame);
@@ -152,7 +152,8 @@ impl Tamperer {
         Some(reply)
     }
 
-    /// Records a request that is sent, or sent again under a new xid. Returns whether its reply is withheld.
+    /// Records that a request is sent. After a move, the proxy first repeats the unanswered requests under new xids.
+    /// Returns whether this is such a request, and its earlier reply was withheld.
     fn record_sent(&mut self, xid: i32) -> bool {
         let Some(request) = self.unanswered.iter_mut().find(|request| !request.is_sent) else {
             self.unanswered.push(Unanswered {

@@ -29,7 +29,8 @@ const STATS_INTERVAL: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Micros = 300 * MILLI;
 /// The longest silence in a seamless run. It is shorter, because the move must still have time afterwards.
 const SEAMLESS_SILENCE_MAX: Micros = 50 * MILLI;
-/// The time by which a proxy has its health connections. Before that, it takes every break for a deliberate close.
+/// The time by which a proxy has its health connections. Before that, the proxy regards every broken connection as
+/// closed deliberately by the member.
 const STARTED_BY: Micros = SECOND;
 /// The time between two seamless breaks. The proxy avoids the member after each, and needs another one that has the
 /// history.
@@ -104,7 +105,8 @@ impl Proxy {
         let due = self.silent.iter().filter(|(_, breaks_at)| now >= **breaks_at);
         let due: Vec<StreamId> = due.map(|(conn, _)| *conn).collect();
         for conn in due {
-            // A paused process may still have frames of it to read, which must not arrive after a gap.
+            // The connection stays silent for good. A paused process may still have frames to read, and these must not
+            // arrive after the dropped ones.
             self.silent.insert(conn, Micros::MAX);
             self.break_connection(conn, context);
         }
@@ -179,7 +181,8 @@ impl Proxy {
 
 /// Parses the proxy's flags with the real parser.
 fn configure(setup: &Setup, proxies: &ProxySetup) -> Config {
-    // The header tells the tap which client a connection is for. It is removed for a port that does not expect it.
+    // `Wires` identifies a connection's client by the PROXY protocol header, so the proxy must send one. `Wires`
+    // removes the header if the member does not expect it.
     let header_mode = if proxies.has_header_port { "auto" } else { "always" };
     let mut arguments = vec![
         format!("--proxy-protocol={header_mode}"),
@@ -199,7 +202,8 @@ fn configure(setup: &Setup, proxies: &ProxySetup) -> Config {
 
 /// Runs the proxy's threads, and keeps their latest totals in `stats`. It never returns.
 async fn serve(config: Config, stats: Rc<RefCell<Vec<Stats>>>) -> String {
-    let (proxy, threads) = service::Proxy::new(config, usize::MAX);
+    let capacity = usize::MAX;
+    let (proxy, threads) = service::Proxy::new(config, capacity);
     for thread in threads {
         machine::start_thread("proxy", async { thread.run(|| ()).await.expect("the port is free") });
     }

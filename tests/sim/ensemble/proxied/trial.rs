@@ -8,6 +8,7 @@ use support::random::Random;
 
 use super::bugs::ProxyBug;
 use super::{HEADER_PORT, ProxySetup};
+use crate::ensemble::checker::NoProtocolChecker;
 use crate::ensemble::client::workload::Focus;
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
 use crate::ensemble::{Process, Setup, features};
@@ -55,10 +56,11 @@ impl ProxyTrial {
 
     fn draw(&self, random: &mut Random) -> (RunParams, ProxySetup) {
         let mut params = self.ensemble.draw(random);
+        let (policy_name, _) = random.pick(&POLICIES);
         let mut proxies = ProxySetup {
             nodes: params.nodes..params.nodes + PROXIES,
             flags: vec![
-                format!("--policy={}", random.pick(&POLICIES).0),
+                format!("--policy={policy_name}"),
                 format!("--threads={}", random.pick(&[1, 1, 2])),
             ],
             has_header_port: random.chance(50),
@@ -81,7 +83,7 @@ impl ProxyTrial {
             self.draw_non_seamless(random, setup, &mut proxies);
         }
 
-        if self.returns_to_leader(setup) {
+        if self.targets_skipped_sync(setup) {
             setup.deployment.is_standalone = false;
             setup.deployment.limits.result_buffer_bytes_max = RING_BYTES_MAX;
             setup.deployment.set("globalOutstandingLimit=3");
@@ -100,10 +102,11 @@ impl ProxyTrial {
         // The shortest session timeout for which the default settings are made.
         workload.timeout_min_ms = 4000;
         workload.silence_permille = 0;
-        // A failure right after the reply to such an auth packet closes the connection.
+        // A failure right after the reply to a late auth packet closes the connection.
         workload.late_auth_percent = 0;
 
-        // A move can take the session from a client that has just reconnected, so a run has only one of the two.
+        // A move can take the session from a client that has just reconnected. A run therefore has either moves or
+        // reconnects.
         if self.ensemble.profile == Profile::Calm {
             proxies.flags.push("--moves-per-second=0".to_owned());
         } else {
@@ -137,7 +140,7 @@ impl ProxyTrial {
         setup.preemption_percent = random.pick(&[0, 0, 10]);
         workload.late_auth_percent = workload.late_auth_percent.max(random.pick(&[0, 5, 20]));
         if self.bug == Some(ProxyBug::BackdatesAuth) {
-            // It has an effect only in a replay after a late auth packet.
+            // This bug has an effect only in a replay after a late auth packet.
             ring_bytes = RING_BYTES_MAX;
             proxies.break_percent = 10;
             workload.concentrate(Focus::Access, random);
@@ -149,9 +152,9 @@ impl ProxyTrial {
         features::draw_limits(random, setup);
     }
 
-    /// Returns whether the run is set up for `SkipsSync`, which shows only if a session with queued writes returns to a
-    /// slow leader.
-    fn returns_to_leader(&self, setup: &Setup) -> bool {
+    /// Returns whether the run is directed at [`ProxyBug::SkipsSync`]. That bug has an effect only if a session with
+    /// queued writes returns to a slow leader, which is certain with a single server.
+    fn targets_skipped_sync(&self, setup: &Setup) -> bool {
         self.bug == Some(ProxyBug::SkipsSync) && setup.servers == 1
     }
 
@@ -215,7 +218,7 @@ impl Trial for ProxyTrial {
             }
         }
 
-        if self.returns_to_leader(&params.setup) {
+        if self.targets_skipped_sync(&params.setup) {
             let fault = Fault::SlowDisk { node: 0, times: 512 };
             plan.faults = vec![PlannedFault::new(params.span / 4, params.span, fault)];
         }
@@ -236,7 +239,7 @@ impl ProxyTrial {
         let profile = self.ensemble.profile;
         // A plan that is being shrunk may leave a session's member untouched.
         let must_move = profile == Profile::Rolling && plan == self.plan(seed);
-        let (mut world, mut checker) = params.start(profile, seed, plan, detail, ());
+        let (mut world, mut checker) = params.start(profile, seed, plan, detail, NoProtocolChecker);
 
         let mut result = checker.run(&mut world);
         let stats = self.collect_stats(&world, &proxies);

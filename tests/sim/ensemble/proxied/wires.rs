@@ -1,7 +1,7 @@
 //! Follows the frames between a proxy and the members, to report auth packets and gaps, and to inject bugs.
 //!
-//! The PROXY protocol header names the client of each connection. A session that is opened before its member has
-//! reported the port for that has no header, and is left alone until it moves.
+//! The PROXY protocol header names the client of each connection. A session has no header if the proxy opens it before
+//! the member has reported its PROXY protocol port. Such a session is not followed until it moves.
 
 use std::collections::BTreeMap;
 
@@ -109,7 +109,8 @@ impl Wires {
         }
     }
 
-    /// Returns what the proxy receives for the next complete frame.
+    /// Takes the member's next complete frame. Returns the bytes that the proxy receives for it, and the kind of the
+    /// frame.
     pub fn next_frame(&mut self, conn: StreamId, context: &mut Context<'_, Process>) -> Option<(Vec<u8>, FrameKind)> {
         let link = self.links.get_mut(&conn)?;
         let received = next_frame(&mut link.received)?;
@@ -174,7 +175,10 @@ impl Link {
 
         // A session that was opened without a header may have authenticated already.
         let is_resumed = decode::<ConnectRequest<'_>>(&handshake).is_ok_and(|connect| connect.session_id != 0);
-        client.has_sent_auth |= is_resumed && self.has_header && !client.has_had_member;
+        let was_opened_without_header = is_resumed && self.has_header && !client.has_had_member;
+        if was_opened_without_header {
+            client.has_sent_auth = true;
+        }
         client.tamperer.on_handshake(handshake)
     }
 

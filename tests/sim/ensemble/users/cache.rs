@@ -12,11 +12,13 @@ use super::ROOT;
 /// The number of znodes in a generation.
 pub const ZNODES: usize = 3;
 
-/// Tries to write the next generation. Returns the number of a generation that was certainly written, or 0.
+/// Tries to write the next generation. Returns the number of a generation that was certainly written, or 0. If the
+/// client `may_hide` znodes, it sometimes makes the one that moves unreadable first.
 pub async fn advance(client: &Client, may_hide: bool) -> Result<i64, ClientError> {
     let set_path = format!("{ROOT}/set");
     let replaced_path = format!("{ROOT}/replaced");
-    let current = client.get(&set_path, false).await?;
+    let watch = false;
+    let current = client.get(&set_path, watch).await?;
     let generation_before = current.as_ref().map_or(0, generation);
     let moved_from = format!("{set_path}/{generation_before}");
     let moved_to = format!("{set_path}/{}", generation_before + 1);

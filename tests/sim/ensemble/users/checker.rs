@@ -42,6 +42,13 @@ struct Tenure {
     node: NodeId,
 }
 
+/// When a client has acted within one tenure.
+#[derive(Clone, Copy)]
+struct Activity {
+    first_at: Micros,
+    last_at: Micros,
+}
+
 /// The item in the tenure of a lock or a lease.
 const NO_ITEM: i64 = 0;
 
@@ -57,8 +64,7 @@ pub struct RecipeChecker {
     setup: RecipeSetup,
     servers: usize,
     finished: Vec<bool>,
-    /// The times of the first and the last activity in each tenure.
-    activities: BTreeMap<Tenure, (Micros, Micros)>,
+    activities: BTreeMap<Tenure, Activity>,
     /// The highest fencing token that the protected resource has seen, or that an election has reported.
     highest_token: i64,
     /// The attempted puts, and whether each was confirmed.
@@ -163,8 +169,12 @@ impl RecipeChecker {
 
     /// Extends a tenure to the time `at`, or begins it.
     fn on_activity(&mut self, at: Micros, item: i64, token: i64, node: NodeId) {
-        let (_, last) = self.activities.entry(Tenure { item, token, node }).or_insert((at, at));
-        *last = at;
+        let first_activity = Activity {
+            first_at: at,
+            last_at: at,
+        };
+        let tenure = Tenure { item, token, node };
+        self.activities.entry(tenure).or_insert(first_activity).last_at = at;
     }
 
     /// Checks that a write with a stale token comes from a client that has doubts, and that the resource rejects it.
@@ -218,6 +228,7 @@ impl RecipeChecker {
         let is_open = count(BarrierPosition::Admitted) > 0 || count(BarrierPosition::Inside) > 0;
         let away = count(BarrierPosition::Away);
 
+        // Each recent crash may have left a session that still counts as present, in place of a client that is away.
         self.crash_times.retain(|crashed_at| crashed_at + SESSION_LINGER > at);
         if !is_open && away > self.crash_times.len() {
             return Err(format!(
@@ -293,10 +304,10 @@ impl RecipeChecker {
     /// Checks that the number of concurrent holders of a lock, lease or item never exceeded the limit.
     fn check_exclusion(&self) -> Result<(), String> {
         let mut edges = Vec::new();
-        for (&tenure, &(first, last)) in &self.activities {
+        for (&tenure, activity) in &self.activities {
             // Double the times, so that one tenure can end as the next begins, and a single event still has a duration.
-            let start = 2 * first;
-            let end = (2 * last).max(start + 1);
+            let start = 2 * activity.first_at;
+            let end = (2 * activity.last_at).max(start + 1);
             edges.push((tenure.item, start, Edge::Start, tenure));
             edges.push((tenure.item, end, Edge::End, tenure));
         }

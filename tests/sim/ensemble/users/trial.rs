@@ -24,9 +24,8 @@ pub struct RecipeTrial {
 }
 
 impl RecipeTrial {
-    fn draw(&self, seed: u64) -> (Random, RunParams, RecipeSetup) {
-        let mut random = Random::new(seed);
-        let params = EnsembleTrial { profile: self.profile }.draw(&mut random);
+    fn draw(&self, random: &mut Random) -> (RunParams, RecipeSetup) {
+        let params = EnsembleTrial { profile: self.profile }.draw(random);
         // The recipe is always drawn, so that naming it does not change the rest of the run.
         let recipe = self.recipe.unwrap_or(random.pick(&Recipe::ALL));
         let recipes = RecipeSetup {
@@ -34,13 +33,14 @@ impl RecipeTrial {
             users: 2 + random.below(3),
             bug: self.bug,
         };
-        (random, params, recipes)
+        (params, recipes)
     }
 }
 
 impl Trial for RecipeTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
-        let (mut random, params, recipes) = self.draw(seed);
+        let mut random = Random::new(seed);
+        let (params, recipes) = self.draw(&mut random);
         let servers = params.setup.servers;
         let limits = PlanLimits {
             servers,
@@ -53,7 +53,7 @@ impl Trial for RecipeTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        let (_, mut params, recipes) = self.draw(seed);
+        let (mut params, recipes) = self.draw(&mut Random::new(seed));
         let servers = params.setup.servers;
         params.setup.recipes = Some(recipes);
         params.nodes = servers + recipes.users;

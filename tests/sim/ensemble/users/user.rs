@@ -103,7 +103,9 @@ impl User {
         if self.timer_deadline.is_none_or(|deadline| next < deadline) {
             self.timer_deadline = Some(next);
             self.timer_token += 1;
-            let pause_ms = (next.to_i64() - now(context).to_i64()).max(0).unsigned_abs();
+            let remaining_ms = next.to_i64() - now(context).to_i64();
+            // A deadline that has passed needs no pause.
+            let pause_ms = u64::try_from(remaining_ms).unwrap_or(0);
             context.timer(1 + pause_ms * MILLI, self.timer_token);
         }
     }

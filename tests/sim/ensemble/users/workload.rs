@@ -37,6 +37,8 @@ const BARRIER_TIMEOUT_MS: i64 = 5_000;
 const TAKE_TIMEOUT_MS: i64 = 2_000;
 /// How long a reader waits for the next message of the topic.
 const READ_TIMEOUT_MS: i64 = 200;
+/// A holder works until the very end of its lease, without advance notice.
+const NO_NOTICE_MS: i64 = 0;
 
 /// The state shared between a workload and its process.
 #[derive(Clone, Default)]
@@ -67,7 +69,7 @@ pub async fn run_workload(setup: RecipeSetup, node: NodeId, client: Client, sink
         // Each round uses a new id.
         id += 1 << NODE_BITS;
         match round(setup, node, id, &client, &sink).await {
-            // The checks of replies know whether a disk may be full.
+            // A full disk causes this error. The checks of replies fail if no disk may be full.
             Err(ClientError::Refused { code: SYSTEM_ERROR, .. }) => {}
             Err(ClientError::Refused { code, path }) => panic!("the request for {path} failed with {code}"),
             _ if was_quiet => quiet_rounds += 1,
@@ -190,7 +192,7 @@ async fn use_lock(client: &Client, held: &Ephemerals, sink: &EventSink) {
 
     let at_risk = async {
         // Whatever the result, the lock is no longer certainly held.
-        let _ = held.until_at_risk(0).await;
+        let _ = held.until_at_risk(NO_NOTICE_MS).await;
     };
     future::or(pin!(at_risk), pin!(work)).await;
 
@@ -224,7 +226,8 @@ async fn work_on_item(queue: &mut Queue, client: &Client, sink: &EventSink) -> O
     };
 
     let at_risk = async {
-        let _ = item.taken.until_at_risk(0).await;
+        // Whatever the result, the claim on the item is no longer certain.
+        let _ = item.taken.until_at_risk(NO_NOTICE_MS).await;
     };
     future::or(pin!(at_risk), pin!(work)).await;
     if client.random().is_multiple_of(4) {
@@ -232,6 +235,7 @@ async fn work_on_item(queue: &mut Queue, client: &Client, sink: &EventSink) -> O
     } else {
         match item.done().await {
             Ok(true) => sink.record(RecipeEvent::Done { item_id }),
+            // The claim was lost, so another worker may have the item.
             Ok(false) => {}
             Err(ClientError::ConnectionLoss) => sink.record(RecipeEvent::MaybeDone { item_id }),
             Err(error) => return Err(error),
@@ -272,7 +276,8 @@ async fn follow_cache(setup: RecipeSetup, client: &Client, sink: &EventSink) -> 
         catch_up(&cached, &mut copy, written, sink).await;
 
         if setup.bug == Some(ClientBug::TornRead) {
-            let read = View::read(client, ROOT, Depth::All, false).await?;
+            let watch = false;
+            let read = View::read(client, ROOT, Depth::All, watch).await?;
             sink.record(RecipeEvent::Cached {
                 generations: cache::generations(&read),
             });

@@ -24,7 +24,7 @@ enum ErrorForm {
     Keeper,
 }
 
-/// Decodes the body of a notification.
+/// Decodes the body of a notification into the type of the event and its path.
 pub fn decode_event(body: &[u8]) -> Option<(EventKind, Path)> {
     let reader = &mut Reader::new(body);
     let kind = EventKind::from_wire(reader.i32().ok()?)?;

@@ -2,6 +2,7 @@
 
 use super::{BRANCH, LIMITED, NESTED, Requests};
 use crate::choice::pick_weighted;
+use crate::ensemble::client::workload::PathWeights;
 use crate::model::acl::{self, Acl, AclEntry, User};
 use crate::model::request::{ANY_VERSION, Action, Create, Dialect, ListForm, Mode};
 use crate::model::{Data, Path, join, split};
@@ -32,6 +33,14 @@ const SPECIAL_DATA_PERIOD: usize = 40;
 const GUESSED_VERSIONS: usize = 4;
 /// The number of permission bits in an ACL entry.
 const PERMISSIONS: usize = 5;
+
+/// A part of the tree. [`PathWeights`] describes each one.
+#[derive(Clone, Copy)]
+enum Area {
+    Flat,
+    Nested,
+    Limited,
+}
 
 /// The mode of a new znode, before its time to live is drawn.
 #[derive(Clone, Copy)]
@@ -96,7 +105,8 @@ impl Requests {
         }
     }
 
-    /// Chooses the previous request's znode, its parent or its child, in some cases.
+    /// Chooses the previous request's znode, its parent or its child. Returns `None` if the request is to use an
+    /// unrelated znode.
     pub(super) fn nearby_path(&mut self) -> Option<Path> {
         let last = self.last_path.take()?;
         if !self.random.chance(self.workload.locality_percent) {
@@ -116,11 +126,12 @@ impl Requests {
 
     /// Chooses a znode of the workload, whether it exists or not.
     pub(super) fn any_path(&mut self) -> Path {
-        // The weights are those of flat, nested and limited znodes.
-        let (root, depth_max) = match self.random.weighted(&self.workload.path_weights) {
-            0 => return format!("/p{}", self.random.below(self.workload.flat_paths)).into(),
-            1 => (NESTED, 3),
-            _ => (LIMITED, 2),
+        let PathWeights { flat, nested, limited } = self.workload.path_weights;
+        let areas = [(Area::Flat, flat), (Area::Nested, nested), (Area::Limited, limited)];
+        let (root, depth_max) = match pick_weighted(&mut self.random, areas) {
+            Area::Flat => return format!("/p{}", self.random.below(self.workload.flat_paths)).into(),
+            Area::Nested => (NESTED, 3),
+            Area::Limited => (LIMITED, 2),
         };
 
         let depth = self.random.weighted(&DEPTH_WEIGHTS[..=depth_max]);
