@@ -29,7 +29,7 @@ use crate::{start, under_test};
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Enough for two log segments and some snapshots.
 const DISK_MIB: u64 = 64;
-/// Enough that the server keeps its older snapshots. It removes them at once if fewer than five segments would fit.
+/// A disk on which the server keeps its older snapshots. A server removes those if fewer than five segments would fit.
 const AMPLE_DISK_MIB: u64 = 160;
 const PAGE_LEN: u64 = 4096;
 const NODES: usize = 200;
@@ -85,6 +85,7 @@ fn lose_page(server: &Server, file: &Path, offset: u64) {
     run(punch.arg(file), COMMAND_TIMEOUT).expect_success("fallocate");
 
     let mut ballast = File::create(ballast(server)).expect("an empty file needs no space");
+    // Write until the disk is full.
     while ballast.write_all(&[1; PAGE_LEN as usize]).is_ok() {}
 }
 
@@ -121,7 +122,8 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
     create_nodes(&mut Session::open(server.address()), 0..NODES);
     server.kill();
     let log = first_segment(&server);
-    let middle_page = used_len(&log) / 2 / PAGE_LEN * PAGE_LEN;
+    let used_pages = used_len(&log) / PAGE_LEN;
+    let middle_page = used_pages / 2 * PAGE_LEN;
     lose_page(&server, &log, middle_page);
 
     // The first refusal must change nothing, so the second start is refused too.
@@ -149,6 +151,7 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
     let kept = (0..NODES)
         .take_while(|number| session.exists(&node_path(*number), false).is_ok())
         .count();
+    // About half of the znodes precede the lost page. A quarter leaves a wide margin.
     assert!(
         (NODES / 4..NODES).contains(&kept),
         "the znodes before the page must be served: {kept} of {NODES}"
@@ -246,8 +249,8 @@ fn restart_together(members: &mut [Server], indices: &[usize]) {
     }
 }
 
-/// A member caches the transactions that it receives, but not those it had at start. The restart makes the leader read
-/// them from disk.
+/// A member caches the transactions that it receives, but not those that it recovers at startup. The test therefore
+/// restarts the leader, which must then read the learner's missing transactions from disk.
 #[test]
 fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
     const NODES_BEFORE_KILL: usize = 50;
@@ -269,9 +272,9 @@ fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
         .find(|member| is_leader(&members[**member]))
         .expect("one of them leads");
     let mut session = Session::open(members[leader].address());
-    // A failed allocation would free its space again, so the disk must be filled only after it.
+    // Fill the disk only after the next segment is allocated. A failed allocation would free space for the lost page.
     until("the next segment is allocated", || has_next_segment(&members[leader]));
-    // The page has transactions that the learner lacks.
+    // The transactions that the learner lacks take more than 30 pages. Lose a page well inside that range.
     let lost_page = log_ends_at_kill[leader].next_multiple_of(PAGE_LEN) + 10 * PAGE_LEN;
     lose_page(&members[leader], &first_segment(&members[leader]), lost_page);
 

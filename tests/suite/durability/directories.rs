@@ -66,6 +66,16 @@ fn run_suggestion(output: &str, from: &str) {
     run(Command::new("sh").args(["-c", &command]), COMMAND_TIMEOUT).expect_success("the suggested command");
 }
 
+/// Runs the command with which a message suggests to restore `myid`. The alternative that may follow is left out.
+fn run_myid_suggestion(output: &str) {
+    let (_, suggestions) = output.rsplit_once("write it back: ").expect("a command");
+    let command = match suggestions.split_once("; or better") {
+        Some((first_choice, _)) => first_choice,
+        None => suggestions,
+    };
+    run(Command::new("sh").args(["-c", command]), COMMAND_TIMEOUT).expect_success("the suggested command");
+}
+
 fn repair(server: &Server, options: &[&str]) -> Finished {
     ringkeeper(&[&["repair"], options].concat(), Some(&server.config_path()))
 }
@@ -289,12 +299,7 @@ fn another_members_data_is_refused_but_a_standalone_server_can_become_a_member()
     let output = expect_refusal(&mut server);
     assert!(output.contains("holds the data of member 1"), "{output}");
 
-    let (_, command) = output.rsplit_once("write it back: ").expect("a command");
-    let command = match command.split_once("; or better") {
-        Some((first_choice, _)) => first_choice,
-        None => command,
-    };
-    run(Command::new("sh").args(["-c", command]), COMMAND_TIMEOUT).expect_success("the suggested command");
+    run_myid_suggestion(&output);
 
     server.change_settings(|settings| as_only_member(settings, 1));
     server.restart();
@@ -312,6 +317,7 @@ fn a_first_start_that_was_interrupted_starts_again() {
     let (mut server, _) = start_with_log_dir(Settings::new());
     for after_ms in [0, 5, 10, 20, 40, 80, 160, 320] {
         server.kill();
+        // Remove the data and log directories, so that the next start is a first start.
         let entries = fs::read_dir(server.directory()).expect("the test owns it").flatten();
         for dir in entries.map(|entry| entry.path()).filter(|path| path.is_dir()) {
             fs::remove_dir_all(dir).expect("the test owns it");
@@ -383,12 +389,14 @@ fn a_lost_log_is_abandoned_only_with_accept_loss() {
 fn repairing_a_missing_directory_changes_nothing() {
     let mut server = Server::prepare(&under_test(), Settings::new());
     server.kill_during_start(Duration::ZERO);
+    // The server may have been killed before it created the directory.
     let _ = fs::remove_dir_all(server.data_dir());
     assert_eq!(repair(&server, &["--accept-loss"]).status.code(), Some(1));
 
     server.restart();
     let mut session = Session::open(server.address());
     session.create("/first", b"", PERSISTENT).expect("it serves");
+    // Only a few transactions have happened, whereas a repair would have skipped far more zxids.
     assert!(
         session.last_zxid < 10,
         "0x{:x}: a server that lost nothing must not skip zxids",

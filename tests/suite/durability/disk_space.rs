@@ -64,7 +64,9 @@ fn writes_wait_while_a_segment_is_made() {
 
 /// Creates `/n<number>`, starting at `first`, until a create is refused. Returns the number of the refused one.
 fn write_until_refused(session: &mut Session, first: usize) -> usize {
-    for number in first..first + 1000 {
+    /// More values than the disk of any test holds.
+    const CREATES_MAX: usize = 1000;
+    for number in first..first + CREATES_MAX {
         match session.create(&format!("/n{number}"), &value(number), PERSISTENT) {
             Ok(_) => {}
             Err(code::SYSTEM_ERROR) => return number,
@@ -92,6 +94,7 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
 
         let mut session = Session::open(server.address());
         let first_refused = write_until_refused(&mut session, 0);
+        // 200 values are 20 MB, which is more than one segment holds.
         assert!(
             first_refused > 200,
             "{layout}: refused {first_refused} though two segments hold more"
@@ -130,7 +133,7 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
 
 #[test]
 fn many_sessions_that_expire_at_once_are_all_closed() {
-    /// Closing this many sessions lists more paths than may be queued for the log at once.
+    /// The transactions that close this many sessions contain more paths than the log's queue holds at once.
     const SESSIONS: usize = 800;
     const EPHEMERALS: usize = 20;
 

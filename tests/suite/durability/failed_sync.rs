@@ -57,8 +57,9 @@ fn a_disk_that_fails_stops_the_server(driver: Driver) {
     }
 }
 
-/// Attaches strace, which injects `fault` into the calls of `system_call` on the server's first segment. It ends with
-/// the server, and records the calls in the file `trace` in the server's directory.
+/// Attaches strace, which injects `fault` into the calls of `system_call` on the server's first segment.
+///
+/// strace records the calls in the file `trace` in the server's directory, and exits when the server does.
 fn inject(server: &Server, system_call: &str, fault: &str) -> Child {
     let log_dir = fs::canonicalize(server.data_dir().join("version-2/ringkeeper/log")).expect("it has a log");
     let entries = fs::read_dir(log_dir).expect("it is readable");
@@ -99,7 +100,7 @@ fn one_failed_fdatasync_stops_a_server_on_epoll() {
     }
 }
 
-/// Regression: these results of a write were treated as a failed sync.
+/// Regression: `EAGAIN`, `EINTR` and a short write were treated as a failed sync.
 #[test]
 fn an_interrupted_write_is_retried() {
     needs::ptrace();
@@ -111,7 +112,7 @@ fn an_interrupted_write_is_retried() {
         ("direct-dsync", "retval=512"),
     ] {
         let settings = Settings::new().driver(Driver::Epoll);
-        // strace counts the calls of each thread, and this layout makes all direct writes on one.
+        // strace counts the calls of each thread, and this layout makes all direct writes on one thread.
         let settings = settings.property("ringkeeper.layout", format!("serve+replica={cpu}/log={cpu}"));
 
         let (mut server, mut session) = start(settings, strategy);

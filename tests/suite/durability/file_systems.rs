@@ -41,7 +41,9 @@ fn settings(system: FileSystem) -> Settings {
 
 /// Creates znodes, numbered from `first`, until a create is rejected. Returns the number of the rejected one.
 fn write_until_refused(session: &mut Session, first: usize) -> usize {
-    for number in first..first + 1000 {
+    /// Far more values than fit into the segments that were allocated before the disk was filled.
+    const CREATES_MAX: usize = 1000;
+    for number in first..first + CREATES_MAX {
         match session.create(&path(number), &value(number), PERSISTENT) {
             Ok(_) => {}
             Err(code::SYSTEM_ERROR) => return number,
@@ -90,6 +92,7 @@ fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system()
 
         let ballast = server.disk().expect("it has its own").fill();
         let refused = write_until_refused(&mut session, INITIAL_NODES);
+        // Only the segments that are already allocated take further writes, and each holds about 35 values.
         assert!(refused < 200, "{refused}");
         assert_has_nodes(&mut session, refused);
 
@@ -222,7 +225,7 @@ fn a_member_answers_reads_while_its_disk_stalls() {
         let mut reader = ensemble.session(follower);
 
         let _stall = ensemble.stall_disk(follower);
-        // The member relies on its last fast sync for this long.
+        // After a fast sync, a member assumes for a while that its disk is fast. Wait until that time has passed.
         thread::sleep(Duration::from_secs(1));
         for number in 0..3 {
             writer.create(&path(number), b"", PERSISTENT).expect("two disks work");

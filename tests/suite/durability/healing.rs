@@ -32,13 +32,20 @@ fn three_members() -> [Kind; 3] {
     [ringkeeper(), ringkeeper(), ringkeeper()]
 }
 
-/// Returns settings with the smallest log segments, and with which only a killed leader is replaced.
+/// Returns settings with small log segments, and with timeouts so long that only a killed leader is replaced.
 fn settings() -> Settings {
+    const SYNC_LIMIT_TICKS: u32 = 120;
+    const SUSPECT_AFTER_MS: u32 = 20_000;
+    /// The server's minimum for the segment size grows with the longest request, so requests are kept short.
+    const REQUEST_LEN_MAX: u32 = 8192;
+    /// The minimum for requests of that length, so that the tests have few blocks to damage.
+    const SEGMENT_KIB: u32 = 1152;
+
     Settings::new()
-        .line("syncLimit", 120)
-        .line("ringkeeper.suspectAfterMs", 20_000)
-        .property("jute.maxbuffer", 8192)
-        .property("ringkeeper.log.segmentSizeKb", 1152)
+        .line("syncLimit", SYNC_LIMIT_TICKS)
+        .line("ringkeeper.suspectAfterMs", SUSPECT_AFTER_MS)
+        .property("jute.maxbuffer", REQUEST_LEN_MAX)
+        .property("ringkeeper.log.segmentSizeKb", SEGMENT_KIB)
 }
 
 /// Returns the directory below which a member stores its log, snapshots and registers.
@@ -64,7 +71,7 @@ fn damage_log(ensemble: &Ensemble, index: usize) -> Vec<u8> {
     bytes
 }
 
-/// Returns three members of which the last has missed the creation of `/kept`. All have stopped.
+/// Returns three stopped members. Members 0 and 1 have the znode `/kept`, and member 2 has missed its creation.
 fn stopped_with_one_behind(settings: Settings) -> Ensemble {
     let mut ensemble = Ensemble::start(&three_members(), settings);
     ensemble.kill(2);
@@ -105,7 +112,7 @@ fn assert_export_reports_damage(ensemble: &Ensemble, index: usize) {
     assert!(errors.contains("the log is damaged"), "{errors}");
 }
 
-/// All records are in the one damaged block. Its loss used to look like an empty log, with which the member voted.
+/// Regression: when the block with all records was lost, the log looked empty, and the member voted with that log.
 #[test]
 fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
     let mut ensemble = stopped_with_one_behind(settings().admin_port());
@@ -154,8 +161,8 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
     );
 }
 
-/// Such a log is valid, but shorter. The member used to win the election with it, because its epoch is the latest, and
-/// the others then truncated theirs.
+/// Regression: a log without its end is valid, only shorter. Its member won the election, because it had the latest
+/// epoch, and the other members then truncated their logs.
 #[test]
 fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     let mut ensemble = stopped_with_one_behind(settings());
@@ -166,7 +173,8 @@ fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     // The log has lost its end.
     let segment = first_segment(&dir.join("log"));
     let mut bytes = fs::read(&segment).unwrap();
-    let value_at = bytes.windows(5).position(|window| window == b"value").unwrap();
+    let value = b"value";
+    let value_at = bytes.windows(value.len()).position(|window| window == value).unwrap();
     bytes[value_at..].fill(0);
     fs::write(&segment, &bytes).unwrap();
     spawn_damaged(&mut ensemble, 0);
@@ -190,6 +198,7 @@ fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     // The log has lost all segments.
     image.restore();
     let prepared = segment.with_file_name("new.0000000000000002");
+    // The member may not have begun a second segment.
     let _ = fs::remove_file(segment.with_file_name("segment.0000000000000002"));
     // A crash during an earlier attempt to heal has left a log of the next generation.
     fs::create_dir(dir.join("history-1")).unwrap();

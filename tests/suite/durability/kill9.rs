@@ -138,6 +138,7 @@ impl WriterSession {
     fn send(&mut self) -> Request {
         let number = self.next_number;
         self.next_number += 1;
+        // The four kinds are equally likely. A create replaces a delete if there is nothing to delete.
         match self.random.below(4) {
             0 if !self.live_nodes.is_empty() => self.send_delete(),
             1 => self.send_counter(number),
@@ -280,7 +281,7 @@ fn read_sequential_nodes(session: &mut Session) -> BTreeMap<String, String> {
 fn check_sequential_nodes(session: &mut Session, writers: &mut [WriterSession]) {
     let found = read_sequential_nodes(session);
 
-    // The paths whose existence a request explains.
+    // The paths that may exist, because a writer has created them and no delete was acknowledged.
     let mut explained = BTreeSet::new();
     // The paths that the server has given to any writer.
     let mut assigned = BTreeSet::new();
@@ -328,8 +329,8 @@ fn kills_lose_nothing_that_was_acknowledged(driver: Driver) {
     println!("seed {seed}, {rounds} rounds");
     let mut random = Random::new(seed);
 
-    // Take frequent snapshots, so that recovery reads both snapshots and logs. ZooKeeper needs twice as many writes for
-    // one.
+    // Take frequent snapshots, so that recovery reads both snapshots and logs. ZooKeeper needs twice as many writes
+    // per snapshot.
     let mut server = start(Settings::new().line("snapCount", 500).driver(driver));
     let mut checker = Session::open(server.address());
     checker.create("/numbers", b"", PERSISTENT).expect("a fresh server");

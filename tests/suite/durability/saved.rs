@@ -96,27 +96,37 @@ pub fn fill(session: &mut Session) {
     create_with_acl(session);
     create_quota(session);
 
-    let mut path = String::new();
-    for level in 0..40 {
-        write!(path, "/level{level}").expect("writing to a String cannot fail");
-        create(session, &path, Some(b""), PERSISTENT);
-    }
-
-    create(session, "/many", Some(b""), PERSISTENT);
-    for number in 0..250 {
-        let data = number.to_string();
-        create(session, &format!("/many/{number}"), Some(data.as_bytes()), PERSISTENT);
-    }
-    for number in (0..250).step_by(3) {
-        session
-            .delete(&format!("/many/{number}"), ANY_VERSION)
-            .expect("it is there");
-    }
+    create_deep_path(session);
+    create_and_thin_out_children(session);
 
     for version in 0..30 {
         session
             .set("/plain", format!("version {version}").as_bytes(), version)
             .expect("there is no other writer");
+    }
+}
+
+/// Creates `/level0/level1` and so on, 40 levels deep.
+fn create_deep_path(session: &mut Session) {
+    let mut path = String::new();
+    for level in 0..40 {
+        write!(path, "/level{level}").expect("writing to a String cannot fail");
+        create(session, &path, Some(b""), PERSISTENT);
+    }
+}
+
+/// Creates `/many` with many children, and deletes every third child.
+fn create_and_thin_out_children(session: &mut Session) {
+    const CHILDREN: usize = 250;
+    create(session, "/many", Some(b""), PERSISTENT);
+    for number in 0..CHILDREN {
+        let data = number.to_string();
+        create(session, &format!("/many/{number}"), Some(data.as_bytes()), PERSISTENT);
+    }
+    for number in (0..CHILDREN).step_by(3) {
+        session
+            .delete(&format!("/many/{number}"), ANY_VERSION)
+            .expect("it is there");
     }
 }
 

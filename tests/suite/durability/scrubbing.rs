@@ -25,10 +25,11 @@ use crate::start;
 
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
-/// These fill one segment and half of the next.
+/// This many values fill one segment and half of the next.
 const NODES: usize = 50;
 static VALUE: [u8; 60_000] = [7; 60_000];
 
+/// A znode whose creation is logged in the first segment, which is closed after [`fill`].
 const CLOSED_SEGMENT_ZNODE: &str = "/node05";
 const PURGE_INTERVAL_KEY: &str = "autopurge.purgeInterval";
 const DAMAGE_FOUND: &str = "the scrubber found that";
@@ -129,6 +130,7 @@ fn wait_until_healed(server: &Server) {
 /// Waits for a pass that begins after this call.
 fn wait_for_a_pass(server: &Server) {
     let before = metric(server.address(), "zk_scrub_passes_count");
+    // The first pass that ends may have begun before this call, so wait for the second.
     until("a whole pass is made", || {
         metric(server.address(), "zk_scrub_passes_count") >= before + 2
     });
@@ -150,6 +152,10 @@ fn assert_reported_once(server: &Server, path: &Path) {
 /// The scrubber is slower than the writes, so files are purged, shortened and reused while it reads them.
 #[test]
 fn files_that_are_purged_during_a_pass_are_not_reported() {
+    /// The length of three segments.
+    const SCRUBBED_LEN_MIN: i64 = 6 << 20;
+    const PURGES_MIN: usize = 5;
+
     let settings = with_eager_scrubber(Settings::new())
         .without(PURGE_INTERVAL_KEY)
         .line("snapCount", 10)
@@ -164,7 +170,7 @@ fn files_that_are_purged_during_a_pass_are_not_reported() {
         }
         let scrubbed_len = metric(server.address(), "zk_scrub_bytes_count");
         let purges = server.log().matches("log purged").count();
-        scrubbed_len > 6 << 20 && purges >= 5
+        scrubbed_len > SCRUBBED_LEN_MIN && purges >= PURGES_MIN
     });
     wait_for_a_pass(&server);
 
@@ -215,7 +221,7 @@ fn the_scrubber_reads_the_disk_and_not_the_page_cache() {
     assert_finds_damage_below_the_cache(FileSystem::Ext4);
 }
 
-/// The scrubber took the acceptance of `O_DIRECT` as proof that its reads reach the disk.
+/// Regression: the scrubber took the acceptance of `O_DIRECT` as proof that its reads reach the disk.
 #[test]
 fn the_scrubber_reads_the_disk_if_the_file_system_ignores_direct_io() {
     assert_finds_damage_below_the_cache(FileSystem::Ext4DataJournal);

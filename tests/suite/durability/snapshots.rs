@@ -20,12 +20,13 @@ const NODES: usize = 40;
 const VALUE_LEN: usize = 500_000;
 /// The number of transactions between two snapshots, if no other bound applied.
 const SNAP_COUNT: usize = 10;
-/// The bound on disk use, as a multiple of the data. Three snapshots are kept and one is being written, each with a log
-/// of half its size.
+/// The bound on disk use, as a multiple of the data. There are four snapshots: three that are kept, and one that is
+/// being written. Each has a log of half its size, which gives 4 * 1.5.
 const DISK_USE_FACTOR_MAX: u64 = 6;
-/// The size of three log segments, which take their full length even when empty: the current one, the next, and a
-/// purged one.
-const SEGMENTS_LEN: u64 = 3 * (17_408 << 10);
+/// The length of a log segment in tests. A segment takes its full length even when it is empty.
+const SEGMENT_LEN: u64 = 17_408 << 10;
+/// The length of three segments: the current one, the next one, and a purged one.
+const SEGMENTS_LEN: u64 = 3 * SEGMENT_LEN;
 
 /// Returns the sorted names of the snapshots, including an unfinished one.
 fn snapshots(server: &Server) -> Vec<String> {
@@ -59,7 +60,7 @@ fn newest_snapshot(server: &Server) -> Option<String> {
     Some(name.trim_end_matches(".tmp").to_owned())
 }
 
-/// Overwrites a large value until a new snapshot has been completed. It pauses while a snapshot is being written,
+/// Overwrites a large value until a new snapshot has been completed. Writes pause while a snapshot is written,
 /// because the log of a fast disk would grow by any amount in that time.
 fn write_until_snapshot(server: &Server, session: &mut Session) {
     let await_completion = || {

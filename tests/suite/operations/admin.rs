@@ -98,6 +98,7 @@ fn command_responses_have_the_same_fields_as_zookeepers() {
 
     let (_, java_list) = get(java, "/commands");
     let names = command_names(&java_list);
+    // A short list would mean that the page was not parsed.
     assert!(names.len() > 25, "{java_list}");
     let (_, our_list) = get(ours, "/commands");
     assert_eq!(our_list.trim(), java_list.trim());
@@ -201,28 +202,33 @@ fn restoring_an_uploaded_snapshot_replaces_the_tree() {
     assert!(session.exists("/a", false).is_ok(), "nothing has changed");
 
     for (server, admin) in [start_unlimited(&Kind::ZooKeeper395), start_unlimited(&under_test())] {
-        let kind = server.kind().clone();
-        let mut session = Session::open(server.address());
-        session.create("/kept", b"1", PERSISTENT).expect("it serves");
-        let (_, _, snapshot) = get_as(admin, "/commands/snapshot?streaming=true", IP_AUTH);
-        session.create("/gone", b"", PERSISTENT).expect("it serves");
+        assert_restore_replaces_tree(&server, admin);
+    }
+}
 
-        let (status, body) = post(admin, "/commands/restore", &snapshot);
-        let body: Value = serde_json::from_str(&body).expect("JSON");
-        assert_eq!(status, 200, "{kind}: {body}");
-        assert!(body["last_zxid"].is_number(), "{kind}: {body}");
-        assert!(body["error"].is_null(), "{kind}: {body}");
+/// Takes a snapshot, creates a znode, and checks that a restore of the snapshot removes that znode.
+fn assert_restore_replaces_tree(server: &Server, admin: SocketAddr) {
+    let kind = server.kind();
+    let mut session = Session::open(server.address());
+    session.create("/kept", b"1", PERSISTENT).expect("it serves");
+    let (_, _, snapshot) = get_as(admin, "/commands/snapshot?streaming=true", IP_AUTH);
+    session.create("/gone", b"", PERSISTENT).expect("it serves");
 
-        until("the old state is gone", || {
-            let Some(mut session) = try_session(&server) else {
-                return false;
-            };
-            session.exists("/gone", false).is_err() && session.exists("/kept", false).is_ok()
-        });
-        // A client that has seen a later zxid than the snapshot's can still reconnect.
-        if !kind.is_java() {
-            assert!(session.reattach(server.address()).is_ok(), "{}", server.log());
-        }
+    let (status, body) = post(admin, "/commands/restore", &snapshot);
+    let body: Value = serde_json::from_str(&body).expect("JSON");
+    assert_eq!(status, 200, "{kind}: {body}");
+    assert!(body["last_zxid"].is_number(), "{kind}: {body}");
+    assert!(body["error"].is_null(), "{kind}: {body}");
+
+    until("the old state is gone", || {
+        let Some(mut session) = try_session(server) else {
+            return false;
+        };
+        session.exists("/gone", false).is_err() && session.exists("/kept", false).is_ok()
+    });
+    // A client that has seen a later zxid than the snapshot's can still reconnect.
+    if !kind.is_java() {
+        assert!(session.reattach(server.address()).is_ok(), "{}", server.log());
     }
 }
 
@@ -233,7 +239,8 @@ fn no_write_to_the_old_tree_is_acknowledged_after_a_restore() {
     let (_, _, snapshot) = get_as(admin, "/commands/snapshot", IP_AUTH);
     let mut session = Session::open(server.address());
 
-    assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
+    let (status, _) = post(admin, "/commands/restore", &snapshot);
+    assert_eq!(status, 200);
     let set_root = record::set_data("/", b"late", ANY_VERSION);
     assert!(
         session.try_call(opcode::SET_DATA, &set_root).is_err(),
@@ -253,7 +260,7 @@ fn no_write_to_the_old_tree_is_acknowledged_after_a_restore() {
 fn a_restore_whose_caller_disconnects_takes_effect_at_once() {
     let (server, admin) = start_unlimited(&under_test());
     let mut session = Session::open(server.address());
-    // Enough data that saving it outlasts the connection.
+    // With 10 MB of data, the server is still saving the snapshot when the caller disconnects.
     for number in 0..20 {
         session
             .create(&format!("/large{number}"), &vec![7; 500_000], PERSISTENT)

@@ -66,7 +66,7 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     }
     let leader = ensemble.wait_for_agreement();
     let page_member = (leader + 1) % 3;
-    // The headline starts with "Server" or has "server" in its middle.
+    // The first letter is left out, because the headline has "Server" at its start and "server" elsewhere.
     let name = |index: usize| format!("erver {} ", index + 1);
     let directory = ensemble.member(page_member).directory().join("browser");
     let mut browser = Browser::open(&directory, &format!("http://{}/", ensemble.admin_address(page_member)));
@@ -88,8 +88,7 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     // Regression: the uptime restarted with each election.
     assert!(uptime_ms() >= uptime_before_ms);
 
-    // The three indices add up to 3.
-    let third_member = 3 - leader - page_member;
+    let third_member = (leader + 2) % 3;
     ensemble.kill(third_member);
     wait_for_headline(
         &mut browser,
@@ -254,20 +253,29 @@ fn other_sites_learn_nothing_and_change_nothing() {
     assert!(answer.contains("ringkeeper.page.writable"), "{answer}");
 }
 
-/// A script that returns the lowest contrast between any text and the background, by the WCAG 2 formula.
+/// A script that returns the lowest contrast between any text and the background, and whether the background is dark.
+///
+/// The numbers in `luminance` and `contrast` are from WCAG 2's "relative luminance" and "contrast ratio".
 const CONTRAST: &str = "(() => {
-    const light = (colour) => {
-        const parts = colour.match(/[\\d.]+/g).slice(0, 3).map((part) => part / 255);
-        const linear = (part) => part <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4;
-        const [red, green, blue] = parts.map(linear);
-        return 0.2126 * red + 0.7152 * green + 0.0722 * blue + 0.05;
+    // Converts an sRGB channel, from 0 to 1, to linear light.
+    const linear = (channel) => channel <= 0.04045 ? channel / 12.92 : ((channel + 0.055) / 1.055) ** 2.4;
+    // Takes a colour such as `rgb(0, 128, 255)`. The result is 0 for black and 1 for white.
+    const luminance = (colour) => {
+        const channels = colour.match(/[\\d.]+/g).slice(0, 3);
+        const [red, green, blue] = channels.map((channel) => linear(channel / 255));
+        return 0.2126 * red + 0.7152 * green + 0.0722 * blue;
     };
-    const ground = light(getComputedStyle(document.body).backgroundColor);
+    const contrast = (lighter, darker) => (lighter + 0.05) / (darker + 0.05);
+
+    const background = luminance(getComputedStyle(document.body).backgroundColor);
     const hasText = (element) => element.checkVisibility() && element.innerText;
-    const texts = [...document.querySelectorAll('body *')].filter(hasText);
-    const inks = texts.map((element) => light(getComputedStyle(element).color));
-    const contrasts = inks.map((ink) => Math.max(ink / ground, ground / ink));
-    return { least: Math.min(...contrasts), isDark: ground < 0.2 };
+    const contrasts = [...document.querySelectorAll('body *')].filter(hasText).map((element) => {
+        const text = luminance(getComputedStyle(element).color);
+        return text > background ? contrast(text, background) : contrast(background, text);
+    });
+
+    const DARK_LUMINANCE_MAX = 0.15;
+    return { least: Math.min(...contrasts), isDark: background < DARK_LUMINANCE_MAX };
 })()";
 
 /// The lowest contrast that WCAG 2 allows for text at level AA.
@@ -302,7 +310,7 @@ fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
          !document.querySelector('#node').hidden",
     );
 
-    // The Tab key must reach every control from the top of the page.
+    // The Tab key must reach every control from the top of the page. 40 presses are enough to pass them all.
     let mut reached = Vec::new();
     for _ in 0..40 {
         browser.press("Tab");
@@ -339,7 +347,7 @@ fn tls_only_config(authority: &Authority, data_dir: &Path, secure_port: u16, pag
     text
 }
 
-/// Clients need TLS and a certificate. So does the page's own connection, which uses the server's certificate.
+/// The page makes changes through a client connection, which needs TLS here. It presents the server's certificate.
 #[test]
 fn the_page_changes_nodes_where_clients_need_tls() {
     let authority = authority();

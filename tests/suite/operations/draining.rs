@@ -79,6 +79,7 @@ fn busy_session(address: SocketAddr) -> Session {
     session
 }
 
+/// Sends a ping, and returns whether the server answers it.
 fn is_open(connection: &mut Connection) -> bool {
     connection.send_frame(&wire::request(PING_XID, opcode::PING, &[]));
     matches!(connection.receive(), Received::Frame(_))
@@ -153,6 +154,13 @@ fn shed_connections_closes_a_share_of_the_direct_connections() {
 
 #[test]
 fn a_drain_closes_health_checks_first_and_proxied_connections_last() {
+    /// The time between closing the health checks and closing the first direct connection.
+    const GRACE_PERIOD: Duration = Duration::from_secs(1);
+    /// The time per connection with `--rate 10`.
+    const CLOSE_INTERVAL: Duration = Duration::from_millis(100);
+    /// The grace period, plus the 3 s for which the drain waits for the busy session to become idle.
+    const PROXIED_CLOSE_MIN: Duration = Duration::from_secs(4);
+
     let (server, admin) = standalone_with_two_frontends();
     assert_fails(&drain(admin, &[]), "standalone server");
 
@@ -174,11 +182,10 @@ fn a_drain_closes_health_checks_first_and_proxied_connections_last() {
 
             if proxied_closed > 0 {
                 assert_eq!(direct_closed, direct.len(), "{elapsed:?}");
-                assert!(elapsed >= Duration::from_secs(4), "{elapsed:?}");
+                assert!(elapsed >= PROXIED_CLOSE_MIN, "{elapsed:?}");
             }
             if direct_closed > 0 {
-                // The direct connections follow after a second, at the rate of ten per second.
-                let earliest = Duration::from_millis(1000 + 100 * direct_closed as u64);
+                let earliest = GRACE_PERIOD + CLOSE_INTERVAL * direct_closed as u32;
                 assert!(!is_any_health_open, "{direct_closed}, {elapsed:?}");
                 assert!(elapsed >= earliest, "{direct_closed}, {elapsed:?}");
             }
@@ -232,7 +239,7 @@ fn a_drained_leader_follows_and_refuses_clients_until_the_drain_is_undone() {
     assert_eq!(read_metric(address, "draining"), 0);
 }
 
-/// Regression: the destination was checked only at the start, so all sessions expired once it failed.
+/// Regression: the destination was checked only at the start, so all sessions expired when it failed later.
 #[test]
 fn a_drain_ends_when_the_last_member_that_accepts_clients_fails() {
     let mut ensemble = start_three(Settings::new());

@@ -162,8 +162,9 @@ fn fixed_answers_are_the_same() {
     assert_eq!(pair.ask("ruok").ours, "imok");
 
     for server in [&pair.zookeeper, &pair.ours] {
+        let trace_mask: i64 = 2;
         let mut command = b"stmk".to_vec();
-        command.extend(2_i64.to_be_bytes());
+        command.extend(trace_mask.to_be_bytes());
         assert_eq!(ask_bytes(server.address(), &command, LIMIT).expect("an answer"), "2");
         assert_eq!(ask(server.address(), "gtmk").expect("an answer"), "2");
 
@@ -232,7 +233,9 @@ fn conf_has_the_same_lines() {
     let ours = masked_conf(&outputs.ours, &pair.ours);
 
     // Ringkeeper's own lines, which describe the layout, follow those that ZooKeeper has.
-    let (common, own) = ours.split_at(zookeeper.len().min(ours.len()));
+    let (common, own) = ours
+        .split_at_checked(zookeeper.len())
+        .unwrap_or_else(|| panic!("lines are missing in {ours:?}"));
     assert_eq!(common, zookeeper, "conf");
     assert!(own.iter().all(|line| line.starts_with("ringkeeper.")), "{own:?}");
 }
@@ -258,8 +261,9 @@ fn cons_has_the_same_fields() {
     assert!(outputs.ours.ends_with("\n\n"), "an empty line ends the report");
 }
 
-/// Returns which lines the output of `dump` has, with their indentation. The expiry buckets depend on timing, so only
-/// the format of their dates is checked.
+/// Returns the distinct lines of `dump`, masked, sorted, and prefixed with their section.
+///
+/// The expiry buckets depend on timing. They are left out, and only the format of their dates is checked.
 fn masked_dump(text: &str) -> String {
     let mut section = "";
     let mut lines = BTreeSet::new();
@@ -313,6 +317,7 @@ fn dump_connection_expiry(dump: &str) -> i32 {
     let (_, date) = before
         .rsplit_once(" expire at ")
         .expect("the connection has an expiry time");
+    // The time follows the weekday, the month and the day.
     let time = date.split(' ').nth(3).expect("a date has a time");
     let parts: Vec<i32> = time.split(':').map(|part| part.parse().expect("a number")).collect();
     let [hours, minutes, seconds] = parts[..] else {
@@ -477,6 +482,7 @@ fn a_dropped_connection_is_counted_and_a_closed_session_is_not() {
     let server = start(Settings::new());
     Session::open(server.address()).close();
     drop(Session::open(server.address()));
+    // The one remaining connection is that of `mntr` itself.
     until("both are gone", || {
         metric(server.address(), "zk_num_alive_connections") == 1
     });
@@ -509,7 +515,7 @@ fn dirs_and_hash_have_zookeepers_format() {
         format!("{} size", sizes.len())
     });
 
-    // A digest is kept for every zxid that is a multiple of 128.
+    // A digest is kept for every zxid that is a multiple of 128 (0x80), so 300 writes give two digests.
     for (_, sessions) in pair.each_mut() {
         for _ in 0..300 {
             sessions[0].set("/a", b"", ANY_VERSION).expect("it is there");

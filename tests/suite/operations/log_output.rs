@@ -163,7 +163,7 @@ fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
     let ballast = disk.outside(&folder.path().join("ballast"));
     let server = LoggingServer::start(File::create(&log).expect("the disk is empty").into());
 
-    // Write more than fits, to fill the disk.
+    // This write fills the disk of 1 MiB, and then fails.
     let _ = fs::write(&ballast, vec![1; 2 << 20]);
     for _ in 0..3 {
         server.cause_log_message(5_000);
@@ -208,6 +208,7 @@ fn refused_clients_cannot_flood_the_log() {
         ..Handshake::default()
     };
 
+    // Each round is refused in three ways: for its zxid, for its session, and for a frame's length.
     for _ in 0..3 * BURST {
         assert!(Session::handshake(server.address(), &ahead_of_server).is_err());
 
@@ -317,7 +318,7 @@ fn unwritable_command_output_is_an_error_and_not_a_panic() {
     assert_eq!(both_full.status.code(), Some(1), "{both_full:?}");
 }
 
-/// The server is a crate of its own, so its modules are not really below `ringkeeper::`.
+/// Log targets are module paths. The server is a separate crate, so its targets are renamed to `ringkeeper::server`.
 #[test]
 fn log_filters_and_lines_name_modules_below_ringkeeper() {
     for (format, expected) in [

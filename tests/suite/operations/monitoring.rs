@@ -139,6 +139,7 @@ fn selected_metrics(text: &str, names: &[&str]) -> Vec<String> {
 
 /// Returns the state lines that follow the version at the start of `mntr`.
 fn states(text: &str) -> Vec<String> {
+    // The suffix matches both `server_state` and `peer_state`.
     let is_state = |name: &str| name.ends_with("er_state") || name == "observer_master_id";
     metrics(text)[1..]
         .iter()
@@ -279,6 +280,8 @@ fn a_leader_has_metrics_for_each_learner_that_it_counts() {
     }
 }
 
+const MINUTES_PER_DAY: i64 = 24 * 60;
+
 /// A server that runs with a given `TZ`.
 struct ZonedServer {
     child: Child,
@@ -307,10 +310,11 @@ impl ZonedServer {
         );
         fs::write(&path, text).expect("our own directory is writable");
 
-        // ZooKeeper gets two time zone settings. The first takes effect, and it is empty, so `TZ` applies.
+        // The harness passes its own time zone to ZooKeeper. This empty setting overrides that one, so `TZ` applies.
         let zone_option = kind.is_java().then(|| "-Duser.timezone=".to_owned());
         let log = File::create(folder.path().join("log")).expect("our own directory is writable");
-        let mut command = kind.command(zone_option.into_iter(), true);
+        let is_logged = true;
+        let mut command = kind.command(zone_option.into_iter(), is_logged);
         command.arg(path).current_dir(folder.path()).env("TZ", tz);
         let child = command
             .stdin(Stdio::null())
@@ -351,9 +355,11 @@ impl ZonedServer {
             panic!("no date: {}", self.date)
         };
         let day: i64 = day.parse().expect("a number");
-        let time: Vec<i64> = time.split(':').map(|part| part.parse().expect("a number")).collect();
-        let hours = day * 24 + time[0];
-        (zone.to_owned(), hours * 60 + time[1])
+        let parts: Vec<i64> = time.split(':').map(|part| part.parse().expect("a number")).collect();
+        let [hour, minute, ..] = parts[..] else {
+            panic!("not a time: {time}")
+        };
+        (zone.to_owned(), day * MINUTES_PER_DAY + hour * 60 + minute)
     }
 }
 
@@ -367,9 +373,11 @@ fn dates_follow_tz_as_javas_do() {
 
         assert_eq!(our_zone, zone, "TZ={tz}");
         // The day is the day of the month, and a month may end between the two requests.
-        let is_first_day = our_minutes < 2 * 24 * 60;
+        let is_first_day = our_minutes / MINUTES_PER_DAY == 1;
+        // The servers start in turn, so their times may differ by a few minutes. Zones differ by far more.
+        let is_same_time = (our_minutes - minutes).abs() < 5;
         assert!(
-            (our_minutes - minutes).abs() < 5 || is_first_day,
+            is_same_time || is_first_day,
             "TZ={tz}: {} {}",
             zookeeper.date,
             ours.date

@@ -187,10 +187,8 @@ impl Reader {
     fn problems(&self, server: &MonitoredServer) -> Vec<String> {
         let response = server.query(&self.asks);
         let mut problems = Vec::new();
-        if self
-            .form
-            .as_ref()
-            .is_some_and(|form| !pattern(form).is_match(&response))
+        if let Some(form) = &self.form
+            && !pattern(form).is_match(&response)
         {
             problems.push(format!("unexpected response format: {response}"));
         }
@@ -206,7 +204,7 @@ impl Reader {
         problems.iter().map(|problem| format!("{context}: {problem}")).collect()
     }
 
-    /// Returns the complete lines that the tool reads of `response`. Its last line may be truncated.
+    /// Returns the part of `response` that the tool reads, without a last line that the tool's limit cuts off.
     fn part_read<'a>(&self, response: &'a str) -> &'a str {
         let Some(start) = self.first_bytes.and_then(|len| response.get(..len)) else {
             return response;
@@ -214,6 +212,7 @@ impl Reader {
         start.rsplit_once('\n').map_or(response, |(lines, _)| lines)
     }
 
+    /// Adds to `problems` each field that is missing, has the wrong format, or could be mistaken for another.
     fn check_fields(&self, fields: &Fields, is_leader: bool, problems: &mut Vec<String>) {
         let mut check = |names: &str, is_valid: fn(&str) -> bool| {
             for name in names.split_whitespace() {

@@ -64,6 +64,7 @@ fn send_requests(server: &Server) {
         (opcode::DELETE, record::delete("/shop/cart", ANY_VERSION)),
         (opcode::DELETE, record::delete("/missing", ANY_VERSION)),
     ]);
+    // Only the effect on the metrics matters, so the reply is ignored.
     let _ = session.call(opcode::MULTI, &failing_multi);
     session.delete("/shop/cart", ANY_VERSION).expect("the multi has failed");
     session.close();
@@ -73,7 +74,8 @@ fn send_requests(server: &Server) {
 fn the_values_are_zookeepers_with_any_number_of_frontends() {
     let zookeeper = Server::start(&Kind::ZooKeeper395, Settings::new());
     send_requests(&zookeeper);
-    assert_eq!(namespace_lines(&zookeeper).len(), 20);
+    // Two namespaces have a read summary and a write summary each, and a summary has five lines.
+    assert_eq!(namespace_lines(&zookeeper).len(), 2 * 2 * 5);
 
     let allowed = rustix::thread::sched_getaffinity(None).expect("the process has CPUs");
     let cpu = (0..rustix::thread::CpuSet::MAX_CPU)
@@ -111,7 +113,7 @@ fn prometheus_has_a_summary_with_a_key() {
         .line("metricsProvider.httpPort", free_address().port());
     let server = start(settings);
     let mut session = Session::open(server.address());
-    // These two names have the same key.
+    // A quote is escaped as `_22`, so all three paths have the same key.
     for path in ["/a\"b", "/a_22b", "/a_22b/c"] {
         session.create(path, b"", PERSISTENT).expect("it is new");
     }
@@ -157,7 +159,8 @@ fn names_are_escaped_and_bounded() {
     let plain = Regex::new(r"^zk_[A-Za-z0-9_.-]{1,100}\t-?[0-9.]+$").expect("it is valid");
     assert!(lines.iter().all(|line| plain.is_match(line)), "{lines:?}");
 
-    // `zookeeper` and the first two names leave room for 253 more.
+    // The server keeps 256 namespaces. `zookeeper`, the forged name and the long name leave room for 253 of the 300
+    // numbers, so 47 are counted as `_other`. The long name is cut to 64 characters.
     for expected in [
         "zk_cnt__other_write_per_namespace\t47",
         &format!("zk_cnt_{}_write_per_namespace\t1", "x".repeat(64)),

@@ -132,17 +132,13 @@ fn a_removed_member_is_not_a_follower_and_a_protected_list_needs_credentials() {
         "{finished:?}"
     );
 
-    assert!(
-        ask(members[removed], "srvr members")
-            .expect("it runs")
-            .contains("server.")
-    );
+    let reveals_members = || {
+        let answer = ask(members[removed], "srvr members").expect("it runs");
+        answer.contains("server.")
+    };
+    assert!(reveals_members());
     as_super("cli", &["setAcl", "/zookeeper/config", "auth::r"]).expect_success("setAcl");
-    assert!(
-        !ask(members[removed], "srvr members")
-            .expect("it runs")
-            .contains("server.")
-    );
+    assert!(!reveals_members());
     let (finished, _) = status(&[members[removed]], &["--all"]);
     assert!(finished.stderr.contains("permission denied"), "{finished:?}");
 }

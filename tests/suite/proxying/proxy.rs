@@ -34,8 +34,10 @@ fn start_behind_proxy(arguments: &[&str]) -> (Server, Proxy) {
     (server, proxy)
 }
 
-/// Starts three members, and a proxy in front of a follower and the leader. The follower gets all sessions, because its
-/// weight is far higher. The last value returned is the follower's index.
+/// Starts three members, and a proxy in front of a follower and the leader. Returns the ensemble, the proxy and the
+/// follower's index.
+///
+/// The follower gets all sessions, because its weight is far higher than the leader's.
 fn start_on_follower(settings: ensemble::Settings, arguments: &[&str]) -> (Ensemble, Proxy, usize) {
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let leader = ensemble.wait_for_leader();
@@ -113,7 +115,7 @@ fn connections_go_to_the_thread_with_the_fewest() {
     let mut sessions: Vec<_> = (0..6).map(|_| Session::open(proxy.address())).collect();
     assert_eq!(counts(&proxy), [2, 2, 2]);
 
-    // These two sessions are on the second thread.
+    // The second and the fifth session are on the second thread. After the first removal, the fifth has index 3.
     drop(sessions.remove(1));
     drop(sessions.remove(3));
     proxy.wait_for("two closed connections", |proxy| counts(proxy) == [2, 0, 2]);
@@ -147,7 +149,8 @@ fn requests_that_precede_a_close_are_forwarded() {
     });
 }
 
-/// The close follows more requests than the proxy reads ahead. A move would take the session from its new connection.
+/// The client sends more requests than the proxy reads ahead, and then disconnects. If the proxy missed that and moved
+/// the session, it would take the session away from the client's new connection.
 #[test]
 fn the_session_of_a_client_that_has_left_is_not_moved() {
     let (mut ensemble, proxy, follower) = start_on_follower(ensemble::Settings::new(), &[]);
@@ -262,6 +265,7 @@ fn documented_word(line: &str) -> Option<&str> {
     if line.contains("sessions{") || line.contains("{thread") {
         return None;
     }
+    // The value of the last label is between the last two quotes.
     line.split('"').nth_back(1)
 }
 

@@ -135,6 +135,14 @@ fn real_clients_stay_connected_while_each_member_is_drained() {
     clients.finish(&cluster.ensemble);
 }
 
+/// A session whose client has left its connection through the proxy for another one.
+struct Reconnected {
+    old: Session,
+    new: Session,
+    /// An ephemeral znode of the session, which has been set once.
+    path: String,
+}
+
 /// The member that a client has left closes the old connection. The first proxy must not mistake that for a failure.
 #[test]
 fn a_proxy_does_not_take_back_a_session_whose_client_has_reconnected() {
@@ -164,16 +172,17 @@ fn a_proxy_does_not_take_back_a_session_whose_client_has_reconnected() {
             "{outcome:?}"
         );
         assert_eq!(new.set(&path, b"", 0).unwrap().ephemeral_owner, old.id());
-        (old, new, path)
+        Reconnected { old, new, path }
     };
     let mut sessions = routes.map(reconnect);
 
     // A failure of the old connection's member must not revive that connection either.
     cluster.ensemble.kill(first_member);
-    for (old, ..) in &mut sessions {
+    for Reconnected { old, .. } in &mut sessions {
         assert!(old.connection().closes());
     }
-    for (_, new, path) in &mut sessions[1..] {
+    // The first route led to the killed member. The new connections on the other routes must still work.
+    for Reconnected { new, path, .. } in &mut sessions[1..] {
         assert_eq!(new.set(path, b"", 1).map(|stat| stat.version), Ok(2));
     }
 }

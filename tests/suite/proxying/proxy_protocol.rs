@@ -81,14 +81,14 @@ fn connect_tls(address: SocketAddr, header: &[u8], authority: &Authority, name: 
         identities: identities(own).expect("it has a key"),
         trusted,
     };
-    let only_tls_1_3 = [false, true];
     let rules = TlsRules {
-        versions: only_tls_1_3,
+        versions: tls::ONLY_TLS_1_3,
         ciphers: Vec::new(),
         client_auth: ClientAuth::Need,
     };
 
-    let config = Arc::new(client(&contents, &rules, false).expect("the defaults are valid"));
+    let checks_names = false;
+    let config = Arc::new(client(&contents, &rules, checks_names).expect("the defaults are valid"));
     let mut session = ClientConnection::new(config, address.ip().into()).expect("the settings fit");
     let mut first_bytes = header.to_vec();
     session.write_tls(&mut first_bytes).expect("a vector takes all bytes");
@@ -99,6 +99,7 @@ fn connect_tls(address: SocketAddr, header: &[u8], authority: &Authority, name: 
 fn ask(source: &str, address: SocketAddr, header: &[u8], command: &str) -> String {
     let mut answer = String::new();
     let mut stream = connect(source, address, &[header, command.as_bytes()].concat());
+    // A refusal may reset the connection, which leaves the answer empty.
     let _ = stream.read_to_string(&mut answer);
     answer
 }
@@ -170,6 +171,7 @@ fn has_metric(server: &Server, name: &str, value: u64) -> bool {
 /// Checks that `text` has been logged exactly once up to now.
 #[track_caller]
 fn assert_logged_once(server: &Server, text: &str) {
+    // The log is written in the background, but in order. The line that this signal causes follows all earlier ones.
     let before = server.log().matches("SIGUSR1").count();
     server.send_signal("USR1");
     until("all earlier log lines are written", || {
@@ -242,10 +244,13 @@ fn only_listed_senders_are_accepted_and_sighup_reloads_the_list() {
 fn a_missing_or_bad_header_closes_the_connection() {
     let server = start(one_frontend());
     let port = server.proxy_protocol_address();
-    // The fixed part of a header has 16 bytes, and ends with the length of the rest.
+    // The fixed part of a header ends with two bytes for the length of the body.
+    let fixed_len = 16;
+    let body_len: u16 = 20_000;
     let mut oversized = header(CLIENT, None);
-    oversized[14..16].copy_from_slice(&20_000_u16.to_be_bytes());
-    oversized.resize(16 + 20_000, 0);
+    oversized[fixed_len - 2..fixed_len].copy_from_slice(&body_len.to_be_bytes());
+    oversized.resize(fixed_len + usize::from(body_len), 0);
+
     // A TCP health check sends nothing, and is not an error.
     drop(connect(TRUSTED, port, &[]));
 
@@ -298,6 +303,8 @@ fn a_certificate_is_the_clients_unless_the_header_has_a_subject() {
     let server = start(settings);
     let port = server.proxy_protocol_address();
     let bob = "ip:192.0.2.7 x509:CN=bob,O=Example super:";
+    // Each case has the certificate that the sender presents, the subject in its header, and its mark as a proxy. An
+    // empty subject stands for a client without a certificate.
     for (name, subject, hello, expected) in [
         ("bob", None, None, bob),
         ("bob", None, PROXY_HELLO, ""),
@@ -333,17 +340,18 @@ fn a_tls_only_member_requires_tls_and_checks_the_address_of_the_certificates_own
     until("it serves", || server.log().contains("serving clients"));
 
     let port = server.proxy_protocol_address();
-    // The certificate named "server" is for the sender's address.
-    let cases = [
-        ("client", None, true),
-        ("server", None, false),
-        ("client", Some(""), false),
-        ("server", Some(""), true),
-    ];
-    for (name, subject, is_accepted) in cases {
-        let client = Client::open(connect_tls(port, &header(CLIENT, subject), &authority, name), None);
-        assert_eq!(client.is_some(), is_accepted, "{name}, {subject:?}\n{}", server.log());
-    }
+    let is_accepted = |certificate: &str, subject: Option<&str>| {
+        let stream = connect_tls(port, &header(CLIENT, subject), &authority, certificate);
+        Client::open(stream, None).is_some()
+    };
+
+    // Without a subject in the header, the certificate is the client's, and must name the client's address.
+    assert!(is_accepted("client", None), "{}", server.log());
+    assert!(!is_accepted("server", None), "{}", server.log());
+    // With a subject, the certificate is the sender's. Only the one named "server" has the sender's address.
+    assert!(!is_accepted("client", Some("")), "{}", server.log());
+    assert!(is_accepted("server", Some("")), "{}", server.log());
+
     assert_eq!(ask(TRUSTED, port, &header(CLIENT, Some("CN=alice")), "ruok"), "");
     assert_logged_once(&server, "ringkeeper.proxyProtocolPort requires TLS");
 }

@@ -62,8 +62,9 @@ fn make_transient_changes(session: &mut Session) {
     }
 }
 
-/// Resumes `old` with one watch at a time, and checks the first event of [`make_transient_changes`] for each. On its
-/// own, no watch may be mistaken for one whose node is unchanged.
+/// Resumes `old` with one watch at a time, and checks the first event of [`make_transient_changes`] for each.
+///
+/// A member skips the replay if all watched znodes are unchanged. Each of these watches must prevent that on its own.
 fn assert_single_watches_replay(old: &Proxied, address: SocketAddr, after_zxid: i64) {
     let assert_first_event = |watches: Watches<'_>, kind: i32, path: &str| {
         let replayed = old
@@ -289,7 +290,10 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
         child: &["/busy"],
         ..Watches::default()
     };
-    for (watches, xids) in [(busy, &[][..]), (no_watches, &[1])] {
+    // The ring no longer reaches back to `after_zxid`. A changed znode or an unanswered write makes that an error.
+    let no_writes: &[i32] = &[];
+    let one_write: &[i32] = &[1];
+    for (watches, xids) in [(busy, no_writes), (no_watches, one_write)] {
         let mut new = old.moved(server.address());
         assert_eq!(new.resume(after_zxid, watches, xids), Err(code::RUNTIME_INCONSISTENCY));
         assert!(new.connection.closes());
@@ -347,19 +351,25 @@ fn watches_in_several_requests_fire_in_zxid_order_after_the_last() {
         body: Vec::new(),
     };
     for (part, created) in paths[..6_000].chunks(3_000).zip(["/3000", "/0"]) {
-        send_watches(&mut new, part, false);
+        let is_last = false;
+        send_watches(&mut new, part, is_last);
         let (frames, reply) = new.until(RESUME_XID);
         assert_eq!(frames, []);
         assert_eq!(reply, acknowledgement);
         other.create(created, b"", PERSISTENT).unwrap();
     }
 
-    send_watches(&mut new, &paths[6_000..], true);
+    let is_last = true;
+    send_watches(&mut new, &paths[6_000..], is_last);
     let (frames, reply) = new.until(RESUME_XID);
     assert_events(&frames, &[(CREATED, "/8999"), (CREATED, "/3000"), (CREATED, "/0")]);
     assert_eq!(reply.err, code::OK);
     assert_eq!(reply.zxid, other.last_zxid);
-    assert_eq!(metric(server.address(), "zk_watch_count"), 8_997);
+    assert_eq!(
+        metric(server.address(), "zk_watch_count"),
+        9_000 - 3,
+        "three watches have fired"
+    );
 }
 
 #[test]
@@ -389,9 +399,10 @@ fn a_resume_that_is_out_of_place_ends_the_connection() {
         Err(code::BAD_ARGUMENTS)
     );
 
-    // The zxid of a reply would imply that no event is missing.
+    // No other request may interrupt a resume, because the zxid in its reply would imply that no event is missing.
     let mut interrupted = Proxied::open(server.address());
-    interrupted.send_resume(after_zxid, watches, &[], false);
+    let is_last = false;
+    interrupted.send_resume(after_zxid, watches, &[], is_last);
     interrupted.until(RESUME_XID);
     interrupted.send(opcode::PING, &[]);
     assert!(interrupted.connection.closes());

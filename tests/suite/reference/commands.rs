@@ -81,7 +81,9 @@ fn add_help(page: &mut String, path: &str, command: Command, inherited: &[Id]) {
         }
     });
 
-    let level = if path.split(' ').count() > 2 { "###" } else { "##" };
+    // A path such as `ringkeeper a b` gets a subsection under `ringkeeper a`.
+    let is_nested = path.split(' ').count() > 2;
+    let level = if is_nested { "###" } else { "##" };
     let help = command.render_long_help().to_string();
     *page += &format!("\n{level} `{path}`\n\n```text\n{}\n```\n", help.trim_end());
     for subcommand in visible_subcommands(&command) {

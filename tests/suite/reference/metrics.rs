@@ -145,17 +145,15 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
 
 /// Returns all metrics, in the order of the page.
 fn documented_metrics() -> Vec<Metric> {
-    let gauges: [(&'static str, &[Gauge], &[&'static str]); 5] = [
-        ("Gauges of every server", catalog::SERVER, &[]),
-        ("Gauges of ensemble members", catalog::MEMBER, &[]),
-        ("Gauges of the leader", catalog::LEADER, &[]),
-        ("Quota gauges, by top-level znode", catalog::QUOTA, &["key"]),
-        ("TLS gauges", catalog::TLS, &[]),
-    ];
     let mut all = Vec::new();
-    for (section, gauges, labels) in gauges {
+    let mut add_gauges = |section: &'static str, gauges: &[Gauge], labels: &[&'static str]| {
         all.extend(gauges.iter().map(|gauge| Metric::from_gauge(section, gauge, labels)));
-    }
+    };
+    add_gauges("Gauges of every server", catalog::SERVER, &[]);
+    add_gauges("Gauges of ensemble members", catalog::MEMBER, &[]);
+    add_gauges("Gauges of the leader", catalog::LEADER, &[]);
+    add_gauges("Quota gauges, by top-level znode", catalog::QUOTA, &["key"]);
+    add_gauges("TLS gauges", catalog::TLS, &[]);
 
     all.extend(recorded_metrics());
 

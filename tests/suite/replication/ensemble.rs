@@ -160,27 +160,31 @@ fn ringkeeper_and_zookeeper_3_8_form_one_ensemble() {
 /// Members, including the leader, are removed, stopped and added again.
 #[test]
 fn membership_changes_while_clients_keep_working() {
-    run_with_observers("ringkeeper,ringkeeper,ringkeeper,ringkeeper", 1, "members");
+    let observers = 1;
+    run_with_observers("ringkeeper,ringkeeper,ringkeeper,ringkeeper", observers, "members");
 }
 
 /// The ZooKeeper member both follows and leads.
 #[test]
 fn membership_changes_beside_a_zookeeper_member() {
-    run_with_observers("ringkeeper,ringkeeper,zookeeper395,ringkeeper", 1, "members");
+    let observers = 1;
+    run_with_observers("ringkeeper,ringkeeper,zookeeper395,ringkeeper", observers, "members");
 }
 
 #[test]
 fn observers_of_both_kinds_keep_up_with_a_ringkeeper_leader() {
+    let observers = 2;
     run_with_observers(
         "ringkeeper,ringkeeper,ringkeeper,ringkeeper,zookeeper395",
-        2,
+        observers,
         "smoke,short-absence",
     );
 }
 
 #[test]
 fn a_ringkeeper_observer_keeps_up_with_a_zookeeper_leader() {
-    run_with_observers("zookeeper395,zookeeper395,zookeeper395,ringkeeper", 1, "smoke");
+    let observers = 1;
+    run_with_observers("zookeeper395,zookeeper395,zookeeper395,ringkeeper", observers, "smoke");
 }
 
 /// A live ZooKeeper ensemble is replaced by Ringkeeper one member at a time, and then replaced back, under load.

@@ -52,7 +52,9 @@ fn reconfig(ensemble: &Ensemble, options: &[&str]) -> Finished {
     ringkeeper(&[&command, options].concat(), None)
 }
 
-/// Counts up the version of `/counter` on one connection, until the sender is dropped. Every write must succeed.
+/// Starts a thread that counts up the version of `/counter` on one connection. Every write must succeed.
+///
+/// When the returned sender is dropped, the thread makes one last write and returns the final version.
 fn keep_writing(mut session: Session) -> (Sender<()>, JoinHandle<i32>) {
     let (stop_sender, stop_receiver) = mpsc::channel();
     let writer = thread::spawn(move || {

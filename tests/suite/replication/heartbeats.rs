@@ -21,8 +21,8 @@ use crate::under_test;
 /// Four times `ringkeeper.suspectAfterMs`, and twice the silence after which a leader used to give up a follower.
 const STALL: Duration = Duration::from_secs(2);
 
-/// Stops the thread `argv[1]` until standard input is closed. It retries until the thread waits for events, where it
-/// holds no lock of the allocator.
+/// Stops the thread `argv[1]` until standard input is closed. The script retries until it catches the
+/// thread waiting for events, because the thread holds no lock of the allocator then.
 const STOP_THREAD: &str = "
 import ctypes, os, sys, time
 SEIZE, INTERRUPT, DETACH, ALL = 0x4206, 0x4207, 17, 0x40000000
@@ -43,7 +43,10 @@ sys.stdin.read()
 ";
 
 /// Keeps one thread of a member stopped until dropped.
-struct StoppedThread(Child);
+struct StoppedThread {
+    /// The process that runs [`STOP_THREAD`].
+    tracer: Child,
+}
 
 impl StoppedThread {
     /// Stops the executor whose thread name contains `role`.
@@ -67,14 +70,14 @@ impl StoppedThread {
             .spawn()
             .expect("Python is installed");
         assert_eq!(first_line(&mut tracer), "stopped\n", "ptrace requires root");
-        StoppedThread(tracer)
+        StoppedThread { tracer }
     }
 }
 
 impl Drop for StoppedThread {
     fn drop(&mut self) {
         // `wait` closes the tracer's standard input, which makes it exit.
-        self.0.wait().expect("the tracer is our child");
+        self.tracer.wait().expect("the tracer is our child");
     }
 }
 

@@ -23,7 +23,7 @@ const VALUE_LEN: usize = 1_000_000;
 /// in memory.
 const WRITERS: usize = 20;
 const REQUESTS: usize = 5;
-/// At this rate a value takes 1.5 s on a slow link, three times as long as a leader may be silent.
+/// A slow link pauses after each piece. A value then takes 1.5 s, three times as long as a leader may be silent.
 const PIECE_LEN: usize = 16 * 1024;
 const PIECE_PAUSE: Duration = Duration::from_millis(25);
 /// The ensemble size.
@@ -76,6 +76,7 @@ fn many_megabyte_writes_do_not_disconnect_a_follower() {
     let mut session = ensemble.session(slow);
     session.connection().set_limit(ensemble::LIMIT);
     session.sync();
+    // The root has one child for each writer, and `zookeeper`.
     assert_eq!(
         session.children("/", false).expect("the root is there").len(),
         WRITERS + 1

@@ -38,7 +38,8 @@ fn a_leader_leaves_clients_to_the_others() {
     at_follower
         .create("/after", b"", PERSISTENT)
         .expect("a follower keeps its clients when the leader changes");
-    let mut moved = ensemble.moved(&at_leader, others[1 - position]);
+    let follower = if position == 0 { others[1] } else { others[0] };
+    let mut moved = ensemble.moved(&at_leader, follower);
     moved.sync();
     assert_eq!(
         moved.children("/", false).expect("the root"),

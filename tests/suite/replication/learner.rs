@@ -69,10 +69,11 @@ fn a_leader_limits_concurrent_state_transfers_to_observers() {
     let address = ensemble.quorum_address(leader);
 
     // This observer never acknowledges the state, so its transfer stays in progress.
-    let mut first = connect_as_observer(address, 8);
+    let unlisted_sid = 8;
+    let mut first = connect_as_observer(address, unlisted_sid);
     expect_packet(&mut first, kind::SNAP, SNAP_LEN);
 
-    let mut second = connect_as_observer(address, 9);
+    let mut second = connect_as_observer(address, unlisted_sid + 1);
     let mut received = Vec::new();
     let end = second.read_to_end(&mut received).map_err(|error| error.kind());
     let is_closed = matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset));

@@ -62,7 +62,8 @@ fn with_own_resolver(dir: &Path) -> Kind {
         binary.display()
     );
     fs::write(dir.join("script"), script).expect("the directory is ours");
-    // A file that this process has written could still be open in a forked child, and could then not be executed.
+    // A file cannot be executed while it is open for writing, and a child that another test forks may inherit our
+    // descriptor. So a separate process writes the executable copy.
     let mut install = Command::new("install");
     install.args(["script", "server"]).current_dir(dir);
     run(&mut install, LIMIT).expect_success("install");
@@ -88,13 +89,15 @@ fn start_listed_by_name(dir: &Path, settings: Settings) -> Ensemble {
 /// Regression: a member kept listening on its first address, so the others could not reach it when it won an election.
 #[test]
 fn members_listen_on_the_address_to_which_their_name_has_moved() {
-    network::within(0, |_| {
+    // Only the loopback interface of the private network is needed.
+    let hosts = 0;
+    network::within(hosts, |_| {
         let dir = tempfile::tempdir().expect("there is room");
         let mut ensemble = start_listed_by_name(dir.path(), Settings::new());
 
         // The third address belongs to no host, so that member must stay where it is.
-        let hosts = "127.0.0.11 m1.test\n127.0.0.12 m2.test\n192.0.2.13 m3.test\n";
-        fs::write(dir.path().join("hosts"), hosts).expect("the directory is ours");
+        let moved_names = "127.0.0.11 m1.test\n127.0.0.12 m2.test\n192.0.2.13 m3.test\n";
+        fs::write(dir.path().join("hosts"), moved_names).expect("the directory is ours");
         for (index, host) in [(0, "127.0.0.11"), (1, "127.0.0.12")] {
             for old in [ensemble.quorum_address(index), ensemble.election_address(index)] {
                 ensemble.wait_for("moved port", |_| TcpStream::connect((host, old.port())).ok());
@@ -121,7 +124,9 @@ enum Dns {
 
 /// Starts members that are listed by name, takes DNS away, and kills the leader.
 fn assert_fails_over_without_dns(settings: Settings, dns: Dns) {
-    network::within(0, |_| {
+    // Only the loopback interface of the private network is needed.
+    let hosts = 0;
+    network::within(hosts, |_| {
         let dir = tempfile::tempdir().expect("there is room");
         let mut ensemble = start_listed_by_name(dir.path(), settings);
         let _silent_name_server = match dns {
@@ -150,10 +155,11 @@ fn a_leader_is_replaced_with_quorum_tls_while_dns_hangs() {
     assert_fails_over_without_dns(settings, Dns::Hangs);
 }
 
-/// Accepts and closes connections on `address` for a few seconds, and checks that they come with backoff and that
-/// `member` logs the problem, but not every time.
+/// Starts `member`, and accepts and closes its connections to `address`, as a proxy for a dead member would.
+///
+/// Checks that the member backs off between its attempts, and that it logs the problem at a limited rate.
 fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
-    // Eight connections take a member with backoff a little over a second.
+    // With backoff, eight connections take a little over a second. The ninth adds a margin.
     const CONNECTIONS: u64 = 9;
     const LOG_INTERVAL_SECONDS: u64 = 5;
 

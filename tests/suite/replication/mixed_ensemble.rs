@@ -147,7 +147,8 @@ impl FakeObserver {
             .set_read_timeout(Some(Duration::from_secs(60)))
             .expect("the timeout is not zero");
 
-        let decoder = Decoder::new(Limits::from_settings(1 << 20, None));
+        let jute_maxbuffer = 1 << 20;
+        let decoder = Decoder::new(Limits::from_settings(jute_maxbuffer, None));
         // The highest byte of a session id is the id of the server that created it.
         let session = SessionId::new(0x0900_0000_0000_0000 + leader as i64);
         let mut observer = Self {
@@ -355,7 +356,7 @@ fn identities_forwarded_by_java_members_are_honored() {
     assert!(found[0].contains("bob"), "{}", found[0]);
 }
 
-/// Returns writes that crash a ZooKeeper process, and crash it again on every start.
+/// Returns the opcode and the body of each write that would crash a ZooKeeper process, and again on every start.
 fn fatal_writes() -> Vec<(i32, Vec<u8>)> {
     let create = |path: &str| record::create(path, b"", PERSISTENT);
     let delete = |path: &str| record::delete(path, ANY_VERSION);
@@ -426,6 +427,15 @@ fn writes_that_crash_java_members_are_refused_in_a_mixed_ensemble() {
     assert_eq!(ensemble.wait_for_agreement(), 2);
 }
 
+/// The results of two writes that exceed the limits of Java members.
+#[derive(Debug, PartialEq)]
+struct ExcessiveWrites {
+    /// Setting a quota whose count exceeds `i32::MAX`.
+    large_quota: Result<(), i32>,
+    /// Creating a znode at a depth of 2,001, whose parent does not exist.
+    deep_path: Result<(), i32>,
+}
+
 /// A Ringkeeper leader used to accept a quota that stops ZooKeeper 3.6.3, and a path of any depth.
 #[test]
 fn the_limits_of_java_members_apply_only_while_there_are_some() {
@@ -441,12 +451,12 @@ fn the_limits_of_java_members_apply_only_while_there_are_some() {
 
     let write_beyond_limits = |ensemble: &Ensemble| {
         let mut session = ensemble.session(2);
-        let large = session.set(limits, b"count=2147483648,bytes=-1", ANY_VERSION).map(drop);
-        let deep = session.create(&"/a".repeat(2_001), b"", PERSISTENT).map(drop);
+        let large_quota = session.set(limits, b"count=2147483648,bytes=-1", ANY_VERSION).map(drop);
+        let deep_path = session.create(&"/a".repeat(2_001), b"", PERSISTENT).map(drop);
         session
             .set("/q", b"covered", ANY_VERSION)
             .expect("the ensemble has a quorum");
-        [large, deep]
+        ExcessiveWrites { large_quota, deep_path }
     };
     let kill_first = |ensemble: &mut Ensemble| {
         ensemble.kill(0);
@@ -456,26 +466,29 @@ fn the_limits_of_java_members_apply_only_while_there_are_some() {
         });
     };
 
-    assert_eq!(write_beyond_limits(&ensemble), [Err(code::BAD_ARGUMENTS); 2]);
+    let refused = ExcessiveWrites {
+        large_quota: Err(code::BAD_ARGUMENTS),
+        deep_path: Err(code::BAD_ARGUMENTS),
+    };
+    assert_eq!(write_beyond_limits(&ensemble), refused);
     ensemble.check_equal();
     kill_first(&mut ensemble);
-    assert_eq!(
-        write_beyond_limits(&ensemble),
-        [Err(code::BAD_ARGUMENTS); 2],
-        "ZooKeeper may come back"
-    );
+    assert_eq!(write_beyond_limits(&ensemble), refused, "ZooKeeper may come back");
 
     ensemble.replace(0, &under_test());
     assert_eq!(ensemble.wait_for_agreement(), 2);
     kill_first(&mut ensemble);
     assert_eq!(
         write_beyond_limits(&ensemble),
-        [Ok(()), Err(code::NO_NODE)],
+        ExcessiveWrites {
+            large_quota: Ok(()),
+            deep_path: Err(code::NO_NODE)
+        },
         "the member that is down runs Ringkeeper"
     );
 }
 
-/// No ensemble used to return the stat. The log must still be one that ZooKeeper 3.8.0 can replay after a rollback.
+/// Regression: in an ensemble, the reply lacked the stat. ZooKeeper 3.8.0 must still be able to replay the log.
 #[test]
 fn create2_in_a_multi_returns_its_stat_and_survives_a_rollback() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());

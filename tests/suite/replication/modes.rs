@@ -32,7 +32,7 @@ fn read_only_handshake() -> Handshake {
     }
 }
 
-/// Returns named requests that assume that the znode `/a` exists.
+/// Returns the name, the opcode and the body of each request to compare. They assume that the znode `/a` exists.
 fn requests() -> Vec<(&'static str, i32, Vec<u8>)> {
     const RECURSIVE_WATCH: i32 = 1;
     let path = record::path("/a");
@@ -46,6 +46,7 @@ fn requests() -> Vec<(&'static str, i32, Vec<u8>)> {
     let set_data = Writer::new().string("/a").buffer(None).int(ANY_VERSION).done();
     let set_acl = Writer::new().string("/a").open_acl().int(ANY_VERSION).done();
     let multi = wire::multi([(opcode::DELETE, delete.clone())]);
+    // The lists of joining, leaving and new members are all empty.
     let reconfig = Writer::new()
         .string("")
         .string("")
@@ -209,7 +210,8 @@ fn an_isolated_member_responds_like_zookeeper() {
 /// Runs a command in ZooKeeper's shell as a read-only client, and checks that it prints the line `expected`.
 #[track_caller]
 fn assert_zkcli_prints(server: SocketAddr, words: &[&str], expected: &str) {
-    let mut zkcli = peers::java(128, None);
+    let heap_mib = 128;
+    let mut zkcli = peers::java(heap_mib, None);
     let server = server.to_string();
     zkcli.args(["org.apache.zookeeper.ZooKeeperMain", "-r", "-server", &server]);
     let finished = command::run(zkcli.args(words), LIMIT);
@@ -278,7 +280,7 @@ fn creates_ephemeral_in_multi(session: &mut Session) -> bool {
     Reader::new(&results).int() == Some(opcode::CREATE)
 }
 
-/// Returns a transcript of the life cycle of sessions on one member.
+/// Returns a transcript of the life cycle of sessions on one member. `upgrades` is `localSessionsUpgradingEnabled`.
 fn session_transcript(ensemble: &Ensemble, member: usize, upgrades: bool) -> Vec<String> {
     let address = ensemble.address(member);
     let neighbour = (member + 1) % ensemble.size();

@@ -187,7 +187,8 @@ fn check_dry_runs(kind: &Kind, enabled: bool) {
     let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind.clone()], settings);
     let leader = ensemble.wait_for_leader();
     let before = served_config(&ensemble, leader);
-    let follower_sid = ((leader + 1) % 3 + 1).to_string();
+    let follower = (leader + 1) % 3;
+    let follower_sid = (follower + 1).to_string();
 
     let outdated = [&AUTH[..], &["--if-version", "7777"]].concat();
     let cases = [
@@ -227,6 +228,7 @@ fn a_lock_holder_discovers_members_outside_its_connect_string() {
     let first = ensemble.address(0).to_string();
     let mut lock = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     lock.args(["lock", "/l", "--server", &first, "--session-timeout", "10s"]);
+    // The job outlasts the session timeout. Its own exit code shows that it was not terminated.
     lock.args(["--", "sh", "-c", "echo held; sleep 12; exit 7"]);
     let mut lock = lock.stdout(Stdio::piped()).spawn().expect("it runs");
     let mut line = String::new();

@@ -252,6 +252,7 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
     );
     drop(silent_listener);
 
+    // Messages name members by their ids, which are one higher than their indices.
     assert_refuses(&ensemble, 1, "has a leader");
     ensemble.kill(3);
     assert_refuses(&ensemble, 1, "running members that have data (1, 3)");
@@ -325,7 +326,8 @@ fn recover_on_terminal(zoo_cfg: &Path, answer: &str) -> Finished {
     run_with_stdin(&mut script, typed, LIMIT)
 }
 
-/// The members' kernels accept the connections, which was once treated like a refused connection.
+/// Regression: the kernel accepts connections for a frozen member, and the silence that follows was treated like a
+/// refused connection.
 #[test]
 fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() {
     let mut ensemble = start(3, settings());
@@ -417,15 +419,32 @@ fn empty_members_vote_for_neither_of_two_recovered_survivors() {
     }
 }
 
+/// Waits until `zoo_cfg` names a file with the member list, and returns that file's path.
+fn wait_for_saved_list(ensemble: &Ensemble, zoo_cfg: &Path) -> PathBuf {
+    ensemble.wait_for("the saved member list", |_| {
+        let text = fs::read_to_string(zoo_cfg).ok()?;
+        let list = text.lines().find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
+        Some(PathBuf::from(list))
+    })
+}
+
+/// Edits a stopped member's files, so that it forms an ensemble of one with this `member_line`.
+fn list_only(member_line: &str, list: &Path, zoo_cfg: &Path) {
+    fs::write(list, member_line).expect("the file is ours");
+
+    let text = fs::read_to_string(zoo_cfg).expect("the file is ours");
+    // The member's line contains the client address, which zoo.cfg need not repeat.
+    let mut lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("clientPort")).collect();
+    // Without this setting, a list of one member would start a standalone server.
+    lines.push("standaloneEnabled=false");
+    fs::write(zoo_cfg, lines.join("\n")).expect("it is ours");
+}
+
 #[test]
 fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
     let mut ensemble = start(3, settings().line("reconfigEnabled", true));
     let zoo_cfg = ensemble.member(0).config_path();
-    let list = ensemble.wait_for("the saved member list", |_| {
-        let text = fs::read_to_string(&zoo_cfg).ok()?;
-        text.lines()
-            .find_map(|line| line.strip_prefix("dynamicConfigFile=").map(PathBuf::from))
-    });
+    let list = wait_for_saved_list(&ensemble, &zoo_cfg);
 
     stop_member(&mut ensemble, 0);
     let lost_zxid = create_znode(&ensemble, 1, "/lost");
@@ -433,20 +452,18 @@ fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
         ensemble.kill(index);
     }
 
+    // Only the whole word "yes" confirms the recovery.
     let before = read_epochs(&ensemble, 0);
     let declined = recover_on_terminal(&zoo_cfg, "y\n");
     assert_eq!(declined.status.code(), Some(EXIT_REFUSED), "{declined:?}");
     assert_eq!(read_epochs(&ensemble, 0), before, "{declined:?}");
     recover_on_terminal(&zoo_cfg, "yes\n").expect_success("recover");
 
-    fs::write(list, ensemble.line(0)).expect("the file is ours");
-    let text = fs::read_to_string(&zoo_cfg).expect("the file is ours");
-    let mut lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("clientPort")).collect();
-    lines.push("standaloneEnabled=false");
-    fs::write(&zoo_cfg, lines.join("\n")).expect("it is ours");
-
+    list_only(&ensemble.line(0), &list, &zoo_cfg);
     ensemble.restart(0);
     assert!(create_znode(&ensemble, 0, "/new") > lost_zxid);
+
+    // A lost member returns with its old data. It must stay out, also after the survivor restarts.
     ensemble.spawn(1);
     ensemble
         .member(1)
@@ -492,7 +509,12 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
     let member_dir = ensemble.member(0).directory();
     let is_root = member_dir.metadata().expect("it exists").uid() == 0;
     if is_root {
-        run(Command::new("chown").args(["-R", "65534"]).arg(member_dir), LIMIT).expect_success("chown");
+        let unprivileged_uid = "65534";
+        run(
+            Command::new("chown").args(["-R", unprivileged_uid]).arg(member_dir),
+            LIMIT,
+        )
+        .expect_success("chown");
     }
     let file = member_dir.join("audit.log");
     let _frozen = TcpListener::bind(ensemble.election_address(1)).expect("that member is stopped");

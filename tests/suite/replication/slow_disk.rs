@@ -20,7 +20,9 @@ fn count_lines(ensemble: &Ensemble, index: usize, line: &str) -> usize {
 }
 
 /// strace, attached to a member. It delays every flush by 700 ms, and records the calls that can wait for a disk.
-struct SlowDisk(Child);
+struct SlowDisk {
+    strace: Child,
+}
 
 impl SlowDisk {
     fn attach(process: u32, trace: &Path) -> SlowDisk {
@@ -34,21 +36,22 @@ impl SlowDisk {
             .stderr(Stdio::piped())
             .spawn()
             .expect("tests/setup installs strace");
-        let mut strace = SlowDisk(child);
+        let mut slow_disk = SlowDisk { strace: child };
 
         // The pipe stays open, because strace also reports each new thread.
-        let mut messages = BufReader::new(strace.0.stderr.as_mut().expect("it is piped"));
+        let mut messages = BufReader::new(slow_disk.strace.stderr.as_mut().expect("it is piped"));
         let mut message = String::new();
         messages.read_line(&mut message).expect("it is text");
         assert!(message.contains("attached"), "{message}");
-        strace
+        slow_disk
     }
 }
 
 impl Drop for SlowDisk {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        // Ignore errors: strace may already have exited.
+        let _ = self.strace.kill();
+        let _ = self.strace.wait();
     }
 }
 
@@ -67,7 +70,7 @@ fn replica_thread(process: u32) -> String {
 /// The purge after a snapshot used to sync a directory on the replica's thread, which then sent no heartbeats.
 #[test]
 fn the_replica_does_not_wait_for_a_slow_disk_during_a_snapshot_and_a_purge() {
-    // Tracing slows every system call, so the trace decides this test, and the failure detector does not.
+    // Tracing slows every system call. Long timeouts prevent an election, and the test checks the trace instead.
     let settings = Settings::new()
         .line("snapCount", 10)
         .line("syncLimit", 120)

@@ -51,6 +51,7 @@ fn among_large_writers(server: &Server, action: impl FnOnce(&AtomicUsize)) {
         for _ in 0..OUTSTANDING {
             session.send(opcode::SET_DATA, &body);
         }
+        // Each reply is followed by a new request, so at most `OUTSTANDING` are unanswered at any time.
         expect_success(&mut session);
         while !is_over.load(Ordering::Relaxed) {
             session.send(opcode::SET_DATA, &body);
@@ -67,17 +68,23 @@ fn among_large_writers(server: &Server, action: impl FnOnce(&AtomicUsize)) {
             scope.spawn(write);
         }
         until("the writers are running", || answers.load(Ordering::Relaxed) > WRITERS);
-        let _stop_writers = OnDrop(|| is_over.store(true, Ordering::Relaxed));
+        let _stop_writers = on_drop(|| is_over.store(true, Ordering::Relaxed));
         action(&answers);
     });
 }
 
 /// Runs a closure on drop. Without it, threads that wait for a stop flag would hang a failing test.
-struct OnDrop<F: Fn()>(F);
+struct OnDrop<F: Fn()> {
+    action: F,
+}
+
+fn on_drop<F: Fn()>(action: F) -> OnDrop<F> {
+    OnDrop { action }
+}
 
 impl<F: Fn()> Drop for OnDrop<F> {
     fn drop(&mut self) {
-        (self.0)();
+        (self.action)();
     }
 }
 
@@ -137,7 +144,9 @@ fn partial_frames_share_one_budget() {
     small_client.create("/small", b"", PERSISTENT).expect("a fresh server");
     let baseline_mib = rss_mib(&server);
 
-    let partial_frame = Writer::new().int(1_000_000).raw(&vec![0; 700_000]).done();
+    // Together, the 150 partial frames have 105 MB, which is far more than the budget and the overhead.
+    let announced_len = 1_000_000;
+    let partial_frame = Writer::new().int(announced_len).raw(&vec![0; 700_000]).done();
     let mut stalled: Vec<Session> = (0..150).map(|_| Session::open(server.address())).collect();
     for session in &mut stalled {
         session.connection().send(&partial_frame);
@@ -151,10 +160,8 @@ fn partial_frames_share_one_budget() {
     small_client
         .set("/small", &large, ANY_VERSION)
         .expect("a large write finds room");
-    assert_eq!(
-        small_client.get("/small", false).expect("a large read, too").0,
-        Some(large)
-    );
+    let (data, _) = small_client.get("/small", false).expect("a large read, too");
+    assert_eq!(data, Some(large));
 }
 
 #[test]
@@ -187,6 +194,7 @@ fn watchers_that_do_not_read_share_one_budget() {
         session.call(opcode::ADD_WATCH, &persistent).expect("a watch");
     }
 
+    // The 300 notifications for each of 40 watchers would take 600 MB.
     let mut peak_mib = 0;
     for _ in 0..300 {
         small_client.set(&path, b"", ANY_VERSION).expect("a write is answered");
@@ -277,7 +285,7 @@ fn a_long_multi_read_sees_one_consistent_state() {
             }
         });
 
-        let _stop_writers = OnDrop(|| is_over.store(true, Ordering::Relaxed));
+        let _stop_writers = on_drop(|| is_over.store(true, Ordering::Relaxed));
         let mut reader = Session::open(server.address());
         let mut previous = 0;
         for _ in 0..50 {
@@ -366,6 +374,7 @@ fn memory_is_released_after_large_replies() {
         session.call(opcode::MULTI, &wire::multi(creates)).expect("all are new");
     }
 
+    // Each of the 60 replies takes 3 MB. The bounds on the growth below are small parts of their sum.
     let baseline_mib = rss_mib(&server);
     let list = record::read("/l", false);
     let mut readers: Vec<Session> = (0..60).map(|_| Session::open(server.address())).collect();

@@ -57,9 +57,12 @@ fn the_estimate_covers_the_memory_of_a_full_tree() {
         let before = rss_mib(&server);
         fill_to_limit(&server, len);
         let grown = rss_mib(&server) - before;
-        // `auto` gives the data 70% of the memory, so the estimate may be too low by that ratio.
+        // The estimate may be up to twice the real use.
+        let grown_min = LIMIT_MIB / 2;
+        // `auto` sets the limit to 70% of the memory. The real use must fit into the memory that gives this limit.
+        let grown_max = LIMIT_MIB * 100 / 70;
         assert!(
-            (LIMIT_MIB / 2..=LIMIT_MIB * 10 / 7).contains(&grown),
+            (grown_min..=grown_max).contains(&grown),
             "{grown} MiB with values of {len} B"
         );
     }
@@ -109,8 +112,10 @@ fn long_child_lists_are_counted_and_logged_once() {
         }
     }
 
+    // `/long` and `/many` were listed twice each. Only `/many` is also reported for its number of children.
     assert_eq!(metric(server.address(), "zk_long_child_list_count"), 4);
     assert_eq!(metric(server.address(), "zk_wide_znode_count"), 1);
+    // The list of `/many` has a count of 4 bytes, and 16,384 names of 44 bytes with their lengths.
     let log = server.wait_for_log("a child list has 720900 bytes");
     let warnings: Vec<&str> = log
         .lines()

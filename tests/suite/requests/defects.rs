@@ -270,15 +270,14 @@ fn hostile_bytes_do_not_stop_the_server() {
     for claimed_len in [i32::MAX, 0x1000_0000, -2, i32::MIN] {
         let vector = Writer::new().string("/x").buffer(Some(b"")).int(claimed_len).done();
         assert_eq!(session.call(opcode::CREATE, &vector), Err(code::MARSHALLING_ERROR));
-        let lists = Writer::new().long(0).int(claimed_len).done();
+        let last_zxid = 0;
+        let lists = Writer::new().long(last_zxid).int(claimed_len).done();
         assert_eq!(session.call(opcode::SET_WATCHES, &lists), Err(code::MARSHALLING_ERROR));
         // The header of an operation, and then the length of its path.
-        let nested = Writer::new()
-            .int(opcode::DELETE)
-            .byte(0)
-            .int(-1)
-            .int(claimed_len)
-            .done();
+        let is_end = false;
+        let no_error = -1;
+        let header = Writer::new().int(opcode::DELETE).byte(is_end.into()).int(no_error);
+        let nested = header.int(claimed_len).done();
         assert_eq!(session.call(opcode::MULTI, &nested), Err(code::MARSHALLING_ERROR));
     }
 
@@ -287,6 +286,7 @@ fn hostile_bytes_do_not_stop_the_server() {
         let answer = session.create(&path, b"", PERSISTENT);
         assert!(answer.is_ok() || answer == Err(code::NO_NODE), "{:?}", answer.err());
         assert_eq!(session.get(&path, true).is_ok(), answer.is_ok());
+        // The znode may or may not exist. Any reply shows that the server has survived.
         let _ = session.exists(&path, true);
     }
 
@@ -294,6 +294,7 @@ fn hostile_bytes_do_not_stop_the_server() {
     for bytes in [&[][..], &[0], &[0; 43], &[0xff; 45], &[0xff; 4096]] {
         let mut connection = Connection::open(server.address());
         connection.send_frame(bytes);
+        // The server may answer or close the connection. This only waits until it has handled the frame.
         let _ = connection.receive();
     }
     assert_serves_and_restarts(server);

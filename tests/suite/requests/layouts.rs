@@ -75,7 +75,7 @@ fn a_write_is_visible_to_other_sessions_after_a_sync() {
             sessions[writer]
                 .set("/counter", text.as_bytes(), i32::try_from(round).unwrap())
                 .expect(layout);
-            // With this stride, the reader is never the writer.
+            // The reader's index is even when the writer's is odd, and the reverse, so the two always differ.
             let reader = &mut sessions[(round * 5 + 1) % SESSIONS];
             reader.sync();
             assert_eq!(value_of(reader, "/counter"), text.as_bytes(), "{layout}, round {round}");
@@ -279,6 +279,7 @@ fn four_letter_reports_cover_all_cores() {
         }
 
         let ask = |command: &str| ask(server.address(), command).unwrap();
+        // The connection of `mntr` itself is counted too.
         let connections_line = format!("zk_num_alive_connections\t{}\n", SESSIONS + 1);
         until("the connections of earlier commands are closed", || {
             ask("mntr").contains(&connections_line)
@@ -287,6 +288,7 @@ fn four_letter_reports_cover_all_cores() {
         for expected in [
             format!("zk_watch_count\t{SESSIONS}\n"),
             format!("zk_global_sessions\t{SESSIONS}\n"),
+            // One transaction has opened each session, and one has created the znode.
             format!("zk_sum_sync_processor_batch_size\t{}\n", SESSIONS + 1),
             "zk_outstanding_txns\t0\n".to_owned(),
         ] {

@@ -90,6 +90,7 @@ fn requests_pipelined_after_the_handshake_are_answered_in_order(driver: Driver) 
     let granted = ConnectResponse::decode(&receive_frame(&mut connection)).expect("the handshake's answer is first");
     assert!(granted.timeout_ms > 0);
     let mut replies = Vec::new();
+    // One reply for the auth request, and one for each create and each read.
     for _ in 0..1 + 2 * CREATES {
         replies.push(Reply::decode(&receive_frame(&mut connection)).expect("a reply header"));
     }
@@ -134,7 +135,8 @@ fn a_smaller_jute_maxbuffer_is_enforced(driver: Driver) {
 fn impossible_lengths_end_the_connection_and_not_the_session(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
-    for length in [-1, i32::MIN, i32::MAX, 0x10_0000] {
+    let one_byte_too_long = FRAME_LEN_MAX as i32 + 1;
+    for length in [-1, i32::MIN, i32::MAX, one_byte_too_long] {
         session.connection().send(&length.to_be_bytes());
         assert!(session.connection().closes(), "length {length}");
         session = session.reattach(server.address()).expect("the session lives on");
@@ -186,6 +188,7 @@ fn a_partial_frame_does_not_block_other_clients(driver: Driver) {
 fn unknown_opcodes_are_answered_and_end_the_connection(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
+    // The numbers include gaps between the opcodes, and `check` (13), which is valid only inside a multi.
     for op in [0, -1, 10, 13, 23, 99, 108, i32::MAX, i32::MIN] {
         let body = Writer::new().string("/").int(ANY_VERSION).done();
         let reply = session.try_call(op, &body).expect("a header");
@@ -207,7 +210,10 @@ fn xids_are_echoed_whatever_they_are(driver: Driver) {
     }
 
     // The exception is a ping, whose reply has a fixed xid.
-    session.connection().send_frame(&wire::request(44, opcode::PING, &[]));
+    let ignored_xid = 44;
+    session
+        .connection()
+        .send_frame(&wire::request(ignored_xid, opcode::PING, &[]));
     let ping = session.receive_reply().expect("a reply");
     assert_eq!(ping.xid, PING_XID);
     assert_eq!(ping.err, code::OK);

@@ -178,6 +178,7 @@ fn leak_znodes(member: &Server, leak: Leak) {
         status.stderr.contains("the data has reached its memory limit"),
         "{status:?}"
     );
+    // Each write logs a megabyte, so together they would fill the volume unless old files are purged.
     for _ in 0..VOLUME_MIB {
         session
             .set("/leak", &vec![8; LARGE_VALUE_LEN], ANY_VERSION)
@@ -199,6 +200,7 @@ fn leak_znodes(member: &Server, leak: Leak) {
 fn leak_watches(member: &Server) {
     const BATCH: usize = 500;
     let mut session = Session::open(member.address());
+    // Sets one batch of watches, and returns whether all were accepted.
     let mut watch_batch = |batch: usize| {
         for number in 0..BATCH {
             let path = format!("/missing/{batch}/{number}");
@@ -213,6 +215,7 @@ fn leak_watches(member: &Server) {
     let id = format!("{:#x}", session.id());
     let names_session = |line: &str| line.contains("near their memory limit") && line.contains(&id);
     assert!(log.lines().any(names_session));
+    // Other clients, such as the lock holder, may keep a few watches.
     until("the watches are gone", || {
         metric(member.address(), "zk_watch_count") < 10
     });

@@ -119,6 +119,7 @@ impl Caller {
 
     /// Uses HTTPS, with the client certificate `name` if there is one.
     fn over_tls(self, authority: &Authority, name: Option<&str>) -> Caller {
+        // The stores are loaded as a server's settings. Without a name, alice's are loaded and her key is left out.
         let stores = authority.settings("zookeeper.ssl.", name.unwrap_or("alice"));
         let mut defines: Vec<Define> = stores.map(|(name, value)| Define { name, value }).collect();
         defines.push(Define::parse("secureClientPort=1"));
@@ -130,7 +131,8 @@ impl Caller {
             trusted: stores.contents.trusted.clone(),
         };
         let contents = if name.is_some() { &*stores.contents } else { &anonymous };
-        let config = tls::client(contents, &stores.rules, false).expect("the key is valid");
+        let checks_names = false;
+        let config = tls::client(contents, &stores.rules, checks_names).expect("the key is valid");
         Caller {
             tls: Some(config.into()),
             ..self
@@ -160,7 +162,7 @@ impl Caller {
         }
     }
 
-    /// Checks that the caller is admitted to all routes up to `highest`, and to no others.
+    /// Checks that the caller is admitted to all routes up to `highest`, and to no others. `None` admits it to none.
     #[track_caller]
     fn assert_reaches(&self, admin: SocketAddr, highest: Option<Level>) {
         let is_admitted = |route: &str| {
@@ -241,7 +243,7 @@ fn without_required_authentication_the_root_acl_decides() {
     Caller::browser("backup:pw").assert_reaches(admin, Some(Data));
 }
 
-/// A made-up digest header used to bypass the check, and `/commands` had none.
+/// Regression: a made-up digest header bypassed the check of the host name, and `/commands` had no such check.
 #[test]
 fn an_unknown_host_name_reaches_only_public_routes() {
     let admin = free_address();
@@ -388,7 +390,7 @@ fn need_client_auth_protects_data_even_where_plain_http_is_accepted() {
         for caller in [Caller::with_auth("ip"), Caller::with_auth(SUPER_AUTH)] {
             caller.assert_reaches(admin, highest_without_tls);
         }
-        // The log is written in the background, and the warning precedes the driver's line.
+        // The log is written in the background. This waits for the line about the drivers, which follows the warning.
         server.drivers();
         assert_eq!(
             server.log().contains("set admin.forceHttps=true"),

@@ -146,6 +146,7 @@ fn audit_lines_match_zookeeper() {
         .iter()
         .map(|line| line.replace("/a\tb", "/a\\u0009b"))
         .collect();
+    // Two empty logs would be equal too.
     assert!(expected.len() > 20, "{expected:#?}");
     assert_eq!(ours, expected);
 }

@@ -67,7 +67,9 @@ fn issue_with_crl(authority: &Authority, name: &str, address: &str) {
 }
 
 /// An OCSP responder for a certificate authority.
-struct Responder(Child);
+struct Responder {
+    process: Child,
+}
 
 impl Responder {
     fn start(authority: &Authority, address: SocketAddr) -> Self {
@@ -77,14 +79,15 @@ impl Responder {
         command.args(["-port", &address.port().to_string()]);
         command.current_dir(authority.path(""));
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        Self(command.spawn().expect("there is OpenSSL"))
+        let process = command.spawn().expect("there is OpenSSL");
+        Self { process }
     }
 }
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        self.0.kill().expect("the child is ours to kill");
-        self.0.wait().expect("the child is ours to wait for");
+        self.process.kill().expect("the child is ours to kill");
+        self.process.wait().expect("the child is ours to wait for");
     }
 }
 
@@ -206,7 +209,8 @@ fn revocation_is_checked_on_the_validated_path() {
 
     let (settings, secure_address) = settings(&root);
     let server = Server::start(&under_test(), settings.line("ssl.crl", true));
-    for (chain, expected) in [
+    // Each chain has one certificate that fails validation, and one that passes. Only the status of the second matters.
+    for (chain, must_be_served) in [
         (["expired-revoked", "good"], true),
         (["expired", "revoked"], false),
         (["for-servers", "revoked"], false),
@@ -214,7 +218,7 @@ fn revocation_is_checked_on_the_validated_path() {
         let text = chain.map(|name| fs::read_to_string(root.path(&format!("{name}.crt"))).expect("it was made"));
         fs::write(root.path("chain.pem"), text.concat()).expect("it is the test's directory");
         let is_served = openssl_is_served(&root, secure_address, Some("carol"), &["-cert_chain", "chain.pem"]);
-        assert_eq!(is_served, expected, "{chain:?}\n{}", server.log_tail(3));
+        assert_eq!(is_served, must_be_served, "{chain:?}\n{}", server.log_tail(3));
     }
 }
 

@@ -21,6 +21,7 @@ use crate::under_test;
 const MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 const PROVIDER: &str = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
 const ZK_CLI: &str = "org.apache.zookeeper.ZooKeeperMain";
+const JAVA_HEAP_MIB: u32 = 64;
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -47,7 +48,7 @@ fn java_identities(server: &Server, dir: &TempDir, password: &str) -> Vec<String
     let text = format!("Client {{ {MODULE} username=\"bob\" password=\"{password}\"; }};");
     fs::write(&users, text).expect("a test's own directory is writable");
 
-    let mut shell = peers::java(64, None);
+    let mut shell = peers::java(JAVA_HEAP_MIB, None);
     shell
         .arg(format!("-Djava.security.auth.login.config={}", users.display()))
         .arg("-Dzookeeper.fips-mode=false");
@@ -191,11 +192,13 @@ fn auth_to_local_maps_names_as_zookeeper_does() {
     let classes = peers::compile_java("KerberosNames.java");
     let table = dir.path().join("table");
     fs::write(&table, format!("{}\n{}\n", PRINCIPALS.join(" "), RULES.join("\n"))).expect("it is the test's directory");
-    let mut java = peers::java(64, Some(&classes));
+    let mut java = peers::java(JAVA_HEAP_MIB, Some(&classes));
     java.args(["-Djava.security.krb5.realm=OURS", "-Djava.security.krb5.kdc=localhost"]);
     java.arg("KerberosNames").arg(table);
 
     let answers = command::run(&mut java, LIMIT).expect_success("KerberosNames").stdout;
+    // For each rule, the program prints whether it is valid. A valid rule is followed by a line for each principal:
+    // "malformed", "failed", or "=" and the mapped name.
     let mut answers = answers.lines();
     for rules in RULES {
         let mapping = PrincipalMapping::new(rules);
@@ -331,7 +334,7 @@ fn kerberos_outputs(kind: &Kind, realm: &Realm) -> Vec<String> {
     let address = server.connect_string();
     let mut outputs = Vec::new();
 
-    let mut java = peers::java(64, None);
+    let mut java = peers::java(JAVA_HEAP_MIB, None);
     let client_login = ticket_file("Client", realm, "alice", "alice.keytab");
     java.arg(format!("-Djava.security.krb5.conf={}", krb5.display()));
     java.arg(format!("-Djava.security.auth.login.config={client_login}"));

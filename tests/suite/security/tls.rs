@@ -2,6 +2,7 @@
 //! members.
 
 mod members;
+mod openssl;
 mod resumption;
 mod rollover;
 
@@ -10,7 +11,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,11 +19,18 @@ use support::certificates::{Authority, LOOPBACK};
 use support::server::{Kind, Server, Settings, free_address};
 use support::{command, ensemble, four_letter, http, needs, peers};
 
+pub use self::openssl::openssl_is_served;
+use self::openssl::openssl_request;
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
+
+/// The value of `TlsRules::versions`, which has a flag for TLS 1.2 and then one for TLS 1.3, that allows only TLS 1.2.
+const ONLY_TLS_1_2: [bool; 2] = [true, false];
+/// The value of `TlsRules::versions` that allows only TLS 1.3.
+pub const ONLY_TLS_1_3: [bool; 2] = [false, true];
 
 /// Creates a certificate authority with certificates for a server and two clients.
 pub fn authority() -> Authority {
@@ -97,9 +105,11 @@ fn kazoo_output(authority: &Authority, secure: SocketAddr) -> String {
 /// Returns the x509 identity lines that zkCli prints for `whoami`.
 fn java_identities(authority: &Authority, secure: SocketAddr, jars: &str) -> Vec<String> {
     // Debian's 3.8.0 has no usable Netty, so it gets the one from 3.9.5.
-    let mut class_path = peers::server_class_path(jars, false);
+    let is_logged = false;
+    let mut class_path = peers::server_class_path(jars, is_logged);
     class_path.push(peers::class_path(None));
-    let mut shell = peers::java_of(64, &class_path);
+    let heap_mib = 64;
+    let mut shell = peers::java_of(heap_mib, &class_path);
     shell.args([
         "-Dzookeeper.client.secure=true",
         "-Dzookeeper.ssl.hostnameVerification=true",
@@ -119,40 +129,6 @@ fn java_identities(authority: &Authority, secure: SocketAddr, jars: &str) -> Vec
         .collect();
     lines.sort();
     lines
-}
-
-/// Sends `ruok` with OpenSSL's client, using the certificate `name` if given. Returns whether the server answers
-/// `imok`.
-pub fn openssl_is_served(authority: &Authority, secure: SocketAddr, name: Option<&str>, options: &[&str]) -> bool {
-    openssl_request(authority, secure, name, options, "ruok") == "imok"
-}
-
-/// Sends `request` with OpenSSL's client and returns the response.
-fn openssl_request(
-    authority: &Authority,
-    secure: SocketAddr,
-    name: Option<&str>,
-    options: &[&str],
-    request: &str,
-) -> String {
-    let mut client = needs::program("openssl");
-    client.args(["s_client", "-quiet", "-verify_return_error", "-CAfile", "ca.pem"]);
-    client.args(["-connect", &secure.to_string()]);
-    client.args(options).current_dir(authority.path(""));
-    if let Some(name) = name {
-        client.args(["-cert", &format!("{name}.crt"), "-key", &format!("{name}.key")]);
-    }
-
-    // Keep the client's input open, so that it exits only when the server closes the connection.
-    let mut input = Command::new("sh");
-    input
-        .args(["-c", "printf \"$1\"; sleep 20", "sh", request])
-        .stdout(Stdio::piped());
-    let mut input = input.spawn().expect("there is a shell");
-    let answer = command::run_with_stdin(&mut client, input.stdout.take().expect("it is a pipe"), LIMIT).stdout;
-    input.kill().expect("the child is ours to kill");
-    input.wait().expect("the child is ours to wait for");
-    answer
 }
 
 /// The admin port supports TLS too. It uses the members' stores, and can identify callers by their certificates.
@@ -201,6 +177,7 @@ fn serves_plain_http(admin: SocketAddr) -> bool {
         .write_all(b"GET /commands/ruok HTTP/1.0\r\n\r\n")
         .expect("the write succeeds");
     let mut answer = Vec::new();
+    // A port that requires TLS may reset the connection.
     let _ = stream.read_to_end(&mut answer);
     String::from_utf8_lossy(&answer).contains("200 OK")
 }
@@ -263,6 +240,7 @@ fn the_documented_tls_setup_works() {
         fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating/tls.md")).expect("it is there");
     let (_, script) = page.split_once("```sh\n").expect("a script");
     let (script, _) = script.split_once("```").expect("its end");
+    // Use a free port, and give the server more time to start on a busy host.
     let script = script
         .replace("2281", &free_address().port().to_string())
         .replace("sleep 1\n", "sleep 5\n");
@@ -300,6 +278,7 @@ fn certificates_are_accepted_as_java_accepts_them() {
         &["known-authority.crt", "known.crt", "known-and-expired.crt"],
     );
 
+    // Each case has the name of a certificate, and whether its owner must be served.
     let cases = [
         ("alice", true),
         ("for-clients", true),
@@ -557,6 +536,7 @@ fn expiry_metrics_follow_the_stores() {
         let labels = format!("port=\"clients\",store=\"{store}\",subject=\"{subject}\",serial=");
         metric_in_days(&metrics, &format!("ringkeeper_certificate_expiry_seconds{{{labels}"))
     };
+    // The harness issues certificates for 30 days.
     assert_eq!(days_left("key", "CN=localhost"), Some(30.0));
     assert_eq!(days_left("trust", "CN=Test"), Some(30.0));
 

@@ -159,11 +159,13 @@ impl<'d> TlsServer<'d> {
 
     /// Returns the TLS versions with which `client` is served, in the script's notation.
     fn probe(&self, client: &str) -> &'static str {
-        match ["-tls1_2", "-tls1_3"].map(|version| self.serves(client, version)) {
-            [true, true] => "yes",
-            [true, false] => "1.2",
-            [false, true] => "1.3",
-            [false, false] => "no",
+        let serves_1_2 = self.serves(client, "-tls1_2");
+        let serves_1_3 = self.serves(client, "-tls1_3");
+        match (serves_1_2, serves_1_3) {
+            (true, true) => "yes",
+            (true, false) => "1.2",
+            (false, true) => "1.3",
+            (false, false) => "no",
         }
     }
 
@@ -229,8 +231,11 @@ fn mismatches_of_ringkeeper(files: &Path, cases: &[Case<'_>]) -> Vec<String> {
 #[test]
 fn results_match_zookeeper_or_are_documented() {
     needs::programs(&["openssl", "java"]);
-    // A skip in ZooKeeper's thread would hide a failure in this one.
-    peers::server_class_path("jars", false);
+    // This call skips the test if ZooKeeper is not installed. A later skip, in ZooKeeper's thread, would hide a failure
+    // in this thread.
+    let is_logged = false;
+    peers::server_class_path("jars", is_logged);
+
     let directory = TempDir::new().expect("a temporary directory can be made");
     let files = directory.path();
     let mut script = Command::new("bash");

@@ -28,6 +28,7 @@ const HEADER_LEN: usize = 5;
 const RECORD_VERSION: ProtocolVersion = ProtocolVersion::TLSv1_2;
 
 const REQUEST: Record = (ApplicationData, b"ruok");
+/// The start of a KeyUpdate message. A whole one has the type 24, the length 1 in three bytes, and a flag.
 const KEY_UPDATE_HEAD: Record = (Handshake, &[24, 0]);
 const RECORDS: [Record; 7] = [
     REQUEST,
@@ -42,10 +43,18 @@ const RECORDS: [Record; 7] = [
     (Alert, &[1, 0]),
 ];
 
-/// Returns the sequence number, the key and the IV of one direction of a connection.
-fn unpack((sequence, secrets): (u64, ConnectionTrafficSecrets)) -> (u64, AeadKey, Iv) {
+/// The state of the encryption in one direction of a connection.
+struct TrafficKeys {
+    /// The sequence number of the next record.
+    sequence: u64,
+    key: AeadKey,
+    iv: Iv,
+}
+
+/// Extracts the keys from the secrets that rustls exports for one direction.
+fn traffic_keys((sequence, secrets): (u64, ConnectionTrafficSecrets)) -> TrafficKeys {
     match secrets {
-        ConnectionTrafficSecrets::Aes128Gcm { key, iv } => (sequence, key, iv),
+        ConnectionTrafficSecrets::Aes128Gcm { key, iv } => TrafficKeys { sequence, key, iv },
         _ => panic!("no other cipher was offered"),
     }
 }
@@ -63,13 +72,13 @@ fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) 
         .expect("TLS 1.3")
         .aead_alg;
     let secrets = session.dangerous_extract_secrets().expect("the settings allow it");
-    let (first_sent, key, iv) = unpack(secrets.tx);
-    let (first_received, their_key, their_iv) = unpack(secrets.rx);
-    let mut encrypter = cipher.encrypter(key, iv);
-    let mut decrypter = cipher.decrypter(their_key, their_iv);
+    let outgoing = traffic_keys(secrets.tx);
+    let incoming = traffic_keys(secrets.rx);
+    let mut encrypter = cipher.encrypter(outgoing.key, outgoing.iv);
+    let mut decrypter = cipher.decrypter(incoming.key, incoming.iv);
 
     let mut sent = Vec::new();
-    for (sequence, &(typ, payload)) in (first_sent..).zip(records) {
+    for (sequence, &(typ, payload)) in (outgoing.sequence..).zip(records) {
         let message = OutboundPlainMessage {
             typ,
             version: RECORD_VERSION,
@@ -82,7 +91,7 @@ fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) 
         let _ = socket.shutdown(Shutdown::Write);
     }
 
-    receive_application_data(&mut socket, &mut *decrypter, first_received)
+    receive_application_data(&mut socket, &mut *decrypter, incoming.sequence)
 }
 
 /// Reads records until the connection ends, and returns their application data. The first has the number `sequence`.
@@ -120,13 +129,13 @@ fn no_record_sequence_affects_more_than_its_own_connection() {
         trusted: [store.trusted, store.certificates].concat(),
     };
     let ciphers = vec!["TLS_AES_128_GCM_SHA256".into()];
-    let only_tls_1_3 = [false, true];
     let rules = TlsRules {
-        versions: only_tls_1_3,
+        versions: tls::ONLY_TLS_1_3,
         ciphers,
         client_auth: ClientAuth::None,
     };
-    let mut config = client(&contents, &rules, false).expect("the cipher exists");
+    let checks_names = false;
+    let mut config = client(&contents, &rules, checks_names).expect("the cipher exists");
     config.enable_secret_extraction = true;
     let config = Arc::new(config);
 

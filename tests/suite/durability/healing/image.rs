@@ -28,7 +28,7 @@ pub struct Block<'a> {
     /// The number of newer files of that kind.
     age: usize,
     offset: usize,
-    /// Whether it is one of the first two of its file, or next to the end of what was written.
+    /// Whether this is one of the first two blocks of its file, the last written block, or a neighbour of that one.
     pub is_at_edge: bool,
 }
 
@@ -55,13 +55,16 @@ impl Image {
         for (path, bytes) in &self.files {
             let kind = kind_of(path);
             let age = self.newest_first(kind).take_while(|(other, _)| *other != path).count();
-            let last_written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / BLOCK_LEN;
+            let last_written_byte = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+            let last_written = last_written_byte / BLOCK_LEN;
             for number in 0..bytes.len().div_ceil(BLOCK_LEN) {
+                let is_at_start = number < 2;
+                let is_at_end = number.abs_diff(last_written) <= 1;
                 blocks.push(Block {
                     kind,
                     age,
                     offset: number * BLOCK_LEN,
-                    is_at_edge: number < 2 || number.abs_diff(last_written) <= 1,
+                    is_at_edge: is_at_start || is_at_end,
                 });
             }
         }
@@ -81,10 +84,10 @@ impl Image {
         }
     }
 
-    /// Damages a block of the restored files. Returns false if that changes nothing.
+    /// Damages a block of the restored files. Returns whether a file has changed.
     pub fn damage(&self, block: Block<'_>, fault: Fault) -> bool {
         let is_register_start = block.offset == 0 && ["epochs", "identity"].contains(&block.kind);
-        // This would destroy both copies in a register.
+        // A register holds two copies of its value, and this fault would destroy both.
         if is_register_start && matches!(fault, Fault::ZerosToEnd) {
             return false;
         }

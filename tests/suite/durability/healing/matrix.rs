@@ -65,8 +65,8 @@ fn assert_has_all_writes(ensemble: &Ensemble, index: usize, case: &str) {
     session.close();
 }
 
-/// Returns three members of which the last has missed the final write. All have stopped. The others have snapshots, and
-/// need both a closed and an open segment to recover.
+/// Returns three stopped members. Member 2 has missed the final write. Members 0 and 1 have snapshots, and need both a
+/// closed and an open segment to recover.
 fn prepare_members() -> Ensemble {
     let mut ensemble = Ensemble::start(&three_members(), settings().line("snapCount", 40));
     apply_writes(&ensemble, 0..WRITES / 3);
@@ -96,6 +96,7 @@ fn prepare_members() -> Ensemble {
 
 /// Returns the blocks to damage, each with its fault.
 fn cases(image: &Image) -> Vec<(Block<'_>, Fault)> {
+    /// By default, every 97th block is damaged, besides the blocks at the edges.
     const DEFAULT_STEP: u64 = 97;
     let step = number("RINGKEEPER_DAMAGE_STEP", DEFAULT_STEP) as usize;
     let faults_per_block = if step == 1 { FAULTS.len() } else { 1 };
@@ -208,7 +209,8 @@ fn damage_to_a_majority_never_loses_data_silently() {
                 voters += 1;
             }
         }
-        let outcome = if voters < 2 {
+        let quorum = 2;
+        let outcome = if voters < quorum {
             for index in 0..3 {
                 assert_not_serving(&ensemble, index);
             }

@@ -25,6 +25,7 @@ fn create_node(session: &mut Session) {
 /// Returns the address range of a line in `/proc/<pid>/maps`, if it is writable memory without a file.
 fn heap_range(line: &str) -> Option<Range<u64>> {
     let fields: Vec<&str> = line.split_whitespace().collect();
+    // The permissions `rw-p` mean writable and private, and the inode 0 means that no file is mapped.
     let [range, "rw-p", _offset, _device, "0", ..] = fields[..] else {
         return None;
     };
@@ -51,7 +52,8 @@ fn flip_bit(server: &Server) {
     let maps = fs::read_to_string(format!("{process}/maps")).expect("it runs");
     for Range { start, end } in maps.lines().filter_map(heap_range) {
         for chunk_start in (start..end).step_by(stride) {
-            let len = chunk.len().min((end - chunk_start) as usize);
+            let remaining_len = (end - chunk_start) as usize;
+            let len = remaining_len.min(chunk.len());
             // The mapping may have been removed meanwhile.
             let Ok(len) = memory.read_at(&mut chunk[..len], chunk_start) else {
                 break;
@@ -109,6 +111,7 @@ fn a_standalone_server_stops_instead_of_writing_a_corrupt_snapshot() {
     flip_bit(&server);
 
     let set_root = record::set_data("/", b"", ANY_VERSION);
+    // Ten times `snapCount` writes are certain to start a snapshot.
     let has_stopped = (0..1000).any(|_| session.try_call(opcode::SET_DATA, &set_root).is_err());
     assert!(has_stopped, "{}", server.log());
     server.wait_for_log(CORRUPTED);

@@ -58,7 +58,8 @@ impl HoldingDisk {
 
 impl Drop for HoldingDisk {
     fn drop(&mut self) {
-        // `wait` closes the process's standard input, which makes it exit.
+        // `wait` closes the process's standard input, which makes it exit. An error is ignored, because the test may
+        // be panicking already.
         let _ = self.process.wait();
     }
 }
@@ -99,6 +100,7 @@ fn hold_a_write(server: &Server, disk: &mut HoldingDisk) {
             return true;
         }
 
+        // A file thread has made this write. Let it complete, and make a fast write before the next attempt.
         disk.command("release", "released");
         session.receive_reply().expect("it serves");
         session.set("/before", b"", ANY_VERSION).expect("it serves");
@@ -151,6 +153,7 @@ fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
     server.spawn().expect("it ran before");
     let is_waiting = |server: &Server| server.log().contains(WAITING);
     // A connection proves nothing: the killed server's ring keeps its listener open for some milliseconds.
+    // The log has one such line from the killed server, so a second one is from the new server.
     let is_serving = |server: &Server| server.log().matches(SERVING).count() == 2;
     until("the server waits or serves", || {
         is_waiting(&server) || is_serving(&server)
@@ -166,6 +169,7 @@ fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
         .expect("it serves");
     server.kill();
     if !has_waited {
+        // The server has wrongly started. Release the old write now, so that the failure shows the lost data.
         disk.command("release", "released");
     }
 

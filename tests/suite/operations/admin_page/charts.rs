@@ -59,7 +59,7 @@ fn every_member_is_charted_or_has_a_note() {
     let leader = ensemble.wait_for_agreement();
     let (page_member, other_member) = if leader == 0 { (1, 0) } else { (0, 1) };
 
-    // The margin covers the rounding to ms.
+    // The margin of 5 ms covers the rounding of times to whole milliseconds.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let opened_ms = now.as_millis() as u64 + 5;
     let page = ensemble.admin_address(page_member);
@@ -130,6 +130,7 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
     let (server, page) = start_one(Settings::new());
     let mut browser = open(&server, page, "");
     let width = |part: &str| format!("document.querySelector('#requests {part}')?.getBBox().width");
+    // The line must span almost the whole width of the chart.
     browser.wait_for(&format!("{} > 0.95 * {}", width(".line"), width(".grid")));
     load_until(
         &mut browser,
@@ -137,10 +138,17 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
         "/read p99 [1-9]/.test(document.querySelector('#latencies > .legend').textContent)",
     );
 
-    // The pointer, the keyboard and a touch each select a time.
+    assert_each_input_selects_a_time(&mut browser);
+    assert_fits_a_phone(&mut browser, server.address());
+    assert_eq!(browser.take_errors(), NO_ERRORS);
+}
+
+/// Checks that the pointer, the keyboard and a touch each make the chart of requests display its tooltip.
+fn assert_each_input_selects_a_time(browser: &mut Browser) {
     let tip = "document.querySelector('#requests .tip')";
     let is_tip_visible = format!("!{tip}.hidden && /^\\d\\d:\\d\\d:\\d\\d.*this server/.test({tip}.textContent)");
     let plot = "document.querySelector('#requests .plot')";
+    // A point well inside the plot, relative to its top left corner.
     let mut pointer = browser.value(&format!(
         "(({{ x, y }}) => ({{ x: x + 200, y: y + 100 }}))({plot}.getBoundingClientRect())"
     ));
@@ -167,13 +175,15 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
         "Input.dispatchTouchEvent",
         json!({ "type": "touchEnd", "touchPoints": [] }),
     );
+}
 
+/// Checks that the page does not scroll sideways at the width of a phone, with all its lists open.
+fn assert_fits_a_phone(browser: &mut Browser, server: SocketAddr) {
     // The lists are loaded when they become visible, so the window is high enough for all of them.
     let phone = json!({ "width": 390, "height": 8000, "deviceScaleFactor": 1, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", phone);
     browser.value("document.querySelectorAll('details').forEach((list) => { list.open = true; })");
     let lists = "['#clients', '#children', '#defaults'].every((id) => document.querySelector(`${id} tbody tr`))";
-    load_until(&mut browser, server.address(), lists);
+    load_until(browser, server, lists);
     browser.wait_for("document.documentElement.scrollWidth <= document.documentElement.clientWidth");
-    assert_eq!(browser.take_errors(), NO_ERRORS);
 }

@@ -38,7 +38,8 @@ fn a_znode_is_displayed_after_a_pause_of_the_server() {
 
     server.send_signal("STOP");
     browser.value("location.hash = '#tree=/zookeeper'");
-    thread::sleep(Duration::from_secs(4));
+    let longer_than_a_poll = Duration::from_secs(4);
+    thread::sleep(longer_than_a_poll);
     server.send_signal("CONT");
     wait_for_text(&mut browser, "#above", " zookeeper$");
 }
@@ -78,7 +79,8 @@ fn a_lock_is_displayed_as_its_holders_and_waiters() {
         session.create(path, b"", PERSISTENT).expect("the path is free");
     }
 
-    // By name, the holder is not on the first page.
+    // The names count down, so the holder sorts last. With three znodes for each of 70 contenders, the holder is not
+    // among the first 200 children by name.
     for index in 0..70 {
         let prefix = format!("/long/{}", 99 - index);
         let markers = ["-lock-", "-__WRIT__", "__lock__"];

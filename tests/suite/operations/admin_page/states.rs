@@ -85,7 +85,7 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
     for (drained, text) in [(page_member, "is draining."), (leader, "are draining.")] {
         let admin = ensemble.admin_address(drained).to_string();
         ringkeeper(&["drain", "--force", &admin], None).expect_success("a drain");
-        // The headline has "Server" or "server", depending on the position.
+        // The first letter is left out, because the headline has "Server" at its start and "server" elsewhere.
         wait_for_headline(&mut browser, &[&format!("erver {} ", drained + 1), text]);
         wait_for_text(
             &mut browser,
@@ -155,7 +155,8 @@ fn memory_disk_and_scrubbing_are_displayed() {
     assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 
-/// Calls the page's function with states that are slow or brief in a real ensemble. Each had a false headline.
+/// Calls the page's `headline` function directly, because a real ensemble reaches these states slowly or leaves them
+/// quickly. Each state once had a false headline.
 #[test]
 fn the_headline_claims_only_what_is_known() {
     let script = [

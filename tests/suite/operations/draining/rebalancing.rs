@@ -98,8 +98,10 @@ fn sessions_that_a_restart_left_uneven_end_within_ten_percent() {
         dry_run.stdout.contains("more than the mean")
     });
     clients.reconnect(&ensemble);
-    assert_eq!(clients.sorted_counts()[0], 0);
+    let [fewest, ..] = clients.sorted_counts();
+    assert_eq!(fewest, 0, "a dry run moves no session to the restarted member");
 
+    // A run that ends at once closes at most as many connections as its rate allows in one second.
     assert_fails(&rebalance(&servers, &["--rate", "3", "--timeout", "0"]), "error");
     for index in 0..3 {
         assert!(read_metric(ensemble.address(index), "connections_shed") <= 3);
@@ -109,8 +111,14 @@ fn sessions_that_a_restart_left_uneven_end_within_ten_percent() {
         .reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]))
         .expect_success("rebalance");
     let [fewest, _, most] = clients.sorted_counts();
-    // The members' queries to each other add up to two connections to their counts.
-    assert!(most - fewest <= fewest / 10 + 2, "{:?}", clients.sorted_counts());
+    let ten_percent = fewest / 10;
+    // A member also counts the connections on which the two others query it.
+    let query_connections = 2;
+    assert!(
+        most - fewest <= ten_percent + query_connections,
+        "{:?}",
+        clients.sorted_counts()
+    );
 }
 
 /// Regression: the members tried to fill the observer with 400 disconnects, and the command failed.
@@ -139,6 +147,7 @@ fn the_setting_rebalances_without_an_admin_port() {
     let mut clients = Clients::open(&ensemble, iter::repeat_n(0, 24));
     until("the first member has shed", || {
         clients.reconnect(&ensemble);
+        // An even share is 8 sessions. A clear move towards that is enough.
         let [_, _, most] = clients.sorted_counts();
         most <= 14
     });
@@ -175,6 +184,7 @@ fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
     thread::scope(|scope| {
         let command = scope.spawn(|| rebalance(&servers, &[]));
         assert!(movable.connection().closes());
+        // The member refuses a shed session once, if it returns within 3 s. On a busy host it may return later.
         let first_return = movable.reattach(address);
         assert!(
             first_return.is_err() || began.elapsed() >= Duration::from_secs(3),
@@ -186,7 +196,7 @@ fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
 
     assert!(is_open(movable.connection()));
     assert!(is_open(&mut proxied));
-    assert_eq!(count_open(&mut spared), 10);
+    assert_eq!(count_open(&mut spared), spared.len());
     assert_eq!(read_metric(address, "connections_shed"), 1);
 }
 
@@ -218,9 +228,7 @@ fn a_zookeeper_member_takes_clients_and_is_not_asked_to_shed() {
         finished.stderr.contains("That server closes no connections"),
         "{finished:?}"
     );
-    assert!(
-        clients.sorted_counts()[0] >= 10,
-        "{:?}: {finished:?}",
-        clients.sorted_counts()
-    );
+    // ZooKeeper started without sessions, and must now have at least half of an even share of 20.
+    let [fewest, ..] = clients.sorted_counts();
+    assert!(fewest >= 10, "{:?}: {finished:?}", clients.sorted_counts());
 }

@@ -121,6 +121,7 @@ fn a_connection_with_an_incomplete_header_is_closed() {
     let admin = free_address();
     let _server = start(Settings::new().admin_port(admin).line("admin.idleTimeout", 200));
     wait_until_ready(admin);
+    // Send nothing, a part of the signature, and a part of the body.
     for len in [0, 5, 20] {
         let mut connection = Connection::open(admin);
         connection.send(&header(LOCAL, AWS_BODY_LEN)[..len]);
@@ -130,7 +131,9 @@ fn a_connection_with_an_incomplete_header_is_closed() {
 
 #[test]
 fn the_wildcard_address_includes_ipv6() {
-    network::within(0, |_| {
+    // Only the loopback interface of the private network is needed.
+    let hosts = 0;
+    network::within(hosts, |_| {
         let wildcard = |port: u16| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
         let admin = wildcard(8080);
         let metrics = wildcard(7000);
@@ -152,6 +155,7 @@ fn the_wildcard_address_includes_ipv6() {
             assert_eq!(get(with_ip(v6, address), "/ready").0, 200);
         }
 
+        // Only the IPv4 loopback address keeps its permissions on the root, which a snapshot requires.
         let acl_entries = 1;
         let request = Writer::new().string("/").int(acl_entries);
         let request = request.int(ALL_PERMISSIONS).string("ip").string("127.0.0.1");
@@ -167,7 +171,9 @@ fn the_wildcard_address_includes_ipv6() {
 
 #[test]
 fn a_port_that_is_taken_for_ipv6_still_serves_ipv4() {
-    network::within(0, |_| {
+    // Only the loopback interface of the private network is needed.
+    let hosts = 0;
+    network::within(hosts, |_| {
         let _other = TcpListener::bind((Ipv6Addr::LOCALHOST, 8080)).unwrap();
         let _server = start(Settings::new().admin_port((Ipv4Addr::UNSPECIFIED, 8080).into()));
         wait_until_ready((Ipv4Addr::LOCALHOST, 8080).into());

@@ -46,22 +46,25 @@ fn connect_tls(address: SocketAddr, authority: &Authority, key: Option<&str>) ->
 }
 
 /// A session on any stream.
-pub struct Client<S>(S);
+pub struct Client<S> {
+    stream: S,
+}
 
 impl<S: Read + Write> Client<S> {
     /// Opens a session. Returns `None` if the connection is closed instead.
     pub fn open(stream: S) -> Option<Self> {
-        let mut client = Client(stream);
+        let mut client = Client { stream };
         client.exchange(&Handshake::default().encode())?;
         Some(client)
     }
 
+    /// Sends one frame and returns the next. Returns `None` if the connection is closed.
     fn exchange(&mut self, message: &[u8]) -> Option<Vec<u8>> {
-        self.0.write_all(&frame(message)).ok()?;
+        self.stream.write_all(&frame(message)).ok()?;
         let mut len = [0; 4];
-        self.0.read_exact(&mut len).ok()?;
+        self.stream.read_exact(&mut len).ok()?;
         let mut reply = vec![0; u32::from_be_bytes(len) as usize];
-        self.0.read_exact(&mut reply).ok()?;
+        self.stream.read_exact(&mut reply).ok()?;
         Some(reply)
     }
 

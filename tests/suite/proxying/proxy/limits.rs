@@ -89,6 +89,7 @@ fn connections_are_limited_in_total_and_per_address() {
 #[test]
 fn the_open_file_limit_bounds_the_connections() {
     let server = start(Settings::new());
+    // After the proxy's own reserve, 132 descriptors are enough for 10 connections.
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -n 132; exec \"$0\" \"$@\"", BINARY]);
     let member = server.connect_string();
@@ -176,6 +177,7 @@ fn a_connection_without_a_handshake_is_closed() {
 fn a_slow_reader_holds_little_memory_and_loses_nothing() {
     let (_server, proxy) = start_behind_proxy(&["--send-timeout-ms=600000"]);
     let mut session = slow_reader(&proxy, UNREAD_REPLIES);
+    // The proxy buffers a few replies of a megabyte at most, however many are unread.
     proxy.wait_for("waiting replies", |proxy| proxy.metric("buffer_bytes") >= 256 << 10);
     for _ in 0..UNREAD_REPLIES {
         assert!(proxy.metric("buffer_bytes") < 6 * MEGABYTE as u64);
@@ -189,7 +191,7 @@ fn a_client_that_never_reads_is_dropped() {
     let _session = slow_reader(&proxy, UNREAD_REPLIES);
     proxy.wait_for("the drop", |proxy| proxy.sum("rejections_total", "slow_reader") == 1);
     proxy.wait_for("freed memory", |proxy| {
-        proxy.metric("connections") + proxy.metric("buffer_bytes") == 0
+        proxy.metric("connections") == 0 && proxy.metric("buffer_bytes") == 0
     });
 }
 
@@ -211,6 +213,7 @@ fn a_client_is_not_read_while_its_member_hangs() {
         proxy.wait_for("a silent member", |proxy| proxy.sum("member_status", "silent") == 1);
         let held_bytes = proxy.metric("buffer_bytes");
         server.send_signal("CONT");
+        // The client is sending 30 MB, of which the proxy may have read only a small part.
         assert!(held_bytes < 8 * MEGABYTE as u64, "{held_bytes}");
     });
 
@@ -229,6 +232,7 @@ fn at_the_memory_limit_the_largest_holders_are_dropped() {
     for session in &mut hoarders {
         session.connection().send(incomplete);
     }
+    // At most four of the eight frames fit within the limit.
     proxy.wait_for("the drops", |proxy| proxy.sum("rejections_total", "memory") >= 4);
     bystander
         .create("/a", &vec![0; 200_000], PERSISTENT)
@@ -259,7 +263,7 @@ fn slow_readers_of_long_replies_keep_the_process_within_the_limit() {
         proxy.metric("connections") == 1
     });
 
-    let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
+    let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) / 1024;
     assert!(grown_mib <= GROWTH_MAX_MIB, "{grown_mib} MiB");
     assert!(proxy.sum("rejections_total", "memory") > 0, "{grown_mib} MiB");
 }
@@ -278,12 +282,13 @@ fn slow_senders_of_long_requests_keep_the_process_within_the_limit() {
 
     // At most 33 frames of a megabyte fit into 32 MiB.
     proxy.wait_for("the drops", |proxy| proxy.metric("connections") <= 33);
-    let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
+    let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) / 1024;
     assert!(grown_mib <= GROWTH_MAX_MIB, "{grown_mib} MiB");
 }
 
 #[test]
 fn the_default_memory_limit_is_a_quarter_of_the_containers() {
+    // Fake a limit of 256 MiB, in the files of both cgroup versions.
     let script = "mount -t tmpfs limits /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && \
                   echo 268435456 | tee memory.max >memory/memory.limit_in_bytes";
     let container = Namespace::hold(Kind::Mount, script, &[]);
@@ -351,6 +356,7 @@ fn the_metrics_port_recovers_from_too_many_connections() {
         .map(|_| TcpStream::connect(proxy.metrics_address()).expect("it listens"))
         .collect();
 
+    // The port accepts 64 connections. The margins around that allow for other descriptors that open or close.
     until("the port is full", || descriptors() >= before + 60);
     Session::open(proxy.address()).sync();
     assert!(descriptors() <= before + 70);

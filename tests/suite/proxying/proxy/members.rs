@@ -82,8 +82,10 @@ fn config_notification() -> Writer {
         .string("/zookeeper/config")
 }
 
-/// Answers one health connection. Each read of the configuration gets the next of `configs`, followed by a watch event
-/// if more remain. `syncs` counts the health checks after the last.
+/// Answers one health connection as a member would.
+///
+/// Each read of the configuration gets the next of `configs`, followed by a watch event if more remain. `syncs` counts
+/// the health checks that follow the last configuration. With `has_header`, a PROXY protocol header must come first.
 fn imitate_member(mut stream: TcpStream, has_header: bool, configs: &[String], syncs: &AtomicUsize) -> io::Result<()> {
     const STAT_LEN: usize = 68;
     if has_header {
@@ -127,13 +129,24 @@ fn spawn_fake_member(listener: TcpListener, has_header: bool, configs: Vec<Strin
     syncs
 }
 
+/// A configuration that the fake member reports.
+struct Config {
+    version: u64,
+    /// The members, separated by spaces. Each is `host:quorum port:election port`, and optionally `;client address`.
+    members: &'static str,
+}
+
+fn version(version: u64, members: &'static str) -> Config {
+    Config { version, members }
+}
+
 /// Starts a proxy with `--server <arguments>` in front of a fake member, and waits until it lists `expected`.
 ///
-/// The member reports `configs` in turn. Each is a version, and members separated by spaces. In all three parameters:
+/// The fake member reports `configs` in turn. All three parameters use these placeholders:
 /// - `A`, `B` and `C` stand for 127.0.0.1, 127.0.0.2 and 127.0.0.3;
 /// - `P` stands for the port of the fake member, which listens on `A`;
 /// - `Q` stands for a port without a listener.
-fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
+fn assert_list(arguments: &str, configs: &[Config], expected: &str) {
     let member = free_address();
     let unused_port = free_address().port().to_string();
     let listener = TcpListener::bind(member).expect("the port is free");
@@ -148,7 +161,7 @@ fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
     };
 
     let mut texts = Vec::new();
-    for (version, members) in configs {
+    for Config { version, members } in configs {
         let mut text = String::new();
         for (id, member) in (1..).zip(members.split(' ')) {
             text += &format!("server.{id}={}\n", expand(member));
@@ -172,7 +185,7 @@ fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
 fn a_configured_member_keeps_its_name_and_the_others_follow_the_ensemble() {
     assert_list(
         "localhost:P=5,C:P",
-        &[(1, "A:1:2;0.0.0.0:P B:1:2;0.0.0.0:Q C:1:2;B:P")],
+        &[version(1, "A:1:2;0.0.0.0:P B:1:2;0.0.0.0:Q C:1:2;B:P")],
         "localhost:P B:Q B:P",
     );
 }
@@ -181,35 +194,47 @@ fn a_configured_member_keeps_its_name_and_the_others_follow_the_ensemble() {
 fn the_newest_configuration_wins() {
     assert_list(
         "A:P",
-        &[(1, "A:1:2;P"), (3, "A:1:2;P B:1:2;P"), (2, "A:1:2;P C:1:2;P")],
+        &[
+            version(1, "A:1:2;P"),
+            version(3, "A:1:2;P B:1:2;P"),
+            version(2, "A:1:2;P C:1:2;P"),
+        ],
         "A:P B:P",
     );
 }
 
 #[test]
 fn members_without_a_client_port_get_the_port_that_all_servers_share() {
-    assert_list("A:P,B:P", &[(1, "A:1:2 C:1:2")], "A:P C:P");
-    assert_list("A:P,B:Q", &[(1, "A:1:2 C:1:2")], "A:P B:Q");
-    assert_list("A:P,A:Q", &[(1, "A:1:2 A:3:4 A:5:6")], "A:P A:Q");
+    assert_list("A:P,B:P", &[version(1, "A:1:2 C:1:2")], "A:P C:P");
+    assert_list("A:P,B:Q", &[version(1, "A:1:2 C:1:2")], "A:P B:Q");
+    assert_list("A:P,A:Q", &[version(1, "A:1:2 A:3:4 A:5:6")], "A:P A:Q");
 }
 
 #[test]
 fn the_listed_ports_are_not_used_in_place_of_special_ones() {
-    assert_list("A:P --proxy-protocol=always", &[(1, "A:1:2;Q B:1:2;Q")], "A:P B:P");
-    assert_list("A:P --proxy-protocol=always", &[(1, "A:1:2;P B:1:2;Q")], "A:P B:Q");
+    assert_list(
+        "A:P --proxy-protocol=always",
+        &[version(1, "A:1:2;Q B:1:2;Q")],
+        "A:P B:P",
+    );
+    assert_list(
+        "A:P --proxy-protocol=always",
+        &[version(1, "A:1:2;P B:1:2;Q")],
+        "A:P B:Q",
+    );
 }
 
 #[test]
 fn the_list_stays_if_it_is_fixed_or_unrelated_to_the_ensembles() {
-    assert_list("A:P --fixed-members", &[(1, "A:1:2;P B:1:2;P")], "A:P");
-    assert_list("A:P", &[(1, "B:1:2;P C:1:2;P")], "A:P");
-    assert_list("A:P", &[(1, "invalid")], "A:P");
+    assert_list("A:P --fixed-members", &[version(1, "A:1:2;P B:1:2;P")], "A:P");
+    assert_list("A:P", &[version(1, "B:1:2;P C:1:2;P")], "A:P");
+    assert_list("A:P", &[version(1, "invalid")], "A:P");
 }
 
 /// Regression: the proxy had replaced the only name that still led to the ensemble.
 #[test]
 fn the_configured_servers_return_while_no_listed_member_answers() {
-    assert_list("A:P,B:P", &[(1, "B:1:2;P C:1:2;P")], "A:P B:P C:P");
+    assert_list("A:P,B:P", &[version(1, "B:1:2;P C:1:2;P")], "A:P B:P C:P");
 }
 
 #[test]

@@ -25,6 +25,7 @@ fn the_members_connection_limit_is_named_before_a_failure_reaches_it() {
         ..Handshake::default()
     };
     let mut sessions = Vec::new();
+    // The two members that remain after a failure take 20 clients. 16 are near that number, and 21 exceed it.
     for (count, warning) in [(16, "near that limit"), (21, "sessions will expire if a member stops")] {
         assert!(!proxy.log().contains(warning));
         sessions.resize_with(count, || Session::handshake(proxy.address(), &handshake).unwrap());
@@ -45,7 +46,10 @@ fn a_client_that_watches_the_member_list_gets_the_true_one_and_is_named() {
     let proxy = Proxy::start(BINARY, &[ensemble.address(0)], &["--threads=1"]);
     proxy.wait_for("the member list", |proxy| proxy.sum("member_status", "in_step") == 2);
 
-    let read = |mut session: Session| session.get("/zookeeper/config", true).unwrap().0;
+    let read = |mut session: Session| {
+        let (member_list, _) = session.get("/zookeeper/config", true).unwrap();
+        member_list
+    };
     assert_eq!(read(Session::open(proxy.address())), read(ensemble.session(0)));
     proxy.wait_for_log("ensembleTracker(false)");
 }

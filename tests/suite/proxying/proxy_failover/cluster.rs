@@ -115,8 +115,8 @@ fn session_id_in(line: &str) -> Option<i64> {
     u64::from_str_radix(digits, 16).ok().map(u64::cast_signed)
 }
 
-/// Makes the server at `to` answer at the free address `from` too. It does not learn that a client has closed its
-/// connection, as if that packet were lost.
+/// Makes the server at `to` answer at the free address `from` too. The server does not learn that a client has
+/// closed its connection, as if that packet were lost.
 pub fn forward(from: SocketAddr, to: SocketAddr) {
     let listener = TcpListener::bind(from).expect("the address is free");
     let relay = |client: TcpStream, server: TcpStream| {

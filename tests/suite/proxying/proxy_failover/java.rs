@@ -39,6 +39,7 @@ fn start(kinds: &[Kind]) -> Cluster {
 /// Starts two Ringkeeper followers and a ZooKeeper leader, which is the last member.
 fn start_with_java_leader() -> Cluster {
     let mut cluster = start(&[under_test(), under_test(), Kind::ZooKeeper395]);
+    // Replace the leader until ZooKeeper wins an election.
     loop {
         let leader = cluster.ensemble.wait_for_agreement();
         if leader == JAVA_LEADER {
@@ -63,7 +64,7 @@ fn count_after_election(ensemble: &mut Ensemble) -> usize {
     ensemble.kill(JAVA_LEADER);
     ensemble.cont(FROZEN_MEMBER);
     ensemble.wait_for_leader();
-    // This write follows all that the member has kept.
+    // This write is ordered after any write that the member still held from before the election.
     let mut session = ensemble.session(FROZEN_MEMBER);
     session.set("/", b"", ANY_VERSION).expect("it serves");
     let children = session.children("/", false).expect("it serves");
@@ -94,7 +95,7 @@ fn wait_for_unread_value(address: SocketAddr) {
     });
 }
 
-/// Removes the events that the session has received, and returns them in sorted order.
+/// Removes the events that the session has received, and returns the path and type of each, sorted.
 fn take_events(session: &mut Session) -> Vec<(String, i32)> {
     session.sync();
     let mut events: Vec<_> = session.events.drain(..).map(|event| (event.path, event.kind)).collect();

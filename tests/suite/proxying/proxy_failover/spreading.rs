@@ -62,7 +62,9 @@ fn run_group(address: SocketAddr, progress: &Progress) {
 fn is_even(mut counts: [usize; 3]) -> bool {
     counts.sort_unstable();
     let [least, _, most] = counts;
-    counts.iter().sum::<usize>() >= SESSIONS && most * 10 <= least * 11
+    let has_all_sessions = counts.iter().sum::<usize>() >= SESSIONS;
+    let ten_percent = least / 10;
+    has_all_sessions && most <= least + ten_percent
 }
 
 #[test]

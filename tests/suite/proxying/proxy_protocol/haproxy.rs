@@ -50,10 +50,11 @@ fn the_documented_configuration_passes_on_client_addresses_and_avoids_a_dead_mem
     let open = |host: usize| Client::open(connect(&format!("127.0.1.{host}"), listen, &[]), None);
 
     // One connection more than the three members allow for an address: from different addresses, and then from one.
-    let mut clients: Vec<_> = (1..=3 * CONNECTIONS_PER_ADDRESS + 1)
+    let connections = 3 * CONNECTIONS_PER_ADDRESS + 1;
+    let mut clients: Vec<_> = (1..=connections)
         .map(|host| open(host).expect("it has its own limit"))
         .collect();
-    let same_address: Vec<_> = (0..=3 * CONNECTIONS_PER_ADDRESS).map(|_| open(100)).collect();
+    let same_address: Vec<_> = (0..connections).map(|_| open(100)).collect();
     assert!(same_address[0].is_some());
     assert!(same_address.iter().any(Option::is_none));
 

@@ -89,6 +89,7 @@ fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
             .set("/held", b"", ANY_VERSION)
             .expect("the ephemeral znode still exists");
         session.sync();
+        // The first member has the id 1.
         assert_eq!(metric(ensemble.address(JAVA_OBSERVER), "zk_observer_master_id"), 1);
     }
 

@@ -12,8 +12,9 @@ use crate::command_line::commands::ringkeeper;
 use crate::replication::recover::{damage_log, spawn_until_looking};
 use crate::{number, start, under_test};
 
-/// The sessions of a run without faults, and those before and after each fault.
+/// The number of sessions in a run without faults.
 const SESSIONS: usize = 120;
+/// The number of sessions before and after each fault.
 const SESSIONS_AROUND_FAULT: usize = 10;
 
 /// Defines two tests for each function, which takes the size of the host.
@@ -113,7 +114,7 @@ fn an_ensemble_keeps_the_order_of_each_session(host: Host) {
     finish_with_failovers(ensemble, load);
 }
 
-/// The promise of a healed member was never counted again, so it could not form a quorum with one other member.
+/// Regression: a new leader never counted a healed member's acceptance of its epoch, so those two formed no quorum.
 fn an_ensemble_survives_its_leader_after_a_member_has_healed(host: Host) {
     let (mut ensemble, mut load) = start_ensemble(host);
     let leader = ensemble.wait_for_agreement();

@@ -169,6 +169,7 @@ fn random_address(random: &mut Random, sid: u64) -> String {
         1..8 => random.pick(&ODD_HOSTS).to_owned(),
         _ => format!("h{sid}"),
     };
+    // Few ports are used, so that members sometimes conflict. The two ranges do not overlap.
     let quorum_port = 1 + random.below(40);
     let election_port = 41 + random.below(40);
     format!("{host}:{quorum_port}:{election_port}")
@@ -184,7 +185,7 @@ fn random_line(random: &mut Random, sid: u64) -> String {
     };
     let role = random.pick(&["", "", "", ":participant", ":observer", ":OBSERVER"]);
     let client = random.pick(&["", ";", ";218", ";218", ";0.0.0.0:218", ";127.0.0.1:218", ";[::1]:218"]);
-    // This digit completes the port.
+    // A last digit completes the client port: 2180 may be shared by members, and 218<sid> is unique.
     let port = if client.len() > 1 {
         random.pick(&[0, sid]).to_string()
     } else {
@@ -200,14 +201,16 @@ fn random_lines(random: &mut Random, is_whole_list: bool) -> String {
     let mut lines = Vec::new();
     let mut groups = [Vec::new(), Vec::new()];
     let has_groups = is_whole_list && random.chance(50);
+    let listed_percent = if is_whole_list { 80 } else { 25 };
     for sid in 1..=SERVERS {
-        if random.chance(if is_whole_list { 80 } else { 25 }) {
+        if random.chance(listed_percent) {
             lines.push(random_line(random, sid));
         }
         if has_groups && random.chance(90) {
             groups[random.below(2)].push(sid.to_string());
         }
         if has_groups && random.chance(40) {
+            // Ordinary weights are mixed with zero and with huge ones.
             let weight = random.pick(&[0, 0, 1, 2, 1_u64 << 40, (1 << 40) + 1]);
             lines.push(format!("weight.{sid}={weight}"));
         }
@@ -230,7 +233,9 @@ fn save_and_load(dir: &Path, sid: Sid, list: &EnsembleConfig) {
     let client = if is_listed {
         ClientPort::Listed
     } else {
-        ClientPort::Unlisted(None, 2181)
+        let address = None;
+        let port = 2181;
+        ClientPort::Unlisted(address, port)
     };
     ::config::rewrite(&file, &text, client).expect("it is ours");
 
@@ -276,6 +281,7 @@ fn every_accepted_change_loads_again() {
             accepted += 1;
         }
     }
+    // The test would prove little if the generator produced mostly invalid changes.
     assert!(accepted > 500, "only {accepted} changes were accepted");
 }
 
@@ -284,12 +290,15 @@ fn every_list_that_starts_is_accepted_as_a_change() {
     let current = EnsembleConfig::parse("").expect("it is valid");
     let mut started = 0;
     for seed in 0..600 {
-        let lines = random_lines(&mut Random::new(seed), true).replace(',', "\n");
+        let is_whole_list = true;
+        let lines = random_lines(&mut Random::new(seed), is_whole_list).replace(',', "\n");
         let load = |own_port| {
             let text =
                 format!("dataDir=/nowhere\ninitLimit=5\nsyncLimit=2\nstandaloneEnabled=false\n{own_port}\n{lines}");
-            ::config::load_texts(Path::new("/zoo.cfg"), &text, "1", &[]).ok()
+            let my_id = "1";
+            ::config::load_texts(Path::new("/zoo.cfg"), &text, my_id, &[]).ok()
         };
+        // zoo.cfg needs a client port only if the member's own line has none.
         let Some(loaded) = load("").or_else(|| load("clientPort=1")) else {
             continue;
         };
@@ -310,5 +319,6 @@ fn every_list_that_starts_is_accepted_as_a_change() {
         assert_eq!(change.apply(&current, version, voters_min).map(drop), Ok(()), "{list}");
         started += 1;
     }
+    // The test would prove little if the generator produced mostly invalid lists.
     assert!(started > 100, "only {started} lists start");
 }

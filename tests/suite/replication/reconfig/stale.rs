@@ -56,6 +56,7 @@ fn segment(ensemble: &Ensemble, index: usize) -> PathBuf {
 
 /// Starts three members, and adds two more. Each of those lists the first three and itself.
 fn start_grown(stale: StaleConfig) -> Ensemble {
+    // These are the smallest segments that such short requests allow. The tests search them repeatedly.
     let settings = reconfigurable()
         .property("jute.maxbuffer", 8192)
         .property("ringkeeper.log.segmentSizeKb", 1152);
@@ -65,7 +66,7 @@ fn start_grown(stale: StaleConfig) -> Ensemble {
             ensemble.change_settings(index, |settings| settings.without(&format!("server.{}", other + 1)));
         }
         if stale == StaleConfig::ReadOnly {
-            // Unlike permissions, this also stops root.
+            // A directory with the name of the temporary file prevents a rewrite. Permissions would not stop root.
             fs::create_dir(ensemble.member(index).config_path().with_extension("cfg.tmp")).expect("it is ours");
         }
     }
@@ -125,9 +126,18 @@ fn restart(ensemble: &mut Ensemble, stale: StaleConfig, members: &[usize]) {
     }
 }
 
-/// Lets the leader and one more of the first three log the removal of the new members, which cannot commit. Kills all
-/// members, and returns those two and the other three.
-fn log_a_removal_on_a_minority(ensemble: &mut Ensemble) -> ([usize; 2], [usize; 3]) {
+/// The five members, divided by whether their logs have a removal that has not committed.
+struct Split {
+    /// The leader and one follower, which have logged the removal.
+    minority: [usize; 2],
+    /// The members that have not received it.
+    majority: [usize; 3],
+}
+
+/// Lets the leader and one more of the first three members log the removal of the new members, and then kills all.
+///
+/// The removal cannot commit, because the other members are frozen.
+fn log_a_removal_on_a_minority(ensemble: &mut Ensemble) -> Split {
     let leader = ensemble.wait_for_leader();
     let minority = [leader, (leader + 1) % 3];
     let majority = [(leader + 2) % 3, 3, 4];
@@ -137,6 +147,7 @@ fn log_a_removal_on_a_minority(ensemble: &mut Ensemble) -> ([usize; 2], [usize; 
     }
 
     session.send(opcode::RECONFIG, &remove_request("4,5"));
+    // After the removal, the list ends with the third member's line.
     let end_of_new_list = format!("{}:participant\nversion=", ensemble.election_address(2).port());
     for index in minority {
         ensemble.wait_for("the removal", |ensemble| {
@@ -144,7 +155,7 @@ fn log_a_removal_on_a_minority(ensemble: &mut Ensemble) -> ([usize; 2], [usize; 
         });
     }
     kill_all(ensemble);
-    (minority, majority)
+    Split { minority, majority }
 }
 
 fn assert_no_leader(ensemble: &mut Ensemble, stale: StaleConfig, members: &[usize]) {
@@ -170,7 +181,7 @@ fn assert_no_leader(ensemble: &mut Ensemble, stale: StaleConfig, members: &[usiz
 fn a_minority_with_read_only_files_elects_no_leader() {
     let stale = StaleConfig::ReadOnly;
     let mut ensemble = start_grown(stale);
-    let (minority, majority) = log_a_removal_on_a_minority(&mut ensemble);
+    let Split { minority, majority } = log_a_removal_on_a_minority(&mut ensemble);
     assert_no_leader(&mut ensemble, stale, &minority);
     kill_all(&mut ensemble);
 
@@ -209,7 +220,7 @@ fn initial_stored_list(ensemble: &mut Ensemble, index: usize) -> Vec<u8> {
 fn the_log_supplies_the_list_if_the_stored_one_is_missing_or_stale() {
     let mut ensemble = start_grown(StaleConfig::Generated);
     let lists = [0, 1, 2].map(|index| fs::read(stored_list_path(&ensemble, index)).expect("it is stored"));
-    let ([with_stale_list, without_list], _) = log_a_removal_on_a_minority(&mut ensemble);
+    let [with_stale_list, without_list] = log_a_removal_on_a_minority(&mut ensemble).minority;
 
     let initial_list = initial_stored_list(&mut ensemble, with_stale_list);
 
@@ -263,7 +274,7 @@ fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
 #[test]
 fn recover_uses_the_stored_list_and_an_edit_replaces_it() {
     let mut ensemble = start_grown(StaleConfig::ReadOnly);
-    let ([survivor, _], _) = log_a_removal_on_a_minority(&mut ensemble);
+    let [survivor, _] = log_a_removal_on_a_minority(&mut ensemble).minority;
     let file = ensemble.member(survivor).config_path();
     let recovered = ringkeeper(&["recover", "--yes"], Some(&file)).expect_success("recover");
     assert!(recovered.stdout.contains("member 5"), "{recovered:?}");

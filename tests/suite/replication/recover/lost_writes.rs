@@ -122,8 +122,11 @@ fn lose_majority(ensemble: &mut Ensemble, pairs: &mut [ClientPair], address: Soc
 #[test]
 fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
     let mut ensemble = start(3, settings().line("snapCount", 20));
-    // A check uses up a pair: one for each member, one for the proxy, and one for each member after a restart.
-    let mut pairs = open_pairs::<7>(ensemble.address(0));
+    // Each check uses up a pair: one for each member, one for the proxy, and one for each member after a restart.
+    const PROXY_PAIR: usize = 3;
+    const FIRST_RESTART_PAIR: usize = PROXY_PAIR + 1;
+    const PAIRS: usize = FIRST_RESTART_PAIR + 3;
+    let mut pairs = open_pairs::<PAIRS>(ensemble.address(0));
     stop_member(&mut ensemble, 0);
     let address = ensemble.address(1);
     lose_majority(&mut ensemble, &mut pairs, address);
@@ -140,7 +143,7 @@ fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost
     }
 
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
-    pairs[3].assert_only_the_holder_expires(proxy.address());
+    pairs[PROXY_PAIR].assert_only_the_holder_expires(proxy.address());
     drop(proxy);
 
     // Two members restart from their own snapshots, and the survivor gets one of theirs.
@@ -156,7 +159,7 @@ fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost
     }
     ensemble.wait_for_agreement();
     for index in 0..3 {
-        pairs[4 + index].assert_only_the_holder_expires(ensemble.address(index));
+        pairs[FIRST_RESTART_PAIR + index].assert_only_the_holder_expires(ensemble.address(index));
     }
 }
 
@@ -235,14 +238,18 @@ fn wait_until_clock_reaches(epoch: i64) {
     until("the clock has caught up with the elections", || {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later");
         let lead_s = (epoch - now.as_secs().cast_signed()).rem_euclid(DAY_S);
-        !(1..=LEAD_MAX_S).contains(&lead_s)
+        // Modulo a day, an epoch that is behind the clock has a very large lead.
+        let is_ahead = (1..=LEAD_MAX_S).contains(&lead_s);
+        !is_ahead
     });
 }
 
 /// Checks that a lock which `roll_back` has lost gets a higher token, and that its old holder learns of the loss.
 fn assert_lock_passes_on(address: SocketAddr, session: &Handshake, roll_back: impl FnOnce()) {
     let (holder, token) = take_lock(address, session);
-    wait_until_clock_reaches(token >> 32);
+    // The token is a zxid, whose upper half is the epoch.
+    let epoch = token >> 32;
+    wait_until_clock_reaches(epoch);
 
     roll_back();
     let (mut next_holder, next_token) = take_lock(address, &Handshake::default());
@@ -274,7 +281,7 @@ fn restore_all(ensemble: &mut Ensemble, backups: &Path) {
     ensemble.wait_for_agreement();
 }
 
-/// Both restores used the same zxids. The second round restores data whose epochs are ahead of the clock.
+/// Regression: both restores used the same zxids. The second round restores data with epochs ahead of the clock.
 #[test]
 fn a_second_restore_of_an_ensemble_ends_the_locks_of_the_first() {
     let mut ensemble = start(3, settings().admin_port());
@@ -308,7 +315,7 @@ fn a_second_restore_of_a_server_ends_the_locks_of_the_first() {
     }
 }
 
-/// The restore of one timeline ignored the zxids of the others.
+/// Regression: the restore of one timeline ignored the zxids of the others.
 #[test]
 fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup() {
     let admin = free_address();
@@ -338,7 +345,8 @@ fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup(
     assert_lock_passes_on(address, &session, || restore_from(&timeline));
 }
 
-/// The timeline of the first restore spans the later zxid, so the backup denied that it existed.
+/// Regression: the timeline of the first restore spans the right zxid without containing it, so the second restore
+/// reported that the backup had no such zxid.
 #[test]
 fn a_restore_to_the_wrong_zxid_can_be_corrected() {
     let mut ensemble = start(3, settings().admin_port());
@@ -388,7 +396,7 @@ fn a_restore_to_the_wrong_zxid_can_be_corrected() {
     );
 }
 
-/// Both survivors skipped to the same epoch.
+/// Regression: both survivors skipped to the same epoch.
 #[test]
 fn the_recovery_of_a_second_survivor_ends_the_locks_of_the_first() {
     let mut ensemble = start(3, settings());
@@ -408,7 +416,7 @@ fn the_recovery_of_a_second_survivor_ends_the_locks_of_the_first() {
     assert_lock_passes_on(address, &session, || recover_on(2));
 }
 
-/// The proxy refused the restored members until it was restarted.
+/// Regression: the proxy had to be restarted before it accepted the restored members.
 #[test]
 fn a_proxy_follows_its_addresses_to_the_restored_ensemble() {
     let mut ensemble = start(3, settings().admin_port());
@@ -438,9 +446,10 @@ fn damage_and_repair(server: &Server) {
         .data_dir()
         .join("version-2/ringkeeper/log/segment.0000000000000001");
     let mut bytes = fs::read(&segment).expect("the server has a log");
+    let lock_prefix = b"/lock-";
     let offset = bytes
-        .windows(6)
-        .position(|window| window == b"/lock-")
+        .windows(lock_prefix.len())
+        .position(|window| window == lock_prefix)
         .expect("the lock is logged");
     bytes[offset] ^= 1;
     fs::write(&segment, bytes).expect("the file is ours");
@@ -514,7 +523,8 @@ fn a_restore_through_the_admin_port_expires_exactly_the_sessions_that_have_seen_
     check_standalone(|server, admin, take_locks| {
         let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some("ip"));
         take_locks();
-        assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
+        let (status, _) = post(admin, "/commands/restore", &snapshot);
+        assert_eq!(status, 200);
         server.wait_until_serving().expect("it starts again");
     });
 }
@@ -540,8 +550,10 @@ fn zookeeper_loads_a_snapshot_that_records_lost_writes() {
     ours.restart();
 
     let (_, _, snapshot) = get_as(our_admin, "/commands/snapshot", Some("ip"));
-    assert!(snapshot.windows(8).any(|window| window == b"zxid-gap"));
-    assert_eq!(post(java_admin, "/commands/restore", &snapshot).0, 200);
+    let gap_marker = b"zxid-gap";
+    assert!(snapshot.windows(gap_marker.len()).any(|window| window == gap_marker));
+    let (status, _) = post(java_admin, "/commands/restore", &snapshot);
+    assert_eq!(status, 200);
     let mut session = Session::open(java.address());
     assert!(session.exists(&ephemeral_path(&pair.bystander), false).is_ok());
 }

@@ -67,6 +67,7 @@ fn a_list_is_filtered_by_the_owners_of_the_children() {
     call(&mut session, container).unwrap();
 
     let mut list = |filter| decode_list(&call(&mut session, filtered_list("/p", filter)).unwrap());
+    // Besides its 3,000 plain children, `/p` has an ephemeral and a container. The container counts as persistent.
     let (all, _) = list(LIST_ALL);
     assert_eq!(all.len(), 3002);
     let (persistent, _) = list(LIST_PERSISTENT);
@@ -123,6 +124,8 @@ fn only_a_multi_read_may_exceed_the_request_limit() {
         let no_node = ((opcode::EXISTS, Vec::new()), code::NO_NODE);
         assert!(reply == Ok(multi_with_codes(repeat_n(no_node, 100_000))));
 
+        // Each frame is one byte too long: for an ordinary request, for a multiRead with the extensions, and for one
+        // without them.
         let too_long = [
             (open(address), 1 << 20, opcode::MULTI),
             (open(address), (64 << 20) + 1, opcode::MULTI_READ),

@@ -12,9 +12,13 @@ const ADMIN: i32 = 16;
 
 /// Runs a multi with every kind of result, and one that fails.
 pub fn check_multis(session: &mut Session) {
-    add_children(session, "/m", 3000);
+    const CHILDREN: usize = 3000;
+    /// The children, and `/m` itself.
+    const SUBTREE_SIZE: i32 = CHILDREN as i32 + 1;
+
+    add_children(session, "/m", CHILDREN);
     let failing = [
-        remove_recursive("/m", 3001),
+        remove_recursive("/m", SUBTREE_SIZE),
         path_op(CHECK_NOT_EXISTS, "/", ANY_VERSION),
         path_op(opcode::CHECK, "/", ANY_VERSION),
     ];
@@ -28,7 +32,7 @@ pub fn check_multis(session: &mut Session) {
         (create(CREATE_IF_NOT_EXISTS, "/m", PERSISTENT), path("/m")),
         (create(CREATE_IF_NOT_EXISTS, "/m/0/new", EPHEMERAL), path("/m/0/new")),
         (path_op(opcode::DELETE, "/m/1", ANY_VERSION), Vec::new()),
-        (remove_recursive("/m", 3001), Vec::new()),
+        (remove_recursive("/m", SUBTREE_SIZE), Vec::new()),
         (path_op(CHECK_NOT_EXISTS, "/m/0", ANY_VERSION), Vec::new()),
         (create(opcode::CREATE, "/m", PERSISTENT), path("/m")),
         (path_op(opcode::DELETE, "/m", 0), Vec::new()),
@@ -150,7 +154,7 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
         Err(code::BAD_ARGUMENTS)
     );
 
-    // The first batch must wait for this write, which forbids it.
+    // The first batch of the delete must wait for the earlier setACL, which takes away the permission to delete.
     server.send_signal("STOP");
     session.send(opcode::SET_ACL, &set_acl_request("/", ADMIN));
     session.send(opcode::MULTI, &remove_if_version("/q", 0));
@@ -177,6 +181,7 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
 fn a_long_recursive_delete_keeps_its_place_fires_watches_and_survives_a_crash() {
     let mut server = start(Settings::new());
     let mut session = open(server.address());
+    // With `/t` and `/t/0/before`, the subtree has exactly the 10,000 znodes that the delete allows.
     add_children(&mut session, "/t", 9998);
     session.exists("/t", true).unwrap();
     session.exists("/t/5", true).unwrap();

@@ -57,12 +57,13 @@ fn a_multi_may_expand_to_what_every_member_accepts() {
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
     ensemble.spawn(0);
     ensemble.spawn(1);
-    let follower = 1 - ensemble.wait_for_leader();
+    let follower = if ensemble.wait_for_leader() == 0 { 1 } else { 0 };
     ensemble.restart(2);
 
     let mut session = ensemble.session(follower);
     log_in(&mut session, "clickhouse");
     assert_eq!(create_many(&mut session, "/a", 5_000), Ok(()));
+    // With a second identity of this length, the limit lies between 4,900 and 5,000 creates.
     log_in(&mut session, &"u".repeat(290));
     assert_eq!(create_many(&mut session, "/b", 5_000), Err(code::BAD_ARGUMENTS));
     assert_eq!(create_many(&mut session, "/c", 4_900), Ok(()));
@@ -79,6 +80,7 @@ fn a_multi_may_expand_to_what_every_member_accepts() {
 fn a_short_multi_may_not_expand_to_megabytes() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
+    // Each `auth` entry expands to this name, so 100 creates take 1 MB, and 25 take less than 256 KiB.
     log_in(&mut session, &"u".repeat(10_000));
     assert_eq!(create_many(&mut session, "/a", 100), Err(code::INVALID_ACL));
     assert_eq!(create_many(&mut session, "/a", 25), Ok(()));

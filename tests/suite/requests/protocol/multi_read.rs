@@ -48,6 +48,7 @@ fn the_data_and_the_names_in_a_reply_can_be_limited() {
         .call(opcode::MULTI, &multi(opcode::CREATE, children))
         .expect("they are new");
 
+    // Each case reads exactly 16,000 bytes. A list has 2,000 names of four bytes.
     let at_limit = [
         (opcode::GET_DATA, "/large", 2),
         (opcode::GET_DATA, "/small", 2000),

@@ -70,6 +70,7 @@ fn session_ids_count_up_and_their_passwords_follow_from_them(driver: Driver) {
     let first = Session::open(server.address());
     let second = Session::open(server.address());
     assert_eq!(second.id(), first.id() + 1);
+    // The highest byte of a session id is the id of the server that created it.
     let server_id = first.id() >> 56;
     assert_eq!(server_id, 1, "a standalone server uses 1 for its id: {:#x}", first.id());
     for session in [&first, &second] {
@@ -299,6 +300,7 @@ fn connections_without_a_handshake_are_closed(driver: Driver) {
     let opened = Instant::now();
     let mut connection = Connection::open(server.address());
     assert!(connection.closes());
+    // The connection must last for the timeout of 3 s, less a margin of 100 ms.
     assert!(
         opened.elapsed() >= Duration::from_millis(2900),
         "after {:?}",

@@ -203,5 +203,6 @@ fn members_authenticate_with_passwords() {
     ensemble.kill(0);
     ensemble.change_settings(0, |settings| settings.property(LOGIN_FILE_KEY, right_login.display()));
     ensemble.restart(0);
+    // This is the last znode that `replace_leader_repeatedly` has created.
     assert!(ensemble.session(0).exists("/2-2", false).is_ok());
 }

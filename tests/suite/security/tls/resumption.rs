@@ -21,14 +21,17 @@ use support::proxy::Proxy;
 use support::server::free_address;
 use support::wire::frame;
 
-use super::{authority, member_settings, with_stores};
+use super::{ONLY_TLS_1_2, ONLY_TLS_1_3, authority, member_settings, with_stores};
 use crate::{start, under_test};
 
 /// A wall clock for chosen processes, through libfaketime.
 ///
-/// It starts an hour before the certificate `brief` expires. The step past that is too short to outdate a session
-/// ticket.
-struct FakeClock(PathBuf);
+/// The clock starts an hour before the certificate `brief` expires, and then advances by two hours. Session tickets
+/// last longer than that, so only the certificate can prevent a resumption.
+struct FakeClock {
+    /// The file from which libfaketime reads the offset from the real time.
+    offset_file: PathBuf,
+}
 
 impl FakeClock {
     /// Issues the certificate `brief`, which is valid for one day, and sets the clock to its last hour.
@@ -41,7 +44,9 @@ impl FakeClock {
         authority
             .openssl("x509 -req -in brief.csr -CA ca.pem -CAkey ca.key -days 1 -extfile extensions -out brief.crt");
         authority.store("brief");
-        let clock = FakeClock(authority.path("clock"));
+        let clock = FakeClock {
+            offset_file: authority.path("clock"),
+        };
         clock.set("+23h");
         clock
     }
@@ -51,16 +56,19 @@ impl FakeClock {
     }
 
     fn set(&self, offset: &str) {
-        let next = self.0.with_extension("next");
+        let next = self.offset_file.with_extension("next");
         fs::write(&next, offset).expect("it is the test's directory");
-        fs::rename(&next, &self.0).expect("it is the test's directory");
+        fs::rename(&next, &self.offset_file).expect("it is the test's directory");
     }
 
     fn environment(&self) -> [(&str, &str); 5] {
         [
             // The dynamic linker expands $LIB.
             ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
-            ("FAKETIME_TIMESTAMP_FILE", self.0.to_str().expect("the path is UTF-8")),
+            (
+                "FAKETIME_TIMESTAMP_FILE",
+                self.offset_file.to_str().expect("the path is UTF-8"),
+            ),
             ("FAKETIME_NO_CACHE", "1"),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
             ("NO_FAKE_STAT", "1"),
@@ -76,8 +84,6 @@ impl FakeClock {
 
 /// Returns a client for each way to resume: by session id and by ticket in TLS 1.2, and by ticket in TLS 1.3.
 fn clients(authority: &Authority, key: &str) -> [Arc<ClientConfig>; 3] {
-    const ONLY_TLS_1_2: [bool; 2] = [true, false];
-    const ONLY_TLS_1_3: [bool; 2] = [false, true];
     let contents = ::tls::files::read(Some(&authority.path("ca.pem")), Some(&authority.path(key)), None);
     let contents = contents.expect("the files were made");
     let methods = [
@@ -91,7 +97,8 @@ fn clients(authority: &Authority, key: &str) -> [Arc<ClientConfig>; 3] {
             ciphers: Vec::new(),
             client_auth: ClientAuth::None,
         };
-        let mut config = settings::client(&contents, &rules, false).expect("the key is valid");
+        let checks_names = false;
+        let mut config = settings::client(&contents, &rules, checks_names).expect("the key is valid");
         config.resumption = Resumption::default().tls12_resumption(method);
         Arc::new(config)
     })
@@ -111,7 +118,10 @@ fn handshake(client: &Arc<ClientConfig>, port: SocketAddr) -> Result<HandshakeKi
     };
     while session.is_handshaking() || awaits_ticket(&session) {
         match session.complete_io(&mut socket) {
-            Ok(transferred) => assert_ne!(transferred, (0, 0), "{port} closed the connection without an alert"),
+            Ok((read_len, written_len)) => assert!(
+                read_len > 0 || written_len > 0,
+                "{port} closed the connection without an alert"
+            ),
             Err(error) => match error.downcast::<Error>() {
                 Ok(refusal) => return Err(refusal),
                 Err(error) => panic!("{port}: {error}"),
