@@ -23,16 +23,16 @@ pub struct AddedSettings {
     pub(crate) limits: LimitSettings,
 }
 
-/// The limits that are `auto` by default, other than that of the data. `None` is `auto`, and 0 means no limit.
+/// The limits that are `auto` by default, except for `ringkeeper.dataMemoryMb`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LimitSettings {
     /// The number that `ringkeeper.connectionMemoryMb=auto` stood for at the start. `None` if the setting is a number.
     pub auto_connection_mib: Option<u32>,
-    /// `ringkeeper.watchMemoryMb`.
+    /// `ringkeeper.watchMemoryMb`. `None` is `auto`, and 0 means no limit.
     pub watch_mib: Option<u64>,
-    /// `ringkeeper.maxSessions`.
+    /// `ringkeeper.maxSessions`. `None` is `auto`, and 0 means no limit.
     pub sessions: Option<u64>,
-    /// `ringkeeper.maxEphemeralsPerSession`.
+    /// `ringkeeper.maxEphemeralsPerSession`. `None` is `auto`, and 0 means no limit.
     pub ephemerals: Option<u64>,
 }
 
@@ -46,8 +46,8 @@ pub struct MultiReadLimits {
 }
 
 impl AddedSettings {
-    /// Reads the settings from those that [`load`](fn@crate::load) has validated. One that is not listed, or whose
-    /// value is not allowed, has its default.
+    /// Reads the settings from the list that [`load`](fn@crate::load) has validated. A setting gets its default if it
+    /// is missing from the list, or if its value is not allowed.
     pub fn new(settings: &[EffectiveSetting]) -> AddedSettings {
         let settings = Settings::from_effective(settings);
         let data_limit_mib = settings.int_if_set("ringkeeper.dataMemoryMb");

@@ -44,8 +44,9 @@ pub struct AdminSettings {
     /// `admin.restore.enabled`: allows a user with all permissions on the root znode to restore a snapshot. Default
     /// true.
     pub restore_enabled: bool,
-    /// `ringkeeper.admin.balance.enabled`: allows such a user to drain the server and to close connections. Default
-    /// true, unless snapshots and restores are both disabled, which is how operators close the port to changes.
+    /// `ringkeeper.admin.balance.enabled`: allows a user with all permissions on the root znode to drain the server and
+    /// to close connections. Default true, unless snapshots and restores are both disabled, which is how operators
+    /// close the port to changes.
     pub balance_enabled: bool,
     /// `admin.rateLimiterIntervalInMS`: the minimum interval between two restores, in ms. The same number limits
     /// rate-limited snapshot downloads, but in µs, because ZooKeeper 3.9 interprets it that way. Default 300,000.

@@ -12,6 +12,8 @@ use crate::{AddedSettings, Config, LocalSettings, Purge};
 const MEMORY_PERCENT: u64 = 70;
 /// In a very small container, the copies of the tree still get the available memory divided by this.
 const DATA_MIN_DIVISOR: u64 = 8;
+/// The lowest automatic limit for one copy of the tree. A limit of 0 would mean no limit.
+const DATA_MIN_MIB: u64 = 1;
 /// If the data leaves less, the watches still get the available memory divided by this.
 const WATCH_MIN_DIVISOR: u64 = 8;
 /// The data may fill its volume divided by this. The rest is for the log, and for the snapshot that replaces both.
@@ -27,7 +29,8 @@ const REQUESTS_MIN: u64 = 8;
 const BYTES_PER_SESSION: u64 = 2 << 10;
 /// The available memory for each ephemeral of one session. Closing the session uses about an eighth of it.
 const BYTES_PER_EPHEMERAL: u64 = 4 << 10;
-/// Closing a session with this many takes one turn, which can exceed `ringkeeper.suspectAfterMs`.
+/// The highest automatic limit on the ephemerals of one session. Closing a session deletes them all without yielding,
+/// which for this many can take longer than `ringkeeper.suspectAfterMs`.
 const EPHEMERALS_MAX: u64 = 500_000;
 
 /// What the host provides.
@@ -48,13 +51,13 @@ pub struct Copies {
     pub trees: u64,
 }
 
-/// The limits of a server. Except for the first two fields, a number in the settings takes precedence, and `u64::MAX`
-/// means no limit.
+/// The limits of a server. A field that is named after a setting holds the configured number, or else the automatic
+/// one. `u64::MAX` means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// What `ringkeeper.dataMemoryMb=auto` stands for.
     pub auto_data_bytes: u64,
-    /// Whether the volume sets that, instead of the memory.
+    /// Whether `auto_data_bytes` is determined by the size of the volume, instead of by the memory.
     pub is_data_bound_by_volume: bool,
     /// `ringkeeper.connectionMemoryMb`.
     pub connection_bytes: u64,
@@ -69,9 +72,11 @@ pub struct Limits {
 /// The memory limit of watches, which may use what the data does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchLimit {
+    /// The memory that watches get however large the data is.
     min_bytes: u64,
     /// The memory for the trees and the watches together.
     shared_bytes: u64,
+    /// The number of copies of the tree.
     trees: u64,
 }
 
@@ -108,19 +113,21 @@ impl Limits {
 
         // A program may have changed the field after loading it.
         let is_connection_auto = settings.auto_connection_mib == Some(local.connection_memory_mib);
-        let mut connection_mib = u64::from(local.connection_memory_mib);
-        let mut usual_connection_mib = connection_mib;
-        if is_connection_auto {
-            connection_mib = auto_connection_mib(memory_bytes, config.ensemble.jute_max_buffer_bytes);
+        let configured_mib = u64::from(local.connection_memory_mib);
+        let (connection_mib, reserved_mib) = if is_connection_auto {
+            let limit_mib = auto_connection_mib(memory_bytes, config.ensemble.jute_max_buffer_bytes);
             // The extra room for a large `jute.maxbuffer` is not taken from the data, because it may never be used.
-            usual_connection_mib = usual_auto_connection_mib(memory_bytes);
-        }
+            (limit_mib, usual_auto_connection_mib(memory_bytes))
+        } else {
+            (configured_mib, configured_mib)
+        };
 
-        let shared_mib = shared_mib(local, memory_bytes, usual_connection_mib, copies.frontends);
-        let in_memory_mib = (shared_mib / copies.trees).max(1);
+        // The data must fit into memory. If old files are purged, the data must also fit on its volume.
+        let shared_mib = shared_mib(local, memory_bytes, reserved_mib, copies.frontends);
+        let in_memory_mib = (shared_mib / copies.trees).max(DATA_MIN_MIB);
         let is_purged = local.storage.retention.purge != Purge::Never;
         let on_volume_mib = match resources.volume_bytes {
-            Some(bytes) if is_purged => ((bytes / VOLUME_DIVISOR) >> 20).max(1),
+            Some(bytes) if is_purged => ((bytes / VOLUME_DIVISOR) >> 20).max(DATA_MIN_MIB),
             _ => u64::MAX,
         };
 
@@ -170,20 +177,21 @@ impl WatchLimit {
     /// Returns the limit while one copy of the tree takes `tree_bytes`.
     #[inline]
     pub fn bytes(&self, tree_bytes: u64) -> u64 {
-        self.shared_bytes
-            .saturating_sub(self.trees.saturating_mul(tree_bytes))
-            .max(self.min_bytes)
+        let data_bytes = self.trees.saturating_mul(tree_bytes);
+        let unused_bytes = self.shared_bytes.saturating_sub(data_bytes);
+        unused_bytes.max(self.min_bytes)
     }
 }
 
 impl LocalSettings {
-    /// Returns the memory for one copy of the tree in bytes, on a server with these numbers of frontends and trees
-    /// whose connections use all of theirs. `ringkeeper.dataMemoryMb=auto` is less on a small volume, and more with a
-    /// large `jute.maxbuffer`.
+    /// Returns the memory for one copy of the tree in bytes, on a server with these numbers of frontends and trees.
+    ///
+    /// The result assumes that connections use their whole memory limit. `ringkeeper.dataMemoryMb=auto` can differ from
+    /// it: that limit is lower on a small volume, and higher with a large `jute.maxbuffer`.
     pub fn auto_data_limit_bytes(&self, frontends: usize, trees: usize) -> u64 {
         let memory_bytes = tuning::cgroup::memory_bytes();
         let shared_mib = shared_mib(self, memory_bytes, self.connection_memory_mib.into(), frontends as u64);
-        (shared_mib / trees as u64).max(1) << 20
+        (shared_mib / trees as u64).max(DATA_MIN_MIB) << 20
     }
 }
 
@@ -199,7 +207,9 @@ fn usual_auto_connection_mib(memory_bytes: u64) -> u64 {
 
 /// Returns the least `ringkeeper.connectionMemoryMb` for this `jute.maxbuffer`.
 pub(crate) fn connection_mib_min(request_len_max: u32) -> u64 {
-    (REQUESTS_MIN * (u64::from(request_len_max) + 1)).div_ceil(1 << 20)
+    // The default `jute.maxbuffer` is one byte short of 1 MiB, and counts as a whole one.
+    let request_bytes = u64::from(request_len_max) + 1;
+    (REQUESTS_MIN * request_bytes).div_ceil(1 << 20)
 }
 
 /// Returns the size of the volume that holds the directory, or will hold it. Returns `None` if the volume has no size
@@ -213,9 +223,9 @@ pub(crate) fn volume_bytes(dir: &Path) -> Option<u64> {
 fn shared_mib(local: &LocalSettings, memory_bytes: u64, connection_mib: u64, frontends: u64) -> u64 {
     let memory_mib = memory_bytes >> 20;
     let others_mib = connection_mib + u64::from(local.result_buffer_mib) * frontends;
-    (memory_mib * MEMORY_PERCENT / 100)
-        .saturating_sub(others_mib)
-        .max(memory_mib / DATA_MIN_DIVISOR)
+    let budget_mib = memory_mib * MEMORY_PERCENT / 100;
+    let min_mib = memory_mib / DATA_MIN_DIVISOR;
+    budget_mib.saturating_sub(others_mib).max(min_mib)
 }
 
 /// Converts a setting in which 0 means no limit.
@@ -255,6 +265,7 @@ mod tests {
         // 70 % of 1024 MiB, less 128 MiB for connections and 32 MiB for results.
         assert_eq!(data_mib(ONE_TREE, host(1024)), 556);
         assert_eq!(data_mib(TWO_TREES, host(1024)), 278);
+        // 70 % of 256 MiB, less the minimum of 64 MiB for connections and 32 MiB for results.
         assert_eq!(data_mib(ONE_TREE, host(256)), 83);
         assert_eq!(
             data_mib(ONE_TREE, host(128)),
@@ -267,8 +278,8 @@ mod tests {
     #[test]
     fn a_large_request_limit_does_not_lower_the_data_limit() {
         let large = limits(&["jute.maxbuffer=104857599"], ONE_TREE, host(1024));
-        assert_eq!(large.auto_data_bytes, 556 * MIB);
-        assert_eq!(large.connection_bytes, 800 * MIB);
+        assert_eq!(large.auto_data_bytes, 556 * MIB, "as with the default request limit");
+        assert_eq!(large.connection_bytes, 800 * MIB, "eight requests of 100 MiB");
     }
 
     #[test]
@@ -296,6 +307,7 @@ mod tests {
     #[test]
     fn watches_get_what_the_data_leaves() {
         let auto = limits(&[], TWO_TREES, host(1024)).watches;
+        // Both trees and the watches share 556 MiB. The watches get at least an eighth of the memory, or 128 MiB.
         for (tree_mib, watch_mib) in [(0, 556), (200, 156), (278, 128), (999, 128)] {
             assert_eq!(
                 auto.bytes(tree_mib * MIB) / MIB,
@@ -303,7 +315,10 @@ mod tests {
                 "with a tree of {tree_mib} MiB"
             );
         }
+    }
 
+    #[test]
+    fn a_configured_watch_limit_replaces_the_automatic_one() {
         let configured = |define| limits(&[define], TWO_TREES, host(1024)).watches.bytes(0);
         assert_eq!(configured("ringkeeper.watchMemoryMb=5"), 5 * MIB);
         assert_eq!(configured("ringkeeper.watchMemoryMb=0"), u64::MAX);

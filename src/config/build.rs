@@ -174,6 +174,8 @@ fn ensemble(settings: &mut Settings, file: Option<&Path>) -> EnsembleSettings {
     }
 }
 
+/// Checks the `quorum.auth.*` switches. Requiring SASL of others needs a member that authenticates itself, and both
+/// need SASL to be enabled.
 fn check_sasl_between_servers(settings: &mut Settings) {
     let is_enabled = settings.bool("quorum.auth.enableSasl");
     let learner_requires = settings.bool("quorum.auth.learnerRequireSasl");
@@ -221,6 +223,7 @@ fn resolve_directory(settings: &mut Settings, key: &'static str, path: &str) -> 
         settings.warning(key, text);
     }
 
+    // A dataLogDir that is not set has the value and the origin of dataDir.
     let given_by = if settings.is_set(key) { key } else { "dataDir" };
     settings.resolve_from(key, resolved.display(), settings.origin(given_by));
     resolved
@@ -277,6 +280,7 @@ fn list_setting(settings: &Settings, key: &str) -> Vec<Box<str>> {
     comma_list(&settings.text_if_set(key).unwrap_or_default())
 }
 
+/// Returns the allowed four-letter commands, and warns of unknown ones.
 fn whitelist(settings: &mut Settings) -> Whitelist {
     let mut commands = comma_list(&settings.text("4lw.commands.whitelist"));
     for command in &commands {

@@ -139,7 +139,8 @@ pub(super) fn for_invalid(key: &Key, text: &str) -> Option<Fallback> {
     }
 }
 
-/// An invalid boolean property is false. Only the admin server is enabled by any text other than "false".
+/// An invalid boolean property is false. The exception is `admin.enableServer`, which any text other than "false"
+/// enables.
 fn boolean(key: &Key) -> Option<Fallback> {
     if key.scope == Scope::File {
         return None;
@@ -148,6 +149,7 @@ fn boolean(key: &Key) -> Option<Fallback> {
     Some(Fallback::Value(value))
 }
 
+/// Returns the fallback for a word that is not in the key's list.
 fn word(key: &Key) -> Option<Fallback> {
     if let Some(entry) = one_word(key) {
         return Some(Fallback::Value(Value::Text(entry.otherwise.into())));
@@ -162,6 +164,7 @@ fn one_word(key: &Key) -> Option<&'static OneWord> {
     ONE_WORD.iter().find(|entry| entry.name == key.name)
 }
 
+/// Returns the fallback for an integer that cannot be parsed, or that is outside `min..=max`.
 fn integer(key: &Key, text: &str, min: i64, max: i64) -> Option<Fallback> {
     let is_strict = key.scope == Scope::File || STRICT.contains(&key.name);
     let java_range = if LONG.contains(&key.name) {

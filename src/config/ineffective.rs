@@ -54,7 +54,7 @@ pub(super) fn reason(key: &Key) -> Option<String> {
 fn switch_of(name: &str) -> Option<&'static str> {
     let (switch, _) = SWITCHES
         .iter()
-        .find(|(switch, family)| name.starts_with(family) && name != *switch)?;
+        .find(|(switch, prefix)| name.starts_with(prefix) && name != *switch)?;
     Some(switch)
 }
 

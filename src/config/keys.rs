@@ -122,7 +122,16 @@ pub enum KeySupport {
 const RELOADED: &str = "key stores and trust stores are always reloaded when they change";
 const SYNC: &str = "the synchronization of followers and observers cannot be tuned yet";
 
+const I32_MIN: i64 = i32::MIN as i64;
 const I32_MAX: i64 = i32::MAX as i64;
+const PORT_MAX: i64 = u16::MAX as i64;
+
+/// The unit of a number that has none.
+const NO_UNIT: &str = "";
+/// A port that is always set.
+const PORT: ValueKind = int(0, PORT_MAX, NO_UNIT);
+/// A port that may be left closed.
+const OPTIONAL_PORT: ValueKind = int(0, PORT_MAX, "0 means not set");
 
 /// Defines a setting that has a default.
 const fn key(name: &'static str, scope: Scope, kind: ValueKind, default: &'static str) -> Key {
@@ -148,6 +157,7 @@ const fn unset(name: &'static str, scope: Scope, kind: ValueKind) -> Key {
     }
 }
 
+/// An integer from `min` to `max`, inclusive. Messages show `unit` after the range.
 const fn int(min: i64, max: i64, unit: &'static str) -> ValueKind {
     ValueKind::Int { min, max, unit }
 }
@@ -157,6 +167,7 @@ const fn natural(unit: &'static str) -> ValueKind {
     int(0, I32_MAX, unit)
 }
 
+/// Like [`natural`], but at least 1.
 const fn positive(unit: &'static str) -> ValueKind {
     int(1, I32_MAX, unit)
 }
@@ -192,6 +203,7 @@ const fn raised_to(floor: i64, unit: &'static str) -> ValueKind {
 }
 
 impl Key {
+    /// Sets the description for the settings reference.
     const fn about(self, description: &'static str) -> Key {
         Key { description, ..self }
     }
@@ -287,11 +299,11 @@ pub(super) fn resembling(name: &str) -> Option<&'static str> {
     if let Some((_, meant)) = HEADINGS.iter().find(|(heading, _)| *heading == name) {
         return Some(meant);
     }
-    // A short name is within two edits of too many keys.
-    let distance_max = if name.len() < 5 {
+    // A short name is close to too many keys, so the number of tolerated edits grows with the length.
+    let distance_max = if name.len() < MISSPELLED_LEN_MIN {
         0
     } else {
-        (name.len() / 4).min(EDITS_MAX)
+        (name.len() / CHARS_PER_EDIT).min(EDITS_MAX)
     };
     let lower = name.to_ascii_lowercase();
     let (edits, nearest) = all()
@@ -303,6 +315,10 @@ pub(super) fn resembling(name: &str) -> Option<&'static str> {
 
 /// The most edits by which a misspelling differs from its key.
 const EDITS_MAX: usize = 2;
+/// One edit is tolerated for this many characters of a name.
+const CHARS_PER_EDIT: usize = 4;
+/// A shorter name matches a key only if the two differ in nothing but case.
+const MISSPELLED_LEN_MIN: usize = 5;
 
 /// Names that the administrator's guide uses as headings, each with the key that ZooKeeper actually reads.
 const HEADINGS: &[(&str, &str)] = &[

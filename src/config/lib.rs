@@ -176,7 +176,8 @@ pub struct LocalSettings {
     /// `ringkeeper.layout`: which roles share an executor. Default `auto`.
     pub layout: tuning::Layout,
     /// `ringkeeper.servingCores`: the number of executors that serve clients, from 1 to 1024. With `None`, the layout
-    /// decides. `auto` has one, because each keeps its own copy of the tree and applies every write.
+    /// decides. The `auto` layout has one serving executor, because each of them keeps its own copy of the tree and
+    /// applies every write.
     pub serving_cores: Option<usize>,
     /// `ringkeeper.spin`: how long an idle executor polls before it sleeps, in µs; at most 1,000,000. With `None`
     /// (`auto`), the CPU placement plan decides.
@@ -209,7 +210,7 @@ impl LocalSettings {
 
     /// Returns the addresses of `secureClientPort`, if it is set.
     fn secure_addresses(&self) -> Option<&[IpAddr]> {
-        let (addresses, _) = self.tls.as_ref()?.port.as_ref()?;
+        let (addresses, _port) = self.tls.as_ref()?.port.as_ref()?;
         Some(addresses)
     }
 }

@@ -37,8 +37,8 @@ pub struct LargeRequests {
     /// `largeRequestThreshold`: a request above this size in bytes counts as large. `None` (-1, the default) disables
     /// the check.
     pub threshold_bytes: Option<u32>,
-    /// `largeRequestMaxBytes`: the maximum total size of the large requests in flight. A connection whose request
-    /// exceeds it is closed. Default 104,857,600 (100 MiB).
+    /// `largeRequestMaxBytes`: the maximum total size of the large requests in flight. A connection is closed if its
+    /// request would exceed that total. Default 104,857,600 (100 MiB).
     pub max_bytes: u32,
 }
 

@@ -61,7 +61,7 @@ pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<LoadedConfig, Loa
     finish(settings, file, None)
 }
 
-/// Like [`load`], with the texts of `file` and of `myid` instead of their contents on disk. It is for the simulator.
+/// Like [`load`], but takes the contents of `file` and of `myid` as arguments. The simulator uses this function.
 ///
 /// # Errors
 /// If a setting is invalid.
@@ -104,8 +104,9 @@ pub fn fuzz_zoo_cfg(bytes: &[u8]) {
     );
     let settings = Settings::merge(&[], Some((Path::new("zoo.cfg"), &properties)));
 
-    for (name, text, origin) in settings.family("server.") {
-        let _ = members::parse(name, text, origin);
+    for line in settings.family("server.") {
+        // Most random lines are invalid. Only a panic is a failure.
+        let _ = members::parse(line.suffix, line.text, line.origin);
     }
     let is_member = true;
     let listed = effective(&settings, is_member);
@@ -186,7 +187,7 @@ fn names_of(key: &keys::Key, settings: &Settings) -> Vec<String> {
     };
     settings
         .family(prefix)
-        .map(|(rest, _, _)| format!("{prefix}{rest}"))
+        .map(|line| format!("{prefix}{}", line.suffix))
         .filter(|name| keys::find(name).is_some_and(|found| found.name == key.name))
         .collect()
 }

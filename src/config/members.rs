@@ -12,7 +12,7 @@ use user_file::properties;
 use crate::keys;
 use crate::membership::Member;
 use crate::origin::{ConfigDiagnostic, Origin};
-use crate::settings::Settings;
+use crate::settings::{FamilyLine, Settings};
 
 /// The maximum weight of a voter. The sum of a million such weights fits in 63 bits.
 const WEIGHT_MAX: u64 = 1 << 40;
@@ -69,7 +69,7 @@ pub(super) struct WeightLine {
     pub weight: u64,
 }
 
-/// Why a line of the server list is invalid. It is displayed as what the line should have.
+/// Why a line of the server list is invalid. The message describes what is allowed instead.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LineError {
     #[error("a number instead of {name:?} in {family}.{name}")]
@@ -94,7 +94,8 @@ pub(super) fn read(settings: &mut Settings) -> (Vec<ServerLine>, Groups) {
     (listed, Groups { groups, weights })
 }
 
-/// Parses the lines with one prefix. Invalid lines are added to the problems.
+/// Parses the lines with one prefix. Invalid lines are added to the problems. `parse` receives the `N` of a line's key,
+/// the line's value, and its origin.
 fn parse_lines<T>(
     settings: &mut Settings,
     family: &str,
@@ -102,12 +103,12 @@ fn parse_lines<T>(
 ) -> Vec<T> {
     let mut parsed = Vec::new();
     let mut problems = Vec::new();
-    for (name, text, origin) in lines_of(settings, family) {
-        match parse(name, text, origin) {
+    for FamilyLine { suffix, text, origin } in lines_of(settings, family) {
+        match parse(suffix, text, origin) {
             Ok(line) => parsed.push(line),
             Err(allowed) => {
                 let message = format!("found {text:?}; allowed: {allowed}");
-                problems.push(ConfigDiagnostic::new(origin, &format!("{family}{name}"), message));
+                problems.push(ConfigDiagnostic::new(origin, &format!("{family}{suffix}"), message));
             }
         }
     }
@@ -116,19 +117,19 @@ fn parse_lines<T>(
 }
 
 /// Returns the lines with one prefix, without other keys that share it, such as `server.realm`.
-fn lines_of<'s>(settings: &'s Settings, family: &'s str) -> impl Iterator<Item = (&'s str, &'s str, &'s Origin)> {
+fn lines_of<'s>(settings: &'s Settings, family: &'s str) -> impl Iterator<Item = FamilyLine<'s>> {
     settings
         .family(family)
-        .filter(move |(rest, _, _)| keys::is_family(&format!("{family}{rest}")))
+        .filter(move |line| keys::is_family(&format!("{family}{}", line.suffix)))
 }
 
 /// Adds the lines of the dynamicConfigFile to the settings. zoo.cfg must then have no such lines itself.
 fn add_dynamic_lines(settings: &mut Settings, path: &Path) {
     for family in FAMILIES {
         let misplaced = lines_of(settings, family).next();
-        if let Some((rest, _, origin)) = misplaced {
+        if let Some(FamilyLine { suffix, origin, .. }) = misplaced {
             let text = "must be in the dynamicConfigFile when one is set";
-            let problem = ConfigDiagnostic::new(origin, &format!("{family}{rest}"), text);
+            let problem = ConfigDiagnostic::new(origin, &format!("{family}{suffix}"), text);
             settings.problems.push(problem);
         }
     }
@@ -152,6 +153,7 @@ fn add_dynamic_lines(settings: &mut Settings, path: &Path) {
     }
 }
 
+/// Reads and parses the dynamicConfigFile. A failure is added to the problems.
 fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<properties::Property>> {
     let bytes = match user_file::read(path, user_file::TEXT_LEN_MAX) {
         Ok(bytes) => bytes,
@@ -279,7 +281,7 @@ fn parse_address(text: &str) -> Option<Address> {
     })
 }
 
-/// Parses `[<client host>:]<client port>`.
+/// Parses `[<client host>:]<client port>` into the host, if there is one, and the port.
 fn parse_client(text: &str) -> Option<(Option<Box<str>>, u16)> {
     if let Some(port) = port(text) {
         return Some((None, port));

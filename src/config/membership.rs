@@ -29,8 +29,8 @@ pub struct Membership {
     pub standalone_enabled: bool,
     /// `tickTime`: the unit of the limits below, in ms. This is a copy of the ensemble-wide setting.
     pub tick_time_ms: u32,
-    /// `initLimit`: the time limit for a learner to join and synchronize with the leader, and for each read during
-    /// that, in ms.
+    /// `initLimit`: how long a learner may take to join and synchronize with the leader, in ms. It also limits each
+    /// read during the synchronization.
     pub init_limit_ms: u64,
     /// `syncLimit`: how long a member may be silent or lag, in ms.
     pub sync_limit_ms: u64,
@@ -144,7 +144,7 @@ pub struct ElectionTimes {
     /// `fastleader.minNotificationInterval`: the initial interval after which unanswered votes are sent again. It
     /// doubles each time. Default 200.
     pub notification_min_ms: u32,
-    /// `fastleader.maxNotificationInterval`: the maximum of that interval. Default 60,000.
+    /// `fastleader.maxNotificationInterval`: the longest interval between repetitions of a vote. Default 60,000.
     pub notification_max_ms: u32,
     /// `observer.election.DelayMs`: the maximum delay before an observer that has lost its leader looks for a new one.
     /// Default 200.

@@ -63,7 +63,9 @@ fn pointing_to(list: &Path, old: &[u8], client: ClientPort) -> io::Result<Vec<u8
 
     let properties = properties::parse(&new).map_err(io::Error::other)?;
     let lacks = |key: &str| properties.iter().all(|property| property.key != key);
-    if let ClientPort::Unlisted(address, port @ 1..) = client
+    // A server with only a TLS port has no `clientPort` to write back.
+    if let ClientPort::Unlisted(address, port) = client
+        && port != 0
         && lacks("clientPort")
     {
         writeln!(new, "clientPort={port}")?;

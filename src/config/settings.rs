@@ -64,6 +64,16 @@ pub(super) struct Settings {
     pub warnings: Vec<ConfigDiagnostic>,
 }
 
+/// One setting of a family such as `server.*`.
+#[derive(Clone, Copy)]
+pub(super) struct FamilyLine<'s> {
+    /// The part of the name after the family's prefix.
+    pub suffix: &'s str,
+    /// The value as it was written.
+    pub text: &'s str,
+    pub origin: &'s Origin,
+}
+
 /// The displayed form of a value that was derived from other settings.
 #[derive(Debug)]
 struct Resolved {
@@ -73,8 +83,8 @@ struct Resolved {
 }
 
 impl Settings {
-    /// Restores the values of a list of effective settings, each parsed and checked by its key. An entry that its key
-    /// does not allow is left out, and so is a secret, whose value the list hides.
+    /// Restores the values from a list of effective settings, and validates each again. Invalid entries are skipped.
+    /// Secrets are skipped too, because the list hides their values.
     ///
     /// The list includes defaults, so only [`origin`](Settings::origin) shows whether a value was configured.
     pub fn from_effective(effective: &[EffectiveSetting]) -> Settings {
@@ -137,12 +147,14 @@ impl Settings {
             .map_or(Origin::Default, |setting| setting.origin.clone())
     }
 
-    /// Returns the settings whose names begin with `prefix`, sorted by name. Each item has the rest of the name, the
-    /// text and the origin.
-    pub fn family<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str, &'a Origin)> + 'a {
+    /// Returns the settings whose names begin with `prefix`, sorted by name.
+    pub fn family<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = FamilyLine<'a>> + 'a {
         self.set.range(prefix.to_owned()..).map_while(move |(name, setting)| {
-            let rest = name.strip_prefix(prefix)?;
-            Some((rest, setting.text.as_str(), &setting.origin))
+            Some(FamilyLine {
+                suffix: name.strip_prefix(prefix)?,
+                text: &setting.text,
+                origin: &setting.origin,
+            })
         })
     }
 

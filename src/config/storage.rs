@@ -33,11 +33,11 @@ pub struct Storage {
     pub scrub: Scrub,
 }
 
-/// Settings for the scrubber. It is disabled if either is 0.
+/// Settings for the scrubber. The scrubber is disabled if the rate or the pause is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scrub {
-    /// `ringkeeper.scrub.rateKb`: the read rate, in KiB per second. Default 1024, which is 16 reads per second, so that
-    /// far fewer than one sync in a hundred waits for a read on an SSD.
+    /// `ringkeeper.scrub.rateKb`: the read rate, in KiB per second. Default 1024, which is 16 reads per second. On an
+    /// SSD, far fewer than one sync in a hundred then waits for a read.
     pub rate_kib_per_s: u32,
     /// `ringkeeper.scrub.pauseMs`: the pause before each pass, in ms. The default is one hour.
     pub pause_ms: u32,

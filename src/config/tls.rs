@@ -47,7 +47,7 @@ pub struct MemberTls {
     /// `ssl.quorum.clientHostnameVerification`: the certificate of a member that dials us must name its host. Default
     /// true, but always false without `checks_servers`.
     pub checks_clients: bool,
-    /// `ssl.quorum.allowReverseDnsLookup`. Default true.
+    /// `ssl.quorum.allowReverseDnsLookup`: which peers may be verified by their reverse DNS name. Default true.
     pub reverse_dns: ReverseDns,
     /// `ssl.quorum.keyStore.*`, `ssl.quorum.trustStore.*` and the other `ssl.quorum.` settings.
     pub stores: TlsStores,
@@ -93,8 +93,8 @@ pub struct TlsStores {
 pub struct StoreFile {
     pub(super) path: PathBuf,
     pub(super) password: Password,
-    /// Whether the configured type or the file name indicates BCFKS. Like PKCS #12 it is DER, so the content does not
-    /// reveal it.
+    /// Whether the configured type or the file name indicates BCFKS. The content does not reveal that format,
+    /// because both BCFKS and PKCS #12 are encoded as DER.
     pub(super) is_bcfks: bool,
 }
 
@@ -129,7 +129,7 @@ pub(super) enum FileError {
     NoCertificate { path: PathBuf },
 }
 
-/// The raw contents of a port's store and password files, used to detect changes.
+/// The raw contents of a port's store and password files, used to detect changes. An unreadable file is `None`.
 pub type StoreFileBytes = Vec<Option<Vec<u8>>>;
 
 impl Password {

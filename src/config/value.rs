@@ -108,7 +108,7 @@ pub(super) fn integer(key: &Key, text: &str) -> Option<i64> {
     i64::try_from(if is_negative { -magnitude } else { magnitude }).ok()
 }
 
-/// Splits off the radix prefixes that Java's `Integer.decode` accepts.
+/// Returns the radix that a prefix selects in Java's `Integer.decode`, and the digits after that prefix.
 fn radix(digits: &str) -> (u32, &str) {
     let hex = digits
         .strip_prefix("0x")
@@ -209,6 +209,7 @@ mod tests {
             checked += 1;
         }
 
+        // The bound is well below the size of the table. It only guards against a loop that checks almost nothing.
         assert!(checked > 200, "the table has lost entries: {checked}");
     }
 

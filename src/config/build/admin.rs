@@ -58,6 +58,8 @@ pub(super) fn build(settings: &mut Settings) -> AdminSettings {
     }
 }
 
+/// Returns whether the commands that close connections are allowed. By default they are, unless the operator has
+/// disabled both snapshots and restores.
 fn balance_enabled(settings: &Settings) -> bool {
     const KEY: &str = "ringkeeper.admin.balance.enabled";
     if settings.is_set(KEY) {
@@ -67,6 +69,7 @@ fn balance_enabled(settings: &Settings) -> bool {
     }
 }
 
+/// Returns the further names that a `Host` header may have. A malformed name is a problem.
 fn host_names(settings: &mut Settings) -> Vec<Box<str>> {
     const KEY: &str = "ringkeeper.admin.hostNames";
     let mut names = list_setting(settings, KEY);
@@ -86,6 +89,7 @@ fn is_host_pattern(pattern: &str) -> bool {
     pattern == "*" || name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
+/// Returns `admin.needClientAuth`, and warns if the port still accepts plain HTTP.
 fn needs_certificate(settings: &mut Settings) -> bool {
     const KEY: &str = "admin.needClientAuth";
     if settings.bool(KEY) && !settings.bool("admin.forceHttps") {
@@ -100,6 +104,7 @@ fn needs_certificate(settings: &mut Settings) -> bool {
     settings.bool(KEY)
 }
 
+/// Resolves the address that the two settings give. Warns and returns `None` if the host is unknown.
 fn address(settings: &mut Settings, host_key: &str, port_key: &str) -> Option<SocketAddr> {
     let host = settings.text(host_key);
     let port: u16 = settings.int(port_key);

@@ -103,8 +103,8 @@ fn super_digest(settings: &mut Settings, algorithm: DigestAlgorithm) -> Option<S
     Some(Secret::new(&value))
 }
 
-/// Returns the schemes of which a client must use one. Enforcing only schemes that no client can use locks out all
-/// clients. That is allowed, with a warning.
+/// Returns the enforced schemes: a client must authenticate with one of them. A list that no client can satisfy is
+/// allowed, but causes a warning.
 fn enforced_schemes(settings: &mut Settings, schemes: &Schemes) -> Vec<Box<str>> {
     let (key, enforced) = if settings.bool("sessionRequireClientSASLAuth") {
         ("sessionRequireClientSASLAuth", vec!["sasl".into()])
@@ -154,13 +154,12 @@ fn digest_algorithm(name: &str) -> DigestAlgorithm {
 
 /// Returns the schemes that `authProvider.N=class` lines add.
 fn configured_schemes(settings: &mut Settings, has_tls: bool) -> Vec<&'static str> {
-    let providers: Vec<(String, String)> = settings
+    let classes_by_key: Vec<(String, String)> = settings
         .family("authProvider.")
-        .map(|(rest, class, _)| (rest.to_owned(), class.to_owned()))
+        .map(|line| (format!("authProvider.{}", line.suffix), line.text.to_owned()))
         .collect();
     let mut schemes = Vec::new();
-    for (rest, class) in providers {
-        let key = format!("authProvider.{rest}");
+    for (key, class) in classes_by_key {
         match class.rsplit('.').next().unwrap_or_default() {
             "DigestAuthenticationProvider" | "IPAuthenticationProvider" => {} // Available by default.
             "EnsembleAuthenticationProvider" => schemes.push("ensemble"),

@@ -14,11 +14,13 @@ use crate::settings::Settings;
 
 /// The client port of a server that has no zoo.cfg.
 const DEFAULT_PORT: u16 = 2181;
+/// The value of a port setting that means "not set".
+pub(super) const NO_PORT: u16 = 0;
 
 /// Returns the listen addresses (empty for all interfaces) and the port. Conflicting settings are added to the
 /// problems.
 pub(super) fn build(settings: &mut Settings, file: Option<&Path>, own_line: Option<&ServerLine>) -> (Vec<IpAddr>, u16) {
-    let port: u16 = settings.int_if_set("clientPort").unwrap_or(0);
+    let port: u16 = settings.int_if_set("clientPort").unwrap_or(NO_PORT);
     let host = settings.text_if_set("clientPortAddress");
     let origin = settings.origin("clientPortAddress");
     let addresses = resolve(settings, &origin, "clientPortAddress", host.as_deref());
@@ -29,7 +31,8 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, own_line: Opti
         let key = format!("server.{}", line.member.sid.to_u64());
         let listed_addresses = resolve(settings, &line.origin, &key, listed_host.as_deref());
         let shares_address = addresses.is_empty() || addresses.iter().any(|address| listed_addresses.contains(address));
-        if port != 0 && (port != *listed_port || !shares_address) {
+        let agrees_with_list = port == *listed_port && shares_address;
+        if port != NO_PORT && !agrees_with_list {
             let text = format!(
                 "found {port}, but this server's line in the server list has a different client address, with port \
                  {listed_port}"
@@ -43,7 +46,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, own_line: Opti
     }
 
     let is_tls_only = file.is_some() && host.is_none() && settings.is_on("secureClientPort");
-    let port = if port == 0 && !is_tls_only {
+    let port = if port == NO_PORT && !is_tls_only {
         default_port(settings, file, host.is_some())
     } else {
         port
@@ -105,8 +108,8 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
     }
 }
 
-/// Removes the brackets of an IPv6 address, and a zone that it does not need. Java writes the loopback address as
-/// `::1%lo`, but the resolver accepts an interface's name only after a link-local address.
+/// Removes the brackets of an IPv6 address, and removes the `%zone` unless the address is link-local. Java writes the
+/// loopback address as `::1%lo`, but the resolver accepts an interface's name only after a link-local address.
 pub(super) fn bare_host(host: &str) -> &str {
     let host = host
         .strip_prefix('[')

@@ -25,6 +25,8 @@ const ID_EXTENDED_MAX: u64 = 254;
 /// The minimum number of heartbeats in `ringkeeper.suspectAfterMs`, so that one missed heartbeat does not depose a
 /// leader.
 const HEARTBEATS_MIN: u32 = 3;
+/// The weight of a voter that has no `weight.N` line.
+const WEIGHT_DEFAULT: u64 = 1;
 
 /// The `myid` file, which holds this server's id.
 #[derive(Clone, Debug)]
@@ -209,7 +211,7 @@ fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
     }
 }
 
-/// Warns if the voters tolerate no failure, or no more failures than one voter fewer would.
+/// Warns if there are fewer than three voters, or an even number. The last voter then adds no fault tolerance.
 fn check_voter_count(settings: &mut Settings, listed: &[ServerLine]) {
     let voters = listed.iter().filter(|line| !line.member.is_observer).count();
     let risk = match voters {
@@ -231,15 +233,18 @@ fn check_voter_count(settings: &mut Settings, listed: &[ServerLine]) {
     settings.warnings.push(last.diagnostic(&risk));
 }
 
+/// Checks that `myid` names a line of the list. Warns if `peerType` contradicts that line.
 fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
     let path = my_id.path.display();
     let Some(id) = my_id.id else {
+        // `read_my_id` has reported a file that is unreadable or holds no number.
+        let is_already_reported = settings.problems.iter().any(|problem| &*problem.key == "myid");
         if let Some(number) = my_id.number {
             settings.problem(
                 "myid",
                 format!("found {number} in {path}; allowed: the N of this server's server.N line"),
             );
-        } else if !settings.problems.iter().any(|problem| &*problem.key == "myid") {
+        } else if !is_already_reported {
             let text = format!("{path} is missing; create it with this server's id, the N of its server.N line");
             settings.problem("myid", text);
         }
@@ -338,6 +343,7 @@ fn packet_data_max(settings: &Settings) -> usize {
     limits.data_len_max
 }
 
+/// Returns `ringkeeper.suspectAfterMs`. A value below [`HEARTBEATS_MIN`] heartbeats is a problem.
 fn suspect_after(settings: &mut Settings) -> u32 {
     let heartbeat_ms = settings.u32("ringkeeper.heartbeatMs");
     let suspect_ms = settings.u32("ringkeeper.suspectAfterMs");
@@ -381,7 +387,7 @@ fn quorum(settings: &mut Settings, listed: &[ServerLine], given: Groups) -> Quor
     let mut weights: BTreeMap<Sid, u64> = given.weights.iter().map(|line| (line.sid, line.weight)).collect();
     let voters = listed.iter().filter(|line| !line.member.is_observer);
     for line in voters {
-        weights.entry(line.member.sid).or_insert(1);
+        weights.entry(line.member.sid).or_insert(WEIGHT_DEFAULT);
         if !group_of.contains_key(&line.member.sid) {
             let text = "is not in a group; with group.N or weight.N lines, every participant must be in one";
             settings.problems.push(line.diagnostic(text));

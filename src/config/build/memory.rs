@@ -11,20 +11,29 @@ const KEY: &str = "ringkeeper.connectionMemoryMb";
 /// Returns the effective `ringkeeper.connectionMemoryMb`, in MiB.
 pub(super) fn connection_memory_mib(settings: &mut Settings) -> u32 {
     let request_len_max = settings.u32("jute.maxbuffer");
-    let least_mib = connection_mib_min(request_len_max);
-    let Some(mib) = settings.int_if_set::<u64>(KEY) else {
-        let mib = auto_connection_mib(memory_bytes(), request_len_max);
-        // The origin tells a running server that the number follows the available memory.
-        settings.resolve_from(KEY, mib, Origin::Default);
-        return u32::try_from(mib).unwrap_or(u32::MAX);
+    let mib = match settings.int_if_set::<u64>(KEY) {
+        Some(configured_mib) => {
+            check_room_for_requests(settings, configured_mib, request_len_max);
+            settings.resolve(KEY, configured_mib);
+            configured_mib
+        }
+        None => {
+            let auto_mib = auto_connection_mib(memory_bytes(), request_len_max);
+            // A running server recomputes the limit from the available memory only if its origin is the default.
+            settings.resolve_from(KEY, auto_mib, Origin::Default);
+            auto_mib
+        }
     };
+    u32::try_from(mib).unwrap_or(u32::MAX)
+}
 
+/// Adds a problem if a limit of `mib` is too small for a few requests of `request_len_max` bytes.
+fn check_room_for_requests(settings: &mut Settings, mib: u64, request_len_max: u32) {
+    let least_mib = connection_mib_min(request_len_max);
     if mib < least_mib {
         let text = format!(
             "found {mib}; allowed: auto, or at least {least_mib} (room for eight requests of size jute.maxbuffer)"
         );
         settings.problem(KEY, text);
     }
-    settings.resolve(KEY, mib);
-    u32::try_from(mib).unwrap_or(u32::MAX)
 }

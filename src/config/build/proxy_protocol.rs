@@ -51,7 +51,7 @@ pub(super) fn build(settings: &mut Settings, client_port: u16) -> ProxyProtocol 
     ProxyProtocol { port, senders }
 }
 
-/// Why a text is not a sender. It is displayed as what is allowed instead.
+/// Why a text is not a sender. The message describes what is allowed instead.
 #[derive(Debug, thiserror::Error)]
 enum SenderError {
     #[error("{ALLOWED}")]
@@ -114,8 +114,15 @@ mod tests {
             let problems = loaded(port, senders).unwrap_err().problems;
             assert!(problems[0].to_string().contains(expected), "{problems:?}");
         }
+    }
 
-        for (port, senders, expected) in [(0, "::1", "has no effect"), (2183, "0.0.0.0/0", "any host can claim")] {
+    #[test]
+    fn unused_or_unrestricted_senders_cause_a_warning() {
+        let no_port = 0;
+        for (port, senders, expected) in [
+            (no_port, "::1", "has no effect"),
+            (2183, "0.0.0.0/0", "any host can claim"),
+        ] {
             let warnings = loaded(port, senders).unwrap().warnings;
             assert!(
                 warnings.iter().any(|warning| warning.to_string().contains(expected)),

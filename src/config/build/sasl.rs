@@ -14,8 +14,8 @@ use crate::settings::Settings;
 
 type Users = BTreeMap<Box<str>, Secret>;
 
-/// The settings that name the login file, in order of precedence. Ringkeeper's works in zoo.cfg, and the JVM's only as
-/// `-D`.
+/// The settings that name the login file, in order of precedence. The first also works in zoo.cfg. The second is the
+/// JVM's property, and works only as `-D`.
 pub(super) const LOGIN_FILES: [&str; 2] = ["ringkeeper.loginFile", "java.security.auth.login.config"];
 /// The keytab for a section that does not name one.
 const KEYTAB: &str = "/etc/krb5.keytab";
@@ -139,7 +139,7 @@ fn super_users(settings: &Settings) -> Vec<Box<str>> {
     if let Some(user) = settings.text_if_set("superUser") {
         users.push(user);
     }
-    users.extend(settings.family("superUser.").map(|(_, user, _)| user.into()));
+    users.extend(settings.family("superUser.").map(|line| line.text.into()));
     users
 }
 
@@ -202,7 +202,7 @@ fn enable_kerberos(settings: &mut Settings, logins: &LoginFile, options: &BTreeM
     }
     sasl.keytab = Some(keytab);
 
-    // Without a default realm, that of the server's own principal is used.
+    // The realm of the server's own principal stands in for a missing default realm.
     if sasl.names.realm.is_none()
         && let Some(principal) = options.get("principal")
         && let Some((_, realm)) = principal.split_once('@')
@@ -211,7 +211,7 @@ fn enable_kerberos(settings: &mut Settings, logins: &LoginFile, options: &BTreeM
     }
 }
 
-/// Returns the users that may authenticate with DIGEST-MD5, and warns of anything that keeps them from it.
+/// Returns the users that may authenticate with DIGEST-MD5, and warns if a setting prevents that.
 fn client_users(settings: &mut Settings, logins: &LoginFile) -> Option<Users> {
     let LoginFile { key, path, .. } = logins;
     let name = settings.text("sasl.serverconfig");
@@ -291,7 +291,8 @@ fn property(settings: &Settings, name: &str) -> Option<String> {
     }
 }
 
-/// Returns the name of the process's user. A user from a directory service is only in the environment.
+/// Returns the name of the process's user. A user from a directory service is not in /etc/passwd, so `$USER` is the
+/// fallback.
 fn user_name() -> Option<String> {
     let uid = rustix::process::getuid().as_raw().to_string();
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -380,7 +381,10 @@ mod tests {
                 "{reason}: {warnings:?}"
             );
         }
+    }
 
+    #[test]
+    fn a_syntax_error_in_the_login_file_is_reported_with_its_line() {
         let error = loaded("Server {\n oops }", &[]).unwrap_err();
         let problem = error.problems[0].to_string();
         assert!(problem.contains("jaas.conf: line 2: expected required"), "{problem}");

@@ -25,19 +25,20 @@ const ANY_VERSION: &str = "TLS";
 
 /// Builds the TLS settings for clients, if TLS is enabled.
 pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
-    let port: u16 = settings.int_if_set("secureClientPort").unwrap_or(0);
+    let port: u16 = settings.int_if_set("secureClientPort").unwrap_or(client_port::NO_PORT);
+    let has_secure_port = port != client_port::NO_PORT;
     let is_plain_port_shared = settings.bool("client.portUnification");
-    if port == 0 && settings.is_set("secureClientPortAddress") {
+    if !has_secure_port && settings.is_set("secureClientPortAddress") {
         settings.problem("secureClientPortAddress", "is set, but secureClientPort is not");
     }
-    if port == 0 && !is_plain_port_shared {
+    if !has_secure_port && !is_plain_port_shared {
         return None;
     }
 
-    let enabled_by = if port == 0 {
-        "client.portUnification"
-    } else {
+    let enabled_by = if has_secure_port {
         "secureClientPort"
+    } else {
+        "client.portUnification"
     };
     let host = settings.text_if_set("secureClientPortAddress");
     let origin = settings.origin("secureClientPortAddress");
@@ -57,7 +58,7 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     }
 
     Some(ClientTls {
-        port: (port != 0).then_some((addresses, port)),
+        port: has_secure_port.then_some((addresses, port)),
         is_plain_port_shared,
         handshakes_max: settings.int_over_zero("netty.server.outstandingHandshake.limit"),
         drops_early: settings.bool("netty.server.earlyDropSecureConnectionHandshakes"),
@@ -187,6 +188,8 @@ fn read_contents(
 
 /// Records a problem unless a TLS server can be built from `contents` and `rules`.
 fn check_usable(settings: &mut Settings, prefix: &str, contents: &StoreContents, rules: &TlsRules) {
+    // The configuration for clients with slow key exchange groups has the same keys and ciphers, so one check is
+    // enough.
     let is_slow = false;
     let Err(error) = server(contents, rules, is_slow) else {
         return;
@@ -303,7 +306,8 @@ fn warn_about_certificates(settings: &mut Settings, prefix: &str, contents: &Sto
     }
 }
 
-/// Returns a warning if a trusted certificate has version 1, which cannot state that it is not an authority.
+/// Returns a warning if a trusted certificate has version 1. That version has no extensions, so the certificate
+/// counts as an authority.
 fn version_1_risk(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     if parsed.version() != X509Version::V1 {
@@ -319,10 +323,10 @@ fn version_1_risk(certificate: &CertificateDer<'_>) -> Option<String> {
 /// Returns a warning if the certificate has expired or expires soon. `now` is in seconds since 1970.
 fn expiry(certificate: &CertificateDer<'_>, now: i64) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let end = parsed.validity().not_after.timestamp();
+    let seconds_left = parsed.validity().not_after.timestamp() - now;
     let subject = name::text(parsed.subject());
-    let days = (end - now) / SECONDS_PER_DAY;
-    match end - now {
+    let days = seconds_left / SECONDS_PER_DAY;
+    match seconds_left {
         ..0 => Some(format!("the certificate of {subject} has expired")),
         0..EXPIRY_WARNING_S => Some(format!("the certificate of {subject} expires in {days} days")),
         _ => None,
@@ -382,22 +386,40 @@ mod tests {
 
         let local = &config.local;
         let tls = config.local.tls.clone().unwrap();
-        assert_eq!(local.client_port, 0, "there is no plaintext port");
-        assert_eq!(&tls.port, &Some((vec![], 2281)), "TLS is on all addresses");
+        let (addresses, port) = tls.port.as_ref().unwrap();
+        assert_eq!(local.client_port, client_port::NO_PORT, "there is no plaintext port");
+        assert!(addresses.is_empty(), "TLS is on all addresses");
+        assert_eq!(*port, 2281);
 
         let StoreContents { identities, trusted } = &*tls.stores.contents;
         assert_eq!(identities.len(), 1);
         assert_eq!(trusted.len(), 1);
-        assert_eq!(tls.stores.rules.versions, [true, true]);
+    }
 
+    #[test]
+    fn both_tls_versions_are_allowed_by_default() {
+        let LoadedConfig { config, .. } = loaded(&format!("{STORES}secureClientPort=2281")).unwrap();
+
+        let [allows_tls12, allows_tls13] = config.local.tls.unwrap().stores.rules.versions;
+        assert!(allows_tls12);
+        assert!(allows_tls13);
+    }
+
+    #[test]
+    fn the_version_and_client_authentication_are_configurable() {
         let restricted =
             format!("{STORES}secureClientPort=2281\nclientPort=2181\nssl.protocol=TLSv1.2\nssl.clientAuth=WANT");
         let LoadedConfig { config, .. } = loaded(&restricted).unwrap();
         let rules = config.local.tls.unwrap().stores.rules;
         assert_eq!(config.local.client_port, 2181);
-        assert_eq!(rules.versions, [true, false]);
+        let [allows_tls12, allows_tls13] = rules.versions;
+        assert!(allows_tls12);
+        assert!(!allows_tls13);
         assert_eq!(rules.client_auth, ClientAuth::Want);
+    }
 
+    #[test]
+    fn crl_and_ocsp_select_the_revocation_check() {
         for (line, revocation) in [
             ("", Revocation::Ignored),
             ("ssl.crl=true", Revocation::Lists),
@@ -407,8 +429,10 @@ mod tests {
             let tls = loaded.config.local.tls.unwrap();
             assert_eq!(tls.stores.revocation, revocation);
         }
+    }
 
-        // The stores are not opened unless a port uses TLS.
+    #[test]
+    fn stores_are_not_opened_unless_a_port_uses_tls() {
         let plain = loaded("clientPort=2181\nssl.keyStore.location=/nowhere").unwrap();
         assert_eq!(plain.config.local.tls, None);
     }

@@ -23,7 +23,9 @@ pub(crate) struct PatternError {
 /// A part of a template.
 #[derive(Clone, Debug)]
 pub(crate) enum Piece {
+    /// Text that is copied unchanged.
     Literal(String),
+    /// The text of the group with this index.
     Group(usize),
 }
 
@@ -127,14 +129,14 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
             '\\' => rest = translate_escape(rest, &mut out)?,
             '[' => {
                 // A `]` at the start of a class is a literal.
-                let start = ["^]", "]"]
+                let literal_bracket = ["^]", "]"]
                     .into_iter()
                     .find(|start| rest.starts_with(start))
                     .unwrap_or_default();
                 class_depth += 1;
-                rest = &rest[start.len()..];
+                rest = &rest[literal_bracket.len()..];
                 out.push('[');
-                out.push_str(start);
+                out.push_str(literal_bracket);
             }
             ']' if class_depth > 0 => {
                 class_depth -= 1;
@@ -156,6 +158,7 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
 fn translate_escape<'p>(text: &'p str, out: &mut String) -> Result<&'p str, PatternError> {
     let escaped = text.chars().next().ok_or_else(|| unsupported("\\ at the end"))?;
     let rest = &text[escaped.len_utf8()..];
+    // Java's predefined classes cover ASCII only, like the `[[:name:]]` classes here. An upper-case letter negates one.
     let negation = if escaped.is_uppercase() { "^" } else { "" };
     let class = |name: &str| format!("[[:{negation}{name}:]]");
 
@@ -175,6 +178,7 @@ fn translate_escape<'p>(text: &'p str, out: &mut String) -> Result<&'p str, Patt
         }
         'v' => return Err(unsupported("\\v")),
         _ if escaped.is_ascii_alphanumeric() => (format!("\\{escaped}"), rest),
+        // Any other escaped character is a literal. Its code point cannot be mistaken for an operator.
         _ => (format!("\\x{{{:x}}}", u32::from(escaped)), rest),
     };
     out.push_str(&translated);
@@ -212,12 +216,12 @@ fn parse_reference<'t>(text: &'t str, pattern: &Regex) -> Option<(usize, &'t str
     let by_name = |name: &str| pattern.capture_names().position(|known| known == Some(name));
 
     if let Some((name, rest)) = split_braces(text) {
-        // `${1}` is an error in Java, and has only one possible meaning.
+        // Java rejects a number in braces, such as `${1}`. It is accepted here, because its meaning is clear.
         let index = by_number(name).or_else(|| by_name(name))?;
         return Some((index, rest));
     }
 
-    // A group number takes as many digits as still name a group.
+    // Take the longest run of digits that is the number of a group. With one group, `$12` is group 1 followed by `2`.
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let mut longest = None;
     for len in 1..=digits {

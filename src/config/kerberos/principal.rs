@@ -2,8 +2,8 @@
 //! `security.auth_to_local`.
 //!
 //! Invariant: a name keeps its full form if no rule applies, or if the rule that applies fails or returns an empty
-//! result. Such names therefore stay distinct. ZooKeeper instead uses the identity that the client requests in the
-//! first two cases, and an empty one in the third.
+//! result. Such names therefore stay distinct. ZooKeeper differs: if no rule applies or the rule fails, it uses the
+//! identity that the client requests, and it accepts an empty result.
 
 use super::rule::{Outcome, Rule};
 
@@ -229,6 +229,8 @@ mod tests {
             assert!(error.to_string().contains("not supported"), "{pattern}: {error}");
         }
 
+        // The first rule names a second component that it does not have. The last one names a group that does not
+        // exist.
         let defective = PrincipalMapping::new("RULE:[1:$2] DEFAULT RULE:[1:$1]s/a/$1/").unwrap();
         assert_eq!(defective.warnings().len(), 2);
     }
@@ -239,12 +241,19 @@ mod tests {
         assert_eq!(identity(rules, "admin/one@THEIRS").as_deref(), Some("admin/one@THEIRS"));
         assert_eq!(identity(rules, "eve@THEIRS").as_deref(), Some("eve-guest@THEIRS"));
         assert_eq!(identity(rules, "bob@OURS").as_deref(), Some("bob@OURS"));
+    }
+
+    #[test]
+    fn a_name_stays_unchanged_if_the_result_has_a_realm() {
         assert_eq!(
             identity("RULE:[1:$1@$0]", "bob@OURS").as_deref(),
             Some("bob@OURS"),
             "a result that contains @ is rejected"
         );
+    }
 
+    #[test]
+    fn malformed_rules_are_rejected() {
         for invalid in [
             "default",
             "RULE:[1:$1",

@@ -93,6 +93,7 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 fn directives(text: &str) -> Vec<Directive<'_>> {
     let mut found = Vec::new();
     let mut in_libdefaults = false;
+    // The number of open `{ ... }` subsections. A `default_realm` inside one is not the default realm.
     let mut depth = 0usize;
     for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim) {
         if line.starts_with(['#', ';']) {
@@ -110,7 +111,8 @@ fn directives(text: &str) -> Vec<Directive<'_>> {
             in_libdefaults = section.trim().eq_ignore_ascii_case("libdefaults");
             depth = 0;
         } else if line.starts_with('{') || value.starts_with('{') {
-            if !line.ends_with('}') {
+            let closes_on_same_line = line.ends_with('}');
+            if !closes_on_same_line {
                 depth += 1;
             }
         } else if line.starts_with('}') {

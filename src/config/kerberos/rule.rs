@@ -12,8 +12,8 @@ use regex::Regex;
 
 use super::java_regex::{self, PatternError, Piece, Replacement};
 
-/// The line ends of Java's `.` and `$`, of which the `regex` crate knows only the first. A name that contains one is
-/// not mapped.
+/// The characters that Java's `.` and `$` treat as line ends. The `regex` crate knows only `\n`, so the two could
+/// disagree about a name that contains one. Such a name is not mapped.
 const JAVA_LINE_ENDS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
 
 /// Why a rule cannot be parsed.
@@ -35,11 +35,15 @@ pub(crate) enum Rule {
 /// A rule that begins with `RULE:`.
 #[derive(Clone, Debug)]
 pub(crate) struct Custom {
+    /// The `n` of `[n:format]`: the rule applies only to principals with this many components.
     components: usize,
-    /// `None` if it names a component that does not exist.
+    /// `None` if the format names a component that does not exist.
     format: Option<Vec<Piece>>,
+    /// The `(regex)` that the formatted name must match.
     filter: Option<Regex>,
+    /// The `s/from/to/g` that is applied to the formatted name.
     substitution: Option<Replacement>,
+    /// Whether the rule ends with `/L`.
     is_lower_case: bool,
 }
 
@@ -106,7 +110,9 @@ impl Rule {
 
 impl Custom {
     fn apply(&self, parts: &[&str]) -> Option<Outcome> {
-        if self.components != parts.len() - 1 {
+        // The first part is the realm.
+        let components = parts.len() - 1;
+        if self.components != components {
             return None;
         }
         let Some(format) = &self.format else {
@@ -148,6 +154,7 @@ fn parse_filter(text: &str) -> Result<(Option<Regex>, &str), ParseRuleError> {
     let Some(text) = text.strip_prefix('(') else {
         return Ok((None, text));
     };
+    // Try each `)` in turn. The expression before an inner one is unbalanced, and does not compile.
     let mut problem = ParseRuleError::Syntax;
     for (end, _) in text.match_indices(')') {
         match java_regex::compile_anchored(&text[..end]) {

@@ -1,22 +1,24 @@
 //! Keys for the admin server, metrics and the audit log, and the JVM logging properties that start scripts set.
 
 use super::Scope::{File, Own, Property};
-use super::{Key, ValueKind, int, key, natural, unset};
+use super::{Key, NO_UNIT, PORT, ValueKind, key, natural, unset};
 
+// The reasons why settings have no effect.
 const HTTP_VERSION: &str = "the HTTP version is chosen by the client";
 const METRICS: &str = "it configures a Java metrics provider, which Ringkeeper cannot load";
-const DEFAULT_METRICS: &str = "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider";
 const AUDIT: &str = "it names a Java class, which Ringkeeper cannot load; configure the audit log with \
      ringkeeper.audit.file and ringkeeper.audit.format";
 const NO_JMX: &str = "Ringkeeper does not run on a JVM and has no JMX";
 const STANDARD_ERROR: &str = "the server logs to standard error; configure it with --log-level and --log-format";
+
+const DEFAULT_METRICS: &str = "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider";
 
 pub(super) const KEYS: &[Key] = &[
     key("metricsProvider.className", File, ValueKind::Text, DEFAULT_METRICS)
         .about("The class name of the metrics provider; ZooKeeper's Prometheus provider opens the metrics port."),
     key("metricsProvider.httpHost", File, ValueKind::Text, "0.0.0.0")
         .about("The address of the metrics port, which is open only with the Prometheus provider."),
-    key("metricsProvider.httpPort", File, int(0, 65_535, ""), "7000")
+    key("metricsProvider.httpPort", File, PORT, "7000")
         .about("The metrics port, which is open only with the Prometheus provider."),
     unset("metricsProvider.*", File, ValueKind::Text)
         .never(METRICS)
@@ -25,12 +27,12 @@ pub(super) const KEYS: &[Key] = &[
         .about("Opens the admin port, which serves commands, metrics, health checks and the web page over HTTP."),
     key("admin.serverAddress", Property, ValueKind::Text, "127.0.0.1")
         .about("The address on which the admin port listens."),
-    key("admin.serverPort", Property, int(0, 65_535, ""), "8080").about("The number of the admin port."),
+    key("admin.serverPort", Property, PORT, "8080").about("The number of the admin port."),
     key("admin.commandURL", Property, ValueKind::Text, "/commands")
         .about("The URL prefix of commands on the admin port."),
     key("admin.idleTimeout", Property, natural("ms"), "30000")
         .about("How long an HTTP connection may be idle before it is closed."),
-    key("admin.httpVersion", Property, natural(""), "11")
+    key("admin.httpVersion", Property, natural(NO_UNIT), "11")
         .never(HTTP_VERSION)
         .about("The HTTP version of the admin port."),
     key("admin.portUnification", Property, ValueKind::Bool, "false")

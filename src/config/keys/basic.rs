@@ -1,7 +1,7 @@
 //! The basic server keys, which ZooKeeper knows by name.
 
 use super::Scope::File;
-use super::{I32_MAX, Key, ValueKind, from_minus_one, int, key, natural, raised_to, unset};
+use super::{I32_MAX, Key, OPTIONAL_PORT, ValueKind, from_minus_one, int, key, natural, raised_to, unset};
 
 const NO_JVM: &str = "Ringkeeper does not run on a JVM, so there are no JVM pauses to monitor";
 
@@ -15,8 +15,7 @@ pub(super) const KEYS: &[Key] = &[
         .about("The directory for snapshots and `myid`; without a zoo.cfg it is `./ringkeeper-data`."),
     unset("dataLogDir", File, ValueKind::Path)
         .about("The directory for the transaction log, which is `dataDir` if this is not set."),
-    unset("clientPort", File, int(0, 65_535, "0 means not set"))
-        .about("The plaintext port for clients; without a zoo.cfg it is 2181."),
+    unset("clientPort", File, OPTIONAL_PORT).about("The plaintext port for clients; without a zoo.cfg it is 2181."),
     unset("clientPortAddress", File, ValueKind::Text)
         .about("The address on which `clientPort` listens, or all interfaces if this is not set."),
     key(

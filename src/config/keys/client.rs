@@ -2,8 +2,11 @@
 
 use super::Scope::{Jvm, Property, PropertyOrBare};
 use super::tls::FOR_CLIENTS;
-use super::{I32_MAX, Key, RELOADED, ValueKind, from_minus_one, int, key, natural, positive, raised_to, unset};
+use super::{
+    I32_MAX, I32_MIN, Key, RELOADED, ValueKind, from_minus_one, int, key, natural, positive, raised_to, unset,
+};
 
+// The reasons why settings have no effect.
 const NO_NIO: &str = "Ringkeeper serves connections with its own event loop instead of Java NIO or Netty";
 const NO_NETTY: &str = "Ringkeeper does not use Netty";
 const NO_CACHE: &str = "Ringkeeper has no response cache; it encodes replies directly from the tree";
@@ -12,6 +15,7 @@ const NO_STALL: &str = "throttled requests resume as soon as there is capacity, 
 const UNREAD: &str =
     "throttled requests stay unread in the socket, so a closed connection is detected only after they are read";
 const NO_PATH_STATS: &str = "per-path request statistics are not implemented yet";
+
 const PROBABILITY: ValueKind = ValueKind::Decimal { min: 0.0, max: 1.0 };
 
 pub(super) const KEYS: &[Key] = &[
@@ -80,7 +84,7 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "multiRead.maxOps",
         Property,
-        int(i32::MIN as i64, I32_MAX, "0 or less means no limit"),
+        int(I32_MIN, I32_MAX, "0 or less means no limit"),
         "0",
     )
     .about("The most reads in a multiRead; more fail with BADARGUMENTS. In ZooKeeper 3.9.7 the default is 1000."),

@@ -1,7 +1,7 @@
 //! Keys for ensembles: connections between members, elections and replication.
 
 use super::Scope::{File, Jvm, Property, PropertyOrBare};
-use super::{I32_MAX, Key, ValueKind, any_case_word, from_minus_one, int, natural, positive, word};
+use super::{I32_MIN, Key, PORT_MAX, ValueKind, any_case_word, from_minus_one, int, natural, positive, word};
 
 /// Defines a setting that has a default, and an effect only in an ensemble.
 const fn key(name: &'static str, scope: super::Scope, kind: ValueKind, default: &'static str) -> Key {
@@ -13,6 +13,10 @@ const fn unset(name: &'static str, scope: super::Scope, kind: ValueKind) -> Key 
     super::unset(name, scope, kind).among_members()
 }
 
+/// The highest zxid counter at the start of an epoch. It leaves 2^28 transactions before the counter rolls over.
+const INITIAL_COUNTER_MAX: i64 = 0xefff_ffff;
+
+// The reasons why settings have no effect.
 const MULTI_ADDRESS: &str = "multiple addresses per server are not supported yet";
 const NO_BLOCKING: &str = "sockets between members are always non-blocking";
 const ALWAYS_NODELAY: &str = "TCP_NODELAY is always set on connections between members";
@@ -53,7 +57,7 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "observerMasterPort",
         File,
-        int(i32::MIN as i64, 65_535, "0 or less means not set"),
+        int(I32_MIN, PORT_MAX, "0 or less means not set"),
     )
     .about("The port on which a voter accepts ZooKeeper observers; a follower relays them to the leader."),
     key("quorumListenOnAllIPs", File, ValueKind::Bool, "false")
@@ -126,7 +130,7 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "observerMaster.sizeLimit",
         Property,
-        int(-1, I32_MAX, "bytes"),
+        from_minus_one("bytes"),
         "33554432",
     )
     .never("a follower relays its observers to the leader, and keeps no history for them")
@@ -150,7 +154,7 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "testingonly.initialZxid",
         Property,
-        int(0, 0xefff_ffff, "the zxid counter at the start of each epoch"),
+        int(0, INITIAL_COUNTER_MAX, "the zxid counter at the start of each epoch"),
         "0",
     )
     .about("Starts each epoch at a high zxid, to test the rollover of the counter."),

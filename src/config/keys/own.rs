@@ -3,7 +3,7 @@
 use tuning::Driver;
 
 use super::Scope::Own;
-use super::{Key, ValueKind, int, key, unset, word};
+use super::{Key, NO_UNIT, OPTIONAL_PORT, ValueKind, int, key, unset, word};
 
 /// The prefix of all Ringkeeper keys. An unknown name with this prefix is an error.
 pub(crate) const PREFIX: &str = "ringkeeper.";
@@ -17,6 +17,15 @@ const DRIVERS: &[&str] = &[
 
 const STRATEGIES: &[&str] = &["auto", "buffered", "blocking", "direct", "direct-dsync", "mapped"];
 
+/// The upper bound of sizes in MiB, which is 16 TiB.
+const SIZE_MAX_MIB: i64 = 16 << 20;
+/// The upper bound of sizes in KiB, which is 4 GiB.
+const SIZE_MAX_KIB: i64 = 4 << 20;
+/// The upper bound of counts: a round number that fits in 31 bits.
+const COUNT_MAX: i64 = 2_000_000_000;
+/// The longest pause of the scrubber, which is about 23 days.
+const PAUSE_MAX_MS: i64 = 2_000_000_000;
+
 /// `auto`, or an integer from 0 to `max`.
 const fn auto_or(max: i64, unit: &'static str) -> ValueKind {
     ValueKind::IntOrAuto { max, unit }
@@ -25,7 +34,7 @@ const fn auto_or(max: i64, unit: &'static str) -> ValueKind {
 pub(super) const KEYS: &[Key] = &[
     key("ringkeeper.layout", Own, ValueKind::Layout, "auto")
         .about("Which of the serve, replica, log and link roles share a thread, and on which CPUs they run."),
-    unset("ringkeeper.servingCores", Own, int(1, 1024, "")).about(
+    unset("ringkeeper.servingCores", Own, int(1, 1024, NO_UNIT)).about(
         "The number of threads that serve clients, each with its own copy of the data; if not set, 1, or as many as \
          `ringkeeper.layout` assigns.",
     ),
@@ -38,41 +47,45 @@ pub(super) const KEYS: &[Key] = &[
     ),
     key("ringkeeper.log.strategy", Own, word(STRATEGIES), "auto")
         .about("How appends to the transaction log are written and synced to disk."),
-    unset("ringkeeper.log.segmentSizeKb", Own, int(1024, 4_194_304, "KiB"))
+    unset("ringkeeper.log.segmentSizeKb", Own, int(1024, SIZE_MAX_KIB, "KiB"))
         .about("The size of a log segment; if not set, 64 MiB, or 1/32 of a volume smaller than 2 GiB."),
-    key("ringkeeper.backup.retainLogMb", Own, int(0, 16_777_216, "MiB"), "1024")
-        .about("How much of the transaction log is kept for backups after no snapshot needs it."),
+    key(
+        "ringkeeper.backup.retainLogMb",
+        Own,
+        int(0, SIZE_MAX_MIB, "MiB"),
+        "1024",
+    )
+    .about("How much of the transaction log is kept for backups after no snapshot needs it."),
     key(
         "ringkeeper.scrub.rateKb",
         Own,
-        int(0, 4_194_304, "KiB per second"),
+        int(0, SIZE_MAX_KIB, "KiB per second"),
         "1024",
     )
     .about("How fast the scrubber reads snapshots and the transaction log to find damage; 0 disables it."),
-    key("ringkeeper.scrub.pauseMs", Own, int(0, 2_000_000_000, "ms"), "3600000")
+    key("ringkeeper.scrub.pauseMs", Own, int(0, PAUSE_MAX_MS, "ms"), "3600000")
         .about("The pause before each pass of the scrubber; 0 disables the scrubber."),
-    key("ringkeeper.connectionMemoryMb", Own, auto_or(16_777_216, "MiB"), "auto")
-        .about("The memory limit for all client connections; `auto` is about an eighth of the available memory."),
-    key("ringkeeper.dataMemoryMb", Own, auto_or(16_777_216, "MiB"), "auto")
+    key(
+        "ringkeeper.connectionMemoryMb",
+        Own,
+        auto_or(SIZE_MAX_MIB, "MiB"),
+        "auto",
+    )
+    .about("The memory limit for all client connections; `auto` is about an eighth of the available memory."),
+    key("ringkeeper.dataMemoryMb", Own, auto_or(SIZE_MAX_MIB, "MiB"), "auto")
         .about("The memory limit for one copy of the tree, at which writes that grow it fail; 0 means no limit."),
-    key("ringkeeper.watchMemoryMb", Own, auto_or(16_777_216, "MiB"), "auto").about(
+    key("ringkeeper.watchMemoryMb", Own, auto_or(SIZE_MAX_MIB, "MiB"), "auto").about(
         "The memory limit for all watches, at which the connection with the most is closed; `auto` is what the data \
          leaves unused, and 0 means no limit.",
     ),
-    key(
-        "ringkeeper.maxSessions",
-        Own,
-        auto_or(2_000_000_000, "sessions"),
-        "auto",
-    )
-    .about(
+    key("ringkeeper.maxSessions", Own, auto_or(COUNT_MAX, "sessions"), "auto").about(
         "The number of sessions from which an address that opens many gets no more; `auto` is one per 2 KiB of the \
          available memory, and 0 means no limit.",
     ),
     key(
         "ringkeeper.maxEphemeralsPerSession",
         Own,
-        auto_or(2_000_000_000, "znodes"),
+        auto_or(COUNT_MAX, "znodes"),
         "auto",
     )
     .about(
@@ -83,7 +96,7 @@ pub(super) const KEYS: &[Key] = &[
         .about("The memory per serving core for recent results, which let a proxy move busy sessions; 0 disables it."),
     key("ringkeeper.slowRequestMs", Own, int(0, 3_600_000, "ms"), "1000")
         .about("Logs a request that takes longer than this, with the time of each stage; 0 disables it."),
-    key("ringkeeper.leaderPriority", Own, int(0, 100, ""), "1")
+    key("ringkeeper.leaderPriority", Own, int(0, 100, NO_UNIT), "1")
         .about("How much this member is preferred as the leader. A leader hands over to a voter with a higher value."),
     key(
         "ringkeeper.rebalanceRate",
@@ -104,7 +117,7 @@ pub(super) const KEYS: &[Key] = &[
     .about(
         "Which of ClickHouse Keeper's extensions are offered to ClickHouse. Use `all` once every member supports them.",
     ),
-    unset("ringkeeper.proxyProtocolPort", Own, int(0, 65_535, "0 means not set")).about(
+    unset("ringkeeper.proxyProtocolPort", Own, OPTIONAL_PORT).about(
         "A further client port, on the same addresses, whose connections start with a PROXY protocol version 2 header.",
     ),
     unset("ringkeeper.proxyProtocolSenders", Own, ValueKind::Text).about(

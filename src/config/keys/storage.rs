@@ -3,6 +3,10 @@
 use super::Scope::{File, Property, PropertyOrBare};
 use super::{Key, SYNC, ValueKind, any_case_word, int, key, natural, raised_to, unset, word};
 
+/// The largest size in KiB that still fits in a Java `long` when it is converted to bytes.
+const KIB_MAX: i64 = i64::MAX / 1024;
+
+// The reasons why settings have no effect.
 const SEGMENTS: &str = "the size of transaction log files is set by ringkeeper.log.segmentSizeKb";
 const NO_TIMER: &str = "writes are batched automatically while a sync is in progress, with no timer or batch size";
 
@@ -12,7 +16,7 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "snapSizeLimitInKb",
         Property,
-        int(i64::MIN, i64::MAX / 1024, "KiB; 0 or less means no limit"),
+        int(i64::MIN, KIB_MAX, "KiB; 0 or less means no limit"),
         "4194304",
     )
     .about("The amount of transaction log between snapshots, randomized like `snapCount`."),
@@ -28,12 +32,12 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "txnLogSizeLimitInKb",
         Property,
-        int(i64::MIN, i64::MAX / 1024, "KiB; 0 or less means no limit"),
+        int(i64::MIN, KIB_MAX, "KiB; 0 or less means no limit"),
         "-1",
     )
     .never(SEGMENTS)
     .about("The size at which a new transaction log file is started."),
-    key("preAllocSize", Property, int(i64::MIN, i64::MAX / 1024, "KiB"), "65536")
+    key("preAllocSize", Property, int(i64::MIN, KIB_MAX, "KiB"), "65536")
         .never(SEGMENTS)
         .about("The step in which transaction log files are preallocated."),
     key("flushDelay", Property, natural("ms"), "0")

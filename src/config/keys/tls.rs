@@ -1,7 +1,7 @@
 //! Keys for TLS on the client port (`ssl.`) and between members (`ssl.quorum.`).
 
 use super::Scope::{File, Property};
-use super::{Key, ValueKind, any_case_word, int, key, natural, unset};
+use super::{Key, OPTIONAL_PORT, ValueKind, any_case_word, key, natural, unset};
 
 /// The settings that enable TLS for clients.
 pub(super) const FOR_CLIENTS: &[&str] = &["secureClientPort", "client.portUnification"];
@@ -12,15 +12,20 @@ const FOR_MEMBERS: &[&str] = &[
     "admin.portUnification",
     "admin.forceHttps",
 ];
+
+// The reasons why settings have no effect.
 const ONE_TLS: &str = "Ringkeeper has only one TLS implementation, rustls";
 const FIXED_TIMEOUT: &str = "the handshake timeout is nio.sessionlessCnxnTimeout for clients, and 5 s for members";
 const ADDRESSES: &str = "a client's certificate is matched against its IP address, without a reverse DNS lookup";
 
-/// Defines the TLS keys, including those that exist under both prefixes.
+/// Defines the TLS keys. The first ones exist once, and the rest are repeated for each line of the input.
+///
+/// A line has a key prefix, the settings that enable TLS for that prefix, and the default of its
+/// `clientHostnameVerification`.
 macro_rules! both_sides {
-    ($($prefix:literal, $switches:expr, client_host_verification $hosts:literal;)*) => {
+    ($($prefix:literal, $switches:expr, client_host_verification $host_default:literal;)*) => {
         &[
-            unset("secureClientPort", File, int(0, 65_535, "0 means not set"))
+            unset("secureClientPort", File, OPTIONAL_PORT)
                 .about("The TLS-only port for clients."),
             unset("secureClientPortAddress", File, ValueKind::Text)
                 .about("The address on which `secureClientPort` listens, or all interfaces if this is not set."),
@@ -67,7 +72,8 @@ macro_rules! both_sides {
                     .about("A Java class that sets up TLS, which is not supported: setting it is an error."),
                 key(concat!($prefix, "hostnameVerification"), Property, ValueKind::Bool, "true").with($switches)
                     .about("Checks host names in certificates."),
-                key(concat!($prefix, "clientHostnameVerification"), Property, ValueKind::Bool, $hosts).with($switches)
+                key(concat!($prefix, "clientHostnameVerification"), Property, ValueKind::Bool, $host_default)
+                    .with($switches)
                     .about("With `hostnameVerification`, a connecting peer's certificate must match its address."),
                 key(concat!($prefix, "crl"), Property, ValueKind::Bool, "false").with($switches)
                     .about("Checks certificates against their issuer's revocation lists."),
@@ -84,6 +90,7 @@ macro_rules! both_sides {
     };
 }
 
+/// The formats of a store. The empty word means that the format is detected.
 const STORES: ValueKind = any_case_word(&["", "JKS", "PEM", "PKCS12", "BCFKS"]);
 
 pub(super) const KEYS: &[Key] = both_sides! {

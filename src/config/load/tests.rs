@@ -18,17 +18,20 @@ mod membership;
 mod merge;
 
 /// A temporary directory that contains a zoo.cfg.
-struct ConfigDir(tempfile::TempDir);
+struct ConfigDir {
+    dir: tempfile::TempDir,
+}
 
 impl ConfigDir {
     fn new(text: &str) -> ConfigDir {
-        let folder = ConfigDir(tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let folder = ConfigDir { dir };
         fs::write(folder.file(), text).unwrap();
         folder
     }
 
     fn path(&self) -> &Path {
-        self.0.path()
+        self.dir.path()
     }
 
     fn file(&self) -> PathBuf {
@@ -40,6 +43,7 @@ impl ConfigDir {
         text.to_string().replace(&format!("{}/", self.path().display()), "")
     }
 
+    /// Loads the zoo.cfg with these `-D` definitions. An error has the text of each problem.
     fn load(&self, defines: &[&str]) -> Result<LoadedConfig, Vec<String>> {
         let defines: Vec<Define> = defines.iter().map(|text| Define::parse(text)).collect();
         load(Some(&self.file()), &defines)
@@ -66,6 +70,7 @@ impl ConfigDir {
 }
 
 /// The minimal valid zoo.cfg.
+/// It has two lines, so the first line that a test adds is `zoo.cfg:3`.
 const MINIMAL: &str = "dataDir=/d\nclientPort=2181\n";
 
 const NO_WARNINGS: [&str; 0] = [];
@@ -75,6 +80,7 @@ fn minimal_with(lines: &str) -> ConfigDir {
     ConfigDir::new(&format!("{MINIMAL}{lines}\n"))
 }
 
+/// Returns the problems of the minimal zoo.cfg with these lines added.
 fn problems(lines: &str) -> Vec<String> {
     minimal_with(lines).problems(&[])
 }
@@ -86,6 +92,7 @@ fn assert_only(found: &[String], expected: &str) {
     assert!(found[0].starts_with(expected), "expected {expected:?}, found {found:?}");
 }
 
+/// Loads the minimal zoo.cfg with these lines added, and with these `-D` definitions.
 fn config(lines: &str, defines: &[&str]) -> Config {
     minimal_with(lines).config(defines)
 }
@@ -242,7 +249,10 @@ fn checks_between_keys_refuse_what_zookeeper_refuses() {
         let found = problems(lines);
         assert_only(&found, expected);
     }
+}
 
+#[test]
+fn a_client_address_without_a_port_is_refused() {
     let without_port = ConfigDir::new("dataDir=/d\nclientPortAddress=127.0.0.1").problems(&[]);
     assert_eq!(
         without_port,
@@ -278,7 +288,10 @@ fn the_whitelist_is_read_as_zookeeper_reads_it() {
         config("4lw.commands.whitelist=ruok, *", &[]).local.whitelist,
         Whitelist::All
     );
+}
 
+#[test]
+fn a_misspelled_command_in_the_whitelist_causes_a_warning() {
     let warnings = minimal_with("4lw.commands.whitelist=rouk").warnings(&[]);
     assert_eq!(
         warnings,
@@ -317,26 +330,39 @@ fn authentication_is_enforced_by_schemes_that_exist() {
         auth("enforce.auth.schemes=digest").enforced_schemes.is_empty(),
         "the switch is off"
     );
+}
 
+#[test]
+fn enforcing_only_the_digest_scheme_causes_a_warning() {
     let warnings = minimal_with("enforce.auth.enabled=true\nenforce.auth.schemes=digest").warnings(&[]);
     assert!(
         matches!(&warnings[..], [warning] if warning.contains("does not restrict access")),
         "{warnings:?}"
     );
+}
 
-    let provider = "authProvider.1=org.apache.zookeeper.server.auth.";
-    let without_users = format!("{provider}SASLAuthenticationProvider\nsessionRequireClientSASLAuth=true");
+/// The start of a line that enables one of ZooKeeper's authentication providers. The name of its class follows.
+const PROVIDER: &str = "authProvider.1=org.apache.zookeeper.server.auth.";
+
+#[test]
+fn enforcing_sasl_without_users_causes_a_warning() {
+    let without_users = format!("{PROVIDER}SASLAuthenticationProvider\nsessionRequireClientSASLAuth=true");
     let warnings = minimal_with(&without_users).warnings(&[]);
     assert!(
         matches!(&warnings[..], [warning] if warning.contains("locks out")),
         "{warnings:?}"
     );
+}
 
-    let ensemble = auth(&format!(
-        "{provider}EnsembleAuthenticationProvider\nensembleAuthName=a, b"
-    ));
-    assert_eq!(ensemble.ensemble_names, Some(vec!["a".into(), "b".into()]));
+#[test]
+fn the_ensemble_provider_accepts_the_listed_names() {
+    let lines = format!("{PROVIDER}EnsembleAuthenticationProvider\nensembleAuthName=a, b");
+    let auth = config(&lines, &[]).local.auth;
+    assert_eq!(auth.ensemble_names, Some(vec!["a".into(), "b".into()]));
+}
 
+#[test]
+fn a_custom_provider_class_causes_a_warning() {
     let warnings = minimal_with("authProvider.1=com.example.Mine").warnings(&[]);
     assert!(warnings[0].contains("is a Java class"), "{warnings:?}");
 }
@@ -353,6 +379,7 @@ fn segments_do_not_grow_with_the_longest_request() {
     assert!(segment_kib("") <= 64 * 1024);
     assert_eq!(segment_kib("ringkeeper.log.segmentSizeKb=65536"), 65_536);
 
+    // The minimum is 16 requests of 1024 KiB, each with a margin of 64 KiB.
     let found = minimal_with("ringkeeper.log.segmentSizeKb=1024").problems(&[]);
     assert!(found[0].contains("allowed: at least 17408"), "{found:?}");
 }
@@ -398,7 +425,10 @@ fn relative_directories_become_absolute_with_a_warning() {
     let folder = ConfigDir::new("dataDir=data\nclientPort=2181");
     assert!(folder.config(&[]).local.data_dir.is_absolute());
     assert!(folder.warnings(&[])[0].starts_with("zoo.cfg:1: dataDir: is relative to the server's working directory"));
+}
 
+#[test]
+fn a_directory_with_a_drive_letter_gets_a_hint() {
     for windows in ["C:/data", "C:\\\\data", "c:data"] {
         let warning = &ConfigDir::new(&format!("dataDir={windows}\nclientPort=2181")).warnings(&[])[0];
         assert!(
@@ -415,7 +445,10 @@ fn a_file_that_cannot_be_read_is_named() {
         error.starts_with("/no/such/zoo.cfg: cannot be read: No such file"),
         "{error}"
     );
+}
 
+#[test]
+fn a_file_above_one_mib_is_refused() {
     let huge = ConfigDir::new(&"#\n".repeat(600_000));
     assert!(huge.problems(&[])[0].contains("the file is longer than 1048576 bytes"));
 }
@@ -452,6 +485,7 @@ fn connection_memory_follows_the_host_and_holds_a_few_requests() {
     let configured = config("ringkeeper.connectionMemoryMb=8", &[]);
     assert_eq!(configured.local.connection_memory_mib, 8);
 
+    // Eight requests of a little more than 4 MiB need 33 MiB.
     let refused = minimal_with("ringkeeper.connectionMemoryMb=31").problems(&["jute.maxbuffer=4194304"]);
     assert!(
         refused[0].contains("found 31; allowed: auto, or at least 33"),

@@ -56,7 +56,7 @@ impl Settings {
             self.system_properties.insert(define.name.clone(), define.value.clone());
         }
 
-        // A property without the prefix applies only if the prefixed one is missing.
+        // Insert the prefixed properties last, so that each replaces the same property without the prefix.
         let (prefixed, bare): (Vec<_>, Vec<_>) = defines
             .iter()
             .partition(|define| define.name.starts_with(SYSTEM_PREFIX));
@@ -129,7 +129,7 @@ impl Settings {
         let name = property.key.trim();
         let value = property.value.trim();
         let Some(key) = keys::find(name) else {
-            // ZooKeeper reads every line of its file.
+            // Every line of zoo.cfg is meant for the server, unlike a bare `-D`.
             let is_for_zookeeper = true;
             self.report_unknown(name, &origin, is_for_zookeeper);
             return None;
@@ -154,9 +154,11 @@ impl Settings {
         })
     }
 
-    /// Handles a name that is not in the key table. With the `ringkeeper.` prefix it is an error. In a file or after
-    /// `zookeeper.`, it is assumed to be a custom property unless it looks like a misspelling. A bare `-D` is most
-    /// likely meant for the JVM.
+    /// Reports a name that is not in the key table.
+    ///
+    /// A name with the `ringkeeper.` prefix is an error. Any other name may be a custom property, and causes a warning
+    /// only if it looks like a mistake. `is_for_zookeeper` is set for a line of the file and for `-Dzookeeper.name`. A
+    /// bare `-Dname` is most likely meant for the JVM, so it is compared only with keys that may be written that way.
     fn report_unknown(&mut self, name: &str, origin: &Origin, is_for_zookeeper: bool) {
         let suggestion = self.suggest(name, origin);
         if name.starts_with(OWN_PREFIX) {
@@ -256,11 +258,12 @@ impl Settings {
         let text = format!("found {shown:?}; allowed: {allowed}");
         let problem = ConfigDiagnostic::new(&given.origin, &given.name, text);
 
-        let is_read_by_all = matches!(key.scope, Scope::File | Scope::Own) || key.state != KeySupport::Members;
-        if is_read_by_all {
-            self.problems.push(problem);
-        } else {
+        // A standalone ZooKeeper never reads the system properties of members, so it starts despite an invalid one.
+        let is_property = !matches!(key.scope, Scope::File | Scope::Own);
+        if is_property && key.state == KeySupport::Members {
             self.member_problems.push(problem);
+        } else {
+            self.problems.push(problem);
         }
     }
 

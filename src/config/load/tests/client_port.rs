@@ -10,7 +10,10 @@ fn the_server_list_may_name_the_client_port() {
     let local = folder.config(&[]).local;
     assert_eq!(local.client_port, 2182);
     assert_eq!(local.client_addresses, [IpAddr::from([127, 0, 0, 1])]);
+}
 
+#[test]
+fn the_client_port_must_agree_with_the_server_list() {
     let found = problems("server.1=zoo1:2888:3888;2182");
     assert_eq!(
         found,
@@ -25,7 +28,10 @@ fn the_server_list_may_name_the_client_port() {
 
     let elsewhere = problems("clientPortAddress=127.0.0.1\nserver.1=zoo1:2888:3888;127.0.0.2:2181");
     assert_only(&elsewhere, "zoo.cfg:2: clientPort: found 2181,");
+}
 
+#[test]
+fn an_unknown_client_host_in_the_server_list_is_refused() {
     let nowhere = problems("server.1=zoo1:2888:3888;no such host:2181");
     assert_eq!(
         nowhere,
@@ -49,6 +55,11 @@ fn a_host_name_resolves_to_all_its_addresses() {
 
     let one_listed = format!("clientPortAddress=localhost\nserver.1=a:1:2;{}:2181", found[0]);
     assert_eq!(addresses(&one_listed), [found[0]]);
+}
+
+#[test]
+fn bracketed_empty_and_wildcard_addresses_are_read_as_in_java() {
+    let addresses = |lines: &str| config(lines, &[]).local.client_addresses;
     assert_eq!(
         addresses("clientPortAddress=[::1]"),
         [IpAddr::from(Ipv6Addr::LOCALHOST)]

@@ -54,7 +54,10 @@ fn invalid_values_fall_back_as_in_zookeeper() {
     for (line, expected) in cases {
         assert_eq!(warning(line), expected);
     }
+}
 
+#[test]
+fn a_fallback_value_takes_effect() {
     let Config { ensemble, local, .. } = config("skipACL=true\nenforceQuota=1\ndigest.enabled=on\nsnapCount=10k", &[]);
     assert!(!ensemble.skip_acl);
     assert!(!ensemble.enforce_quota);
@@ -85,7 +88,10 @@ fn out_of_range_numbers_fall_back_as_in_zookeeper() {
         104_857_600
     );
     assert_eq!(config("minSessionTimeout=-5", &[]).ensemble.session_timeout_min_ms, 0);
+}
 
+#[test]
+fn a_number_above_32_bits_is_clamped_only_if_java_reads_a_long() {
     let sync_warning_ms = |value: &str| {
         config(&format!("fsync.warningthresholdms={value}"), &[])
             .local
@@ -104,7 +110,10 @@ fn out_of_range_numbers_fall_back_as_in_zookeeper() {
         0,
         "Java reads this key as an int"
     );
+}
 
+#[test]
+fn a_negative_interval_for_unused_containers_becomes_the_shortest_one() {
     let never_used_ms = |value: &str| {
         let define = format!("znode.container.maxNeverUsedIntervalMs={value}");
         config("", &[&define]).ensemble.containers.never_used_interval_ms
@@ -178,6 +187,7 @@ fn every_invalid_value_is_reported_with_its_location_and_allowed_values() {
         checked += 1;
     }
 
+    // The bound is well below the number of such keys. It only guards against a loop that checks almost nothing.
     assert!(checked > 150, "the table has lost entries: {checked}");
 }
 
@@ -189,6 +199,7 @@ const SWITCHED_ON: &str = "admin.enableServer=true\naudit.enable=true\njvm.pause
 /// Returns two different valid values for a key.
 fn two_values(key: &Key) -> [&'static str; 2] {
     match key.kind {
+        // The first word may be the empty one, which means "not set".
         ValueKind::Word { words, .. } => [words[1], words[2]],
         ValueKind::Bool => ["true", "false"],
         ValueKind::Int { .. } => ["7", "8"],
@@ -242,6 +253,7 @@ fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
     let needs_no_key_store = |key: &&Key| key.name != "secureClientPort";
 
     for key in keys::all().filter(is_ineffective).filter(needs_no_key_store) {
+        // One of the two values may request the existing behaviour, which causes no warning.
         let [first, second] = two_values(key).map(|value| count_no_effect_warnings(key, value));
         let expected = if NEVER_WARN.contains(&key.name) { 0 } else { 1 };
         assert_eq!(
@@ -253,6 +265,7 @@ fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
         checked += 1;
     }
 
+    // The bound only guards against a loop that checks almost nothing.
     assert!(checked > 80, "the table has lost entries: {checked}");
 }
 
@@ -280,7 +293,10 @@ fn settings_that_request_the_existing_behaviour_cause_no_warning() {
             "{lines}"
         );
     }
+}
 
+#[test]
+fn settings_that_request_unsupported_behaviour_cause_a_warning() {
     for line in ["jvm.pause.monitor=true", "preAllocSize=131072"] {
         assert!(warning(line).contains("has no effect"), "{line}");
     }
@@ -304,6 +320,7 @@ fn trailing_comments_and_quotes_cause_a_warning() {
 
 #[test]
 fn common_encodings_and_line_endings_are_accepted() {
+    // The text has non-ASCII letters, all three separators, and a value that continues on the next line.
     let text =
         "# f\u{fc}r alle\r\ntickTime : 1500 \t\r\ndataDir = /d\u{e4}ta\r\n\tclientPort\t21\\\r\n   81\r\nfoo=bar";
     let expected = ConfigDir::new(text).config(&[]);

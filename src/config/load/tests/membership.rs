@@ -27,6 +27,8 @@ fn ensemble_problems(lines: &str, my_id: &str) -> Vec<String> {
     member(&format!("{ENSEMBLE}{lines}"), my_id).problems(&[])
 }
 
+/// Asserts that member 1 of [`ENSEMBLE`] refuses these further lines, with one problem that starts with `expected`. The
+/// first of them is `zoo.cfg:9`.
 fn assert_refused(lines: &str, expected: &str) {
     let found = ensemble_problems(lines, "1");
     assert_only(&found, expected);
@@ -46,7 +48,10 @@ fn one_voter_is_standalone() {
         several.membership, None,
         "a standalone server ignores features that ensembles do not support"
     );
+}
 
+#[test]
+fn a_list_that_is_neither_standalone_nor_an_ensemble_is_refused() {
     let cases = [
         (
             "server.1=a:1:2\nserver.2=b:1:2:observer",
@@ -79,13 +84,15 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
     assert_eq!(&*ensemble.me().host, "zoo2");
     assert_eq!(ensemble.version, 0);
 
+    let client_host = Some("10.0.0.3".into());
+    let client_port = 2183;
     let observer = Member {
         sid: Sid::new(3),
         is_observer: true,
         host: "::3".into(),
         quorum_port: 2888,
         election_port: 3888,
-        client: Some((Some("10.0.0.3".into()), 2183)),
+        client: Some((client_host, client_port)),
     };
 
     assert_eq!(ensemble.member(Sid::new(3)), Some(&observer));
@@ -127,7 +134,10 @@ fn ensemble_timeouts_and_limits_are_configurable() {
     assert!(!ensemble.leader_serves);
     assert_eq!(ensemble.heartbeat_ms, 10);
     assert_eq!(ensemble.suspect_after_ms, 30);
+}
 
+#[test]
+fn the_packet_limit_is_the_request_limit_plus_the_extra_size() {
     let folder = member(ENSEMBLE, "1");
     let loaded = folder
         .load(&["jute.maxbuffer=4000", "zookeeper.jute.maxbuffer.extrasize=2000"])
@@ -154,7 +164,10 @@ fn the_text_of_the_list_is_zookeepers() {
     let list = &data[16..data.len() - 4];
 
     assert_eq!(ensemble.text().as_bytes(), list);
+}
 
+#[test]
+fn the_text_of_the_list_has_roles_and_client_addresses_written_out() {
     let with_client_ports = membership(&member(ENSEMBLE, "1")).text();
     assert!(
         with_client_ports.contains("server.2=zoo2:2888:3888:participant;0.0.0.0:2181\n"),
@@ -184,11 +197,16 @@ fn an_ensemble_needs_limits_and_a_server_id() {
     ];
 
     assert_eq!(found, expected);
+}
+
+#[test]
+fn an_invalid_server_id_is_refused() {
     assert_eq!(
         ensemble_problems("", "four"),
         ["myid: found \"four\" in myid; allowed: a number up to 2^63-1"]
     );
-    assert_eq!(ensemble_problems("", "9223372036854775808").len(), 1);
+    let beyond_java_long = "9223372036854775808";
+    assert_eq!(ensemble_problems("", beyond_java_long).len(), 1);
 
     let unlisted = "myid: found 4 in myid, which has no line in the server list; allowed: 1, 2, 3, 10";
     assert_eq!(ensemble_problems("", "4"), [unlisted]);
@@ -277,7 +295,10 @@ fn member_authentication_comes_from_the_login_file() {
             "{problem}: {problems:?}"
         );
     }
+}
 
+#[test]
+fn member_authentication_needs_a_login_file() {
     assert_refused(
         "quorum.auth.enableSasl=true",
         "zoo.cfg:9: quorum.auth.enableSasl: needs a login file",
@@ -316,7 +337,10 @@ fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
         assert_refused(line, &format!("zoo.cfg:9: {key}: found "));
         assert!(minimal_with(line).warnings(&[])[0].starts_with(&format!("zoo.cfg:3: {key}: found ")));
     }
+}
 
+#[test]
+fn a_leader_serves_clients_despite_an_invalid_setting() {
     let folder = member(&format!("{ENSEMBLE}leaderServes=false"), "1");
     assert!(membership(&folder).leader_serves, "only \"no\" keeps clients away");
     assert_eq!(folder.warnings(&[]).len(), 1);
@@ -374,11 +398,15 @@ fn risky_server_lists_cause_warnings() {
     assert!(member(two_voters, "1").warnings(&[])[0].contains("tolerate no failure"));
 }
 
+/// Creates the directory of member 1 of four voters, with these further lines.
+fn four_voters_with(lines: &str) -> ConfigDir {
+    let voters: String = (1..=4).map(|id| format!("server.{id}=zoo{id}:1:2\n")).collect();
+    member(&format!("initLimit=1\nsyncLimit=1\n{voters}{lines}"), "1")
+}
+
 #[test]
 fn groups_and_weights_make_a_hierarchy() {
-    let voters: String = (1..=4).map(|id| format!("server.{id}=zoo{id}:1:2\n")).collect();
-    let with_lines = |lines: &str| member(&format!("initLimit=1\nsyncLimit=1\n{voters}{lines}"), "1");
-    let folder = with_lines("group.2=3:4\ngroup.1=1:2\nweight.4=0");
+    let folder = four_voters_with("group.2=3:4\ngroup.1=1:2\nweight.4=0");
     let sids = |ids: [u64; 2]| ids.map(Sid::new).to_vec();
     let quorum = Quorum::Groups {
         groups: vec![(1, sids([1, 2])), (2, sids([3, 4]))],
@@ -390,7 +418,10 @@ fn groups_and_weights_make_a_hierarchy() {
     assert_eq!(membership(&folder).quorum, quorum);
     let text = membership(&folder).text();
     assert!(text.ends_with("group.1=1:2\ngroup.2=3:4\nweight.1=1\nweight.2=1\nweight.3=1\nweight.4=0\nversion=0"));
+}
 
+#[test]
+fn invalid_groups_and_weights_are_refused() {
     for (lines, expected) in [
         (
             "group.1=1:2\ngroup.2=2:3:4",
@@ -403,7 +434,7 @@ fn groups_and_weights_make_a_hierarchy() {
         ),
         ("group.1=1:2:3:4\nweight.1=-1", "zoo.cfg:10: weight.1: found \"-1\""),
     ] {
-        let found = with_lines(lines).problems(&[]);
+        let found = four_voters_with(lines).problems(&[]);
         assert!(
             found.iter().any(|problem| problem.starts_with(expected)),
             "{lines:?} gave {found:?}"
@@ -439,7 +470,10 @@ fn a_dynamic_file_is_shown_line_by_line_and_names_the_version() {
             "{expected} is not among {shown:#?}"
         );
     }
+}
 
+#[test]
+fn a_standalone_server_does_not_show_the_settings_of_members() {
     let standalone = minimal_with("initLimit=10").load(&[]).unwrap();
     assert!(
         standalone.effective.iter().all(|setting| setting.key != "initLimit"),

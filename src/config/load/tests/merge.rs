@@ -15,7 +15,10 @@ fn a_file_overrides_a_define_with_a_warning() {
         folder.warnings(&["zookeeper.snapCount=5000"]).is_empty(),
         "equal values cause no warning"
     );
+}
 
+#[test]
+fn a_later_define_beats_an_earlier_one() {
     let defined_twice = config("", &["zookeeper.snapCount=7000", "zookeeper.snapCount=8000"]);
     assert_eq!(defined_twice.local.storage.snap_count, 8000);
 }
@@ -83,7 +86,10 @@ fn a_property_in_the_wrong_form_is_ignored_with_the_right_form_named() {
     for (define, warning) in cases {
         assert_eq!(minimal_with("").warnings(&[define]), [warning]);
     }
+}
 
+#[test]
+fn properties_of_the_jvm_or_of_plugins_are_ignored_silently() {
     let silent = [
         "java.net.preferIPv4Stack=true",
         "com.sun.management.jmxremote",
@@ -136,10 +142,10 @@ fn the_misspelling_check_is_limited_to_the_first_unknown_names() {
             .map(|number| format!("plugin.{number}=x\n"))
             .collect::<String>()
     };
-    let last = unknown(COMPARED_MAX - 1) + "ticktime=5";
+    let just_within = unknown(COMPARED_MAX - 1) + "ticktime=5";
 
     assert_eq!(
-        minimal_with(&last).warnings(&[]),
+        minimal_with(&just_within).warnings(&[]),
         ["zoo.cfg:1002: ticktime: is not a known setting; did you mean tickTime?"]
     );
 
