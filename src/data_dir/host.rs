@@ -53,7 +53,7 @@ pub struct FixedLimits {
     pub short_log_bytes: u64,
     /// How long an election waits for a better vote after a quorum agrees.
     pub election_settle_ms: i64,
-    /// How long a voter with a higher priority must have kept up before a leader's first handover to it.
+    /// How long a voter with a higher priority must have kept up with the log before the leader first hands over.
     pub priority_wait_ms: i64,
     /// An upper bound for `ringkeeper.resultBufferMb`.
     pub result_buffer_bytes_max: usize,

@@ -10,8 +10,9 @@
 //! may only have been proposed. An edit replaces both.
 //!
 //! Invariant: an edit replaces only the lists that the data had when the edit was first seen. An edited list keeps its
-//! own version, so a newer list that another member reports in an election still wins, as in ZooKeeper. One that is
-//! older than the replaced list does not: its members may have been removed, and could elect a second leader.
+//! own version, so a newer list that another member reports in an election still wins, as in ZooKeeper. A reported
+//! list that is older than the replaced one does not win: its members may have been removed, and could elect a second
+//! leader.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -34,7 +35,7 @@ use crate::snapshot::{config_in_tree, erase_config_in_tree};
 /// the version of the newest removed list, or 0.
 ///
 /// # Errors
-/// An edit could not be recorded. It would then replace later lists too.
+/// An edit could not be recorded. Without a record, the same edit would replace newer lists at every later start.
 pub async fn apply_edits(
     disk: &impl Disk,
     config: &Config,
@@ -48,8 +49,8 @@ pub async fn apply_edits(
     let configured = configured_list(membership);
     let in_tree = config_in_tree(tree);
 
-    // A version with counter 0 does not come from a reconfiguration, so such a list is only an earlier configured one.
-    // It is dropped, because a build that does not know the stored list records no edit of it.
+    // A reconfiguration never has zxid counter 0, so a stored list with such a version was only configured earlier.
+    // Drop that list: an older release may have run since, which does not record edits of the configuration.
     let tree_lacks_list = in_tree.as_ref().is_none_or(|list| list.version() == 0);
     if tree_lacks_list {
         committed.take_if(|list| Zxid::from_u64(list.version()).counter() == 0);
@@ -85,8 +86,8 @@ pub async fn apply_edits(
     Ok(replaced_version)
 }
 
-/// Returns the versions of the lists in the data that are newer than the configured one. They matter only if one of
-/// them has other members, so the result is otherwise empty.
+/// Returns the versions of the lists in the data that are newer than the configured one. Returns none if
+/// all those lists have the configured members, because there is no conflict then.
 fn conflicting_versions<'a>(
     configured: &EnsembleConfig,
     in_data: impl Iterator<Item = &'a Arc<EnsembleConfig>>,
@@ -188,10 +189,11 @@ pub fn replaces(disk: &impl Disk, membership: &Membership, paths: &DataPaths, da
         return false;
     };
     let is_edited = !record.list.is_same_membership(&configured_list(membership));
-    is_edited || data_version <= record.replaced_version
+    let was_replaced_at_earlier_start = data_version <= record.replaced_version;
+    is_edited || was_replaced_at_earlier_start
 }
 
-/// Returns the version of the newest list that an edit of the configured one has replaced, at any start, or 0.
+/// Returns the version of the newest list that an edit has replaced at this or an earlier start, or 0 if there is none.
 pub fn replaced_version(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> u64 {
     Record::read(disk, membership, paths).map_or(0, |record| record.replaced_version)
 }
@@ -244,12 +246,13 @@ fn record_path(paths: &DataPaths, version: u64) -> PathBuf {
 /// A recorded list. The file has `replaced_version` in hexadecimal on its first line, and then the list.
 struct Record {
     list: EnsembleConfig,
-    /// The version of the list in the data that it replaced, or 0.
+    /// The version of the list in the data that `list` replaced, or 0.
     replaced_version: u64,
 }
 
 impl Record {
-    /// Reads the record that has the configured list's version.
+    /// Reads the record that has the configured list's version. An unreadable record counts as missing, so that no edit
+    /// is assumed without evidence.
     fn read(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> Option<Record> {
         let read = disk.read_text(&record_path(paths, membership.version));
         let record = Record::from_read(read).ok().flatten()?;

@@ -60,7 +60,9 @@ pub struct MemberStore<D: Disk> {
     log: Rc<ServerLog<D>>,
     /// `None` until there are epochs to save.
     register: RefCell<Option<Rc<Register<D>>>>,
+    /// The epochs and the generation that the register holds, or will hold after the first save.
     record: Cell<EpochRecord>,
+    /// Whether the files of the register's generation are damaged.
     is_damaged: Cell<bool>,
     lists: RefCell<KnownLists>,
     /// Where the end of the log is recorded.
@@ -71,7 +73,8 @@ pub struct MemberStore<D: Disk> {
     staged: RefCell<Option<Staged<D>>>,
     /// The current state's log while entries go to the staged state. It is not written to.
     parked: RefCell<Option<Rc<Log<D>>>>,
-    /// Generations that still have to be removed: at most one and the empty one, unless removal fails.
+    /// Generations that still have to be removed. Unless a removal fails, these are at most the previous generation and
+    /// [`EMPTY_GENERATION`].
     stale: RefCell<Vec<u64>>,
     /// Held while stale generations are removed.
     removing: Mutex,
@@ -81,7 +84,7 @@ pub struct MemberStore<D: Disk> {
 /// A snapshot file of the current generation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SnapshotEntry {
-    /// The last zxid that it contains.
+    /// The last zxid that the snapshot contains.
     seq: u64,
     len: u64,
 }
@@ -135,7 +138,7 @@ where
         options: StoreOptions,
         generation_override: Option<u64>,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        let (register, record) = open_and_repair_register(&disk, &paths).await?;
+        let SavedEpochs { register, record } = open_and_repair_register(&disk, &paths).await?;
         let paths = paths.with_generation(record.map_or(0, |record| record.generation));
         let stale = remove_leftovers(&disk, &paths).await;
 
@@ -198,7 +201,7 @@ where
 
         let generation = if adopt { old_generation + 1 } else { old_generation };
         let record = EpochRecord { epochs, generation };
-        let register = self.register().await?;
+        let register = self.open_or_create_register().await?;
         register
             .save(&record.encode())
             .await
@@ -231,7 +234,7 @@ where
     }
 
     /// Returns the register of the epochs, and creates it on first use.
-    async fn register(&self) -> Result<Rc<Register<D>>, MemberStoreError> {
+    async fn open_or_create_register(&self) -> Result<Rc<Register<D>>, MemberStoreError> {
         let open = self.register.borrow().clone();
         if let Some(register) = open {
             return Ok(register);
@@ -303,23 +306,34 @@ where
     }
 }
 
-/// Opens the register of the epochs, if it exists, and rewrites a damaged slot. Returns it and its value.
-async fn open_and_repair_register<D: Disk>(
-    disk: &D,
-    paths: &DataPaths,
-) -> Result<(Option<Register<D>>, Option<EpochRecord>), RunError> {
+/// What a start finds of the epochs.
+struct SavedEpochs<D: Disk> {
+    /// `None` if this server has never been a member.
+    register: Option<Register<D>>,
+    /// `None` if there is no register, or if it has no value yet.
+    record: Option<EpochRecord>,
+}
+
+/// Opens the register of the epochs, if it exists, and rewrites a damaged slot.
+async fn open_and_repair_register<D: Disk>(disk: &D, paths: &DataPaths) -> Result<SavedEpochs<D>, RunError> {
     let opened = open_register(disk, paths)
         .await
         .map_err(|error| RunError::Recovery(error.into()))?;
     let Some((register, record)) = opened else {
-        return Ok((None, None));
+        return Ok(SavedEpochs {
+            register: None,
+            record: None,
+        });
     };
 
     register
         .restore_redundancy()
         .await
         .map_err(|error| RunError::Recovery(error.into()))?;
-    Ok((Some(register), record))
+    Ok(SavedEpochs {
+        register: Some(register),
+        record,
+    })
 }
 
 /// Removes the generations that a crash may have left next to the current one, and returns those that remain.
@@ -345,6 +359,7 @@ async fn remove_leftovers<D: Disk>(disk: &D, current: &DataPaths) -> Vec<u64> {
 
 /// Removes a generation durably. Succeeds if it does not exist.
 async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
+    // The snapshots and the log may share a directory.
     let mut dirs = vec![paths.snapshots(), paths.log()];
     dirs.dedup();
     for dir in &dirs {

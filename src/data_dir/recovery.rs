@@ -94,7 +94,8 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     Err(advice.refuse(&mismatch))
 }
 
-/// Returns whether only the log's files are missing. Its directory would be missing too if its disk were not mounted.
+/// Returns whether the log's directory exists but has no segments. If the directory is missing too, the likely cause is
+/// a disk that is not mounted, which a member must not heal.
 fn has_lost_segments(disk: &impl Disk, mismatch: &DirMismatch, paths: &DataPaths) -> bool {
     *mismatch == DirMismatch::LogGone && disk.is_dir(&paths.log())
 }
@@ -182,7 +183,8 @@ async fn recover_with<H: Host>(
     let may_heal = on_damage == OnDamage::Heal && damage::can_heal(&disk, config, &paths);
 
     if let Some(mismatch) = mismatch {
-        if !may_heal || !has_lost_segments(&disk, &mismatch, &paths) {
+        let heals = may_heal && has_lost_segments(&disk, &mismatch, &paths);
+        if !heals {
             return Err(advice.refuse(&mismatch));
         }
         let damage = format!("{} has no log segment", paths.log().display());
@@ -203,7 +205,8 @@ async fn recover_with<H: Host>(
         return start_empty::<H>(advice, identity_file, strategy, &damage).await;
     }
 
-    // The log gets a handle of its own, so that it does not reject writes while the identity file waits for space.
+    // The log gets its own disk handle. With a shared one, the log would reject writes while the identity file waits
+    // for space.
     let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut identity_file, strategy).await {
         Ok(opened) => opened,
         Err(error) => match damage::describe(&error) {
@@ -268,6 +271,7 @@ async fn record_identity<D: Disk>(
 ) -> Result<(), RunError> {
     let DirAdvice { config, paths } = advice;
     let member = config.membership.as_ref().map(|membership| membership.my_id);
+    // Keep the recorded skip only until the log has passed it.
     let skip_to = match &identity_file.identity {
         Some(known) if last < known.skip_to => known.skip_to,
         _ => Zxid::ZERO,
@@ -347,6 +351,7 @@ async fn start_empty<H: Host>(
         "this member's data is damaged: {damage}. It fetches the state from a leader that the other members elect, and \
          does not vote or serve until then"
     );
+    // The store reads the actual generation from the register.
     let paths = advice.paths.with_generation(0);
     let options = store_options::<H>(advice.config, strategy);
     let (store, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
@@ -362,7 +367,7 @@ pub(crate) async fn open_unchanged<H: Host>(
     strategy: Strategy,
 ) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
     let mut options = store_options::<H>(advice.config, strategy);
-    // There never was a log, or an operator has accepted that it is lost.
+    // An identity without a log means that there never was one, or that an operator has accepted its loss.
     options.log.may_create_after_snapshot = identity_file
         .identity
         .as_ref()

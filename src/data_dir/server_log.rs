@@ -21,8 +21,8 @@ use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait};
 /// Its mutexes must be locked in the order of the fields.
 pub struct ServerLog<D: Disk = OsDisk> {
     log: RefCell<Rc<Log<D>>>,
-    /// Entries for which the log had no space yet, in order. The replica sends no more in the meantime, so this holds
-    /// one entry that is longer than a segment, and those that were in flight after it.
+    /// Entries for which the log had no space yet, in order. The replica stops sending while there are any. The
+    /// queue therefore holds one entry that is longer than a segment, and the entries that were in flight after it.
     queued: RefCell<VecDeque<(Zxid, Box<[u8]>)>>,
     appended: Cell<AppendTotals>,
     synced: Cell<Synced>,
@@ -42,14 +42,14 @@ pub struct ServerLog<D: Disk = OsDisk> {
     pub syncing: Mutex,
     /// Held during a purge.
     pub purging: Mutex,
-    /// Held while a task waits for `preparing`. The mutexes are not fair, so a cancelled preparation would otherwise
-    /// start again before the task that cancelled it runs, and that task would wait for a whole throttled fill.
+    /// Held while a task waits for `preparing`. The mutexes are not fair. Without this one, a cancelled preparation
+    /// could lock `preparing` again first, and the task that cancelled it would wait until a whole segment is filled.
     next_to_prepare: Mutex,
     /// Held while a segment is prepared.
     preparing: Mutex,
 }
 
-/// Whether a purge keeps the log that backups which are not running may need.
+/// Whether a purge respects [`BackupHolds::idle`].
 #[derive(Clone, Copy)]
 enum IdleHolds {
     Kept,
@@ -63,7 +63,7 @@ pub struct BackupHolds {
     pub running: Vec<Zxid>,
     /// For each backup that may run again, the last transaction that it has. These are ignored while space is short.
     pub idle: Vec<Zxid>,
-    /// How much log may be kept for backups that would otherwise be purged.
+    /// How much log may be kept only because a backup needs it.
     pub bytes_max: u64,
 }
 
@@ -254,7 +254,8 @@ impl<D: Disk> ServerLog<D> {
     /// was stopped in the meantime. The caller should then call it again.
     pub async fn prepare_next(&self) -> Option<Result<(), PrepareError>> {
         self.until_next_wanted().await?;
-        let _guard = self.lock_preparing(|| ()).await;
+        let no_interruption = || ();
+        let _guard = self.lock_preparing(no_interruption).await;
         // An earlier cancellation was meant for an earlier preparation or another log.
         self.cancel_prepare.take();
         let log = self.log();
@@ -327,8 +328,8 @@ impl<D: Disk> ServerLog<D> {
         self.request_purge(self.purge_deferred.take());
     }
 
-    /// Lowers the target of a purge to the oldest hold that is within the bound. A backup that is further behind needs
-    /// a new snapshot in any case, so nothing is kept for it.
+    /// Lowers the target of a purge to the oldest hold that needs at most [`BackupHolds::bytes_max`] of log. A backup
+    /// that is further behind needs a new snapshot in any case, so nothing is kept for it.
     fn limit_purge(&self, log: &Log<D>, wanted: u64, idle: IdleHolds) -> u64 {
         let holds = self.holds.borrow();
         let idle = match idle {
@@ -343,7 +344,8 @@ impl<D: Disk> ServerLog<D> {
                 continue;
             }
             let kept_segments = log.segments_before(wanted) - log.segments_before(position);
-            if kept_segments as u64 * log.options().segment_len <= holds.bytes_max {
+            let kept_bytes = kept_segments as u64 * log.options().segment_len;
+            if kept_bytes <= holds.bytes_max {
                 limit = limit.min(position);
             }
         }
@@ -434,7 +436,10 @@ mod tests {
     }
 
     async fn open(options: LogOptions) -> ServerLog {
-        let opened = Log::open(OsDisk::new(), options, 0, |_, _| Ok(()), |_, _| ()).await;
+        let replay_after = 0;
+        let ignore_record = |_seq, _entry: &[u8]| Ok(());
+        let ignore_progress = |_done, _total| ();
+        let opened = Log::open(OsDisk::new(), options, replay_after, ignore_record, ignore_progress).await;
         let (log, _) = opened.expect("a new log");
         ServerLog::new(log)
     }
@@ -459,7 +464,7 @@ mod tests {
                 log.append(Zxid::from_u64(*last), ENTRY).expect("there is room");
             };
 
-            // Start in a segment that is two thirds full, and cross into the next.
+            // A segment holds about 32 entries. The first 20 are synced, and the last 14 cross into the next segment.
             for count in [10, 10, 14] {
                 log.sync().await.expect("the disk works");
                 for _ in 0..count {
@@ -484,13 +489,13 @@ mod tests {
 
             let prepare = async {
                 while log.prepare_next().await.is_none() {}
-                false
+                "segment completed"
             };
             let stop = async {
                 let _stopped = log.stop_preparing().await;
-                true
+                "preparation stopped"
             };
-            assert!(future::or(prepare, stop).await, "the segment was completed first");
+            assert_eq!(future::or(prepare, stop).await, "preparation stopped");
         });
     }
 

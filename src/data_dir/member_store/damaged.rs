@@ -42,8 +42,9 @@ where
         self.is_damaged.set(true);
     }
 
-    /// Keeps the files of a replaced generation for the operator, instead of those of an earlier one. If that fails,
-    /// they are removed like any replaced generation.
+    /// Moves the files of a replaced generation to the `damaged` directories, where the operator can examine them.
+    /// Files that were set aside earlier are removed. If the move fails, the generation is removed like any replaced
+    /// one.
     pub(super) async fn set_aside(&self, generation: u64) {
         let paths = self.paths().with_generation(generation);
         let [snapshots, log] = paths.set_aside();

@@ -22,7 +22,7 @@ use crate::snapshot::parse_list;
 pub(super) struct KnownLists {
     /// The list that both copies in the file are known to hold.
     saved: Option<Arc<EnsembleConfig>>,
-    /// The list before the last one that recovery replayed.
+    /// The newest list that the replayed log shows to be committed.
     logged: Option<Arc<EnsembleConfig>>,
 }
 
@@ -98,7 +98,7 @@ where
     }
 }
 
-/// Returns the stored list of a server, which may be running, or `None` if there is none that can be read.
+/// Returns the stored list of a server, which may be running, or `None` if the list is missing or unreadable.
 pub(crate) fn peek_members<D: Disk>(disk: &D, paths: &DataPaths) -> Option<Arc<EnsembleConfig>> {
     let stored = read_stored(disk, paths).ok().flatten()?;
     Some(stored.list)

@@ -28,12 +28,15 @@ where
     /// The disk has failed. The process must exit.
     pub async fn record_durable_end(&self) -> Result<(), RunError> {
         let recording = self.recording.lock().await;
-        // The log in use must be the one that the register names.
-        if self.is_damaged() || self.staged.borrow().is_some() || self.register.borrow().is_none() {
+        // The record is about the log of the generation that the register names. A damaged member uses an empty log
+        // instead, and a member with a staged state uses that state's log.
+        let uses_other_log = self.is_damaged() || self.staged.borrow().is_some();
+        if uses_other_log || self.register.borrow().is_none() {
             return Ok(());
         }
         let durable_end = Zxid::from_u64(self.log.log().durable_seq());
         match self.record_reached(durable_end, &recording).await {
+            // The older record is still true, and the next call tries again.
             Err(error) if error.is_out_of_space() => Ok(()),
             recorded => recorded,
         }
@@ -46,7 +49,7 @@ where
         };
         let known = file.identity.clone().unwrap_or_default();
         let paths = self.paths();
-        // A generation that this process has not found at its start was created by it, with its own salt.
+        // If the identity names another generation, this process has created the current log, with its own salt.
         let created = LogId {
             generation: paths.generation,
             salt: self.options.log_at(&paths).salt,

@@ -35,7 +35,7 @@ pub const BACKUP_LINK: LinkId = LinkId(u64::MAX);
 /// Bytes to read with one call to the disk, and before yielding to other tasks.
 const SLICE_BYTES: u64 = 256 << 10;
 
-/// The result of `locate` for a zxid that the log cannot be read up to, or from.
+/// The result of `locate` if the zxid is no longer in the log, or if the log is unreadable there.
 const NOT_FOUND: LogLookup = LogLookup {
     floor: None,
     next: None,
@@ -90,7 +90,7 @@ impl<D: Disk> Readers<D> {
         readers.remove(index).filter(|reader| reader.after == after)
     }
 
-    /// Caches a reader of the current log, instead of an earlier one of its link.
+    /// Caches a reader, and drops an earlier reader of the same link. A reader of a previous log is not cached.
     fn put(&self, reader: Reader<D>) {
         if reader.log_version != self.log_version.get() {
             return;
@@ -140,7 +140,7 @@ impl<D: Disk> Reader<D> {
     }
 }
 
-/// Returns whether a retry would fail in the same way.
+/// Returns whether the log is damaged or unreadable, so that a retry would fail in the same way.
 fn is_damage(error: &ReadError) -> bool {
     matches!(error, ReadError::Damaged { .. } | ReadError::Io { .. })
 }
@@ -184,6 +184,7 @@ where
 
     /// Returns whether sending a snapshot is cheaper than sending the log after `zxid`.
     async fn is_long(&self, log: &Log<D>, zxid: Zxid) -> Result<bool, ReadError> {
+        // Without a known snapshot there is nothing to compare with, so the log is sent.
         let Ok(snapshots) = self.snapshots().await else {
             return Ok(false);
         };
@@ -191,7 +192,8 @@ where
             return Ok(false);
         };
 
-        let limit = self.options.short_log_bytes.max(newest.len / SNAPSHOT_SIZE_DIVISOR);
+        let share_of_snapshot = newest.len / SNAPSHOT_SIZE_DIVISOR;
+        let limit = share_of_snapshot.max(self.options.short_log_bytes);
         let mut cursor = log.read_after_async(zxid.to_u64()).await?;
         let mut len = 0;
         while len <= limit {

@@ -95,8 +95,8 @@ where
         }
     }
 
-    /// Completes the snapshot and directs new entries to an empty log after it. Returns whether that succeeded. If not,
-    /// nothing is staged.
+    /// Completes the snapshot and directs new entries to an empty log after it. Returns whether the state is now
+    /// staged. After `false`, its files are removed and the current state stays in use.
     ///
     /// # Errors
     /// A sync failed. The process must exit.
@@ -136,7 +136,7 @@ where
         };
         // The log is new, so there is nothing to replay.
         let ignore_record = |_, _: &[u8]| Ok(());
-        let ignore_progress = |_, _| ();
+        let ignore_progress = |_done, _total| ();
         let opened = Log::open(
             self.disk.clone(),
             options,

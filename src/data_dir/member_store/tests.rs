@@ -28,6 +28,12 @@ const HASH_SEED: u64 = 7;
 /// The offset of the first page after the header of a segment or snapshot.
 const FIRST_BODY_PAGE: u64 = 4096;
 
+/// The values of the `reload` argument of a truncation.
+const WITH_RELOAD: bool = true;
+const WITHOUT_RELOAD: bool = false;
+/// How many calls fail after a fault is injected.
+const ONE_FAILURE: usize = 1;
+
 type OpenResult = Result<(MemberStore<MemDisk>, Tree, RecoveryStats), RunError>;
 
 /// Whether the log shares a disk with the snapshots.
@@ -96,12 +102,14 @@ fn try_open_with(disk: &MemDisk, disks: Disks, segment_len: u64) -> OpenResult {
 }
 
 fn save_epochs(store: &MemberStore<MemDisk>, epochs: Epochs) -> Result<Option<PathBuf>, MemberStoreError> {
-    block_on(store.save(epochs, false))
+    let adopt = false;
+    block_on(store.save(epochs, adopt))
 }
 
 /// Saves the epochs, and makes the staged state the current one.
 fn adopt_staged(store: &MemberStore<MemDisk>, epochs: Epochs) -> Result<Option<PathBuf>, MemberStoreError> {
-    block_on(store.save(epochs, true))
+    let adopt = true;
+    block_on(store.save(epochs, adopt))
 }
 
 fn zxid(epoch: u32, counter: u32) -> Zxid {
@@ -174,7 +182,8 @@ fn tree_of(zxids: impl IntoIterator<Item = Zxid>) -> Tree {
 fn snapshot_of(tree: &mut Tree) -> (Vec<u8>, Vec<u8>) {
     let head = tree.begin_snapshot();
     let mut encoder = Encoder::new(head.sessions);
-    let step = tree.snapshot_step(10_000, |item| snapshot::encode(item, &mut encoder));
+    let more_than_all_items = 10_000;
+    let step = tree.snapshot_step(more_than_all_items, |item| snapshot::encode(item, &mut encoder));
     assert!(step.done);
     encoder.end();
     (encoder.bytes().to_vec(), snapshot::metadata(&head).to_vec())
@@ -198,6 +207,7 @@ fn stage(store: &MemberStore<MemDisk>, tree: &mut Tree) -> bool {
     let (body, metadata) = snapshot_of(tree);
     block_on(async {
         store.begin_state(tree.last_zxid()).await.unwrap();
+        // Small pieces of an odd length end in the middle of items.
         for piece in body.chunks(7) {
             store.add_state(piece).await;
         }
@@ -207,8 +217,7 @@ fn stage(store: &MemberStore<MemDisk>, tree: &mut Tree) -> bool {
 
 /// Truncates the log after `last`, and returns the remaining tree, or `None` if that is impossible.
 fn truncate(store: &MemberStore<MemDisk>, last: Zxid) -> Option<Tree> {
-    let reload = true;
-    let truncation = block_on(store.truncate(last, reload)).unwrap()?;
+    let truncation = block_on(store.truncate(last, WITH_RELOAD)).unwrap()?;
     assert_eq!(truncation.kept, last);
     Some(*truncation.tree.expect("the tree was requested"))
 }
@@ -261,7 +270,7 @@ fn a_failed_save_of_epochs_is_fatal() {
     save_epochs(&store, epochs(1, 1)).unwrap();
 
     let skip = 0;
-    disk.fail(Call::Sync, skip, 1, io::ErrorKind::Other);
+    disk.fail(Call::Sync, skip, ONE_FAILURE, io::ErrorKind::Other);
     let failed = save_epochs(&store, epochs(2, 1));
 
     assert!(matches!(failed, Err(MemberStoreError::Register(_))));
@@ -276,7 +285,7 @@ fn a_record_of_another_format_is_refused() {
     let disk = new_disk();
     let (store, _) = open(&disk);
     block_on(async {
-        let register = store.register().await.unwrap();
+        let register = store.open_or_create_register().await.unwrap();
         let record_of_format_9 = [9; 17];
         register.save(&record_of_format_9).await.unwrap();
     });
@@ -351,7 +360,8 @@ fn a_reload_discards_the_staged_state() {
 
 #[test]
 fn a_state_that_cannot_be_written_changes_nothing() {
-    // Each range covers calls of that kind that staging makes. One of them fails in each round.
+    // In each round, `skip` calls of one kind succeed and the next one fails. The ranges cover calls that staging
+    // makes.
     for (call, skips) in [
         (Call::Write, 0..3),
         (Call::Rename, 0..2),
@@ -363,7 +373,7 @@ fn a_state_that_cannot_be_written_changes_nothing() {
             let (store, _) = open(&disk);
             append_synced(&store, in_epoch_1(1..=3));
 
-            disk.fail(call, skip, 1, io::ErrorKind::StorageFull);
+            disk.fail(call, skip, ONE_FAILURE, io::ErrorKind::StorageFull);
             assert!(!stage(&store, &mut tree_of([zxid(2, 1)])), "{call:?} {skip}");
             append_synced(&store, in_epoch_1(4..=4));
             let (_, tree) = open(&disk.crash());

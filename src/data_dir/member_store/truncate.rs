@@ -171,10 +171,12 @@ where
             .map(|snapshot| snapshot.seq)
             .filter(|seq| *seq <= last.to_u64())
             .collect();
-        if remaining.is_empty() && log.oldest() == 0 {
+        let is_log_complete = log.oldest() == 0;
+        if remaining.is_empty() && is_log_complete {
             return Ok(reload.then(|| Tree::new(self.options.seed, self.options.tree)));
         }
 
+        // The newest snapshot comes first. Stop at the first one whose following log has been purged.
         for seq in remaining {
             if seq < log.oldest() {
                 break;

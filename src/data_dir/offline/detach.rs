@@ -95,7 +95,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     })
 }
 
-/// Fails if a member's log has lost its end, unless copying explains that.
+/// Fails if a member's log ends before the zxid that its identity records. For a file copy this is only a warning.
 async fn check_member_log(
     disk: &OsDisk,
     advice: DirAdvice<'_>,

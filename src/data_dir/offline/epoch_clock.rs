@@ -3,12 +3,13 @@
 //! Two restores of one backup share no file, so only the time can order them. The clock advances by one epoch per
 //! second, which is faster than an ensemble holds elections.
 //!
-//! The epochs that `zab::restored` skips can take data ahead of the clock, if it was itself restored or recovered a
-//! short time ago. A *lead* is then added to the clock. A backup records its time, so its lead is the same for every
-//! restore. Other data has a lead only while it needs one.
+//! A restore or recovery skips [`EPOCH_GAP`] epochs (`zab::restored`). If the data was restored a short time before,
+//! that skip takes its epoch ahead of the clock. A *lead* is then added to the clock, so that the clock is ahead again.
+//! A backup records when it was taken, so every restore of it computes the same lead. For other data the lead is
+//! computed from the current time, and ends when the clock has caught up.
 //!
-//! Invariant: a later restore of the same backup begins in a later epoch. The clock only ever raises an epoch,
-//! so a wrong clock loses this order, but never that between the restored data and its original.
+//! Invariant: a later restore of the same backup begins in a later epoch. A wrong clock can break this order.
+//! Restored data still begins after its original, because the clock can only raise an epoch.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -41,8 +42,9 @@ struct EpochInUse {
 
 /// Returns the lowest epoch that this member may use if it becomes the first leader after a restore.
 ///
-/// It reads the clock again, because the member may have been restored for an earlier attempt in which it took no part.
-/// That does not help if the earlier attempt had a lead.
+/// The clock is read again, because this member may have been restored for an earlier attempt that then ran without it.
+/// The epoch that was recorded at the restore may thus have been used. If that attempt had a lead, the clock may still
+/// be behind its epochs.
 pub fn restored_epoch_min(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Epoch {
     if epochs.seed().is_none() {
         return Epoch::default();
@@ -83,14 +85,12 @@ impl EpochInUse {
         Some(Epoch::new(clock_epoch(time_ms)? + self.lead()))
     }
 
-    /// Returns how far the clock must be advanced to have exceeded the skipped epochs ever since `at_ms`.
+    /// Returns how many epochs must be added to the clock, so that at `at_ms` it is not behind the skipped epochs.
     fn lead(self) -> u32 {
         let Some(clock) = clock_epoch(self.at_ms) else { return 0 };
         let skipped_to = self.epoch.to_u32().saturating_add(EPOCH_GAP);
-        skipped_to
-            .saturating_sub(clock)
-            .min(LEAD_MAX)
-            .next_multiple_of(LEAD_STEP)
+        let epochs_behind = skipped_to.saturating_sub(clock);
+        epochs_behind.min(LEAD_MAX).next_multiple_of(LEAD_STEP)
     }
 }
 
@@ -115,6 +115,7 @@ mod tests {
 
     #[test]
     fn each_restore_of_a_restored_ensemble_begins_above_the_skip_and_above_earlier_ones() {
+        // `age_ms` is the time from a restore to the next backup. The clock passes the skipped epochs after 65,536 s.
         for age_ms in [0, 1000, HOUR_MS, 65_536_000, 200_000_000] {
             let mut backup = EpochInUse {
                 epoch: Epoch::new(7),
@@ -122,7 +123,7 @@ mod tests {
             };
             for _ in 0..10 {
                 let epoch_after = |later_s: i64| backup.epoch_at(backup.at_ms + 1000 * later_s).unwrap();
-                // The pairs of seconds lie at the end of the skipped epochs and of one step of the lead.
+                // Restore at once, around the end of the skipped epochs, around the end of one day, and much later.
                 let epochs = [1, 2, 65_536, 65_537, 86_400, 86_401, 10_000_000].map(epoch_after);
                 assert!(epochs.is_sorted_by(|earlier, later| earlier < later), "{epochs:?}");
                 assert!(epochs[0].to_u32() > backup.epoch.to_u32() + EPOCH_GAP);
@@ -150,7 +151,7 @@ mod tests {
         assert_eq!(lead(Epoch::new(u32::MAX), 0), LEAD_MAX);
     }
 
-    /// Otherwise a restore that follows the recovery would begin below it.
+    /// If the recovery had a lead, a later restore of a backup would begin in a lower epoch than the recovery.
     #[test]
     fn the_recovery_of_an_ensemble_that_was_restored_long_ago_stays_with_the_clock() {
         let restored = Epoch::new(clock_epoch(now_ms()).unwrap() - 7 * LEAD_STEP);

@@ -91,6 +91,7 @@ pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<Importe
     let dir = version_dir(dir);
     let marker = dir.join(MARKER);
     let expected = marker_text(&dir).ok()?;
+    // Check the type and the length first, so that a huge file or a pipe is never read.
     let has_expected_len = marker
         .metadata()
         .is_ok_and(|file| file.is_file() && file.len() == expected.len() as u64);
@@ -106,7 +107,8 @@ pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<Importe
 fn write_marker(dir: &Path) -> io::Result<()> {
     for path in zookeeper_files(dir)? {
         let file = File::open(path)?;
-        // tar preserves only whole seconds. Where the time cannot be set, the marker records the exact one.
+        // Round the time down, because tar preserves only whole seconds. A failure is harmless: the marker then records
+        // the exact time.
         let modified_s = file.metadata()?.mtime().unsigned_abs();
         let _ = file.set_modified(UNIX_EPOCH + Duration::from_secs(modified_s));
         file.sync_all()?;

@@ -43,9 +43,9 @@ pub(super) struct History {
 /// The server or ensemble that a restored state comes from, which may have continued after that state.
 #[derive(Clone, Copy)]
 pub(super) struct Original {
-    /// The highest zxid that it is known to have used.
+    /// The highest zxid that the original is known to have used.
     pub(super) last_zxid: Zxid,
-    /// When it was last known to be in that epoch, in milliseconds since 1970. `None` means now.
+    /// When the original was last seen in that epoch, in milliseconds since 1970. `None` means now.
     pub(super) seen_at_ms: Option<i64>,
 }
 
@@ -206,8 +206,8 @@ fn first_new_zxid(config: &Config, tree: &Tree, history: History) -> Zxid {
     after_earlier_restores.max(after_original)
 }
 
-/// Returns the epochs with which a member starts. They do not depend on the time of a restore, because a member that is
-/// restored late could then not follow its leader.
+/// Returns the epochs with which a member starts. They must not depend on the time of a restore. Otherwise a member
+/// that is restored late would have a higher epoch than its leader, and could not follow.
 fn member_epochs(membership: &Membership, tree: &Tree, history: History) -> Epochs {
     let Some(original) = history.restored_from else {
         // ZooKeeper stores no ensemble id: the next leader provides it.
@@ -221,7 +221,8 @@ fn member_epochs(membership: &Membership, tree: &Tree, history: History) -> Epoc
     let unused_epoch = first_unused_zxid(original.last_zxid).epoch();
     // The version of a later member list is a zxid, and must be above that of the configured one.
     let list_epoch = Zxid::from_u64(membership.version).epoch();
-    restored_epochs(tree, history.epochs.accepted.max(unused_epoch).max(list_epoch))
+    let highest_epoch = history.epochs.accepted.max(unused_epoch).max(list_epoch);
+    restored_epochs(tree, highest_epoch)
 }
 
 async fn write_epochs(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Result<(), RunError> {
@@ -231,8 +232,8 @@ async fn write_epochs(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Re
     register.save(&record.encode()).await.map_err(to_run_error)
 }
 
-/// Returns a zxid above those of the elections that followed `last`. A state in epoch 0 is a standalone server's, which
-/// has none.
+/// Returns a zxid above the epochs that the original ensemble may have reached by elections after `last`. Returns zero
+/// for a state in epoch 0, which comes from a standalone server.
 fn after_later_elections(last: Zxid) -> Zxid {
     match last.epoch().to_u32() {
         0 => Zxid::ZERO,

@@ -30,8 +30,9 @@ const ROOT: Ids = Ids {
     gid: Gid::from_raw(0),
 };
 
-/// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, that is the
-/// nearest owner other than root up to `dataDir`, or the owner of the directory in which `dataDir` will be created.
+/// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, it
+/// switches to the owner of the nearest existing parent. Directories of root inside `dataDir` are skipped in that
+/// search.
 ///
 /// # Errors
 /// The process may not change its user, as in a container without capabilities.
@@ -55,7 +56,7 @@ pub fn switch(config: &Config) -> Result<(), RunError> {
     };
     become_user(uid, Gid::from_raw(metadata.gid())).map_err(failed)?;
 
-    // A copy in root's home directory keeps its owner, but no server can run there as that user.
+    // The owner may be unable to reach the directory, as with a copy in root's home directory. Stay root in that case.
     if dir.metadata().is_err() {
         tracing::warn!(
             "user {uid} owns {} but cannot reach it, so new files will belong to root",
@@ -211,6 +212,7 @@ fn set_ids(Ids { uid, gid }: Ids) -> nix::Result<()> {
     unistd::setresuid(uid, uid, ROOT.uid)
 }
 
+/// Returns whether [`switch`] has changed the user: the process runs as another user, with root as its saved id.
 fn has_switched() -> bool {
     unistd::getresuid().is_ok_and(|ids| ids.saved.is_root() && !ids.effective.is_root())
 }

@@ -24,6 +24,7 @@ use crate::snapshot::{config_in_tree, erase_config_in_tree};
 
 /// Returns the dataDir, other than `data_dir`, whose server used the log in `log_dir` at its last start.
 pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
+    // The other server's dataDir is the one in the log's `owner` file, or else the log's own directory.
     let mut candidates = vec![log_dir.to_owned()];
     if let Some(owner) = Identity::peek(disk, &DataPaths::within(log_dir, log_dir).owner()) {
         candidates.insert(0, owner.other_dir);
@@ -41,7 +42,7 @@ pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<
 
 /// Returns whether a process on this host is known to hold the lock of `data_dir`.
 ///
-/// It reads the kernel's list of locks, because trying the lock could keep that server from starting.
+/// This reads the kernel's list of locks. Trying to take the lock could keep the other server from starting.
 pub fn is_in_use(data_dir: &Path) -> bool {
     let lock = DataPaths::within(data_dir, data_dir).base.join(LOCK_NAME);
     let (Ok(pid), Ok(metadata)) = (fs::read_to_string(&lock), lock.metadata()) else {
@@ -67,7 +68,8 @@ pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
     }
 }
 
-/// Writes the stamp's own creation time into it, which a copy of the file does not keep.
+/// Writes the stamp file, which contains its own creation time. A copy of the file has another creation time, and so
+/// no longer matches its contents.
 pub async fn stamp(disk: &impl Disk, paths: &DataPaths) {
     let path = paths.stamp();
 
@@ -145,16 +147,16 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
     Some(stored.to_text().replace('\n', " "))
 }
 
-/// Returns the member list in the data as one line, if this member would adopt it and connect to its members, although
-/// none of their addresses is configured.
+/// Detects data from another ensemble: a member list that this member would adopt and connect to, although none of its
+/// addresses is configured. Returns that list as one line.
 ///
 /// Two such lists are not reported:
 ///
 /// - A list without this member. A reconfiguration that replaced all members looks like that, and must take effect.
 /// - A list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
 ///
-/// The operator may write the result into the configuration, where it is taken as committed. The list in the tree may
-/// only have been proposed, so a stored committed list is compared and returned instead of it.
+/// The operator may write the result into the configuration, where it counts as committed. The list in the tree may
+/// only have been proposed. If a committed list is stored, the committed list is therefore compared and returned.
 pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
     let membership = config.membership.as_ref()?;
     let committed = peek_members(disk, &DataPaths::new(config));

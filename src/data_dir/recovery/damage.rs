@@ -58,7 +58,10 @@ pub fn can_heal(disk: &impl Disk, config: &Config, paths: &DataPaths) -> bool {
     };
     let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
     // Data that comes from a standalone server or a restore exists nowhere else until a leader has sent it to others.
-    let is_replicated =
-        epochs::peek(disk, paths).is_some_and(|epochs| epochs.current.to_u32() > 0 && epochs.seed().is_none());
+    let is_replicated = epochs::peek(disk, paths).is_some_and(|epochs| {
+        let has_had_leader = epochs.current.to_u32() > 0;
+        let awaits_first_leader_after_restore = epochs.seed().is_some();
+        has_had_leader && !awaits_first_leader_after_restore
+    });
     is_replicated && members.verifier().is_quorum(|sid| sid != membership.my_id)
 }

@@ -101,7 +101,7 @@ impl DataPaths {
         }
     }
 
-    /// Returns the directories to which damaged snapshots and a damaged log are moved.
+    /// Returns the directories to which damaged files are moved: first the one for snapshots, then the one for the log.
     pub fn set_aside(&self) -> [PathBuf; 2] {
         [self.base.join("damaged"), self.log_base.join("damaged")]
     }

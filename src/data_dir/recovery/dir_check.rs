@@ -68,7 +68,7 @@ pub enum DirMismatch {
     DataGone { previous_dir: Option<PathBuf> },
     /// The log belongs to other data.
     OtherLog,
-    /// The data belongs to another member.
+    /// The data belongs to `member`, but `myid` contains `me`.
     OtherMember { member: Sid, me: Sid },
     /// The data of a member exists, but not the file with its epochs.
     EpochsGone,
@@ -103,10 +103,8 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, configured_paths: &DataPa
     let register = epochs::open_register(disk, configured_paths)
         .await
         .map_err(|error| RunError::Recovery(error.into()))?;
-    let generation = match register {
-        Some((_, Some(record))) => record.generation,
-        _ => 0,
-    };
+    let record = register.as_ref().and_then(|(_register, record)| *record);
+    let generation = record.map_or(0, |record| record.generation);
     let paths = configured_paths.with_generation(generation);
 
     let search = Search {
@@ -133,6 +131,7 @@ pub async fn shortened_log<D: Disk>(disk: &D, paths: &DataPaths, identity_file: 
     let LogPresence::Log(Some(newest)) = inspect_log(disk, paths).await.ok()? else {
         return None;
     };
+    // If the newest segment begins at or after the recorded zxid, the log need not be read.
     if newest.prev_seq >= recorded.to_u64() {
         return None;
     }
@@ -204,7 +203,7 @@ impl<D: Disk> Search<'_, D> {
     }
 
     fn has_snapshot(&self) -> bool {
-        // If the directory cannot be read, it may have one.
+        // An unreadable directory may contain a snapshot, so count it as one that does.
         names_in(self.disk, &self.paths.snapshots()).map_or(true, |names| !names.is_empty())
     }
 
@@ -213,8 +212,8 @@ impl<D: Disk> Search<'_, D> {
         DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation)
     }
 
-    /// Returns whether this is the log recorded in the identity. Also true if that cannot be determined, as when a
-    /// generation with a new log was adopted since.
+    /// Returns whether this is the log recorded in the identity. Also returns true if that is unknown, for
+    /// example because the member has adopted a new generation since the identity was written.
     fn is_ours(&self, summary: Option<LogSummary>) -> bool {
         let recorded = self.identity.and_then(|identity| identity.log);
         match (recorded, summary) {
@@ -243,7 +242,8 @@ impl<D: Disk> Search<'_, D> {
         for log_dir in self.other_log_dirs() {
             let original = self.other_owner(log_dir);
             let there = self.paths_with_log_in(log_dir);
-            // If the original still runs, the data was copied, not moved. A copy of a member has that member's id.
+            // If the original still runs, the data was copied, not moved. A standalone copy may start beside it. The
+            // copy of a member may not, because both would use the same server id.
             if let Some(original) = original.clone()
                 && copy::is_in_use(&original)
             {
@@ -280,15 +280,18 @@ impl<D: Disk> Search<'_, D> {
         }
     }
 
-    /// Returns whether `data_dir` holds the same member of the same ensemble. It has another log after a snapshot from
-    /// its leader.
+    /// Returns whether `data_dir` holds the same member of the same ensemble. The logs cannot show this, because a
+    /// member starts a new log when it receives a snapshot from its leader.
     fn is_same_member(&self, data_dir: &Path) -> bool {
-        let member = |paths: &DataPaths| {
+        let sid_and_ensemble = |paths: &DataPaths| {
             let sid = Identity::peek(self.disk, &paths.identity())?.member?;
-            Some((sid, epochs::peek(self.disk, paths)?.origin.id()?))
+            let ensemble_id = epochs::peek(self.disk, paths)?.origin.id()?;
+            Some((sid, ensemble_id))
         };
-        let Some(ours) = member(self.paths) else { return false };
-        member(&DataPaths::within(data_dir, data_dir)) == Some(ours)
+        let Some(ours) = sid_and_ensemble(self.paths) else {
+            return false;
+        };
+        sid_and_ensemble(&DataPaths::within(data_dir, data_dir)) == Some(ours)
     }
 
     /// Explains why there is data but no log in the configured directory.
@@ -323,13 +326,15 @@ impl<D: Disk> Search<'_, D> {
         // The operator may have confused the two settings.
         let swapped = DataPaths::within(&local.data_log_dir, &local.data_dir);
         let has_log = has_any_log(self.disk, self.paths).await?;
-        let log_is_with_data =
+        let is_log_in_data_dir =
             !has_log && self.paths.has_separate_log_dir() && has_any_log(self.disk, &swapped).await?;
-        if !has_log && !log_is_with_data {
-            let is_data_there = self.paths.has_separate_log_dir() && has_data(self.disk, &swapped);
-            return Ok(is_data_there.then(|| DirMismatch::elsewhere(&local.data_log_dir, &local.data_log_dir)));
+        if !has_log && !is_log_in_data_dir {
+            // There is no log in either directory. The server is new, unless its data is in dataLogDir.
+            let is_data_in_log_dir = self.paths.has_separate_log_dir() && has_data(self.disk, &swapped);
+            return Ok(is_data_in_log_dir.then(|| DirMismatch::elsewhere(&local.data_log_dir, &local.data_log_dir)));
         }
 
+        // There is a log. Look for its data where the log last had it, and then in dataLogDir.
         let log_dir = if has_log { &local.data_log_dir } else { &local.data_dir };
         let previous_dir = self.previous_data_dir(log_dir).await?;
         let mut candidates = Vec::new();
@@ -345,7 +350,7 @@ impl<D: Disk> Search<'_, D> {
             .find(|dir| has_data(self.disk, &DataPaths::within(dir, dir)));
         Ok(Some(match found {
             Some(data_dir) => DirMismatch::elsewhere(data_dir, log_dir),
-            None if log_is_with_data => DirMismatch::elsewhere(log_dir, log_dir),
+            None if is_log_in_data_dir => DirMismatch::elsewhere(log_dir, log_dir),
             None => DirMismatch::DataGone { previous_dir },
         }))
     }
@@ -420,7 +425,8 @@ mod tests {
 
     use super::*;
 
-    /// The identity file is created before it has a value. A server that crashed in between had no data yet.
+    /// The identity file is created first, and gets its value afterwards. A server that crashed in between had no data
+    /// yet.
     #[test]
     fn an_identity_without_a_value_is_a_new_server() {
         let directory = tempfile::tempdir().unwrap();

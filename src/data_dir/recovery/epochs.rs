@@ -29,6 +29,8 @@ const RECORD_LEN: usize = 26;
 const FOUNDER: u8 = 1;
 const TENTATIVE: u8 = 2;
 const DECIDED: u8 = 3;
+/// What the record of a founder has instead of an ensemble id.
+const NO_ENSEMBLE_ID: u64 = 0;
 
 /// The value stored in the register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,7 +85,7 @@ impl EpochRecord {
     pub fn encode(&self) -> Vec<u8> {
         let origin = match self.epochs.origin {
             DataOrigin::Unknown => None,
-            DataOrigin::Founder => Some((FOUNDER, 0)),
+            DataOrigin::Founder => Some((FOUNDER, NO_ENSEMBLE_ID)),
             DataOrigin::Tentative(id) => Some((TENTATIVE, id.to_u64())),
             DataOrigin::Decided(id) => Some((DECIDED, id.to_u64())),
         };
@@ -170,8 +172,9 @@ pub enum ReadEpochsError {
     Record(RecordError),
 }
 
-/// Opens the register and decodes its value. Returns `None`, without creating the file, if this server has never been a
-/// member.
+/// Opens the register and decodes its value, which is `None` until the first save.
+///
+/// Returns `None`, without creating the file, if this server has never been a member.
 ///
 /// # Errors
 /// The saved epochs cannot be read.
@@ -208,6 +211,11 @@ mod tests {
         generation: 0x0102_0304_0506_0708,
     };
 
+    /// The encoded fields of [`RECORD`].
+    const ACCEPTED_BYTES: [u8; 4] = [1, 2, 3, 4];
+    const CURRENT_BYTES: [u8; 4] = [7, 0, 0, 0];
+    const GENERATION_BYTES: [u8; 8] = [8, 7, 6, 5, 4, 3, 2, 1];
+
     fn with_origin(origin: DataOrigin) -> EpochRecord {
         EpochRecord {
             epochs: Epochs {
@@ -221,7 +229,8 @@ mod tests {
     /// The first releases wrote this format, and must still be able to read it.
     #[test]
     fn a_record_without_an_origin_has_a_stable_encoding() {
-        let bytes = [1, 1, 2, 3, 4, 7, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1];
+        let format = [1];
+        let bytes = [&format[..], &ACCEPTED_BYTES, &CURRENT_BYTES, &GENERATION_BYTES].concat();
         assert_eq!(RECORD.encode(), bytes);
         assert_eq!(EpochRecord::decode(&bytes), Ok(RECORD));
     }
@@ -231,7 +240,17 @@ mod tests {
         let id = EnsembleId::new(0x1817_1615_1413_1211);
         let decided = with_origin(DataOrigin::Decided(id));
         let id_bytes = [0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18];
-        let bytes = [&[2, 1, 2, 3, 4, 7, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1, 3][..], &id_bytes].concat();
+        let format = [2];
+        let origin_code = [3];
+        let bytes = [
+            &format[..],
+            &ACCEPTED_BYTES,
+            &CURRENT_BYTES,
+            &GENERATION_BYTES,
+            &origin_code,
+            &id_bytes,
+        ]
+        .concat();
         assert_eq!(decided.encode(), bytes);
 
         for record in [
@@ -272,7 +291,7 @@ mod tests {
         assert_eq!(origin_of(0, 5), DataOrigin::Unknown, "there is no data");
         assert!(origin_of(3, 5).decided().is_some());
         assert_eq!(origin_of(3, 5), origin_of(3, 5), "copies get the same id");
-        assert_ne!(origin_of(3, 5), origin_of(4, 5));
-        assert_ne!(origin_of(3, 5), origin_of(3, 6));
+        assert_ne!(origin_of(3, 5), origin_of(4, 5), "another last zxid");
+        assert_ne!(origin_of(3, 5), origin_of(3, 6), "another digest");
     }
 }

@@ -98,7 +98,11 @@ where
     let snapshot_took = runtime::since(started_at);
 
     let log_started_at = runtime::now();
-    let (log, recovered, members) = open_log(disk, options.log_at(paths), options.threads, &mut tree).await?;
+    let OpenedLog {
+        log,
+        recovered,
+        committed_members,
+    } = open_log(disk, options.log_at(paths), options.threads, &mut tree).await?;
     if let Some(cut) = &recovered.cut {
         tracing::warn!(
             path = %cut.path.display(),
@@ -114,7 +118,7 @@ where
         log_took: runtime::since(log_started_at),
         records: recovered.records,
     };
-    Ok((tree, log, stats, members))
+    Ok((tree, log, stats, committed_members))
 }
 
 /// Returns the tree of the newest readable snapshot, or an empty one if there is no snapshot.
@@ -142,13 +146,21 @@ where
     Ok(loaded.state)
 }
 
+/// A log that has been replayed and is open for appends.
+struct OpenedLog<D: Disk> {
+    log: Log<D>,
+    recovered: storage::Recovered,
+    /// The last member list that the log shows to be committed.
+    committed_members: Option<Arc<EnsembleConfig>>,
+}
+
 /// Opens the log, and applies its transactions after the last one of `tree`.
 async fn open_log<D: Disk>(
     disk: &D,
     options: LogOptions,
     threads: LoadThreads,
     tree: &mut Tree,
-) -> Result<(Log<D>, storage::Recovered, Option<Arc<EnsembleConfig>>), RunError>
+) -> Result<OpenedLog<D>, RunError>
 where
     D::Map: Send,
 {
@@ -174,7 +186,11 @@ where
         );
     }
     let (log, recovered) = opened.map_err(|error| RunError::Recovery(error.into()))?;
-    Ok((log, recovered, committed_members))
+    Ok(OpenedLog {
+        log,
+        recovered,
+        committed_members,
+    })
 }
 
 fn log_options(config: &Config) -> LogOptions {
@@ -182,7 +198,7 @@ fn log_options(config: &Config) -> LogOptions {
     let salt = random::bits();
     // The directory stays empty until `StoreOptions::log_at` chooses a generation.
     let mut options = LogOptions::new("", salt);
-    // A record holds a client's request plus what the server adds to it, which is smaller than the request limit.
+    // A record holds a client's request and the server's additions. Each of the two is within the request limit.
     options.record_len_max = config.ensemble.jute_max_buffer_bytes as usize * 2;
     options.with_segment_len(u64::from(settings.segment_size_kib) * 1024)
 }

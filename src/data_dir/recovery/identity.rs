@@ -40,8 +40,8 @@ pub struct Identity {
     /// A zxid that was durable in that log, which must never end earlier. A standalone server records it when it
     /// starts. A member also records it while it runs, and lowers it before a truncation.
     pub reached: Zxid,
-    /// Zxids below this may belong to lost transactions, and are not reused. A member has it only after a restore, and
-    /// uses it if it becomes the first leader.
+    /// Zxids below this may belong to lost transactions, and are not reused. On a member the field is set only by a
+    /// restore, and takes effect if that member becomes the first leader.
     pub skip_to: Zxid,
     /// The location of the other directory (log or data) at the last start. Empty if unknown or too long to store.
     pub other_dir: PathBuf,
@@ -56,14 +56,15 @@ impl Identity {
         Identity::decode(&bytes)
     }
 
-    /// Returns the zxid that the log of `generation` must reach if it is that of a member.
+    /// Returns the zxid that the log of `generation` must reach, if a member recorded one for that log. Otherwise
+    /// returns zero.
     pub fn reached_as_member(&self, generation: u64) -> Zxid {
         let applies = self.member.is_some() && self.log.is_some_and(|log| log.generation == generation);
         if applies { self.reached } else { Zxid::ZERO }
     }
 
-    /// Returns the zxid that the log must reach if it is that of a standalone server. A member's does not apply to a
-    /// copy of its files, because it changes while they are copied.
+    /// Returns the zxid that the log must reach, if a standalone server recorded it. Returns zero if a member did: a
+    /// member updates the record while it runs, so in a file copy the record can be newer than the log.
     pub fn reached_as_standalone(&self) -> Zxid {
         if self.member.is_none() {
             self.reached
@@ -165,6 +166,7 @@ impl<D: Disk> IdentityFile<D> {
         }
 
         let failed = |error| to_run_error(error, &self.path);
+        // Take the register out, so that it is dropped and later reopened if the write fails.
         let register = match self.register.take() {
             Some(register) => register,
             None => {
@@ -185,7 +187,7 @@ impl<D: Disk> IdentityFile<D> {
             return Ok(());
         };
 
-        // The register is closed after an error.
+        // A register rejects all writes after a failed one. Drop it, so that the next `save` opens the file again.
         self.register = None;
         let error = to_run_error(error, &self.path);
         if error.is_out_of_space() { Ok(()) } else { Err(error) }
@@ -233,14 +235,12 @@ mod tests {
     #[test]
     fn an_identity_has_a_stable_encoding() {
         let bytes = identity("/b").encode();
-        let numbers = [
-            [3, 0, 0, 0, 0, 0, 0, 0],
-            [2, 0, 0, 0, 0, 0, 0, 0],
-            [1, 2, 3, 4, 5, 6, 7, 8],
-        ];
 
-        assert_eq!(bytes[..2], [1, 1]);
-        assert_eq!(bytes[2..26], numbers.concat());
+        assert_eq!(bytes[0], 1, "format");
+        assert_eq!(bytes[1], 1, "has a log");
+        assert_eq!(bytes[2..10], [3, 0, 0, 0, 0, 0, 0, 0], "member");
+        assert_eq!(bytes[10..18], [2, 0, 0, 0, 0, 0, 0, 0], "generation");
+        assert_eq!(bytes[18..26], [1, 2, 3, 4, 5, 6, 7, 8], "salt");
         assert_eq!(bytes[26], 4, "reached");
         assert_eq!(bytes[34], 5, "skip to");
         assert_eq!(&bytes[42..], b"/b");
@@ -256,7 +256,7 @@ mod tests {
         let mut bytes = identity(&"/long".repeat(50)).encode();
         assert_eq!(Identity::decode(&bytes), Some(identity("")));
 
-        bytes[0] = 2;
+        bytes[0] = FORMAT + 1;
         assert_eq!(Identity::decode(&bytes), None);
         assert_eq!(Identity::decode(&bytes[..20]), None);
         assert_eq!(Identity::decode(&[]), None);

@@ -30,6 +30,7 @@ enum BatchItem {
 
 struct BatchNode {
     path_len: usize,
+    /// `None` for null data, which differs from empty data.
     data_len: Option<usize>,
     acl_key: i64,
     stat: StatPersisted,
@@ -50,7 +51,7 @@ pub fn load<M: DiskMap + Send>(
 ) -> Result<Tree, LoadError> {
     let metadata = parse_metadata(reader.metadata());
     let zxid = ids::Zxid::from_u64(reader.seq());
-    let nodes = metadata.map_or(0, |(_, nodes)| nodes);
+    let nodes = metadata.map_or(0, |(_digest, nodes)| nodes);
     let mut loader = TreeLoader::new(seed, options, nodes);
     let hasher = loader.hasher();
 
@@ -69,7 +70,7 @@ pub fn load<M: DiskMap + Send>(
     let tree = loader.finish(zxid);
     // A snapshot that was written with `digest.enabled=false` records no digest.
     if options.digest
-        && let Some((digest, _)) = metadata
+        && let Some((digest, _nodes)) = metadata
         && let Some(recorded) = RecordedDigest::of(zxid, digest)
     {
         check_digest(&tree, recorded.digest)?;
@@ -119,7 +120,7 @@ fn decode<M: DiskMap>(
 }
 
 impl Batch {
-    /// Whether it should be loaded before more items are added.
+    /// Returns whether the batch should be loaded before more items are added.
     pub fn is_full(&self) -> bool {
         self.items.len() >= BATCH_ITEMS || self.data.len() >= BATCH_BYTES
     }
@@ -160,7 +161,7 @@ impl Batch {
         self.items.push(item);
     }
 
-    /// Adds the items to a tree, overlapping their cache misses.
+    /// Adds the items to a tree. Their places in the tree are prefetched first, so that the cache misses overlap.
     ///
     /// # Errors
     /// They do not form a valid tree.

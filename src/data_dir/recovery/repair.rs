@@ -117,7 +117,8 @@ pub async fn repair(config: &Config, confirm: impl FnOnce(&DataLoss) -> bool) ->
 
 /// Loads the newest snapshot of a file copy whose log ends before that snapshot. The caller holds the locks.
 ///
-/// Returns `None` if the log lacks what it had at the original's last start: copying does not explain that.
+/// Returns `None` if the log ends before the zxid that it had at the original's last start. A copy always has those
+/// transactions, so such a log is damaged.
 ///
 /// # Errors
 /// The snapshots cannot be read.
@@ -253,22 +254,24 @@ impl<D: Disk> DirRepair<'_, D> {
             options.salt = log_id.salt;
         }
 
-        // Each round after the first sets one segment aside.
-        let rounds_max = 1 + self.disk.names(&paths.log()).map_or(0, |names| names.len());
+        // A round that leaves the log ending before the snapshot is repeated. Each repetition sets one segment aside,
+        // so the number of files bounds the rounds.
+        let file_count = self.disk.names(&paths.log()).map_or(0, |names| names.len());
+        let rounds_max = 1 + file_count;
         let mut rounds = 0;
         loop {
             rounds += 1;
             match storage::repair(self.disk, &options, snapshot_zxid.to_u64()).await {
                 Ok(repaired) => return Ok(Some(repaired)),
                 Err(RepairError::NotDamaged) => return Ok(None),
-                // The remaining log ends before the snapshot.
                 Err(RepairError::Hopeless(error)) if error.ends_before_snapshot() && rounds < rounds_max => {}
                 Err(error) => return Err(RunError::Recovery(error.into())),
             }
         }
     }
 
-    /// Asks the operator to accept `loss`, and records that they did.
+    /// Asks the operator to accept `loss`, and records the consent. `lost_after` is the zxid after which transactions
+    /// are lost, if any are.
     async fn accept(
         &self,
         identity_file: &mut IdentityFile<D>,
@@ -368,7 +371,8 @@ impl<D: Disk> DirRepair<'_, D> {
         ))
     }
 
-    /// Returns the alternative to a loss: the other members if there are any, or else `for_standalone`.
+    /// Returns what the operator can do instead of accepting a loss. A member can fetch the state from the others. A
+    /// standalone server gets the advice `for_standalone`.
     fn alternative(&self, for_standalone: &str) -> String {
         self.advice
             .fetch_from_others()
@@ -412,8 +416,9 @@ impl<D: Disk> DirRepair<'_, D> {
 /// Returns the first zxid of an epoch that cannot have been used by the transactions after `last`.
 pub(crate) fn first_unused_zxid(last: Zxid) -> Zxid {
     let highest_used = last.to_u64().saturating_add(LOST_TXNS_MAX);
-    let epoch = (highest_used >> u32::BITS) as u32;
-    Zxid::new(Epoch::new(epoch.saturating_add(1)), 1)
+    let highest_used_epoch = (highest_used >> u32::BITS) as u32;
+    let unused_epoch = Epoch::new(highest_used_epoch.saturating_add(1));
+    Zxid::new(unused_epoch, 1)
 }
 
 #[cfg(test)]

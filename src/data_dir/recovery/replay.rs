@@ -23,8 +23,8 @@ use crate::snapshot::config_in_tree;
 pub struct Replayed {
     /// The number of transactions whose digest differs from the tree's.
     pub mismatches: u64,
-    /// The last member list that is followed by another, or by a transaction of a later epoch. A leader proposes
-    /// neither before the list is committed.
+    /// The last member list that the log shows to be committed. The evidence is a later reconfiguration, or a
+    /// transaction of a later epoch, because a leader proposes those only after the list is committed.
     pub committed_members: Option<Arc<EnsembleConfig>>,
 }
 
@@ -91,12 +91,12 @@ impl<'t> Applier<'t> {
         }
     }
 
-    /// Records the list in the tree as committed if `next`, which is not applied yet, shows that it was.
+    /// Records the tree's member list as committed if `next` proves that. Call this before `next` is applied.
     fn track_member_list(&mut self, next: &Txn) {
         let epoch = next.zxid.epoch();
         let is_reconfig = matches!(next.op, TxnOp::Reconfig(_));
         let is_in_later_epoch = self.pending_reconfig_epoch.is_some_and(|pending| pending < epoch);
-        // A leader proposes neither before the previous list is committed.
+        // A leader proposes a reconfiguration, or a transaction of a later epoch, only after the list is committed.
         if is_reconfig || is_in_later_epoch {
             self.replayed.committed_members = config_in_tree(self.tree);
             self.pending_reconfig_epoch = is_reconfig.then_some(epoch);

@@ -104,6 +104,7 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
                 other => panic!("generation {other}: {at}"),
             }
         });
+        // The bounds only ensure that crashes both before and after the adoption were examined.
         assert!(images > 50, "{adopted} of {images} images are adopted");
         assert!(adopted > 5, "{adopted} of {images} images are adopted");
     }
@@ -137,7 +138,7 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
         let found = restart(&image.disk, Disks::Two).sessions;
         let at = format!("{} operations, {}: {found:?}", image.ops, image.choice);
         if found.iter().copied().eq(in_epoch_1(1..=8)) {
-            assert_eq!(image.noted, 0, "{at}");
+            assert!(image.noted < TRUNCATED, "a completed truncation was undone: {at}");
             intact += 1;
         } else {
             let has_continued = found.iter().copied().eq(in_epoch_1(1..=4).chain([zxid(2, 1)]));
@@ -147,6 +148,7 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
         }
     });
 
+    // The bounds only ensure that both outcomes were examined.
     assert!(intact > 5, "{intact} intact, {truncated} truncated");
     assert!(truncated > 5, "{intact} intact, {truncated} truncated");
 }

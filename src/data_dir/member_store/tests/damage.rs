@@ -61,6 +61,7 @@ fn an_unreadable_block_is_harmless_or_reported_as_damage() {
     }
 
     println!("unreadable blocks: {harmless} harmless, {reported} reported");
+    // The bounds only ensure that both outcomes were examined.
     assert!(harmless > 10, "{harmless} harmless, {reported} reported");
     assert!(reported > 10, "{harmless} harmless, {reported} reported");
 }
@@ -102,6 +103,6 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
 
     disk.images(|image| match state_on(&image.disk) {
         Some(state) => assert_eq!(state, (epochs(2, 2), zxid(2, 1)), "{} operations", image.ops),
-        None => assert_eq!(image.noted, 0, "{} operations", image.ops),
+        None => assert!(image.noted < ADOPTED, "{} operations", image.ops),
     });
 }

@@ -139,7 +139,8 @@ fn a_learner_that_reconnects_after_log_damage_is_sent_a_snapshot() {
     assert_eq!(block_on(store.locate(after)).floor, Some(after));
 
     while let Some(entries) = read_part(&store, LEARNER, after, last) {
-        after = entries.last().expect("the damage is before the end").0;
+        let (last_read, _entry) = entries.last().expect("the damage is before the end");
+        after = *last_read;
     }
     assert!(after > zxid(1, 100), "what is before the damage is sent: {after}");
 

@@ -47,7 +47,7 @@ fn truncation_without_reload_returns_no_tree() {
     let disk = new_disk();
     let (store, _) = open(&disk);
     append_synced(&store, in_epoch_1(1..=3));
-    let truncation = block_on(store.truncate(zxid(1, 2), false)).unwrap().unwrap();
+    let truncation = block_on(store.truncate(zxid(1, 2), WITHOUT_RELOAD)).unwrap().unwrap();
     assert!(truncation.tree.is_none());
 
     let (_, tree) = open(&disk);
@@ -61,7 +61,7 @@ fn an_impossible_truncation_changes_nothing() {
     append_synced(&store, in_epoch_1(1..=3).chain(in_epoch_1(5..=6)));
     write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
     let before = disk.paths();
-    let flip_bit_in_body = |bytes: &mut Vec<u8>| bytes[4200] ^= 1;
+    let flip_bit_in_body = |bytes: &mut Vec<u8>| bytes[FIRST_BODY_PAGE as usize + 104] ^= 1;
 
     assert!(truncate(&store, zxid(1, 4)).is_none(), "no such record");
     assert!(truncate(&store, zxid(1, 7)).is_none(), "beyond the end");
@@ -73,6 +73,7 @@ fn an_impossible_truncation_changes_nothing() {
     );
     assert_eq!(disk.paths(), before);
 
+    // Flipping the bit again repairs the snapshot.
     disk.corrupt(&snapshot_path(zxid(1, 2)), flip_bit_in_body);
     let (_, tree) = open(&disk);
     assert!(
@@ -115,7 +116,7 @@ fn truncation_waits_for_a_sync_in_flight() {
     append(&store, in_epoch_1(4..=4));
     disk.hold_syncs();
     let mut sync = Box::pin(store.log().sync());
-    let mut truncation = Box::pin(store.truncate(zxid(1, 2), true));
+    let mut truncation = Box::pin(store.truncate(zxid(1, 2), WITH_RELOAD));
     block_on(async {
         assert!(poll_once(&mut sync).await.is_none());
         assert!(poll_once(&mut truncation).await.is_none());
@@ -137,7 +138,7 @@ fn truncation_waits_for_segment_preparation() {
     let mut prepare = Box::pin(store.log().prepare_next());
     block_on(async {
         assert!(poll_once(&mut prepare).await.is_none());
-        let mut truncation = Box::pin(store.truncate(zxid(1, 2), true));
+        let mut truncation = Box::pin(store.truncate(zxid(1, 2), WITH_RELOAD));
         assert!(poll_once(&mut truncation).await.is_none());
         disk.release_syncs();
         let (prepared, truncation) = zip(prepare, truncation).await;
