@@ -123,16 +123,18 @@ fn recovered_epochs(survivor: &Survivor<impl Host>) -> Epochs {
     // The version of a later member list is a zxid, and must be above that of the committed one.
     let list_epoch = Zxid::from_u64(survivor.electorate.committed().version()).epoch();
     let used = list_epoch.max(survivor.last.epoch());
-    let mut recovered = epochs.recovered(used, random::bits() as u32);
+    let random_seed = random::bits() as u32;
+    let mut recovered = epochs.recovered(used, random_seed);
 
-    // An earlier restore, or the recovery of another survivor, can have used every epoch below this one.
+    // An earlier restore, or the recovery of another survivor, can have used every epoch below `first_epoch`. A leader
+    // chooses an epoch above the accepted one, so raise the accepted epoch to just below `first_epoch`.
     let first_epoch = epoch_clock::next_epoch(epochs.accepted.max(used), None);
     let last_skipped = Epoch::new(first_epoch.to_u32().saturating_sub(1));
     recovered.accepted = recovered.accepted.max(last_skipped);
     recovered
 }
 
-/// Asks the other members, and returns what they have unless that is a reason not to recover.
+/// Asks the other members what data they have, and returns their reports. Fails if a report is a reason not to recover.
 async fn check_others(
     membership: &Membership,
     survivor: &Survivor<impl Host>,

@@ -42,6 +42,7 @@ const ANSWER_TIMEOUT_MS: i64 = 10_000;
 const DIAL_TIMEOUT_MS: u32 = 5_000;
 /// The interval at which an unanswered query is repeated.
 const REPEAT_INTERVAL_MS: i64 = 500;
+/// The interval at which timers and the state of the link are checked.
 const TICK: Duration = Duration::from_millis(25);
 
 /// A member's last notification, or the report of why there is none.
@@ -109,7 +110,7 @@ fn all_lists(lists: &Electorate) -> impl Iterator<Item = &Arc<EnsembleConfig>> {
 /// What has been heard from one voter.
 #[derive(Default)]
 struct Voter {
-    /// The round in which it is asked: 0 until it has reported its own.
+    /// The election round of the next query. It is 0 until the voter has reported its own round.
     round: i64,
     answer: Option<Answer>,
     /// The number of consecutive connection attempts that found it unreachable.
@@ -119,13 +120,13 @@ struct Voter {
 }
 
 impl Voter {
-    /// Records a failed connection attempt. The voter is unreachable once each of its `addresses` is.
-    fn on_dial_failed(&mut self, reason: LinkError, addresses: usize) {
+    /// Records a failed connection attempt. The voter counts as unreachable once all its addresses have failed.
+    fn on_dial_failed(&mut self, reason: LinkError, address_count: usize) {
         if !reason.is_unreachable() {
             return self.note_may_be_running(Some(reason.to_string().into()));
         }
         self.unreachable_dials += 1;
-        if self.unreachable_dials >= addresses {
+        if self.unreachable_dials >= address_count {
             let text = format!("cannot connect to its election port ({reason})");
             self.answer.get_or_insert(Err(Report::Unknown(text.into())));
         }
@@ -157,6 +158,7 @@ enum ReadError {
 struct Connection {
     /// The member being dialled, until the connection is established.
     dialled: Option<Sid>,
+    /// Whether the initial message is past, so that only notifications follow.
     is_introduced: bool,
     received: BytesMut,
 }
@@ -168,6 +170,7 @@ struct VoterPoll<'l> {
     links: Rc<Links>,
     conns: ElectionConnManager,
     connections: BTreeMap<SocketId, Connection>,
+    /// The number of connection attempts so far, from which socket ids are made.
     dials: u64,
     voters: BTreeMap<Sid, Voter>,
 }
@@ -193,7 +196,8 @@ impl<'l> VoterPoll<'l> {
         poll.drive(|conns, out| {
             let proposed = lists.proposed().map(|list| &**list);
             conns.on_config(lists.committed(), proposed, monotonic(), out);
-            conns.on_looking(true, monotonic(), out);
+            let is_looking = true;
+            conns.on_looking(is_looking, monotonic(), out);
         });
         poll
     }
@@ -223,6 +227,7 @@ impl<'l> VoterPoll<'l> {
         }
     }
 
+    /// Returns the notification of a member, or the reason why there is none.
     fn answer_of(&self, sid: Sid) -> Answer {
         let Some(voter) = self.voters.get(&sid) else {
             return Err(Report::Unknown("an observer does not report its data".into()));
@@ -243,6 +248,7 @@ impl<'l> VoterPoll<'l> {
 
         let notification = Notification {
             state: PeerState::Looking,
+            // The negative epoch makes this vote lose to every other one.
             vote: Vote {
                 epoch: -1,
                 zxid: Zxid::ZERO.to_wire(),
@@ -252,7 +258,8 @@ impl<'l> VoterPoll<'l> {
             version: NOTIFICATION_VERSION,
             config: Some(self.lists.committed().to_text().into()),
             is_ringkeeper: true,
-            // Without an id, so that members of other ensembles answer too. Empty members abstain from now on.
+            // Claim data without an ensemble id, so that members of other ensembles answer too. The claim also makes
+            // empty members abstain from now on.
             holds: HeldData::Data,
         };
         self.drive(|conns, out| conns.on_send(sid, notification, monotonic(), out));
@@ -263,11 +270,15 @@ impl<'l> VoterPoll<'l> {
             return;
         };
         let answers_second_query = voter.round > 0 && notification.round >= voter.round;
-        if notification.state != PeerState::Looking || has_no_data(&notification) || answers_second_query {
+        // A voter that has a leader, or has no data, would give the same answer to a second query.
+        let needs_no_second_query = notification.state != PeerState::Looking || has_no_data(&notification);
+        if needs_no_second_query || answers_second_query {
             voter.answer = Some(Ok(notification));
         } else if voter.round == 0 {
-            // This is the reply to the first query. Ask again in the next round.
-            voter.round = notification.round.saturating_add(1).max(1);
+            // This is the reply to the first query. Ask again in the next round, which must be above the first query's
+            // 0.
+            let next_round = notification.round.saturating_add(1);
+            voter.round = next_round.max(1);
             voter.answer = None;
             self.ask(from);
         }
@@ -319,7 +330,8 @@ impl<'l> VoterPoll<'l> {
             if let Some(voter) = self.voters.get_mut(&sid) {
                 let member = self.lists.proposed().and_then(|list| list.member(sid));
                 let member = member.or(self.lists.committed().member(sid));
-                voter.on_dial_failed(reason, member.map_or(1, |member| member.addresses.len()));
+                let address_count = member.map_or(1, |member| member.addresses.len());
+                voter.on_dial_failed(reason, address_count);
             }
             return self.drive(|conns, out| conns.on_dial_failed(sid, monotonic(), out));
         }

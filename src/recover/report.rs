@@ -71,8 +71,10 @@ impl Report {
         let last = Zxid::from_wire(vote.zxid);
         let is_ahead = Position::new(Epoch::new(epoch), last) > own_position;
         match notification.holds {
+            // The member is a survivor that was recovered and has not led yet.
             HeldData::DataOf(id) if id.is_recovery_seed() => Report::Recovered,
             HeldData::DataOf(id) if notification.holds.is_foreign_to(own_data) => {
+                // A recovered ensemble that is not ahead cannot have continued the survivor's history.
                 if id.is_recovered() && is_ahead {
                     Report::Recovered
                 } else {
@@ -105,8 +107,8 @@ pub(super) fn has_no_data(notification: &Notification) -> bool {
     notification.vote.zxid <= 0 || (notification.is_ringkeeper && notification.holds == HeldData::Nothing)
 }
 
-/// Returns an objection if a member may be running and is not in `assumed_lost`. Even one that completes no quorum may
-/// be further ahead.
+/// Returns an objection if a member may be running and is not in `assumed_lost`. Such a member matters even if it
+/// completes no quorum, because it may be further ahead.
 pub(super) fn unresponsive_objection(others: &[(Sid, Report)], assumed_lost: &[u64]) -> Option<String> {
     let mut ids = Vec::new();
     let mut reports = Vec::new();
