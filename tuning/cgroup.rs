@@ -43,7 +43,8 @@ fn memory_limit_of(folder: &Path) -> io::Result<u64> {
     let high = read("memory.high")?;
     let v1 = read("memory.limit_in_bytes")?;
 
-    // Only v1 has this line. It includes the groups that a container cannot see.
+    // Under v1, which has no `memory.max`, `memory.stat` has the limit that is inherited from parent groups. A
+    // container cannot see those groups itself.
     let stat = if max.is_empty() {
         read("memory.stat")?
     } else {
@@ -55,6 +56,7 @@ fn memory_limit_of(folder: &Path) -> io::Result<u64> {
         .unwrap_or_default();
 
     let limits = [&*max, &*high, &*v1, inherited];
+    // A missing file is empty, and `max` means no limit. Neither parses as a number.
     let lowest = limits.iter().filter_map(|text| text.parse().ok()).min();
     Ok(lowest.unwrap_or(u64::MAX))
 }

@@ -49,8 +49,8 @@ impl Claims {
     }
 }
 
-/// Returns whether this process could see the claims of the host's other servers. The claims themselves are not read,
-/// so a plan made from the result is that of the first server to start.
+/// Returns whether the claims of the host's other servers are visible to this process. The claims are not read, so a
+/// plan that is made from the result assumes that no other server runs.
 pub fn neighbors(machine: &Machine) -> Neighbors {
     if Path::new(HOST_NAMESPACE_MARK).exists() {
         Neighbors::default()
@@ -125,7 +125,8 @@ impl Registry<'_> {
             }
         }
 
-        // Without the lock, another server may be faster. Each round excludes at least one more core, so this ends.
+        // If the lock could not be taken, another server may claim a core first, and the plan is made again. Each round
+        // excludes at least one more core, so the loop ends.
         loop {
             let plan = plan_with(Neighbors::Visible {
                 claimed_cores: claimed_cores.clone(),

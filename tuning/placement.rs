@@ -52,8 +52,8 @@ pub enum Neighbors {
     },
     /// Their claims are not visible, as in a container with its own network namespace.
     Hidden {
-        /// Whether the process is restricted to some of the host's CPUs. If these have too few cores for two servers,
-        /// they are taken to be reserved for this one. A larger set may be a pool that many containers share.
+        /// Whether the process is restricted to some of the host's CPUs. A set that is too small for two servers is
+        /// assumed to be reserved for this server. A larger set may be a pool that many containers share.
         has_cpu_set: bool,
     },
 }
@@ -426,6 +426,7 @@ fn explicit(machine: &Machine, options: &PlanOptions, groups: &[Group], reason: 
     }
 
     check_explicit(machine, options, groups)?;
+    // Executors that only serve come last.
     executors.sort_by_key(|executor| executor.roles == [Role::Serve]);
     Ok(Plan { executors, reason })
 }
@@ -468,6 +469,7 @@ impl fmt::Display for Plan {
     }
 }
 
+/// Describes where the executors of `run`, which have the same roles, may run.
 fn describe_cpus(run: &[Executor]) -> String {
     match &run[0].pin {
         Pin::Anywhere if run.len() == 1 => "any CPU".to_owned(),

@@ -69,8 +69,9 @@ fn sample_count(count: usize, pause: Duration) -> usize {
     if pause.is_zero() {
         return count;
     }
-    let in_time = (PACED_TIME.as_nanos() / pause.as_nanos()) as usize;
-    in_time.max(PACED_MIN).min(count)
+    let samples_in_time = (PACED_TIME.as_nanos() / pause.as_nanos()) as usize;
+    let wanted = samples_in_time.max(PACED_MIN);
+    wanted.min(count)
 }
 
 /// Measures a small overwrite followed by a sync, as the log does it.
@@ -254,7 +255,8 @@ pub fn stall_time(directory: &Path) -> io::Result<Duration> {
     let started_at = Instant::now();
     let is_over = || started_at.elapsed() >= BUSY;
     // Leave one CPU for the disk writer. With more threads than CPUs, they would stall each other.
-    let watcher_count = thread::available_parallelism()?.get().saturating_sub(1).max(1);
+    let other_cpus = thread::available_parallelism()?.get() - 1;
+    let watcher_count = other_cpus.max(1);
     thread::scope(|scope| {
         let watch = || sum_of_stalls(iter::from_fn(|| (!is_over()).then(Instant::now)));
         let watchers: Vec<_> = (0..watcher_count).map(|_| scope.spawn(watch)).collect();
@@ -313,6 +315,7 @@ mod tests {
     #[test]
     fn only_long_gaps_are_stalls() {
         let started_at = Instant::now();
+        // Only the gaps from 5 to 25 ms and from 26 to 31 ms reach `STALL_MIN`.
         let readings = [0, 1, 5, 25, 26, 31, 31].map(|ms| started_at + Duration::from_millis(ms));
         assert_eq!(sum_of_stalls(readings.into_iter()), Duration::from_millis(20 + 5));
     }

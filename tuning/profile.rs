@@ -134,6 +134,7 @@ fn unit(service: &Service, affinity: &str) -> String {
             .iter()
             .any(|place| used.iter().any(|path| path.starts_with(place)))
     };
+    // The strict values of `ProtectHome=` and `PrivateTmp=` would hide paths that the service needs.
     let protect_home = if uses_any(&["/home", "/root", "/run/user"]) {
         "read-only"
     } else {
@@ -175,6 +176,7 @@ fn reload(service: &Service) -> String {
     if service.configuration.is_none() {
         return "# There is no zoo.cfg to reload.".to_owned();
     }
+    // Use the server's own arguments, with `check-config` instead of `server`.
     let mut arguments = vec!["check-config".to_owned()];
     arguments.extend(service.arguments.iter().skip(1).cloned());
     format!(

@@ -142,7 +142,7 @@ fn read_clock_source() -> Option<Choice> {
 fn parse_stolen(text: &str) -> Option<u32> {
     let line = text.strip_prefix("cpu ")?.lines().next()?;
     let ticks: Vec<u64> = line.split_whitespace().flat_map(str::parse).collect();
-    let [user, nice, system, _, _, irq, softirq, stolen, ..] = ticks[..] else {
+    let [user, nice, system, _idle, _iowait, irq, softirq, stolen, ..] = ticks[..] else {
         return None;
     };
     let busy = user + nice + system + irq + softirq + stolen;
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn stolen_time_is_a_share_of_the_busy_time() {
         let text = "cpu  500 100 200 9000 700 50 50 100 0 0\ncpu0 500 100 200 9000 700 50 50 100 0 0\nintr 1\n";
-        assert_eq!(parse_stolen(text), Some(100));
+        assert_eq!(parse_stolen(text), Some(100), "100 of 1000 busy ticks");
         assert_eq!(parse_stolen("cpu  0 0 0 0 0 0 0 0 0 0\n"), Some(0));
         assert_eq!(parse_stolen("cpu  500 100 200 9000\n"), None, "before Linux 2.6.11");
     }

@@ -58,6 +58,7 @@ pub struct Machine {
 impl Machine {
     /// Reads the topology of the current machine.
     pub fn read() -> Machine {
+        // The first quota is that of our own group.
         let parent_quota_cpus = read_quotas().iter().skip(1).filter_map(|text| parse_quota(text)).min();
         Machine {
             parent_quota_cpus,
@@ -124,7 +125,9 @@ impl Machine {
     pub fn usable_cpus(&self) -> usize {
         let own_quota = self.quota_cpus.unwrap_or(usize::MAX);
         let parent_quota = self.parent_quota_cpus.unwrap_or(usize::MAX);
-        self.cpus.len().min(own_quota).min(parent_quota).max(1)
+        let quota = own_quota.min(parent_quota);
+        // A machine always has a CPU, even if its quota is 0.
+        quota.clamp(1, self.cpus.len())
     }
 
     /// Returns this machine with only the quota of its own cgroup.

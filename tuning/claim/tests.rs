@@ -12,6 +12,7 @@ fn prefix(test: &str) -> String {
 fn registry(prefix: &str) -> Registry<'_> {
     Registry {
         prefix,
+        // Long enough that no test gives up the lock, even on a busy host.
         lock_wait: Duration::from_secs(600),
     }
 }
@@ -89,6 +90,7 @@ fn servers_that_start_together_get_whole_disjoint_sets() {
     assert_eq!(
         sets,
         [
+            // There are cores for four servers. The other two are not pinned.
             &[][..],
             &[],
             &[1, 2, 3, 4],

@@ -44,7 +44,8 @@ pub enum DirectoryProblem {
     NotADirectory(PathBuf),
     /// The process may not enter this directory on the path.
     Closed(PathBuf),
-    /// The process may not write to this path, which is inside the directory or is the parent in which to create it.
+    /// The process may not write to this path, and gets this error. The path is inside the directory, or is the parent
+    /// in which the directory would be created.
     NotWritable(PathBuf, Errno),
 }
 
@@ -181,6 +182,7 @@ impl Directory {
             match fs::metadata(path) {
                 Ok(found) if found.is_dir() => return Ok(path),
                 Ok(_) => return Err(DirectoryProblem::NotADirectory(path.to_owned())),
+                // The path is missing or hidden by a parent. The search continues with that parent.
                 Err(_) => {}
             }
             if let Ok(target) = fs::read_link(path) {
@@ -207,6 +209,7 @@ fn unwritable_entry(folder: &Path, depth: u32) -> Option<DirectoryProblem> {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             return Some(DirectoryProblem::NotWritable(folder.to_owned(), Errno::ACCESS));
         }
+        // The directory may have been removed since. Other errors are reported when the server opens it.
         Err(_) => return None,
     };
 
@@ -217,7 +220,7 @@ fn unwritable_entry(folder: &Path, depth: u32) -> Option<DirectoryProblem> {
         }
         let path = entry.path();
         match rustix::fs::access(&path, Access::WRITE_OK) {
-            // It may have been purged since.
+            // A running server may have purged the file since it was listed.
             Ok(()) | Err(Errno::NOENT) => {}
             Err(errno) => return Some(DirectoryProblem::NotWritable(path, errno)),
         }

@@ -129,6 +129,7 @@ fn check_memlock(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle>
     let allowed = host.memlock_bytes?;
     let executors = executors_on(Driver::Glommio, needs) as u64;
     let are_rings_charged = kernel_version(&host.kernel).is_some_and(|version| version < KERNEL_RINGS_UNCHARGED);
+    // glommio checks its minimum on every kernel. Only an old kernel charges that amount for each executor.
     let charged_executors = if are_rings_charged { executors } else { executors.min(1) };
     let needed = MEMLOCK_MIN_BYTES * charged_executors;
     if allowed >= needed {

@@ -58,7 +58,10 @@ fn only_finding(facts: HostFacts, needs: &HostRequirements) -> Finding {
 #[test]
 fn a_sound_host_has_no_findings() {
     assert_eq!(evaluate(&suitable_host(), &needs()), []);
+}
 
+#[test]
+fn unlimited_resources_cause_no_finding() {
     let host = HostFacts {
         memlock_bytes: None,
         descriptors: None,
@@ -66,7 +69,10 @@ fn a_sound_host_has_no_findings() {
     };
 
     assert_eq!(evaluate(&host, &needs()), []);
+}
 
+#[test]
+fn a_kernel_release_that_cannot_be_parsed_counts_as_recent() {
     let host = HostFacts {
         kernel: "odd".to_owned(),
         ..suitable_host()
@@ -246,6 +252,7 @@ fn descriptors_are_compared_with_the_connections_allowed() {
     };
     let finding = only_finding(host, &needs());
 
+    // A server with one executor reserves 80 descriptors for itself.
     assert_eq!(finding.severity, Severity::Warning);
     assert_eq!(
         finding.problem,

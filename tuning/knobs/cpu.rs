@@ -157,7 +157,8 @@ fn idle(setup: &Setup) -> Knob {
     }
 }
 
-/// Checks how much CPU time the hypervisor steals. A polling CPU looks busy to it, and so waits longer to be scheduled.
+/// Checks how much CPU time the hypervisor steals. To the hypervisor a polling CPU looks busy, so it waits longer to be
+/// scheduled.
 fn stolen(setup: &Setup, plan: &Plan) -> Knob {
     let name = "stolen time";
     let Some(permille) = setup.stolen_permille else {

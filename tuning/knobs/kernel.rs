@@ -12,6 +12,9 @@ const CHEAP_CLOCKS: [&str; 5] = [
     "riscv_clocksource",
 ];
 
+/// The value of `net.ipv4.tcp_syncookies` that disables SYN cookies.
+const SYN_COOKIES_OFF: u32 = 0;
+
 /// Checks the settings that apply to the whole host. `accept_queue` is the listen backlog of the server.
 pub(super) fn evaluate(setup: &Setup, accept_queue: u32) -> Vec<Knob> {
     vec![
@@ -95,14 +98,14 @@ fn accept_limit(setup: &Setup, accept_queue: u32) -> Knob {
 fn handshakes(setup: &Setup, accept_queue: u32) -> Knob {
     let name = "handshake queue";
     match (setup.syn_queue_max, setup.syn_cookies) {
-        (Some(limit), Some(0)) if limit < accept_queue => {
+        (Some(limit), Some(SYN_COOKIES_OFF)) if limit < accept_queue => {
             let why = "when many clients reconnect at once, handshakes over the limit are dropped, because SYN cookies \
                  are off";
             let fix = format!("sudo sysctl -w net.ipv4.tcp_max_syn_backlog={accept_queue}");
             let found = format!("{limit} handshakes, the server asks for {accept_queue}");
             Knob::wrong(name, found, KnobProblem::of_latency(why, None, fix))
         }
-        (Some(limit), Some(0)) => Knob::right(name, format!("{limit} handshakes")),
+        (Some(limit), Some(SYN_COOKIES_OFF)) => Knob::right(name, format!("{limit} handshakes")),
         (Some(_), Some(_)) => Knob::right(name, "SYN cookies take over when it is full"),
         _ => Knob::unknown(name, "/proc/sys/net/ipv4/tcp_max_syn_backlog cannot be read"),
     }

@@ -190,7 +190,8 @@ fn isolated_cpus_that_the_server_is_not_bound_to_are_named() {
 #[test]
 fn a_governor_that_saves_power_is_slow_to_wake() {
     let mut setup = tuned_host();
-    setup.governors[2].1 = "powersave".to_owned();
+    let (_cpu, governor) = &mut setup.governors[2];
+    *governor = "powersave".to_owned();
     let (knob, problem) = only_problem(&setup);
     assert_eq!(knob.found, "powersave on CPU 2");
     assert_eq!(problem.shows_in, Some(ProbeMetric::WakeUp));
@@ -257,7 +258,8 @@ fn cpus_on_several_nodes_are_named() {
 
 #[test]
 fn a_quota_below_the_cpus_allowed_stops_threads() {
-    let machine = Machine::new(Machine::uniform(8).cpus().to_vec(), Some(2));
+    let quota_cpus = Some(2);
+    let machine = Machine::new(Machine::uniform(8).cpus().to_vec(), quota_cpus);
     let (knob, problem) = problem_on(&machine, &tuned_host());
     assert_eq!(knob.name, "CPU quota");
     assert_eq!(problem.shows_in, Some(ProbeMetric::SleepLate));
@@ -289,18 +291,25 @@ fn each_unsuitable_file_system_has_its_risk() {
         assert_eq!(knob.name, "file system", "{kind}");
         assert_eq!(problem.risk, risk, "{kind}");
     }
+}
 
+#[test]
+fn btrfs_gets_advice_on_copy_on_write() {
     let (_, problem) = volume_problem(mounted("btrfs", &["relatime"]));
     assert!(problem.why.contains("chattr +C"), "{problem:?}");
     assert!(problem.fix.contains("subvolume of their own"), "{problem:?}");
+}
 
+#[test]
+fn a_file_system_without_measurements_is_unknown() {
     let setup = Setup {
         volumes: vec![mounted("f2fs", &["relatime"])],
         ..tuned_host()
     };
     let knobs = knobs_on(&Machine::uniform(8), &setup);
 
-    assert!(knobs.iter().any(|knob| knob.verdict == KnobStatus::Unknown));
+    let file_system = knobs.iter().find(|knob| knob.name == "file system").unwrap();
+    assert_eq!(file_system.verdict, KnobStatus::Unknown);
 }
 
 #[test]
@@ -397,7 +406,10 @@ fn swap_and_a_slow_clock_are_wrong() {
     assert_eq!(knob.found, "hpet");
     assert_eq!(problem.shows_in, Some(ProbeMetric::Clock));
     assert_fix_starts_with(&problem, "echo tsc | ");
+}
 
+#[test]
+fn without_a_fast_clock_source_the_fix_points_to_the_kernel_log() {
     let setup = Setup {
         clock: choice("hpet", &["hpet"]),
         ..tuned_host()
@@ -437,7 +449,10 @@ fn idle_virtual_cpus_should_poll_before_halting() {
 
     assert_eq!(knob.name, "idle CPUs", "{problem:?}");
     assert!(problem.fix.contains("guest_halt_poll_ns"), "{problem:?}");
+}
 
+#[test]
+fn physical_cpus_may_halt_immediately() {
     let physical = Setup {
         halt_poll_ns: Some(0),
         is_virtual: Some(false),

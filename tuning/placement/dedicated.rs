@@ -42,14 +42,17 @@ fn obstacle_to_pinning(machine: &Machine, options: &PlanOptions, free: &[Cpu], s
     }
 
     let polling_count = polling_roles(options).len();
-    let has_room_for_two_servers = machine.cpus().len() >= 2 * (polling_count + 1);
+    let cpus_per_server_min = polling_count + 1; // One more CPU serves.
+    let has_room_for_two_servers = machine.cpus().len() >= 2 * cpus_per_server_min;
+    // Without visible claims, only a CPU set that is too small for a second server is assumed to be ours alone.
     if let Neighbors::Hidden { has_cpu_set } = options.neighbors
         && (!has_cpu_set || has_room_for_two_servers)
     {
         return Some("servers in other containers may use the same CPUs".to_owned());
     }
 
-    // A server that finds no claims may use two threads of one core, as on a small virtual machine. Later ones may not.
+    // The first server may use both threads of a core, as it must on a small virtual machine. A later server needs
+    // whole cores.
     let is_first = free.len() == machine.cpus().len();
     let available = if is_first {
         free.len()
@@ -136,9 +139,10 @@ fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: 
     let mut polling = by_preference(&Machine::new(cpus, None));
     let mut serve = polling.split_off(roles.len());
 
-    // The sibling hyperthreads of polling CPUs come last, because they would take half of the core. Before that, stay
-    // on the replica's NUMA node.
-    serve.sort_by_key(|cpu| (is_sibling(cpu, &polling), cpu.node != polling[0].node));
+    // Avoid the sibling hyperthreads of polling CPUs, because they would take half of the core. Among the other CPUs,
+    // prefer those on the replica's NUMA node.
+    let replica_node = polling[0].node;
+    serve.sort_by_key(|cpu| (is_sibling(cpu, &polling), cpu.node != replica_node));
     serve.truncate(serve_count);
     serve.sort_by_key(|cpu| cpu.id);
 
@@ -176,7 +180,7 @@ fn unclaimed(machine: &Machine, options: &PlanOptions) -> Vec<Cpu> {
         .collect()
 }
 
-/// Returns the number of cores in `cpus`, which has all allowed threads of each.
+/// Returns the number of physical cores in `cpus`. The list must contain all allowed threads of those cores.
 fn core_count(machine: &Machine, cpus: &[Cpu]) -> usize {
     cpus.iter().filter(|cpu| is_first_thread(machine, cpu)).count()
 }

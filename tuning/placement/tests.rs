@@ -3,6 +3,10 @@
 use super::*;
 use crate::topology::Cpu;
 
+/// The number of cores that share a cache with room for replica, link and log, and a cache without.
+const WIDE_CACHE_CORES: usize = 4;
+const NARROW_CACHE_CORES: usize = 2;
+
 fn auto(machine: &Machine) -> Plan {
     plan(machine, &member("auto")).unwrap()
 }
@@ -51,7 +55,16 @@ fn is_unpinned_and_sleeps(plan: &Plan) -> bool {
 
 /// Returns a machine with `cores` cores of two threads each. As in Linux, CPUs n and n + cores are siblings.
 fn with_hyperthreads(cores: usize) -> Machine {
-    with_nodes(1, cores, cores)
+    let nodes = 1;
+    let cores_per_cache = cores;
+    with_nodes(nodes, cores, cores_per_cache)
+}
+
+/// Returns a machine with 32 cores of two threads each, on two NUMA nodes.
+fn with_two_nodes(cores_per_cache: usize) -> Machine {
+    let nodes = 2;
+    let cores = 32;
+    with_nodes(nodes, cores, cores_per_cache)
 }
 
 /// Like [`with_hyperthreads`], with `nodes` NUMA nodes and one last-level cache per `cores_per_cache` cores.
@@ -142,12 +155,13 @@ fn a_member_on_8_cpus_of_4_cores_leaves_the_threads_beside_polling_ones_idle() {
 #[test]
 fn a_member_on_16_cpus_of_8_cores_has_ten_that_serve() {
     let plan = dedicated(&with_hyperthreads(8));
+    // CPUs 9 to 11 stay idle, because they are the siblings of the polling CPUs 1 to 3.
     assert_eq!(pins(&plan), [1, 2, 3, 0, 4, 5, 6, 7, 8, 12, 13, 14, 15]);
 }
 
 #[test]
 fn on_64_cpus_of_two_nodes_replica_link_and_log_share_a_cache_and_every_whole_core_left_serves() {
-    let machine = with_nodes(2, 32, 4);
+    let machine = with_two_nodes(WIDE_CACHE_CORES);
     let plan = dedicated(&machine);
     assert_eq!(pins(&plan)[..3], [1, 2, 3], "one cache of node 0, without CPU 0");
 
@@ -158,7 +172,7 @@ fn on_64_cpus_of_two_nodes_replica_link_and_log_share_a_cache_and_every_whole_co
 
 #[test]
 fn dedicated_roles_stay_on_one_node_when_no_cache_is_wide_enough() {
-    let machine = with_nodes(2, 32, 2);
+    let machine = with_two_nodes(NARROW_CACHE_CORES);
     let nodes: Vec<usize> = pins(&auto(&machine))[..3]
         .iter()
         .map(|&cpu| machine.cpu(cpu).unwrap().node)
@@ -176,6 +190,7 @@ fn two_cores_with_two_threads_still_give_every_role_a_cpu() {
 
 #[test]
 fn dedicated_roles_share_a_cache_when_one_is_wide_enough() {
+    // The cache of each CPU, named by its lowest CPU. Only that of CPUs 2 to 5 has room for three roles.
     let caches = [0, 0, 2, 2, 2, 2, 6, 6];
     let cpus = caches.iter().enumerate().map(|(id, &cache)| Cpu {
         id,
@@ -320,11 +335,16 @@ fn from_four_cpus_on_the_default_is_one_core_per_role() {
         [1, 2, 3],
         "standalone"
     );
-    assert_eq!(pins(&auto(&with_nodes(2, 32, 4))), [1, 2, 3, 0], "one cache");
+    assert_eq!(
+        pins(&auto(&with_two_nodes(WIDE_CACHE_CORES))),
+        [1, 2, 3, 0],
+        "one cache"
+    );
 }
 
 #[test]
 fn serving_cores_take_whole_cores_first_and_siblings_of_polling_cpus_last() {
+    // CPUs 1 to 3 poll, and their siblings are 6 to 8. The free cores have the CPUs 0 and 5, and 4 and 9.
     for layout in ["auto", "dedicated"] {
         let serve = |count| pins(&plan(&with_hyperthreads(5), &serving(count, layout)).unwrap()).split_off(3);
         assert_eq!(serve(2), [0, 4]);
