@@ -44,7 +44,7 @@ pub enum Purpose {
     Server,
 }
 
-/// Why a chain is refused.
+/// Why a chain is refused. The first field of a variant is the subject of the certificate at fault.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the message of each variant describes it")]
 pub enum ChainError {
@@ -56,8 +56,10 @@ pub enum ChainError {
     Expired,
     #[error("its certificate, or that of an intermediate authority, is not valid yet; check the clocks")]
     NotValidYet,
+    /// The second field is the missing usage: `clientAuth` or `serverAuth`.
     #[error("the extendedKeyUsage of {0:?} does not include {1}")]
     Purpose(String, &'static str),
+    /// The second field is the extension's object identifier.
     #[error("the certificate of {0:?} has the unsupported critical extension {1}")]
     CriticalExtension(String, String),
     #[error(
@@ -76,6 +78,7 @@ pub enum ChainError {
     TooLong,
     #[error("a certificate in its chain has no issuer, or has neither a subject nor a critical subjectAltName")]
     Unnamed,
+    /// The second field describes the violated rule, as in "has policyMappings from or to anyPolicy".
     #[error("the certificate of {0:?} {1}; reissue it")]
     Policy(String, &'static str),
     #[error(
@@ -87,14 +90,17 @@ pub enum ChainError {
 
 /// The entries of a trust store that may issue certificates, by [`name::comparable`] subject.
 #[derive(Debug)]
-pub(super) struct Roots(HashMap<Vec<String>, Vec<CertificateDer<'static>>>);
+pub(super) struct Roots {
+    by_subject: HashMap<Vec<String>, Vec<CertificateDer<'static>>>,
+}
 
 /// A certificate and its parsed form.
 #[derive(Clone)]
 pub(super) struct Link<'c> {
     pub der: &'c [u8],
     pub parsed: X509Certificate<'c>,
-    /// Computed once, because the peer chooses how long its names are and how often the search visits it.
+    /// Whether the issuer equals the subject. It is computed once, because a peer could make the comparison expensive
+    /// with long names, and make the search repeat it.
     is_self_issued: bool,
 }
 
@@ -136,7 +142,7 @@ impl Roots {
                 roots.entry(subject).or_default().push(entry.clone());
             }
         }
-        Roots(roots)
+        Roots { by_subject: roots }
     }
 
     /// Returns the first valid path: `end_entity`, some of `intermediates`, and a root.
@@ -176,7 +182,7 @@ impl Roots {
 
     /// Returns the roots that have this subject.
     fn named(&self, subject: &[String]) -> impl Iterator<Item = Link<'_>> + use<'_> {
-        let roots = self.0.get(subject).map(Vec::as_slice).unwrap_or_default();
+        let roots = self.by_subject.get(subject).map(Vec::as_slice).unwrap_or_default();
         roots.iter().filter_map(|der| Link::new(der))
     }
 }
@@ -210,7 +216,7 @@ impl<'c> Search<'c> {
         let issuer = name::comparable(link.parsed.issuer());
         self.path.push(link);
 
-        // The first error that is more specific than this one is reported.
+        // Report the first error that is more specific than an unknown issuer.
         let mut best_error = ChainError::UnknownIssuer;
         for candidate in self.candidates(&issuer) {
             let result = match candidate {
@@ -230,7 +236,8 @@ impl<'c> Search<'c> {
     /// Returns the certificates with the subject `issuer` that may extend the path, roots first.
     fn candidates(&self, issuer: &[String]) -> Vec<Issuer<'c>> {
         let is_unused = |link: &Link<'_>| self.path.iter().all(|used| used.der != link.der);
-        // A root that the peer has sent is no intermediate authority. As one, it would change the policies of the path.
+        // Skip a root that the peer has sent. Treated as an intermediate authority, it would change the path's
+        // policies.
         let is_root = |link: &Link<'_>| link.is_self_issued && self.roots.has_key(issuer, link);
         let intermediates = self
             .intermediates
@@ -261,7 +268,7 @@ impl<'c> Search<'c> {
             let authority = if is_root { root } else { &self.path[index] };
             for (depth, link) in self.path[..index].iter().enumerate() {
                 let is_peer = depth == 0;
-                // The names of a key rollover are exempt.
+                // A self-issued authority only marks a key rollover, so its names are exempt.
                 if link.is_self_issued && !is_peer {
                     continue;
                 }
@@ -289,16 +296,18 @@ impl<'c> Search<'c> {
             } else {
                 policies.add_authority(parsed)
             };
-            added.map_err(|rule| ChainError::Policy(subject(parsed), rule))?;
+            added.map_err(|violation| ChainError::Policy(subject(parsed), violation))?;
         }
         Ok(())
     }
 
     /// Checks the `authorityKeyIdentifier` of the certificate that a root has signed, after a path was found.
     ///
-    /// Java uses it to select the root, but only if the peer has sent its chain in order. It ignores the extension
-    /// everywhere else.
+    /// Java uses this extension to select the root, but only if the peer has sent its chain in order. Java ignores the
+    /// extension in all other certificates.
     fn check_authority_key_id(&self) -> Result<(), ChainError> {
+        // Follow the chain as it was sent, up to the last certificate below a root. A chain out of order is not
+        // checked.
         let mut top = &self.path[0].parsed;
         for (subject, link) in &self.intermediates {
             if *subject != name::comparable(top.issuer()) {
@@ -319,6 +328,7 @@ impl<'c> Search<'c> {
 
     /// Checks that `issuer` may extend the path, and completes the path through it.
     fn continue_with(&mut self, issuer: Link<'c>) -> Result<(), ChainError> {
+        // The intermediate authorities so far. The path starts with the peer's own certificate.
         let below = &self.path[1..];
         if below.len() == INTERMEDIATES_MAX {
             return Err(ChainError::TooLong);
@@ -449,7 +459,8 @@ fn has_key_id(root: &X509Certificate<'_>, wanted: &AuthorityKeyIdentifier<'_>) -
     true
 }
 
-/// Compares the serial numbers without leading zeros, and only for a root of version 3.
+/// Whether `root` has the serial number in `wanted`, ignoring leading zeros. True if `wanted` has no serial number, or
+/// if `root` is older than version 3.
 fn has_serial(root: &X509Certificate<'_>, wanted: &AuthorityKeyIdentifier<'_>) -> bool {
     let Some(wanted) = wanted.authority_cert_serial else {
         return true;

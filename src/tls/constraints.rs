@@ -3,8 +3,8 @@
 //! DNS names, IP addresses, email addresses, URIs and directory names are compared. A name of another type, or a
 //! malformed one, is refused if the authority constrains that type.
 //!
-//! Java ignores the constraints of a root. We apply them, but without those of Java's rules that refuse more than the
-//! plain names do.
+//! Java ignores the constraints of a root. We apply them to the names as written, without Java's additional rules
+//! for common names and directory names, which would refuse more certificates.
 
 use std::mem::discriminant;
 use std::net::IpAddr;
@@ -62,7 +62,8 @@ pub(super) fn allow(authority: &X509Certificate<'_>, certificate: &X509Certifica
     };
     let implied = implied_names(subject, host, listed);
 
-    if (listed.len() + implied.len()) * subtree_count > COMPARISONS_MAX {
+    let comparisons = (listed.len() + implied.len()) * subtree_count;
+    if comparisons > COMPARISONS_MAX {
         return false;
     }
     let mut names = listed.iter().chain(&implied);
@@ -111,8 +112,10 @@ fn has_same_type<'n>(left: &GeneralName<'n>, right: &GeneralName<'n>) -> bool {
     discriminant(left) == discriminant(right)
 }
 
-/// Whether the `subtree_count` parsed subtrees are all that the extension says. The parser silently drops a list that
-/// it cannot read, and the `minimum` and `maximum` that RFC 5280 forbids. Those two are tolerated in a root.
+/// Whether the parser has read the whole extension, in which it found `subtree_count` subtrees.
+///
+/// The parser silently drops a list that it cannot read. It also drops the `minimum` and `maximum` fields, which
+/// RFC 5280 forbids. Those fields are tolerated only in a root.
 fn is_fully_parsed(authority: &X509Certificate<'_>, subtree_count: usize, scope: Scope) -> bool {
     let Some(limits) = subtree_limits(authority) else {
         return false;
@@ -167,6 +170,7 @@ fn is_allowed(
 fn permits(base: &GeneralName<'_>, name: &GeneralName<'_>, scope: Scope) -> bool {
     match (name, base) {
         (GeneralName::DirectoryName(own), GeneralName::DirectoryName(base)) if is_below(own, base) => true,
+        // Below an intermediate authority only Java's comparison counts. A root also accepts a match as text.
         (GeneralName::DirectoryName(_), _) if scope != Scope::Root => false,
         _ => is_within(name, base) == Some(true),
     }
@@ -203,8 +207,8 @@ fn may_match_within(pattern: &str, base: &str) -> bool {
 
 /// Whether `name` is in the subtree `base`. Returns `None` if they cannot be compared.
 ///
-/// Directory names are compared as text, like `x509` identities. Otherwise another string type would yield an excluded
-/// identity.
+/// Directory names are compared as text, like `x509` identities. Otherwise a certificate could obtain an
+/// excluded identity by encoding the same text as another string type.
 fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
     let is_within = match (name, base) {
         (GeneralName::DNSName(host), GeneralName::DNSName(base)) => {

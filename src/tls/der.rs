@@ -8,7 +8,7 @@ pub(super) const OCTETS: u8 = 4;
 pub(super) const SEQUENCE: u8 = 0x30;
 /// The tag bit of an element that contains other elements.
 pub(super) const CONSTRUCTED: u8 = 0x20;
-/// The bit of a first length byte that makes the rest of it the number of length bytes that follow.
+/// If this bit is set in the first length byte, the other bits are the number of length bytes that follow.
 const LONG_FORM: u8 = 0x80;
 /// The maximum nesting depth. A certificate inside an OCSP response adds eight levels to the response's own.
 const DEPTH_MAX: usize = 32;
@@ -88,14 +88,18 @@ mod tests {
         assert!(!is_whole(&nested(DEPTH_MAX + 1)));
 
         assert!(
-            is_whole(&[0x30, 4, 4, 2, 4, 9]),
+            is_whole(&[SEQUENCE, 4, OCTETS, 2, OCTETS, 9]),
             "the contents of an octet string are not inspected"
         );
+        let inner_byte_missing = [SEQUENCE, 2, OCTETS, 1];
+        let huge_inner_length = [SEQUENCE, 6, OCTETS, 0x84, 2, 0xe9, 0x30, 0x82];
+        let length_missing = [SEQUENCE];
+        let contents_missing = [OCTETS, 1];
         for claimed in [
-            &[0x30, 2, 4, 1][..],
-            &[0x30, 6, 4, 0x84, 2, 0xe9, 0x30, 0x82],
-            &[0x30],
-            &[4, 1],
+            &inner_byte_missing[..],
+            &huge_inner_length,
+            &length_missing,
+            &contents_missing,
         ] {
             assert!(!is_whole(claimed), "{claimed:?}");
         }

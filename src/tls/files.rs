@@ -62,9 +62,10 @@ pub fn read(
 /// The same as [`read`].
 pub fn client(trusted: &Path, key: Option<&Path>, password_file: Option<&Path>) -> Result<ClientConfig, FilesError> {
     let contents = read(Some(trusted), key, password_file)?;
-    let all_versions = [true, true];
+    let allows_tls12 = true;
+    let allows_tls13 = true;
     let rules = TlsRules {
-        versions: all_versions,
+        versions: [allows_tls12, allows_tls13],
         ciphers: Vec::new(),
         client_auth: ClientAuth::None,
     };

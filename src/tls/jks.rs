@@ -29,10 +29,19 @@ const CERTIFICATE_ENTRY: u32 = 2;
 /// The entries of a store, in file order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// The PKCS #8 keys, each with its certificate chain.
-    pub keys: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
+    /// The private keys.
+    pub keys: Vec<KeyEntry>,
     /// Trusted certificates.
     pub trusted: Vec<Vec<u8>>,
+}
+
+/// A private key with its certificates.
+#[derive(Debug, PartialEq, Eq)]
+pub struct KeyEntry {
+    /// The decrypted key, as PKCS #8.
+    pub key: Vec<u8>,
+    /// The key's own certificate, followed by those of its issuers.
+    pub chain: Vec<Vec<u8>>,
 }
 
 /// Why a store cannot be read.
@@ -44,18 +53,21 @@ pub enum JksError {
     Damaged,
 }
 
-struct Reader<'f>(&'f [u8]);
+/// Reads the big-endian fields of a store.
+struct Reader<'f> {
+    unread: &'f [u8],
+}
 
 impl<'f> Reader<'f> {
     fn take(&mut self, len: usize) -> Result<&'f [u8], JksError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(JksError::Damaged)?;
-        self.0 = rest;
+        let (taken, rest) = self.unread.split_at_checked(len).ok_or(JksError::Damaged)?;
+        self.unread = rest;
         Ok(taken)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], JksError> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(JksError::Damaged)?;
-        self.0 = rest;
+        let (taken, rest) = self.unread.split_first_chunk().ok_or(JksError::Damaged)?;
+        self.unread = rest;
         Ok(*taken)
     }
 
@@ -100,7 +112,7 @@ fn hash(password: &[u8], parts: &[&[u8]]) -> [u8; HASH_LEN] {
 pub fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
     let password = utf16(password);
     let (body, checksum) = file.split_last_chunk::<HASH_LEN>().ok_or(JksError::Damaged)?;
-    let mut reader = Reader(body);
+    let mut reader = Reader { unread: body };
     if reader.array()? != MAGIC {
         return Err(JksError::Damaged);
     }
@@ -120,7 +132,7 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
                 let key = decrypt(reader.bytes()?, &password)?;
                 let chain_len = reader.u32()?;
                 let chain: Result<_, JksError> = (0..chain_len).map(|_| reader.certificate(version)).collect();
-                contents.keys.push((key, chain?));
+                contents.keys.push(KeyEntry { key, chain: chain? });
             }
             CERTIFICATE_ENTRY => contents.trusted.push(reader.certificate(version)?),
             _ => return Err(JksError::Damaged),
@@ -156,6 +168,7 @@ fn decrypt(info: &[u8], password: &[u8]) -> Result<Vec<u8>, JksError> {
 
 /// Fuzz target: reads arbitrary bytes as a store. It appends a valid checksum, so that the entries are parsed too.
 pub fn fuzz_jks(bytes: &[u8]) {
+    // Only a panic is a failure.
     let _ = read(bytes, "x");
 
     let mut file = [&MAGIC, bytes].concat();
@@ -163,7 +176,11 @@ pub fn fuzz_jks(bytes: &[u8]) {
     file.extend(checksum);
     if let Ok(contents) = read(&file, "x") {
         let len = |certificates: &[Vec<u8>]| certificates.iter().map(Vec::len).sum::<usize>();
-        let of_keys: usize = contents.keys.iter().map(|(key, chain)| key.len() + len(chain)).sum();
+        let of_keys: usize = contents
+            .keys
+            .iter()
+            .map(|entry| entry.key.len() + len(&entry.chain))
+            .sum();
         assert!(
             of_keys + len(&contents.trusted) <= bytes.len(),
             "the result is not larger than the input"

@@ -65,9 +65,10 @@ pub fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     })
 }
 
-/// Returns the most specific common name: the first one in the last part that has any.
+/// Returns the most specific common name. If several parts of the subject have one, the last part counts. If that part
+/// has several, the first of them counts.
 ///
-/// A name in one of the old string types is returned only if it is a host.
+/// A name in one of the legacy string types (T.61, general, BMP or universal) is returned only if it is a host.
 pub(super) fn common_name<'n>(subject: &'n X509Name<'_>) -> Option<Cow<'n, str>> {
     let is_common_name = |attribute: &&AttributeTypeAndValue<'_>| *attribute.attr_type() == OID_X509_COMMON_NAME;
     let found = subject
@@ -80,6 +81,7 @@ pub(super) fn common_name<'n>(subject: &'n X509Name<'_>) -> Option<Cow<'n, str>>
         Tag::UniversalString => 4,
         _ => return found.as_str().ok().map(Cow::Borrowed),
     };
+    // Each character is a big-endian code point of `char_len` bytes.
     let decode = |bytes: &[u8]| char::from_u32(bytes.iter().fold(0, |code, byte| code << 8 | u32::from(*byte)));
     let text: String = found.as_slice().chunks(char_len).map(decode).collect::<Option<_>>()?;
     // Java drops a byte order mark from a UniversalString.
@@ -126,7 +128,7 @@ pub fn text(name: &X509Name<'_>) -> String {
     parts.join(",")
 }
 
-/// Returns the parts of a name, the most general first, in a form in which they are equal if they are equal in Java.
+/// Returns the parts of a name, the most general first. They are normalized, so that names compare as they do in Java.
 pub(super) fn comparable(name: &X509Name<'_>) -> Vec<String> {
     let mut parts = Vec::new();
     for part in name.iter_rdn() {
@@ -153,7 +155,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     format_attribute(attribute, &STRING_TAGS, escaped)
 }
 
-/// Java ignores case, Unicode compatibility forms and extra spaces, but only in two string types.
+/// Normalizes an attribute. In UTF-8 and printable strings, Java ignores case, compatibility forms and extra spaces.
 fn comparable_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let strings = [Tag::Utf8String.0, Tag::PrintableString.0];
     let text = format_attribute(attribute, &strings, comparable_value);
@@ -166,7 +168,8 @@ fn comparable_value(value: &[u8]) -> String {
     let trimmed = value.trim_matches(|char| char <= ' ');
     let words: Vec<_> = trimmed.split(' ').filter(|word| !word.is_empty()).collect();
 
-    // Java escapes no `=` here, and a `#` only at the start, so these equal their full-width forms.
+    // In the form that Java compares, `=` is never escaped, and `#` only at the start. Undo the other escapes, so that
+    // after normalization both characters equal their full-width forms, as they do in Java.
     let text = escaped(words.join(" ").as_bytes());
     let text = text.replace("\\=", "=").replace("\\#", "#");
     if text.starts_with('#') {
@@ -295,7 +298,8 @@ mod tests {
                 .step_by(2)
                 .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
                 .collect();
-            assert_eq!(text(&X509Name::from_der(&der).unwrap().1), expected, "{hex}");
+            let (_, name) = X509Name::from_der(&der).unwrap();
+            assert_eq!(text(&name), expected, "{hex}");
         }
     }
 }

@@ -49,7 +49,8 @@ pub(super) fn sections(file: &[u8]) -> Result<Vec<Section>, PemError> {
     Ok(sections)
 }
 
-/// Whether a [`BEGIN`] after `before` starts a section: its line has nothing else before it, or an `END` line.
+/// Whether the [`BEGIN`] marker that follows the text `before` starts a section. The marker must be first on its line,
+/// or directly follow an `END` marker.
 fn starts_section(before: &str) -> bool {
     let prefix = before.rsplit(['\n', '\r']).next().unwrap_or_default();
     let prefix = prefix.trim_matches(|char: char| char.is_whitespace() || char == BYTE_ORDER_MARK);

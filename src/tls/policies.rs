@@ -14,14 +14,17 @@ use crate::name;
 /// The encoded identifier of `anyPolicy`, 2.5.29.32.0.
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
-/// The state after the certificates between the root and the next one.
+/// The policy state of a path, after its certificates have been added from the root down to some point.
 ///
 /// Each counter is the number of further certificates after which its rule takes effect.
 pub(super) struct Policies<'c> {
-    /// The policies that the next certificate can continue. After this is empty, it stays empty.
+    /// The policies that the next certificate can continue. Once the set is empty, it stays empty.
     expected: HashSet<&'c [u8]>,
+    /// The RFC's `explicit_policy`. At 0, the path must have a valid policy.
     require_policy: u32,
+    /// The RFC's `policy_mapping`. At 0, a mapped policy is dropped instead of replaced.
     inhibit_mapping: u32,
+    /// The RFC's `inhibit_anyPolicy`. At 0, `anyPolicy` in a certificate no longer continues the expected policies.
     inhibit_any: u32,
 }
 

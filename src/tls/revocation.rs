@@ -318,7 +318,10 @@ pub fn request(query: &RevocationQuery) -> Vec<u8> {
     ];
     let id = element(SEQUENCE, &[&SHA1_ALGORITHM_ID, &parts.concat()]);
     // Wrap the id in Request, requestList, TBSRequest and OCSPRequest.
-    (0..4).fold(id, |inner, _| element(SEQUENCE, &[&inner]))
+    let single_request = element(SEQUENCE, &[&id]);
+    let request_list = element(SEQUENCE, &[&single_request]);
+    let tbs_request = element(SEQUENCE, &[&request_list]);
+    element(SEQUENCE, &[&tbs_request])
 }
 
 /// Decodes part of a response. The lengths are checked first, because the library allocates whatever length an element
@@ -405,6 +408,7 @@ fn is_authorized(responder: &X509Certificate<'_>, issuer: &X509Certificate<'_>, 
 /// Fuzz target: parses arbitrary bytes as a certificate, a CRL and an OCSP response.
 pub fn fuzz_revocation(bytes: &[u8]) {
     let certificate = CertificateDer::from(bytes.to_vec());
+    // Only a panic is a failure.
     let _ = queries(std::slice::from_ref(&certificate), &[]);
 
     let query = RevocationQuery {

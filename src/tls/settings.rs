@@ -111,7 +111,7 @@ pub fn identities(store: Store) -> Result<Vec<Identity>, SettingsError> {
     Ok(identities)
 }
 
-/// Whether `certificate` is for the `public_key` key. If that is unknown, any well-formed certificate is.
+/// Whether `certificate` contains `public_key`. If the public key is unknown, any well-formed certificate matches.
 fn is_for_key(certificate: &CertificateDer<'_>, public_key: Option<&[u8]>) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
         return false;
@@ -147,11 +147,12 @@ fn next_authority<'a>(
         }
     }
 
-    // After a key rollover, several certificates of an authority have the same subject, and one is also its own issuer.
+    // After a key rollover, several certificates have the authority's subject. Choose the one whose key made the
+    // signature, unless it is a self-signed root.
     let signer = candidates
         .iter()
         .find(|(_, parsed)| is_signed_by(&last, parsed) && !is_signed_by(parsed, parsed));
-    // The peer may support a signature that we do not.
+    // If no signature can be verified, choose by name alone. The peer may support an algorithm that we do not.
     let by_name = || candidates.iter().find(|(_, parsed)| parsed.issuer().as_raw() != issuer);
     let (der, _) = signer.or_else(by_name)?;
     Some(der)
@@ -159,7 +160,10 @@ fn next_authority<'a>(
 
 /// Chooses a key that the peer supports. Keys other than RSA are preferred, because they are shorter and faster.
 #[derive(Debug)]
-struct KeyResolver(Vec<Arc<CertifiedKey>>);
+struct KeyResolver {
+    /// The keys in order of preference.
+    keys: Vec<Arc<CertifiedKey>>,
+}
 
 impl ResolvesServerCert for KeyResolver {
     fn resolve(&self, client: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
@@ -173,7 +177,7 @@ impl ResolvesClientCert for KeyResolver {
     }
 
     fn has_certs(&self) -> bool {
-        !self.0.is_empty()
+        !self.keys.is_empty()
     }
 }
 
@@ -186,11 +190,11 @@ impl KeyResolver {
             keys.push(Arc::new(CertifiedKey::new(chain.clone(), key)));
         }
         keys.sort_by_key(|pair| pair.key.algorithm() == SignatureAlgorithm::RSA);
-        Ok(KeyResolver(keys))
+        Ok(KeyResolver { keys })
     }
 
     fn choose(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.0
+        self.keys
             .iter()
             .find(|pair| pair.key.choose_scheme(schemes).is_some())
             .cloned()
@@ -279,8 +283,8 @@ fn cipher_name(suite: &rustls::SupportedCipherSuite) -> &'static str {
 /// If there is no usable key or cipher.
 pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Result<ServerConfig, SettingsError> {
     let provider = rules.provider(&[if is_slow { SLOW_GROUPS } else { FAST_GROUPS }])?;
-    let keys = KeyResolver::new(&contents.identities)?;
-    if keys.0.is_empty() {
+    let resolver = KeyResolver::new(&contents.identities)?;
+    if resolver.keys.is_empty() {
         return Err(SettingsError::NoKey);
     }
 
@@ -296,7 +300,7 @@ pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Resu
     };
     let mut config = builder
         .with_client_cert_verifier(Arc::clone(&verifier))
-        .with_cert_resolver(Arc::new(keys));
+        .with_cert_resolver(Arc::new(resolver));
 
     // Neither side signs a resumed handshake. The ticket key lives as long as this configuration, so reloading the
     // stores forces full handshakes.

@@ -14,6 +14,8 @@ use crate::pem::{self, Section};
 
 /// The maximum size of a store file in bytes, enough for a thousand certificates.
 pub const FILE_LEN_MAX: u64 = 4 << 20;
+/// The first bytes of a JCEKS file.
+const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
 
 /// The contents of a store file, in file order.
 #[derive(Debug, Default)]
@@ -31,9 +33,11 @@ pub struct Store {
 impl Store {
     /// Returns the certificates that are trusted if this is a trust store.
     ///
-    /// As in ZooKeeper, these are the marked ones. ZooKeeper cannot use a store without any. In such a store we trust
-    /// each key's own certificate, but not its issuers. If it has no key either, we trust all, because
-    /// `openssl pkcs12 -nokeys` marks none.
+    /// As in ZooKeeper, these are the certificates that are marked as trusted. ZooKeeper cannot use a store without
+    /// such marks, but we can:
+    ///
+    /// - If the store has keys, each key's own certificate is trusted, but not its issuers.
+    /// - If it has no keys, all certificates are trusted, because `openssl pkcs12 -nokeys` marks none.
     pub fn into_trusted(self) -> Vec<CertificateDer<'static>> {
         if !self.trusted.is_empty() {
             self.trusted
@@ -77,8 +81,8 @@ pub enum StoreError {
 /// If the file is not a supported store, or the password is wrong.
 pub fn open(file: &[u8], password: &str) -> Result<Store, StoreError> {
     match file {
-        [0xfe, 0xed, 0xfe, 0xed, ..] => from_jks(file, password),
-        [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Foreign("JCEKS")),
+        _ if file.starts_with(&jks::MAGIC) => from_jks(file, password),
+        _ if file.starts_with(&JCEKS_MAGIC) => Err(StoreError::Foreign("JCEKS")),
         // A DER sequence with a long length. Text can start with "0" (0x30) too.
         [0x30, 0x80..=0x84, ..] => from_pkcs12(file, password),
         _ => from_pem(file, password),
@@ -94,7 +98,7 @@ fn from_jks(file: &[u8], password: &str) -> Result<Store, StoreError> {
         trusted: contents.trusted.into_iter().map(CertificateDer::from).collect(),
         ..Store::default()
     };
-    for (key, chain) in contents.keys {
+    for jks::KeyEntry { key, chain } in contents.keys {
         store.keys.push(PrivatePkcs8KeyDer::from(key).into());
         if !chain.is_empty() {
             store.end_entities.insert(store.certificates.len());
@@ -123,8 +127,8 @@ fn from_pkcs12(file: &[u8], password: &str) -> Result<Store, StoreError> {
     })
 }
 
-/// Finds a key's certificate by its id, or else by its alias. If the key has no id, it can also be the first
-/// certificate.
+/// Returns the position of a key's certificate, which has the key's id, or else its alias. For a key without an id, the
+/// last resort is the first certificate.
 fn end_entity_index(key: &PrivateKeyBag, certificates: &[CertificateBag]) -> Option<usize> {
     let id = key.local_key_id.as_ref().map(|id| &id.0);
     let has_id = |bag: &CertificateBag| id.is_some() && bag.local_key_id.as_ref() == id;
@@ -238,7 +242,8 @@ mod tests {
         ] {
             let found = identities(open(file, PASSWORD).unwrap()).unwrap();
             assert_eq!(found[0].chain, expected[0].chain, "{name}");
-            if name != "sec1.pem" {
+            let is_encrypted = name != "sec1.pem";
+            if is_encrypted {
                 assert_eq!(open(file, "another").err(), Some(StoreError::Password), "{name}");
                 assert!(open(file, "").is_err(), "{name}");
             }

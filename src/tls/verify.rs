@@ -283,6 +283,7 @@ pub fn explain_to_client(error: &Error) -> String {
 /// # Panics
 /// If an empty trust store accepts the chain.
 pub fn fuzz_certificate(bytes: &[u8]) {
+    // Most results are ignored: those calls only have to return without a panic.
     resumption::client_chain(bytes);
     let Ok((rest, end_entity)) = X509Certificate::from_der(bytes) else {
         return;
@@ -295,7 +296,8 @@ pub fn fuzz_certificate(bytes: &[u8]) {
     assert!(Roots::new(&[]).path(der, &intermediates, Purpose::Client, now).is_err());
     let _ = Roots::new(&intermediates).path(der, &[], Purpose::Server, now);
 
-    // A mutated certificate fails its signature check, so the path never reaches these.
+    // A mutated certificate fails its signature check, so the search never reaches the checks below. Call them
+    // directly.
     constraints::allow(
         chain::parse(rest).as_ref().unwrap_or(&end_entity),
         &end_entity,

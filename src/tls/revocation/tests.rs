@@ -46,11 +46,17 @@ fn a_chain_yields_its_revocation_sources() {
     );
     assert_eq!(carol.responders, ["http://responder.example/".into()]);
     assert_eq!(request(&carol), file!("carol.request"));
+}
 
+#[test]
+fn an_entry_of_the_trust_store_is_not_checked() {
     let authority = certificate(file!("ca.pem"));
     let trusted = slice::from_ref(&authority);
     assert_eq!(queries(trusted, trusted), Ok(Vec::new()));
+}
 
+#[test]
+fn a_chain_of_another_authority_yields_no_queries() {
     let by_same_name_ca = queries(&[certificate(file!("carol.crt"))], &[certificate(file!("other.pem"))]);
     assert!(
         by_same_name_ca.is_err(),
@@ -112,6 +118,13 @@ fn an_ocsp_response_must_have_an_authorized_signature() {
 
     let by_dave = is_revoked(file!("false.ocsp"), &carol, CREATED_AT);
     assert!(by_dave.is_err(), "dave is not an authorized responder");
+}
+
+#[test]
+fn an_ocsp_response_must_be_for_the_certificate_and_current() {
+    let carol = query(file!("carol.crt"));
+    let dave = query(file!("dave.crt"));
+
     let for_carol = is_revoked(file!("good.ocsp"), &dave, CREATED_AT);
     assert_eq!(for_carol, Err("the OCSP response is for other certificates"));
 
@@ -119,7 +132,11 @@ fn an_ocsp_response_must_have_an_authorized_signature() {
     assert_eq!(is_revoked(file!("good.ocsp"), &carol, AFTER_EXPIRY), outdated);
     assert_eq!(is_revoked(file!("now.ocsp"), &carol, PRODUCED_AT), Ok(false));
     assert_eq!(is_revoked(file!("now.ocsp"), &carol, CREATED_AT), outdated);
+}
 
+#[test]
+fn a_tampered_ocsp_response_is_rejected() {
+    let carol = query(file!("carol.crt"));
     let mut tampered = file!("good.ocsp").to_vec();
     let serial_at = tampered.windows(2).position(|serial| serial == [0x80, 0xaa]).unwrap();
     tampered[serial_at + 2] ^= 2;
