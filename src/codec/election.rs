@@ -20,8 +20,9 @@ const NO_SID: i64 = i64::MAX;
 /// configuration in such a notification before it discards it.
 const HEARTBEAT_STATE: i32 = 0x524b_4842;
 
-/// Appends the heartbeat of a member that serves in `term`: under that leader, in that epoch. `stall` identifies the
-/// sender's stall. The configuration makes the message a well-formed notification for any receiver.
+/// Appends a member's heartbeat. `term` is the leader under which the member serves, and that leader's epoch. `stall`
+/// identifies the sender's stall, and is sent in the zxid field. `config` makes the message a well-formed notification
+/// for any receiver.
 pub fn encode_heartbeat(term: (Sid, Epoch), stall: Millis, config: &str, out: &mut Vec<u8>) {
     let (leader, epoch) = term;
     let wire = wire::Notification {
@@ -38,7 +39,7 @@ pub fn encode_heartbeat(term: (Sid, Epoch), stall: Millis, config: &str, out: &m
     wire::encode_notification(&wire, out);
 }
 
-/// Returns the leader, the epoch and the stall of a heartbeat, or `None` for any other notification.
+/// Returns the `term` and the `stall` that were passed to [`encode_heartbeat`], or `None` for any other notification.
 pub fn to_heartbeat(wire: &wire::Notification<'_>) -> Option<((Sid, Epoch), Millis)> {
     if wire.state != HEARTBEAT_STATE {
         return None;
@@ -47,7 +48,8 @@ pub fn to_heartbeat(wire: &wire::Notification<'_>) -> Option<((Sid, Epoch), Mill
     let leader = Sid::new(wire.leader.try_into().ok()?);
     let epoch = Epoch::new(wire.epoch.try_into().ok()?);
     let stall = Millis::new(wire.zxid);
-    Some(((leader, epoch), stall))
+    let term = (leader, epoch);
+    Some((term, stall))
 }
 
 /// Returns the sender's id and election addresses, or `None` if the id is not a valid server id.
@@ -259,8 +261,9 @@ mod tests {
 
     #[test]
     fn unknown_states_are_ignored() {
+        let highest_known_state = 3;
         let unknown = wire::Notification {
-            state: 4,
+            state: highest_known_state + 1,
             leader: 1,
             zxid: 0,
             round: 1,
@@ -272,6 +275,10 @@ mod tests {
         };
 
         assert_eq!(to_notification(&unknown), None);
-        assert!(to_notification(&wire::Notification { state: 3, ..unknown }).is_some());
+        let known = wire::Notification {
+            state: highest_known_state,
+            ..unknown
+        };
+        assert!(to_notification(&known).is_some());
     }
 }

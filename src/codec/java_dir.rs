@@ -96,7 +96,7 @@ pub fn read_snapshot_file(
     Ok(state)
 }
 
-/// Returns the zxid of an uncompressed snapshot: that of its digest, or else the newest in its nodes.
+/// Returns the zxid of an uncompressed snapshot: the zxid of its digest, or else the highest zxid in any node's stat.
 fn zxid_of_contents(path: &Path) -> Result<Zxid, FileError> {
     let mut newest = 0;
     let recorded = read_snapshot(open(path, UNCOMPRESSED)?, |item| {
@@ -284,7 +284,9 @@ pub fn open(path: &Path, ending: &str) -> io::Result<Box<dyn Read>> {
 /// # Errors
 /// If the snapshot is damaged.
 pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Option<RecordedDigest>), FileError> {
-    let mut loader = TreeLoader::with_source(SnapshotSource::Leader, random::bits(), options, 0);
+    // ZooKeeper's snapshots do not state their number of nodes in advance.
+    let expected_nodes = 0;
+    let mut loader = TreeLoader::with_source(SnapshotSource::Leader, random::bits(), options, expected_nodes);
     let name = path.to_string_lossy();
     let ending = [".gz", ".snappy"]
         .into_iter()

@@ -357,7 +357,11 @@ impl<R: Read> LogFile<R> {
         };
 
         self.entry.clear();
-        self.source.by_ref().take(len as u64 + 1).read_to_end(&mut self.entry)?;
+        let len_with_end_marker = len as u64 + 1;
+        self.source
+            .by_ref()
+            .take(len_with_end_marker)
+            .read_to_end(&mut self.entry)?;
         let is_complete = self.entry.get(len) == Some(&ENTRY_END);
         if !is_complete {
             self.is_torn = true;
@@ -418,7 +422,8 @@ mod tests {
                 "{recorded:?}"
             );
 
-            for at in [17, 200, file.len() / 2] {
+            // Flip a bit at the start of the body, a little further on, and in the middle of the file.
+            for at in [HEADER_LEN + 1, 200, file.len() / 2] {
                 let mut damaged = file.clone();
                 damaged[at] ^= 1;
                 assert!(read(&damaged).is_err(), "byte {at}");
@@ -454,8 +459,11 @@ mod tests {
             assert_eq!(entries, earlier, "{missing_len} bytes are missing");
             assert!(is_torn, "{missing_len} bytes are missing");
         }
+    }
 
-        let mut damaged = file.clone();
+    #[test]
+    fn a_damaged_log_entry_fails_its_checksum() {
+        let [mut damaged] = testdata::log_files();
         let in_first_entry = HEADER_LEN + ENTRY_HEAD_LEN + 12;
         damaged[in_first_entry] ^= 1;
         let mut log = LogFile::open(&damaged[..]).unwrap();

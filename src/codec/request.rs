@@ -206,16 +206,25 @@ mod tests {
             panic!("no multi")
         };
 
-        // The value is a create's flags, or a delete's version.
-        let opcodes_and_values = ops.iter().map(|op| match op {
-            Request::Create(create) => (create.kind.to_wire(), create.flags),
-            Request::Delete { path: None, version } => (proto::opcode::OpCode::Delete.to_wire(), *version),
-            other => panic!("{other:?}"),
-        });
+        let [
+            Request::Create(plain),
+            Request::Create(with_ttl),
+            Request::Create(container),
+            last,
+        ] = &ops[..]
+        else {
+            panic!("{ops:?}")
+        };
+        assert_eq!(plain.kind.to_wire(), proto::opcode::OpCode::Create.to_wire());
+        assert_eq!(plain.flags, 7);
+        assert_eq!(with_ttl.kind.to_wire(), proto::opcode::OpCode::CreateTtl.to_wire());
+        assert_eq!(with_ttl.flags, 0);
         assert_eq!(
-            opcodes_and_values.collect::<Vec<_>>(),
-            [(1, 7), (21, 0), (19, 4), (2, 3)]
+            container.kind.to_wire(),
+            proto::opcode::OpCode::CreateContainer.to_wire()
         );
+        assert_eq!(container.flags, 4);
+        assert_eq!(*last, Request::Delete { path: None, version: 3 });
     }
 
     #[test]

@@ -93,8 +93,10 @@ impl<R: Read> Read for Snappy<R> {
 pub fn fuzz_snappy(bytes: &[u8]) {
     let Ok(source) = Snappy::new(bytes) else { return };
     let mut out = Vec::new();
-    let _ = source.take(1 << 24).read_to_end(&mut out);
-    // A copy operation yields at most 64 bytes and takes at least two.
+    let output_len_max = 16 << 20;
+    // Invalid input is expected. The bound below also applies to the output before an error.
+    let _ = source.take(output_len_max).read_to_end(&mut out);
+    // No Snappy operation yields more than 64 bytes, and each takes at least one byte of input.
     assert!(out.len() <= bytes.len() * 64);
 }
 
@@ -113,18 +115,25 @@ mod tests {
         file
     }
 
+    fn read(file: &[u8]) -> io::Result<Vec<u8>> {
+        let mut text = Vec::new();
+        Snappy::new(file)?.read_to_end(&mut text)?;
+        Ok(text)
+    }
+
     #[test]
     fn blocks_are_concatenated_and_truncation_is_detected() {
         let file = compressed(&[b"one ", b"", &[b'x'; 100_000]]);
-        let read = |file: &[u8]| {
-            let mut text = Vec::new();
-            Snappy::new(file)?.read_to_end(&mut text).map(|_| text)
-        };
+
         assert_eq!(read(&file).unwrap(), [&b"one "[..], &[b'x'; 100_000]].concat());
         assert_eq!(
             read(&file[..file.len() - 1]).unwrap_err().kind(),
             io::ErrorKind::UnexpectedEof
         );
+    }
+
+    #[test]
+    fn another_format_and_an_oversized_block_are_rejected() {
         assert_eq!(
             read(b"ZKSN and some more bytes").unwrap_err().kind(),
             io::ErrorKind::InvalidData

@@ -375,17 +375,22 @@ fn decode_item<'a>(section: Section, reader: &mut Reader<'a>) -> Result<(Option<
 /// # Panics
 /// If they do not, which is a bug.
 pub fn fuzz_snapshot(bytes: &[u8]) {
-    let at_once = reencode(bytes, bytes.len().max(1));
-    let in_pieces = reencode(bytes, 7);
+    let whole_len = bytes.len().max(1); // `chunks` does not accept 0.
+    let small_piece_len = 7;
+    let at_once = reencode(bytes, whole_len);
+    let in_pieces = reencode(bytes, small_piece_len);
     assert_eq!(at_once, in_pieces);
 
-    // The loader parses the ACL list with this key, which stores the gaps in the zxids.
+    // The ACL list under this key stores the gaps in the zxids. The loader parses that list, so fuzz the parser too.
+    let gaps_key = i64::MIN;
+    let hash_seed = 0;
+    let expected_nodes = 0;
     let mut decoder = Decoder::new();
-    let mut loader = tree::loader::TreeLoader::new(0, Default::default(), 0);
+    let mut loader = tree::loader::TreeLoader::new(hash_seed, Default::default(), expected_nodes);
     decoder.push(bytes);
     while let Ok(Some(item)) = decoder.next_item() {
         if let Item::Acl { list, .. } = item {
-            loader.acl(i64::MIN, &list);
+            loader.acl(gaps_key, &list);
         }
     }
 

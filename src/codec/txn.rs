@@ -136,6 +136,7 @@ fn encode_multi(ops: &[TxnOp], writer: &mut Writer<'_>) {
         assert!(!matches!(op, TxnOp::Multi(_)), "a multi cannot contain a multi");
         writer.i32(op.to_wire());
 
+        // Write a placeholder for the length, which is known only after the operation is encoded.
         let length_at = writer.position();
         writer.i32(0);
         encode_op(op, writer);
@@ -191,8 +192,8 @@ fn decode_sub_op(txn_type: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) 
 
 /// Decodes the ephemeral paths of a closeSession.
 ///
-/// Old logs, and servers with closeSessionTxn disabled, have no record after the header. The latter may still write a
-/// digest. It cannot be mistaken for a list of two paths, because such a list is longer than 12 bytes.
+/// Old logs, and servers with closeSessionTxn disabled, have no record after the header. Such servers may still write
+/// a digest. A digest cannot be mistaken for a list of two paths, because such a list is longer than 12 bytes.
 fn decode_paths(reader: &mut Reader<'_>) -> Result<Option<Vec<Box<str>>>, DecodeError> {
     let rest = reader.rest();
     let is_only_digest = rest.len() == DIGEST_LEN && rest.starts_with(&DIGEST_VERSION.to_be_bytes());

@@ -19,7 +19,7 @@ pub(super) struct Replay {
     pub tree: Tree,
     /// The last digest that ZooKeeper has recorded, as long as nothing has changed since.
     pub recorded: Option<RecordedDigest>,
-    /// The highest zxid that was read, also if the snapshot already had it.
+    /// The highest zxid that was read from the logs, including transactions that the snapshot already had.
     pub last_logged: Zxid,
     /// Evidence that acknowledged transactions are missing.
     pub evidence: Vec<String>,
@@ -148,8 +148,7 @@ impl Replay {
             _ => None,
         };
 
-        // A member that was killed may not have saved its epochs.
-
+        // A member that was killed may not have saved its epochs, so raise them to the epoch of its last transaction.
         let current = saved.current.max(reached.epoch());
         let accepted = saved.accepted.max(current);
         ImportedState {
@@ -175,7 +174,8 @@ fn skips_txns(last: Zxid, next: Zxid) -> bool {
     next > last && u64::from(next.counter()) > expected_counter
 }
 
-/// Distinguishes damage from the normal end of a log, which is at most one partly written entry followed by zeros.
+/// Returns whether the file is damaged after its last valid entry, which ends at `end`. A log normally ends with at
+/// most one partly written entry, followed by zeros.
 fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
     let mut file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
     file.seek(SeekFrom::Start(end))?;
@@ -194,7 +194,8 @@ fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
         return Ok(true);
     }
 
-    // A damaged length can cover the entries that follow. `LogFile` has bounded it.
+    // A damaged length field can claim the entries that follow, so search the claimed bytes for a valid entry. They fit
+    // into memory, because `LogFile` rejects an excessive length.
     let mut covered = Vec::new();
     file.seek(SeekFrom::Start(end + ENTRY_HEAD_LEN as u64))?;
     file.take(last_nonzero + 1).read_to_end(&mut covered)?;
@@ -236,7 +237,7 @@ fn starts_with_entry(bytes: &[u8]) -> bool {
         return false;
     };
 
-    // The checksum has 32 bits, and is stored in 64.
+    // The checksum has 32 bits but is stored in 64, so an entry starts with four zero bytes.
     let may_have_checksum = bytes.starts_with(&[0; 4]);
     let has_end_marker = bytes[ENTRY_HEAD_LEN..].get(len as usize) == Some(&ENTRY_END);
     if !may_have_checksum || !has_end_marker {

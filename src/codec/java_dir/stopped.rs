@@ -144,7 +144,7 @@ fn highest_seen(
         seen.push(write.zxid);
     }
 
-    // No transaction has counter 0.
+    // A zxid with counter 0 only marks the start of an epoch, and is in no log.
     seen.retain(|zxid| zxid.counter() > 0);
     seen.into_iter().max().unwrap_or(Zxid::ZERO)
 }
@@ -197,7 +197,8 @@ fn newest_write(tree: &Tree) -> Option<TxnStamp> {
     (mzxid > 0).then_some(TxnStamp { zxid, time })
 }
 
-/// Detects the log of another server, also without digests: its transaction with the same zxid has another time.
+/// Checks that the log and the snapshot come from the same server, without relying on digests. `write` is the
+/// snapshot's newest write. The logged transaction with that zxid must have the same time.
 fn check_same_history(logs: &[(u64, PathBuf)], write: TxnStamp) -> Option<String> {
     let zxid = write.zxid;
     let (_, path) = logs.iter().rfind(|(first, _)| *first <= zxid.to_u64())?;

@@ -48,8 +48,8 @@ impl PacketParts {
         Ok(())
     }
 
-    /// Checks the length and zxid of an encoded transaction. It is the whole data, or the part after the designated
-    /// leader.
+    /// Checks the length and zxid of an encoded transaction. `entry` is the packet's whole data, or the part after the
+    /// designated leader.
     fn checked_entry(&self, entry: Bytes) -> Result<Bytes, PacketError> {
         if entry.len() < ENTRY_LEN_MIN {
             let source = DecodeError::Short {
@@ -135,6 +135,7 @@ pub(super) fn from_leader(kind: i32, parts: PacketParts) -> Result<PeerPacket, P
             PeerPacket::Revalidated { session, is_valid }
         }
         kind::DISMISS => {
+            // The session id has the same encoding as a leading server id.
             let (session, _) = parts.read(payload::decode_designated)?;
             let session = SessionId::new(session);
             PeerPacket::Dismiss { session }

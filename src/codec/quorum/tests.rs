@@ -238,6 +238,7 @@ fn extension_packets_round_trip() {
 #[test]
 fn a_priority_is_one_number_from_a_learner() {
     let priority_packet = |data| RawPacket {
+        // The type is written out, because other releases depend on its value.
         kind: 0x107,
         zxid: 0,
         data: Some(Bytes::from_static(data)),
@@ -267,15 +268,18 @@ fn a_leader_announces_its_extensions_to_ringkeeper_learners() {
             is_ringkeeper,
         }))
     };
+    let to_ringkeeper = leader(true);
+    let to_zookeeper = leader(false);
+    // The bits are written out, because other releases depend on their values.
     let extensions = Capabilities(0b1111_1000);
 
-    assert_eq!(announced_capabilities(&raw(&leader(true))), Some(extensions));
-    assert_eq!(announced_capabilities(&raw(&leader(false))), None);
+    assert_eq!(announced_capabilities(&raw(&to_ringkeeper)), Some(extensions));
+    assert_eq!(announced_capabilities(&raw(&to_zookeeper)), None);
 
     // The protocol version, the trailer's marker, and no capability bits.
     let earlier_build = RawPacket {
         data: Some(Bytes::from_static(b"\0\x01\0\0RNGK\0\0\0\0")),
-        ..raw(&leader(true))
+        ..raw(&to_ringkeeper)
     };
     assert_eq!(announced_capabilities(&earlier_build), Some(Capabilities(0)));
 }
@@ -321,7 +325,10 @@ fn packets_from_the_wrong_side_are_rejected() {
             assert!(is_sent_by_both || is_misdirected, "{name}: {outcome:?}");
         }
     }
+}
 
+#[test]
+fn packets_of_an_unknown_type_are_rejected() {
     for unknown in [0, 20, -1, i32::MIN] {
         assert_eq!(from_raw(bare(unknown), FromLeader), Err(PacketError::Unknown(unknown)));
     }

@@ -109,7 +109,8 @@ fn a_failed_multi_sent_again_is_all_errors() {
     let TxnOp::Multi(ops) = &txn.op else { panic!("{txn:?}") };
     assert_eq!(ops.len(), 3);
     assert!(ops.iter().all(|op| matches!(op, TxnOp::Error(_))), "{ops:?}");
-    assert_eq!(txn.digest, decode(&testdata::entries()[13], None).unwrap().digest);
+    let original_entry = &testdata::entries()[13];
+    assert_eq!(txn.digest, decode(original_entry, None).unwrap().digest);
     assert_eq!(
         decode(&encoded(&txn), None),
         Ok(txn),
@@ -182,7 +183,7 @@ fn a_create_of_an_ancient_log_has_no_parent_cversion() {
     let whole = encoded(&txn(TxnOp::Create(create(CreateKind::Create2)), None));
     assert!(
         decode(&whole[..whole.len() - parent_cversion_len], None).is_err(),
-        "only type 1 is that old"
+        "only a plain create is that old"
     );
 }
 
@@ -322,7 +323,8 @@ fn prep_accepts_a_write_exactly_if_its_encoding_is_within_the_limit() {
 
     for request in growing_requests() {
         for digest in [false, true] {
-            let tree = Tree::new(7, TreeOptions { owners, digest });
+            let hash_seed = 7;
+            let tree = Tree::new(hash_seed, TreeOptions { owners, digest });
             let unlimited = prepare(&tree, &request, usize::MAX);
             let len = encoded(&unlimited).len();
 
