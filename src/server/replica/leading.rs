@@ -98,7 +98,7 @@ impl Sequencer {
         !self.expired.is_empty()
     }
 
-    /// Forgets the prepared changes that the tree now has, and returns their number.
+    /// Forgets the prepared changes that have been applied to the tree, and returns their number.
     pub fn on_applied(&mut self, upto: Zxid) -> u64 {
         self.prep.applied(upto)
     }
@@ -199,13 +199,16 @@ impl Leading<'_> {
 
     /// Turns a request into the next transaction.
     pub fn order(&mut self, request: &Request<'_>, source: &RequestSource<'_>) {
+        // Only a recursive delete consumes steps, and `sliced.rs` orders those.
         let mut steps = 0;
         let is_ordered = self.order_slice(request, source, self.now.wall, &mut steps);
         assert!(is_ordered, "only a recursive delete takes steps");
     }
 
-    /// Prepares a transaction, and logs or proposes it. Returns false if `steps` were not enough to finish it. `time`
-    /// becomes its timestamp.
+    /// Prepares a transaction, and logs or proposes it. `time` becomes the transaction's timestamp.
+    ///
+    /// `steps` is the remaining budget of work. Returns false if the budget ran out before the transaction was
+    /// complete.
     fn order_slice(
         &mut self,
         request: &Request<'_>,
@@ -285,7 +288,8 @@ impl Leading<'_> {
         }
     }
 
-    /// Returns whether an admitted session is open or local. One that is not tracked here is local to some server.
+    /// Returns whether an admitted session is open or local. A session that this server does not track is
+    /// local to some server.
     #[inline]
     fn admitted_state(&self, session: SessionId) -> SessionState {
         if self.sessions.locals().are_enabled() && self.session_state(session) == SessionState::Unknown {
@@ -360,7 +364,8 @@ impl Leading<'_> {
         }
     }
 
-    /// Deletes a container or TTL node that `sweep` has found, if it is still due. A later sweep retries a skipped one.
+    /// Deletes a container or TTL node that `sweep` has found, if it is still due. If the server cannot order a write
+    /// now, a later sweep finds the node again.
     pub fn delete_container(&mut self, path: &str, sweep: &ReaperSweep) {
         if self.may_order() && sweep.is_still_due(&self.db.tree().borrow(), &self.sequencer.prep, path) {
             let source = RequestSource::by_server(SessionId::NONE);
@@ -421,8 +426,9 @@ impl Leading<'_> {
 
     /// If `request` would permanently crash ZooKeeper members and the ensemble has some, makes `prep` reject it.
     ///
-    /// A member that is down and may be one counts only against a misuse of quota nodes. The other writes are correct,
-    /// and must not start to fail when a member of a Ringkeeper ensemble is down.
+    /// A member that is down might run ZooKeeper. That possibility is enough to reject a misuse of quota nodes. Other
+    /// writes are rejected only if a member is known to run ZooKeeper: they are correct, and must not start to fail
+    /// when a member of a Ringkeeper ensemble is down.
     fn protect_java_members(&mut self, request: &Request<'_>) {
         let Some(member) = &self.member else { return };
         let Some(path) = crashes_java(&self.db.tree().borrow(), request) else {
@@ -456,7 +462,7 @@ impl Leading<'_> {
         }
     }
 
-    /// Whether the server may order a write of its own now. If not, it can retry later.
+    /// Whether the server may order a write of its own now. If not, the caller can retry later.
     fn may_order(&self) -> bool {
         self.has_room() && !self.sequencer.is_preparing()
     }
@@ -470,7 +476,8 @@ impl Leading<'_> {
     }
 }
 
-/// Decodes a client's write and passes it to `act`. A reconfig comes with its record, which only a leader can evaluate.
+/// Decodes a client's write and passes it to `act`. For a reconfig, `act` also receives the wire record, from
+/// which only a leader can compute the new configuration.
 #[inline]
 pub fn with_decoded<R>(
     op: OpCode,

@@ -67,10 +67,18 @@ pub struct Suspension {
     withheld: Zxid,
     /// The replica's total of logged bytes when the leader was lost.
     logged_bytes: u64,
-    /// When each session's connection is closed, on the monotonic clock. The earliest is last.
-    deadlines: Vec<(Millis, SessionId)>,
+    /// The deadline of each waiting session. The earliest is last.
+    deadlines: Vec<Deadline>,
     /// Requests that have not been forwarded yet. Bounded, because the frontends stop reading.
     requests: Vec<ToReplica>,
+}
+
+/// The time at which a waiting session's connection is closed.
+#[derive(Debug)]
+struct Deadline {
+    /// On the monotonic clock.
+    at: Millis,
+    session: SessionId,
 }
 
 impl Looking {
@@ -123,7 +131,8 @@ impl Looking {
         txn.zxid > suspension.committed && txn.cxid != Xid::new(0)
     }
 
-    /// Whether read-only mode should start, because the election has lasted `after_ms`.
+    /// Whether read-only mode should start, because the election has lasted `after_ms`. The first call during an
+    /// election records `now` as its start.
     pub fn is_read_only_due(&mut self, after_ms: i64, now: Millis) -> bool {
         let electing_since = *self.electing_since.get_or_insert(now);
         !self.is_read_only && now >= electing_since.plus(after_ms)
@@ -193,16 +202,16 @@ impl Waiting<'_> {
         self.clients.frontends.post_to_all(|| ToFrontend::Suspend);
     }
 
-    /// Returns how long each session's connection may wait from `now` on. The earliest deadline is last.
-    fn deadlines(&self, now: Millis) -> Vec<(Millis, SessionId)> {
+    /// Returns until when each session's connection may wait. The earliest deadline is last.
+    fn deadlines(&self, now: Millis) -> Vec<Deadline> {
         let mut deadlines = Vec::new();
         for (session, timeout_ms) in self.clients.sessions.timeouts() {
             // A request that was already unanswered counts towards the wait.
             let since = self.clients.forwarded.waiting_since(session).unwrap_or(now);
-            let deadline = since.plus(i64::from(timeout_ms) / WAITS_PER_TIMEOUT);
-            deadlines.push((deadline, session));
+            let at = since.plus(i64::from(timeout_ms) / WAITS_PER_TIMEOUT);
+            deadlines.push(Deadline { at, session });
         }
-        deadlines.sort_unstable_by_key(|(deadline, session)| Reverse((*deadline, session.to_i64())));
+        deadlines.sort_unstable_by_key(|deadline| Reverse((deadline.at, deadline.session.to_i64())));
         deadlines
     }
 
@@ -266,9 +275,9 @@ impl Waiting<'_> {
         let Some(suspension) = &mut self.looking.suspension else {
             return;
         };
-        while let Some((_, session)) = suspension.deadlines.pop_if(|(deadline, _)| *deadline <= now) {
+        while let Some(expired) = suspension.deadlines.pop_if(|deadline| deadline.at <= now) {
             Probe::SuspendedClientTimesOut.reach();
-            self.clients.sessions.evict(session);
+            self.clients.sessions.evict(expired.session);
         }
         if self.clients.sessions.is_empty() {
             self.abandon("no client is waiting any more");
@@ -286,7 +295,8 @@ impl Waiting<'_> {
     /// Ends read-only mode because the state may be replaced: a leader was elected, or the tree is corrupt.
     pub fn end_read_only(&mut self) {
         self.looking.electing_since = None;
-        if std::mem::take(&mut self.looking.is_read_only) {
+        if self.looking.is_read_only {
+            self.looking.is_read_only = false;
             tracing::info!("leaving read-only mode");
             self.clients.sessions.locals_mut().end_read_only();
             self.clients.disconnect_all();
@@ -313,7 +323,8 @@ impl Waiting<'_> {
 
     /// Ends the suspension unless the new leader directly follows the one under which the clients were served.
     fn check_epoch(&mut self) {
-        match self.accepted.to_u32().checked_sub(self.looking.served_epoch.to_u32()) {
+        let epochs_since_serving = self.accepted.to_u32().checked_sub(self.looking.served_epoch.to_u32());
+        match epochs_since_serving {
             Some(0) => {
                 Probe::SuspensionEndsUnderSameLeader.reach_if(self.looking.is_suspended());
                 self.abandon("the leader is unchanged, and may still execute their unanswered requests");

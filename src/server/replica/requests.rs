@@ -15,7 +15,7 @@ use tree::txn::TxnOp;
 
 use super::clients::Clients;
 use super::clients::forwarded::Match;
-use super::clients::syncs::{SyncWaiter, UnconfirmedSync};
+use super::clients::syncs::{ApplyingSync, SyncWaiter, UnconfirmedSync};
 use super::database::Database;
 use super::leading::{Leading, RequestSource, with_decoded};
 use super::learning::Learning;
@@ -124,7 +124,8 @@ impl Requests<'_> {
         }
     }
 
-    /// Orders or forwards the transaction that creates a session. Without a handshake to answer, the session was local.
+    /// Orders or forwards the transaction that creates a session. `reply_to` is the handshake to answer, or `None` if
+    /// a local session becomes global.
     pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
         Probe::LocalSessionUpgraded.reach_if(reply_to.is_none());
         if let Some(mut leading) = self.leading() {
@@ -144,7 +145,8 @@ impl Requests<'_> {
             return self.complete_sync(waiter);
         };
         if self.state.leads() {
-            // If the term has just ended, no round confirms the sync. It is then repeated or discarded with the others.
+            // If the term has just ended, no round confirms the sync. The sync is then repeated or discarded together
+            // with the other syncs of that term.
             let round = member.input(|peer, _, out| peer.on_own_sync(out));
             let sync = UnconfirmedSync {
                 round: round.unwrap_or(UNREACHABLE_ROUND),
@@ -161,8 +163,8 @@ impl Requests<'_> {
     pub fn on_confirmed(&mut self, round: u64) {
         while let Some(sync) = self.clients.syncs.unconfirmed.pop_front_if(|sync| sync.round <= round) {
             match sync.waiter {
-                // It needs no commit, so none piles up while the disks are stalled.
-                SyncWaiter::Refusal(..) => self.complete_sync(sync.waiter),
+                // A refusal waits for no commit, so that refusals do not pile up while the disks are stalled.
+                SyncWaiter::Refusal { .. } => self.complete_sync(sync.waiter),
                 waiter => self.complete_sync_after(sync.upto, waiter),
             }
         }
@@ -199,8 +201,8 @@ impl Requests<'_> {
     #[inline]
     pub fn after_announcing(&mut self) {
         let announced = self.db.announced();
-        while let Some((_, waiter)) = self.clients.syncs.applying.pop_front_if(|(upto, _)| *upto <= announced) {
-            self.complete_sync(waiter);
+        while let Some(sync) = self.clients.syncs.applying.pop_front_if(|sync| sync.upto <= announced) {
+            self.complete_sync(sync.waiter);
         }
         self.clients.sessions.on_announced(announced);
     }
@@ -269,10 +271,11 @@ impl Requests<'_> {
         self.create_session(session, timeout_ms, Some(reply_to));
     }
 
-    /// Rejects a client that has seen a later zxid than this server has. It must connect to another server.
+    /// Rejects a client that has seen a later zxid than this server has, and returns whether it did. Such a client must
+    /// connect to another server.
     ///
-    /// No transaction has an epoch's first zxid. But a Java leader reports it to clients until the first write, and
-    /// they present it to the next server. It counts as announced once all earlier transactions are.
+    /// No transaction has an epoch's first zxid. But a Java leader reports that zxid to clients until the first write,
+    /// and they present it to the next server. The zxid is treated as announced once all earlier transactions are.
     fn reject_if_ahead(&self, origin: ClientConn, seen: Zxid) -> bool {
         // A member enters an epoch only when its log has all earlier transactions. A serving member has also applied
         // them, but one without a leader may not have.
@@ -282,7 +285,8 @@ impl Requests<'_> {
         } else {
             Zxid::ZERO
         };
-        let is_ahead = seen.to_wire() > self.db.announced().max(epoch_start).to_wire();
+        let newest_known = self.db.announced().max(epoch_start);
+        let is_ahead = seen.to_wire() > newest_known.to_wire();
         if is_ahead {
             Probe::ClientAheadOfServer.reach();
             self.clients
@@ -362,10 +366,11 @@ impl Requests<'_> {
     /// Answers a sync once everything up to `upto` has been announced.
     fn complete_sync_after(&mut self, upto: Zxid, waiter: SyncWaiter) {
         // At the start of an epoch, `upto` is not a transaction, so it cannot be compared with the announced zxid.
-        if self.db.outstanding().front().is_none_or(|next| next.txn.zxid > upto) {
+        let is_announced = self.db.outstanding().front().is_none_or(|next| next.txn.zxid > upto);
+        if is_announced {
             return self.complete_sync(waiter);
         }
-        self.clients.syncs.applying.push_back((upto, waiter));
+        self.clients.syncs.applying.push_back(ApplyingSync { upto, waiter });
     }
 
     fn complete_sync(&mut self, waiter: SyncWaiter) {
@@ -375,15 +380,16 @@ impl Requests<'_> {
                     .frontends
                     .post(origin.frontend, ToFrontend::Synced(origin.conn, request_id));
             }
-            // The backup may have timed out.
+            // Sending fails only if the backup has stopped waiting, for example after a timeout.
             SyncWaiter::Backup(sender) => _ = sender.send(self.db.announced()),
             SyncWaiter::Revalidation(resumption) => self.send_revalidation(resumption),
             SyncWaiter::Revalidated { session, is_valid } => self.finish_revalidation(session, is_valid),
-            SyncWaiter::Refusal(origin, session) => self.reject(origin, session),
+            SyncWaiter::Refusal { origin, session } => self.reject(origin, session),
         }
     }
 }
 
+/// Whether a write creates an ephemeral znode. A write that cannot be decoded creates none.
 fn makes_ephemeral(write: &Write) -> bool {
     if let Some(op) = write.extension {
         return codec::request::with_keeper_write(op, &write.body, |request| request.makes_ephemeral());

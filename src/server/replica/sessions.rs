@@ -32,14 +32,21 @@ pub enum Owner {
 pub struct Sessions {
     frontends: Rc<Frontends>,
     owners: HashMap<SessionId, Owner>,
-    /// Handshakes that complete once the given zxid is announced, in that order.
-    handshakes: VecDeque<(Zxid, SessionId, ClientConn)>,
+    /// The handshakes that wait for a transaction, in the order of the awaited zxids.
+    handshakes: VecDeque<DelayedHandshake>,
     next_id: i64,
     locals: LocalSessionSet,
     /// The timeouts, in ms, of the sessions whose activity this member reports to its leader.
     reported: HashMap<SessionId, i32>,
-    /// Those that were active since the last report.
+    /// The entries of `reported` whose sessions were active since the last report.
     touched: HashMap<SessionId, i32>,
+}
+
+/// A handshake that completes once a transaction is announced.
+struct DelayedHandshake {
+    awaited: Zxid,
+    session: SessionId,
+    origin: ClientConn,
 }
 
 impl Sessions {
@@ -84,8 +91,8 @@ impl Sessions {
         session
     }
 
-    /// Gives a session to `owner`, and returns the previous one. If that is another learner, the caller must dismiss
-    /// it.
+    /// Gives a session to `owner`, and returns the previous owner. If the previous owner is another learner, the caller
+    /// must dismiss it.
     pub fn transfer(&mut self, session: SessionId, owner: Owner) -> Option<Owner> {
         let previous = self.owners.insert(session, owner);
         if previous != Some(owner)
@@ -96,7 +103,8 @@ impl Sessions {
         previous
     }
 
-    /// Returns whether the learner on `link` owns the session. It becomes the owner if there is none in this term yet.
+    /// Returns whether the learner on `link` owns the session. The learner becomes the owner if the session has none in
+    /// this term yet.
     pub fn claim(&mut self, session: SessionId, link: LinkId) -> bool {
         *self.owners.entry(session).or_insert(Owner::There(link)) == Owner::There(link)
     }
@@ -116,19 +124,26 @@ impl Sessions {
         assert!(self.is_owner(session, origin), "a session is granted only to its owner");
 
         // Clients may reconnect any number of times while the disk is stalled, so drop the handshakes of former owners.
-        // Waiting until they are the majority keeps the cost per handshake constant.
+        // Each owner has about one handshake, so above twice the number of owners, most handshakes are stale. Waiting
+        // for that keeps the cost per handshake constant.
         if self.handshakes.len() > 2 * self.owners.len() {
             self.handshakes
-                .retain(|(_, session, origin)| self.owners.get(session) == Some(&Owner::Here(*origin)));
+                .retain(|handshake| self.owners.get(&handshake.session) == Some(&Owner::Here(handshake.origin)));
         }
-        let index = self.handshakes.partition_point(|(earlier, ..)| *earlier <= zxid);
-        self.handshakes.insert(index, (zxid, session, origin));
+        let index = self.handshakes.partition_point(|earlier| earlier.awaited <= zxid);
+        let handshake = DelayedHandshake {
+            awaited: zxid,
+            session,
+            origin,
+        };
+        self.handshakes.insert(index, handshake);
     }
 
     /// Completes the handshakes that wait for the transactions up to `announced`.
     #[inline]
     pub fn on_announced(&mut self, announced: Zxid) {
-        while let Some((_, session, origin)) = self.handshakes.pop_front_if(|(zxid, ..)| *zxid <= announced) {
+        while let Some(handshake) = self.handshakes.pop_front_if(|first| first.awaited <= announced) {
+            let DelayedHandshake { session, origin, .. } = handshake;
             if self.is_owner(session, origin) {
                 self.grant(session, origin);
             } else {
@@ -166,7 +181,7 @@ impl Sessions {
         self.locals.record_closed(session, now);
     }
 
-    /// Keeps only the local owners of a leader that has handed over. It must now report their sessions.
+    /// Keeps only the local owners of a leader that has handed over. As a learner, it must report their sessions.
     pub fn on_handed_over(&mut self, tracker: &SessionTracker) {
         self.owners.retain(|_, owner| matches!(owner, Owner::Here(_)));
         for &session in self.owners.keys() {
@@ -200,7 +215,8 @@ impl Sessions {
         self.touched.clone_from(&self.reported);
     }
 
-    /// Takes the sessions that were active since the last call, to report them to the leader.
+    /// Takes the sessions that were active since the last call, each with its timeout in ms, to report them to the
+    /// leader.
     pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {
         let mut touched: Vec<(SessionId, i32)> = self.touched.drain().collect();
         touched.sort_unstable_by_key(|(session, _)| session.to_i64());

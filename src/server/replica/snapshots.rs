@@ -27,8 +27,8 @@ use crate::mailbox::messages::ToLog;
 
 /// The writer pauses for `PAUSE` after this many bytes, which limits it to 25 MB/s on any disk.
 ///
-/// Snapshots bypass the page cache, and every log sync waits for the disk's own cache to be flushed. A larger value
-/// causes only one pause, so 1 MB values are written at up to 100 MB/s.
+/// Snapshots bypass the page cache, and every log sync waits for the disk's own cache to be flushed. A znode with more
+/// data than this causes only one pause, so znodes of 1 MB are written at up to 100 MB/s.
 const PAUSE_AFTER_BYTES: usize = 256 * 1024;
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -36,7 +36,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// [`CATCH_UP_FACTOR`] times as large. Otherwise a restart would spend far longer on the log than on the snapshot.
 const LOG_LEAD_MAX_BYTES: u64 = 64 << 20;
 const CATCH_UP_FACTOR: usize = 8;
-/// The writer also catches up while the tree keeps more than this for it, in earlier states of changed znodes.
+/// The writer also catches up while the earlier states of changed znodes, which the tree keeps for the snapshot, take
+/// more than this.
 const BACKLOG_MAX_BYTES: usize = 4 << 20;
 
 /// The delay before retrying a failed snapshot. The disk may be full, so an immediate retry would not help.
@@ -45,9 +46,10 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The minimal sleep between slices, which lets other tasks run and the ring be polled.
 const YIELD_TIME: Duration = Duration::from_micros(1);
 
-/// The size of an encoded node without its path and data: their lengths, the ACL key and the stat.
+/// The size of an encoded node without its path and data: the path's length (4), the data's length (4), the ACL key
+/// (8) and the stat (60).
 const NODE_LEN: u64 = 4 + 4 + 8 + 60;
-/// The size of an encoded session.
+/// The size of an encoded session: its id (8) and its timeout (4).
 const SESSION_LEN: u64 = 8 + 4;
 
 /// Estimates the size of a snapshot of `tree`, in bytes.
@@ -77,7 +79,7 @@ pub struct SnapshotControl {
     log: Rc<LogPort>,
     /// How much the log has grown since the last snapshot began.
     log_growth: Cell<LogGrowth>,
-    /// The growth at which the next snapshot is due, while the writer waits for that.
+    /// The growth at which the next snapshot is due, or `None` unless the writer is waiting for that growth.
     thresholds: Cell<Option<LogGrowth>>,
     due: Notify,
     /// Whether snapshot work is forbidden, because the tree or its files are being replaced.
@@ -86,8 +88,8 @@ pub struct SnapshotControl {
     is_lent: Cell<bool>,
     /// Whether a [`SnapshotGuard`] exists.
     is_busy: Cell<bool>,
-    /// On a member, the last durable zxid of its own log. The tree can be ahead of it, because it has what a quorum
-    /// committed.
+    /// On a member, the last durable zxid of its own log. The tree can be ahead of that log, because the tree has
+    /// whatever a quorum has committed.
     durable: Cell<Option<Zxid>>,
     /// Wakes a snapshot that waits for the log, when the log advances or the snapshot is abandoned.
     wake_writer: Notify,
@@ -116,7 +118,7 @@ pub(crate) struct SpaceNeeds {
     pub is_wanted: Cell<bool>,
     /// The length of the snapshot in progress so far.
     pub written_bytes: Cell<u64>,
-    /// Whether that snapshot waits for the log, which then must not wait for it.
+    /// Whether the snapshot in progress waits for the log. The log must then not wait for the snapshot.
     pub awaits_log: Cell<bool>,
     /// When the last attempt failed to write its file, if it did.
     pub failed_at: Cell<Option<Instant>>,
@@ -194,9 +196,15 @@ impl SnapshotControl {
         let txns = before.txns + txns;
         let bytes = before.bytes + bytes;
         self.log_growth.set(LogGrowth { txns, bytes });
+        self.request_if_due();
+    }
 
+    /// Makes a snapshot due if the log's growth has reached either threshold.
+    #[inline]
+    fn request_if_due(&self) {
+        let growth = self.log_growth.get();
         if let Some(due_at) = self.thresholds.get()
-            && (txns >= due_at.txns || bytes >= due_at.bytes)
+            && (growth.txns >= due_at.txns || growth.bytes >= due_at.bytes)
         {
             self.request();
         }
@@ -219,6 +227,7 @@ impl SnapshotControl {
 
     /// Waits for [`RETRY_DELAY`], or until a snapshot is wanted to free space.
     pub(crate) async fn wait_before_retry(&self) {
+        // Discard a notification from before this wait.
         self.space.retry.take();
         if !self.space.is_wanted.get() {
             future::or(runtime::sleep(RETRY_DELAY), self.space.retry.wait()).await;
@@ -228,8 +237,7 @@ impl SnapshotControl {
     /// Waits for this many transactions or log bytes since the last snapshot began, or for a request.
     pub(crate) async fn wait_until_due(&self, txns: u64, bytes: u64) {
         self.thresholds.set(Some(LogGrowth { txns, bytes }));
-        // The thresholds may be reached already.
-        self.count(0, 0);
+        self.request_if_due();
         self.due.wait().await;
     }
 

@@ -188,8 +188,9 @@ impl ZabHandler<'_> {
         self.run_actions();
     }
 
-    /// Advances the protocol's clock. The first call applies the lists with which the peer started, which may be newer
-    /// than the configured one. That cannot wait for a tick, because a notification may elect this member at once.
+    /// Advances the protocol's clock. The first call also applies the member lists with which the peer started, which
+    /// may be newer than the configured list. Applying them cannot wait for a tick, because a notification may elect
+    /// this member at once.
     fn advance_clock(&mut self) {
         self.member.advance_clock(self.now);
         if !self.zab.has_started {
@@ -291,7 +292,7 @@ impl ZabHandler<'_> {
 
     /// Saves the epochs, and makes the received snapshot the current generation.
     fn adopt_snapshot(&mut self, epochs: Epochs) {
-        // The snapshot may contain a later list.
+        // The snapshot may contain a later member list.
         self.member.save_committed_config(self.db.log(), SaveUrgency::Required);
         self.db.replace_on_disk(ToLog::Save { epochs, adopt: true });
     }
@@ -335,12 +336,15 @@ impl ZabHandler<'_> {
         self.zab.stop.set(StopReason::DataDirectory(reason));
     }
 
-    /// Appends a proposal to the log, whether it is our own or the leader's. It then waits for its commit.
+    /// Appends a proposal to the log, whether it is our own or the leader's. The proposal then awaits its commit.
     fn append(&mut self, zxid: Zxid, entry: Bytes) {
         if let Some(txn) = self.zab.staged.take() {
             assert_eq!(txn.zxid, zxid, "a packet leads to one entry");
-            // It was not prepared here, so it has no hashes, and its request is found when it is announced.
-            self.db.push(Committed::new(txn, None, None, self.now.instant));
+            // The leader has prepared the transaction, so there are no hashes. The request that it answers is found
+            // when it is announced.
+            let hashes = None;
+            let reply_to = None;
+            self.db.push(Committed::new(txn, hashes, reply_to, self.now.instant));
         } else {
             assert!(
                 self.state.leads(),
@@ -395,8 +399,8 @@ impl ZabHandler<'_> {
         match progress {
             Progress::Pending => {}
             Progress::Idle(link) => self.drive(|peer, _, out| peer.on_drained(link, out)),
-            Progress::LogSent(link, last) => self.drive(|peer, _, out| peer.on_history_sent(link, last, out)),
-            Progress::SnapshotSent(link, zxid) => {
+            Progress::LogSent { link, last } => self.drive(|peer, _, out| peer.on_history_sent(link, last, out)),
+            Progress::SnapshotSent { link, zxid } => {
                 self.drive(|peer, _, out| peer.on_snapshot_sent(link, zxid, out));
                 self.advance_transfers();
             }

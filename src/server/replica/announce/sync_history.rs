@@ -9,7 +9,16 @@ use ids::Zxid;
 
 /// The syncs that cover transactions still to be announced, oldest first.
 #[derive(Debug, Default)]
-pub struct SyncHistory(VecDeque<(Zxid, CompletedSync)>);
+pub struct SyncHistory {
+    entries: VecDeque<Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// The last transaction that the sync made durable.
+    upto: Zxid,
+    sync: CompletedSync,
+}
 
 /// A completed sync of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,18 +33,19 @@ impl SyncHistory {
     /// Records that `sync` made all transactions up to `upto` durable.
     pub fn record(&mut self, upto: Zxid, sync: CompletedSync) {
         // After a truncation, the log continues from a lower zxid.
-        while self.0.back().is_some_and(|(last, _)| *last >= upto) {
-            self.0.pop_back();
+        while self.entries.back().is_some_and(|newest| newest.upto >= upto) {
+            self.entries.pop_back();
         }
-        self.0.push_back((upto, sync));
+        self.entries.push_back(Entry { upto, sync });
     }
 
-    /// Returns the sync that made `zxid` durable, or `None` if there is none yet. Must be called in zxid order.
+    /// Returns the sync that made `zxid` durable, or `None` if there is none yet. Must be called in zxid order,
+    /// because it discards the syncs that cover only earlier transactions.
     pub fn find(&mut self, zxid: Zxid) -> Option<CompletedSync> {
-        while self.0.front().is_some_and(|(upto, _)| *upto < zxid) {
-            self.0.pop_front();
+        while self.entries.front().is_some_and(|oldest| oldest.upto < zxid) {
+            self.entries.pop_front();
         }
-        self.0.front().map(|(_, sync)| *sync)
+        self.entries.front().map(|entry| entry.sync)
     }
 }
 
@@ -51,10 +61,16 @@ mod tests {
             took: Duration::ZERO,
         };
         let mut syncs = SyncHistory::default();
-        syncs.record(Zxid::from_u64(3), at(1));
-        syncs.record(Zxid::from_u64(5), at(2));
-        let found = [1, 3, 4, 5, 6].map(|zxid| syncs.find(Zxid::from_u64(zxid)));
-        assert_eq!(found, [Some(at(1)), Some(at(1)), Some(at(2)), Some(at(2)), None]);
+        let first = at(1);
+        let second = at(2);
+        syncs.record(Zxid::from_u64(3), first);
+        syncs.record(Zxid::from_u64(5), second);
+
+        assert_eq!(syncs.find(Zxid::from_u64(1)), Some(first));
+        assert_eq!(syncs.find(Zxid::from_u64(3)), Some(first));
+        assert_eq!(syncs.find(Zxid::from_u64(4)), Some(second));
+        assert_eq!(syncs.find(Zxid::from_u64(5)), Some(second));
+        assert_eq!(syncs.find(Zxid::from_u64(6)), None);
     }
 
     /// A learner may reconnect and be truncated many times before anything is announced.
@@ -62,7 +78,8 @@ mod tests {
     fn truncated_syncs_are_forgotten() {
         let mut syncs = SyncHistory::default();
         let start = Instant::now();
-        for round in 0..100 {
+        let last_round = 99;
+        for round in 0..=last_round {
             for zxid in [3, 5, 7] {
                 let at = start + Duration::from_secs(round);
                 let sync = CompletedSync {
@@ -72,9 +89,9 @@ mod tests {
                 syncs.record(Zxid::from_u64(zxid), sync);
             }
         }
-        assert_eq!(syncs.0.len(), 3);
+        assert_eq!(syncs.entries.len(), 3, "only the syncs of the last round remain");
 
         let found = syncs.find(Zxid::from_u64(6)).unwrap();
-        assert_eq!(found.at, start + Duration::from_secs(99));
+        assert_eq!(found.at, start + Duration::from_secs(last_round));
     }
 }

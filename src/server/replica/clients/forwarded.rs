@@ -47,48 +47,61 @@ impl ForwardedOp {
 /// How a transaction relates to the forwarded requests of its session.
 #[derive(Clone, Copy, Debug)]
 pub enum Match {
-    /// It is the result of the oldest request. Holds where to reply, if a client waits for it.
+    /// The transaction is the result of the oldest request. Holds where to reply, if a client waits for it.
     Oldest(Option<ReplyTo>),
-    /// It has the cxid of a later request, so the client can no longer be answered in order.
+    /// The transaction has the cxid of a later request, so the client can no longer be answered in order.
     OutOfOrder,
-    /// It did not come from this member.
+    /// The transaction answers no request that this member has forwarded.
     None,
 }
 
-/// The requests of each session, oldest first, with the monotonic time at which each was forwarded. No queue is empty.
+/// The forwarded requests that wait for their transactions.
 #[derive(Default)]
-pub struct Forwarded(HashMap<SessionId, VecDeque<(Millis, ForwardedOp)>>);
+pub struct Forwarded {
+    /// The requests of each session, oldest first. No queue is empty.
+    by_session: HashMap<SessionId, VecDeque<Entry>>,
+}
+
+struct Entry {
+    /// When the request was forwarded, on the monotonic clock.
+    forwarded_at: Millis,
+    op: ForwardedOp,
+}
 
 impl Forwarded {
     /// Whether no request waits for its transaction.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_session.is_empty()
     }
 
     /// Records that `op` was forwarded at `now`, after the session's earlier requests.
     pub fn push(&mut self, session: SessionId, op: ForwardedOp, now: Millis) {
-        self.0.entry(session).or_default().push_back((now, op));
+        let entry = Entry { forwarded_at: now, op };
+        self.by_session.entry(session).or_default().push_back(entry);
     }
 
     /// Returns when the oldest unanswered request of a session was forwarded.
     pub fn waiting_since(&self, session: SessionId) -> Option<Millis> {
-        self.0.get(&session)?.front().map(|(since, _)| *since)
+        let oldest = self.by_session.get(&session)?.front()?;
+        Some(oldest.forwarded_at)
     }
 
     /// Takes all forwarded requests, in order within each session.
     pub fn take_unanswered(&mut self) -> impl Iterator<Item = (SessionId, ForwardedOp)> + use<> {
-        let mut sessions: Vec<_> = self.0.drain().collect();
+        let mut sessions: Vec<_> = self.by_session.drain().collect();
         sessions.sort_unstable_by_key(|(session, _)| session.to_i64());
         sessions
             .into_iter()
-            .flat_map(|(session, ops)| ops.into_iter().map(move |(_, op)| (session, op)))
+            .flat_map(|(session, entries)| entries.into_iter().map(move |entry| (session, entry.op)))
     }
 
     /// Returns the sessions whose handshake waits for their creation.
     pub fn opening(&self) -> Vec<SessionId> {
         let mut opening = Vec::new();
-        for (session, ops) in &self.0 {
-            if let Some((_, ForwardedOp::CreateSession { reply_to: Some(_), .. })) = ops.front() {
+        for (session, entries) in &self.by_session {
+            if let Some(oldest) = entries.front()
+                && let ForwardedOp::CreateSession { reply_to: Some(_), .. } = oldest.op
+            {
                 opening.push(*session);
             }
         }
@@ -98,31 +111,32 @@ impl Forwarded {
 
     /// Forgets the requests of a session, and returns those that a client waits for.
     pub fn discard(&mut self, session: SessionId) -> impl Iterator<Item = ReplyTo> + use<> {
-        let ops = self.0.remove(&session).unwrap_or_default();
-        ops.into_iter().filter_map(|(_, op)| op.reply_to())
+        let entries = self.by_session.remove(&session).unwrap_or_default();
+        entries.into_iter().filter_map(|entry| entry.op.reply_to())
     }
 
-    /// Looks up a transaction among the forwarded requests, and removes its request if that is the session's oldest.
+    /// Looks up a transaction among the forwarded requests, and removes the matching request if it is the
+    /// session's oldest.
     pub fn take_match(&mut self, session: SessionId, cxid: Xid) -> Match {
-        let Some(waiting) = self.0.get_mut(&session) else {
+        let Some(waiting) = self.by_session.get_mut(&session) else {
             return Match::None;
         };
-        let Some((_, op)) = waiting.pop_front_if(|(_, op)| op.cxid() == cxid) else {
-            let is_later = waiting.iter().any(|(_, op)| op.cxid() == cxid);
+        let Some(oldest) = waiting.pop_front_if(|oldest| oldest.op.cxid() == cxid) else {
+            let is_later = waiting.iter().any(|entry| entry.op.cxid() == cxid);
             return if is_later { Match::OutOfOrder } else { Match::None };
         };
         if waiting.is_empty() {
-            self.0.remove(&session);
+            self.by_session.remove(&session);
         }
-        Match::Oldest(op.reply_to())
+        Match::Oldest(oldest.op.reply_to())
     }
 
     /// Returns the cxids of a session's forwarded requests, oldest first.
     #[cfg(test)]
     pub fn cxids(&self, session: SessionId) -> Vec<i32> {
-        let Some(ops) = self.0.get(&session) else {
+        let Some(entries) = self.by_session.get(&session) else {
             return Vec::new();
         };
-        ops.iter().map(|(_, op)| op.cxid().to_i32()).collect()
+        entries.iter().map(|entry| entry.op.cxid().to_i32()).collect()
     }
 }

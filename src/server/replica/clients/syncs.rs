@@ -25,16 +25,24 @@ pub enum SyncWaiter {
     Revalidation(Resumption),
     /// A ZooKeeper leader's reply to a revalidation, which may have overtaken the session's earlier transactions.
     Revalidated { session: SessionId, is_valid: bool },
-    /// A handshake that the leader has refused. That is final only if the leader has not been replaced.
-    Refusal(ClientConn, SessionId),
+    /// A handshake that the leader has refused. The refusal is final only if the leader has not been replaced.
+    Refusal { origin: ClientConn, session: SessionId },
 }
 
 /// A sync that waits until a quorum has confirmed the leader.
 #[derive(Debug)]
 pub struct UnconfirmedSync {
-    /// The confirmation round that it waits for.
+    /// The confirmation round that the sync waits for.
     pub round: u64,
-    /// The last proposal at its arrival.
+    /// The last proposal when the sync arrived.
+    pub upto: Zxid,
+    pub waiter: SyncWaiter,
+}
+
+/// A sync that waits until this server has announced the transactions that precede it.
+#[derive(Debug)]
+pub struct ApplyingSync {
+    /// The last zxid that must be announced before the sync is answered.
     pub upto: Zxid,
     pub waiter: SyncWaiter,
 }
@@ -46,8 +54,8 @@ pub struct Syncs {
     pub forwarded: VecDeque<SyncWaiter>,
     /// On the leader, those that wait for a confirmation round.
     pub unconfirmed: VecDeque<UnconfirmedSync>,
-    /// Those that wait until the given zxid is announced.
-    pub applying: VecDeque<(Zxid, SyncWaiter)>,
+    /// Those that wait for transactions to be announced.
+    pub applying: VecDeque<ApplyingSync>,
 }
 
 impl Syncs {
@@ -64,16 +72,17 @@ impl Syncs {
     /// Removes the refusals when their term ends, and returns their connections.
     pub fn take_refusals(&mut self) -> Vec<ClientConn> {
         let mut origins = Vec::new();
-        let mut stays = |waiter: &SyncWaiter| {
-            let SyncWaiter::Refusal(origin, _) = waiter else {
-                return true;
+        // Collects the connection of a refusal, and returns whether `waiter` is one.
+        let mut collect_refusal = |waiter: &SyncWaiter| {
+            let SyncWaiter::Refusal { origin, .. } = waiter else {
+                return false;
             };
             origins.push(*origin);
-            false
+            true
         };
-        self.forwarded.retain(&mut stays);
-        self.unconfirmed.retain(|sync| stays(&sync.waiter));
-        self.applying.retain(|(_, waiter)| stays(waiter));
+        self.forwarded.retain(|waiter| !collect_refusal(waiter));
+        self.unconfirmed.retain(|sync| !collect_refusal(&sync.waiter));
+        self.applying.retain(|sync| !collect_refusal(&sync.waiter));
         origins
     }
 
@@ -85,7 +94,7 @@ impl Syncs {
             unconfirmed,
             applying,
         } = std::mem::take(self);
-        let applying = applying.into_iter().map(|(_, waiter)| waiter);
+        let applying = applying.into_iter().map(|sync| sync.waiter);
         let unconfirmed = unconfirmed.into_iter().map(|sync| sync.waiter);
         applying.chain(unconfirmed).chain(forwarded)
     }

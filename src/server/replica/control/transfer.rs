@@ -18,7 +18,7 @@ use crate::replica::member::Member;
 use crate::replica::state::ReplicaState;
 
 /// Returns the handover that a request would start, or why it is refused. `wanted` is the successor, or [`NO_MEMBER`]
-/// for any. The client has seen that the members in `draining` are draining, and could not ask those in `unchecked`.
+/// for any. The client has found the members in `draining` to be draining, and could not query those in `unchecked`.
 pub fn plan(
     member: &Member,
     state: &ReplicaState,
@@ -110,16 +110,17 @@ fn check_priority(member: &Member, successor: i64, draining: &[i64]) -> Result<(
 
     let acts_on_priority = member.connections.supports(link, Capabilities::KNOWS_PRIORITY)
         && learners().all(|handler| handler.is_ringkeeper);
-    // The client has just seen that the successor is not draining, so such a report is outdated.
+    // The client has just seen that the successor is not draining, so a reported `DRAINING` is outdated.
     if !acts_on_priority || chosen.priority == Priority::DRAINING {
         return Ok(());
     }
 
     let verifier = member.config().verifier();
     let can_lead = |sid: Sid| verifier.is_voter(sid) && verifier.weight(sid) > 0 && !draining.contains(&wire_id(sid));
-    let reached = learners().filter(|handler| handler.is_serving && handler.unreached_by.is_none());
-    let others = reached.map(|handler| (handler.priority, handler.sid));
+    let reachable = learners().filter(|handler| handler.is_serving && handler.unreached_by.is_none());
+    let others = reachable.map(|handler| (handler.priority, handler.sid));
     let own = (member.reported_priority(), member.me());
+    // The highest priority wins, and among equal priorities the highest id.
     let best = others.chain([own]).filter(|(_, sid)| can_lead(*sid)).max();
 
     match best {
@@ -133,7 +134,7 @@ fn check_priority(member: &Member, successor: i64, draining: &[i64]) -> Result<(
     }
 }
 
-/// Returns why a member cannot take over.
+/// Returns why the learner that `status` describes cannot take over from the leader `member`, or `None` if it can.
 fn obstacle(member: &Member, status: &LearnerStatus, is_draining: bool) -> Option<Obstacle> {
     if status.is_observer {
         return Some(Obstacle::Observer);

@@ -91,8 +91,8 @@ impl Requests<'_> {
         self.attach(origin, resumption, is_local);
     }
 
-    /// Declines a move that this leader cannot judge. After a disconnect, the proxy tries another member, which may
-    /// know more.
+    /// Declines a move for which this leader lacks the older fences. If there is a learner, which may know them, the
+    /// connection is closed so that the proxy tries another member. Otherwise the session is rejected.
     fn decline_move(&self, origin: ClientConn, session: SessionId) {
         let has_learner = self
             .member
@@ -114,11 +114,15 @@ impl Requests<'_> {
             self.clients.sessions.transfer(session, Owner::Here(origin));
         } else if let ReplicaState::Learner(..) = self.state {
             return self.ask_leader(origin, self.vouch_for(resumption));
-        } else if !self.change_owner(resumption, Owner::Here(origin)) {
-            return self.reject_unknown(origin, session);
+        } else {
+            let has_changed_owner = self.change_owner(resumption, Owner::Here(origin));
+            if !has_changed_owner {
+                return self.reject_unknown(origin, session);
+            }
         }
 
-        let after = match self.state {
+        // The transaction that must be announced before the handshake is answered, if there is one.
+        let awaited = match self.state {
             ReplicaState::Leader(.., fences) => fences.last(),
             // A client that reconnects and syncs must see all writes of its previous connection that will ever be
             // applied. In an ensemble, the sync waits for them. A standalone server answers it at once, so the
@@ -126,7 +130,7 @@ impl Requests<'_> {
             ReplicaState::Standalone(_) => self.last_outstanding(session),
             ReplicaState::Looking(_) | ReplicaState::Learner(..) => None,
         };
-        self.clients.sessions.grant_after(after, session, origin);
+        self.clients.sessions.grant_after(awaited, session, origin);
     }
 
     /// Returns the last transaction of `session` that is ordered, but not announced yet.
@@ -137,7 +141,7 @@ impl Requests<'_> {
     }
 
     /// Advances a move's zxid to the start of the epoch, if this learner knows that the client has not resumed its
-    /// session until then. The leader knows the rest.
+    /// session until then. The leader checks for resumes in the current epoch.
     fn vouch_for(&self, resumption: Resumption) -> Resumption {
         if self.may_have_forgotten_resume(resumption) {
             return resumption;
@@ -212,7 +216,8 @@ impl Requests<'_> {
         let committed = member.peer().history().committed();
         let last_write = self.last_outstanding(resumption.session).unwrap_or(committed);
         let fences = self.state.fences_mut().expect("only a leader has learners");
-        fences.delay(reply, last_write.max(committed));
+        let awaited_commit = last_write.max(committed);
+        fences.delay(reply, awaited_commit);
         self.answer_learners();
     }
 
@@ -235,10 +240,14 @@ impl Requests<'_> {
     /// Gives an open global session to `owner`, and orders a fence. Returns false if this server tracks no such
     /// session.
     ///
-    /// A proxy's move needs no fence if the session stays on its member, or leaves the leader, which closes its own
-    /// connections when it is deposed. A client's own resume always gets one: it may start its xids again, so the
-    /// writes of its previous connection must be finished first. A leader that refuses writes orders a fence only if
-    /// another member may still have the old connection.
+    /// A leader orders a fence in two cases:
+    ///
+    /// - Another member may still have the old connection. That is not so if the session stays on its member, or if it
+    ///   leaves the leader, which closes its own connections when it is deposed.
+    /// - The client itself resumes the session, and the leader does not refuse writes. The client may start its xids
+    ///   again, so the writes of its previous connection must be finished first.
+    ///
+    /// If a client's own resume gets no fence, as on a standalone server, the tree records the resume in memory.
     fn change_owner(&mut self, resumption: Resumption, owner: Owner) -> bool {
         let session = resumption.session;
         let is_by_client = resumption.moved_after.is_none();
@@ -268,8 +277,8 @@ impl Requests<'_> {
             self.record_fence(resumption);
         } else if is_by_client {
             // The previous connection is closed, so it never sees the next zxid.
-            let next = Zxid::from_u64(self.db.prepared().to_u64() + 1);
-            self.db.tree().borrow_mut().note_resume(session, next);
+            let next_zxid = Zxid::from_u64(self.db.prepared().to_u64() + 1);
+            self.db.tree().borrow_mut().note_resume(session, next_zxid);
         }
         true
     }
@@ -364,7 +373,8 @@ impl Requests<'_> {
         let has_resumed = match self.db.tree().borrow().last_resume(session) {
             None => false,
             Some(LastResume::Fenced(zxid)) => zxid > seen,
-            // The counter is 0 if a learner has vouched for the earlier epochs. It did not know of this resume.
+            // A counter of 0 means that `vouch_for` has advanced `seen` on a learner. That learner cannot know of a
+            // resume without a fence, so the resume may be later than the zxid that the proxy has really seen.
             Some(LastResume::Unfenced(zxid)) => zxid > seen || seen.counter() == 0,
         };
         let fences = self.state.fences_mut();
@@ -387,13 +397,13 @@ impl Requests<'_> {
         }
     }
 
-    /// Rejects a session once a quorum has confirmed the leader. A deposed one does not know the sessions of its
+    /// Rejects a session once a quorum has confirmed the leader. A deposed leader does not know the sessions of its
     /// successor.
     fn reject_unknown(&mut self, origin: ClientConn, session: SessionId) {
         let can_confirm = matches!(self.state, ReplicaState::Leader(..) | ReplicaState::Learner(..))
             && !self.state.follows_zookeeper();
         if can_confirm {
-            self.sync(SyncWaiter::Refusal(origin, session));
+            self.sync(SyncWaiter::Refusal { origin, session });
         } else {
             self.reject(origin, session);
         }
@@ -407,7 +417,8 @@ impl Requests<'_> {
     }
 }
 
-/// Returns the cxid of a fence that names `new_member`, without [`FENCE_MOVE_BIT`].
+/// Returns the cxid of a fence that names `new_member`, without [`FENCE_MOVE_BIT`]: the sign bit, and the bits of the
+/// member id that fit into [`FENCE_MEMBER_BITS`].
 fn member_cxid(new_member: Sid) -> i32 {
     i32::MIN | (new_member.to_u64() as i32 & FENCE_MEMBER_BITS)
 }

@@ -32,10 +32,24 @@ pub struct Revalidated {
 pub struct Fences {
     /// The last fence that was ordered and is not announced yet.
     last: Option<Zxid>,
-    /// For each learner, the replies that wait until it has been sent the given commit. No queue is empty.
-    replies: BTreeMap<LinkId, VecDeque<(Zxid, Revalidated)>>,
+    /// The delayed replies to each learner. No queue is empty.
+    replies: BTreeMap<LinkId, VecDeque<DelayedReply>>,
     /// The fences of clients that resumed their own session, which the tree may not have yet.
-    unapplied: VecDeque<(Zxid, SessionId)>,
+    unapplied: VecDeque<ClientFence>,
+}
+
+/// A reply that waits until its learner has been sent a commit.
+#[derive(Debug)]
+struct DelayedReply {
+    awaited_commit: Zxid,
+    reply: Revalidated,
+}
+
+/// The fence of a client that has resumed its own session.
+#[derive(Debug)]
+struct ClientFence {
+    zxid: Zxid,
+    session: SessionId,
 }
 
 impl Fences {
@@ -52,12 +66,15 @@ impl Fences {
         );
         self.last = Some(fence);
 
-        while self.unapplied.front().is_some_and(|(zxid, _)| *zxid <= applied) {
+        while self.unapplied.front().is_some_and(|oldest| oldest.zxid <= applied) {
             self.unapplied.pop_front();
         }
         let is_by_client = resumption.moved_after.is_none();
         if is_by_client {
-            self.unapplied.push_back((fence, resumption.session));
+            self.unapplied.push_back(ClientFence {
+                zxid: fence,
+                session: resumption.session,
+            });
         }
     }
 
@@ -65,7 +82,7 @@ impl Fences {
     pub fn has_resumed(&self, session: SessionId, seen: Zxid) -> bool {
         self.unapplied
             .iter()
-            .any(|(fence, resumed)| *resumed == session && *fence > seen)
+            .any(|fence| fence.session == session && fence.zxid > seen)
     }
 
     /// Records that `fence` is being announced.
@@ -77,8 +94,12 @@ impl Fences {
 
     /// Keeps `reply` until its learner has been sent the commits up to `zxid`, and those of all fences ordered so far.
     pub fn delay(&mut self, reply: Revalidated, zxid: Zxid) {
-        let awaited = zxid.max(self.last.unwrap_or_default());
-        self.replies.entry(reply.link).or_default().push_back((awaited, reply));
+        let last_fence = self.last.unwrap_or_default();
+        let delayed = DelayedReply {
+            awaited_commit: zxid.max(last_fence),
+            reply,
+        };
+        self.replies.entry(reply.link).or_default().push_back(delayed);
     }
 
     /// Whether any reply waits for commits.
@@ -86,12 +107,13 @@ impl Fences {
         !self.replies.is_empty()
     }
 
-    /// Takes the next reply that may be sent. `sent_commit` returns the last commit sent on a link, or `None` if that
-    /// is closed.
+    /// Takes the next reply that may be sent. `sent_commit` returns the last commit sent on a link, or `None` if the
+    /// link is closed. The replies for closed links are discarded.
     pub fn release(&mut self, sent_commit: impl Fn(LinkId) -> Option<Zxid>) -> Option<Revalidated> {
         let reply = self.replies.iter_mut().find_map(|(link, replies)| {
-            let (_, reply) = replies.pop_front_if(|(awaited, _)| Some(*awaited) <= sent_commit(*link))?;
-            Some(reply)
+            let due =
+                replies.pop_front_if(|oldest| sent_commit(*link).is_some_and(|sent| oldest.awaited_commit <= sent))?;
+            Some(due.reply)
         });
         self.replies
             .retain(|link, replies| !replies.is_empty() && sent_commit(*link).is_some());
@@ -102,13 +124,20 @@ impl Fences {
 /// A learner's connections that wait for the leader to revalidate their session.
 #[derive(Default)]
 pub struct Revalidations {
-    /// The connections of each session with their timeouts in ms, oldest first. No queue is empty.
-    waiting: HashMap<SessionId, VecDeque<(ClientConn, i32)>>,
-    /// Those sessions whose end has overtaken the leader's reply.
+    /// The connections of each session, oldest first. No queue is empty.
+    waiting: HashMap<SessionId, VecDeque<WaitingHandshake>>,
+    /// The sessions in `waiting` that were closed before the leader's reply arrived.
     closed: HashSet<SessionId>,
     /// Under a ZooKeeper leader: the open sessions whose requests it may still have in its queue. Only a sync proves
-    /// that it has none, because a transaction with the same cxid can come from another connection.
+    /// that the queue has none, because a transaction with the same cxid can come from another connection. `None` under
+    /// a Ringkeeper leader.
     maybe_queued: Option<HashSet<SessionId>>,
+}
+
+/// A connection whose revalidation the leader has not answered yet.
+struct WaitingHandshake {
+    origin: ClientConn,
+    timeout_ms: i32,
 }
 
 /// A connection whose revalidation the leader has answered.
@@ -164,23 +193,26 @@ impl Revalidations {
 
     /// Adds a connection that waits for the leader's reply.
     pub fn push(&mut self, origin: ClientConn, resumption: Resumption) {
-        self.waiting
-            .entry(resumption.session)
-            .or_default()
-            .push_back((origin, resumption.timeout_ms));
+        let handshake = WaitingHandshake {
+            origin,
+            timeout_ms: resumption.timeout_ms,
+        };
+        self.waiting.entry(resumption.session).or_default().push_back(handshake);
     }
 
     /// Takes the oldest connection that waits for `session`.
     pub fn pop(&mut self, session: SessionId) -> Option<AnsweredHandshake> {
         let waiting = self.waiting.get_mut(&session)?;
-        let (origin, timeout_ms) = waiting.pop_front().expect("no queue is empty");
+        let WaitingHandshake { origin, timeout_ms } = waiting.pop_front().expect("no queue is empty");
 
-        let mut may_have_session = false;
-        if waiting.is_empty() {
+        let is_last_waiting = waiting.is_empty();
+        let may_have_session = if is_last_waiting {
             self.waiting.remove(&session);
             let has_ended = self.closed.remove(&session);
-            may_have_session = !has_ended;
-        }
+            !has_ended
+        } else {
+            false
+        };
         Some(AnsweredHandshake {
             origin,
             timeout_ms,
@@ -190,7 +222,9 @@ impl Revalidations {
 
     /// Closes the connections, because the leader will not answer. Their clients try again.
     pub fn disconnect_all(self, frontends: &Frontends) {
-        let mut origins: Vec<_> = self.waiting.into_values().flatten().map(|(origin, _)| origin).collect();
+        let handshakes = self.waiting.into_values().flatten();
+        let mut origins: Vec<_> = handshakes.map(|handshake| handshake.origin).collect();
+        // The order of the messages must not depend on the order of the hash map.
         origins.sort_unstable_by_key(|origin| (origin.frontend, origin.conn.slot));
         for origin in origins {
             frontends.disconnect(origin);

@@ -72,8 +72,8 @@ impl Heartbeats {
         self.ticked_at = now;
         member.link().post(ToLink::Tick(self.prepared.pulse.clone(), now));
 
-        // The learners only seem silent, because the link's executor is not reading. A learner must not excuse its
-        // leader in this way: it would keep serving clients whose sessions the leader expires.
+        // The learners only seem silent, because the link's executor is not reading. Only a leader postpones
+        // suspicion for this reason: a learner would keep serving clients whose sessions the leader expires.
         let is_link_stalled = !member.link().is_near() && (timing.after_ms..timing.until_ms).contains(&lag_ms);
         if is_link_stalled && member.leader_link().is_none() {
             for (_, link) in &partners {
@@ -90,8 +90,8 @@ impl Heartbeats {
         self.prepare(member, sockets);
     }
 
-    /// Gives the heartbeat thread a new heartbeat for `sockets`, if anything has changed. Between terms it has no
-    /// receivers.
+    /// Gives the heartbeat thread a new heartbeat for `sockets`, if anything has changed. Between terms the heartbeat
+    /// has no receivers.
     fn prepare(&mut self, member: &Member, sockets: Vec<SocketId>) {
         let prepared = &mut self.prepared;
         let config = member.config_text();
@@ -109,7 +109,8 @@ impl Heartbeats {
         }
     }
 
-    /// Handles a heartbeat that `from` sent during `stall` for the given leader and epoch.
+    /// Handles a heartbeat that `from` sent during `stall`. `term` is the leader and the epoch that the heartbeat
+    /// names.
     pub fn on_heartbeat(&self, member: &mut Member, from: Sid, term: (Sid, Epoch), stall: Millis) {
         if current_term(member) == Some(term)
             && let Some((_, link)) = partners(member).into_iter().find(|(sid, _)| *sid == from)

@@ -9,17 +9,28 @@ use zab::message::LinkId;
 use super::probes::Probes;
 use crate::replica::member::Member;
 
-/// The priority that this member last reported, and the link of the leader that received it.
+/// Keeps the leader informed of this member's priority.
 #[derive(Default)]
-pub(super) struct PriorityReport(Option<(LinkId, Priority)>);
+pub(super) struct PriorityReport {
+    last: Option<Report>,
+}
+
+/// A priority, and the link of the leader that it was meant for.
+#[derive(Clone, Copy, PartialEq)]
+struct Report {
+    link: LinkId,
+    priority: Priority,
+}
 
 impl PriorityReport {
-    /// Sends the priority to the leader, if either has changed.
+    /// Sends the priority to the leader, if the priority or the link to the leader has changed.
     pub(super) fn update(&mut self, member: &mut Member) {
         let Some(link) = member.leader_link() else { return };
         let priority = member.reported_priority();
-        let previous = self.0.replace((link, priority));
-        let is_new = previous != Some((link, priority));
+        let report = Report { link, priority };
+        let is_new = self.last != Some(report);
+        self.last = Some(report);
+
         if is_new && member.connections.supports(link, Capabilities::KNOWS_PRIORITY) {
             member.connections.send(link, &PeerPacket::Priority(priority));
         }

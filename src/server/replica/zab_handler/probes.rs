@@ -40,13 +40,22 @@ struct Dial {
     opened_at: Option<Millis>,
 }
 
+/// Whether a probe could connect to its target's quorum port.
+#[derive(Clone, Copy, PartialEq)]
+enum DialResult {
+    Reached,
+    Unreached,
+}
+
 /// The state of the probes of one follower.
 enum Round {
-    /// The last round ended at this time, or the follower began to serve.
+    /// No round is running. `since` is when the last round ended, or when the follower began to serve.
     Idle { since: Millis, is_reached: bool },
-    /// The voters whose results are missing, each with the link on which it was asked. The leader itself has none.
+    /// The voters are dialling the follower.
     Running {
+        /// The voters whose results are missing, each with the link on which it was asked, or `None` for the leader.
         awaited: BTreeMap<Sid, Option<LinkId>>,
+        /// The first voter that has reported a failure.
         unreached_by: Option<Sid>,
     },
 }
@@ -73,7 +82,7 @@ impl Probes {
             }
             FromLink::Closed { socket, reason } => {
                 tracing::debug!("a probe of a quorum port has failed: {reason}");
-                self.end_dial(member, *socket, false);
+                self.end_dial(member, *socket, DialResult::Unreached);
             }
             FromLink::Accepted { .. } | FromLink::Bytes(..) | FromLink::Drained(_) => {}
         }
@@ -85,7 +94,7 @@ impl Probes {
             return;
         }
         let Some(address) = member.address_of(target).cloned() else {
-            return self.report(member, target, false);
+            return self.report(member, target, DialResult::Unreached);
         };
 
         let dial = member
@@ -117,7 +126,7 @@ impl Probes {
         let has_stayed_open = |dial: &Dial| dial.opened_at.is_some_and(|at| now >= at.plus(OPEN_MIN_MS));
         while let Some((&socket, _)) = self.dials.iter().find(|(_, dial)| has_stayed_open(dial)) {
             member.link().post(ToLink::Close { socket, finish: true });
-            self.end_dial(member, socket, true);
+            self.end_dial(member, socket, DialResult::Reached);
         }
         self.rounds.retain(|link, _| member.is_serving(*link));
         for (link, target) in followers(member) {
@@ -125,7 +134,8 @@ impl Probes {
         }
     }
 
-    /// Returns whether the voters have just reached `target`, as far as they can check. If not, it starts a round.
+    /// Returns whether the voters have reached `target` within the last [`RESULT_VALID_MS`], or `target` takes no part
+    /// in rounds. Otherwise starts a round, unless one is running.
     pub(super) fn confirm(&mut self, member: &mut Member, target: Sid) -> bool {
         let Some(link) = link_of(member, target) else {
             return true;
@@ -143,20 +153,22 @@ impl Probes {
         }
     }
 
-    fn end_dial(&mut self, member: &mut Member, socket: SocketId, is_reached: bool) {
+    fn end_dial(&mut self, member: &mut Member, socket: SocketId, result: DialResult) {
         if let Some(dial) = self.dials.remove(&socket) {
-            self.report(member, dial.target, is_reached);
+            self.report(member, dial.target, result);
         }
     }
 
     /// Passes the result of this member's probe to the leader, which may be this member.
-    fn report(&mut self, member: &mut Member, target: Sid, is_reached: bool) {
+    fn report(&mut self, member: &mut Member, target: Sid, result: DialResult) {
+        let is_reached = result == DialResult::Reached;
         match member.leader_link() {
             Some(link) if member.connections.supports(link, Capabilities::PROBES) => {
                 member
                     .connections
                     .send(link, &PeerPacket::Probed { target, is_reached });
             }
+            // This leader does not know about probes.
             Some(_) => {}
             None => self.on_result(member, member.me(), target, is_reached),
         }
@@ -177,6 +189,7 @@ impl Probes {
                 }
             }
             Round::Running { awaited, unreached_by } => {
+                // A voter that no longer serves on its link will not report.
                 awaited.retain(|_, asked_on| asked_on.is_none_or(|link| member.is_serving(link)));
                 if awaited.is_empty() {
                     let unreached_by = *unreached_by;

@@ -75,8 +75,8 @@ impl IncomingSnapshot {
         self.tree.is_none() && db.accepts_snapshot_bytes()
     }
 
-    /// Handles the buffered bytes of `link`, and puts back those after the end of the stream. Returns false if there
-    /// are none.
+    /// Handles the buffered bytes of `link`, and puts back those after the end of the stream. Returns false if `link`
+    /// had no bytes of this snapshot to handle.
     pub fn read(&mut self, link: LinkId, member: &mut Member, db: &mut Database) -> Result<bool, InvalidSnapshot> {
         assert!(
             self.accepts_more(db),
@@ -100,9 +100,9 @@ impl IncomingSnapshot {
         }
 
         if self.decoder.is_done()
-            && let Some(len) = check_signature(self.decoder.rest())?
+            && let Some(signature_len) = check_signature(self.decoder.rest())?
         {
-            connection.put_back(Bytes::copy_from_slice(&self.decoder.rest()[len..]));
+            connection.put_back(Bytes::copy_from_slice(&self.decoder.rest()[signature_len..]));
             let metadata = self.finish();
             db.post_after_snapshot(ToLog::EndState { metadata });
         }
@@ -112,6 +112,7 @@ impl IncomingSnapshot {
     /// Returns the link and its silence in ms, if the snapshot has stalled. A connection can fail silently, and Zab
     /// does not time out the leader during a transfer.
     pub fn check_timeout(&mut self, db: &Database, now: Millis) -> Option<(LinkId, i64)> {
+        // While this member is not reading, the silence is not the fault of the link.
         if !self.accepts_more(db) {
             self.heard_at = now;
         }

@@ -28,7 +28,7 @@ const SLICE_NODES: usize = 8;
 /// The size of a snapshot piece. One piece is in flight at a time.
 const PIECE_BYTES: usize = 512 * 1024;
 
-/// The transfers to learners. Each ends with its link, and those of a new leader begin before its term.
+/// The transfers to learners. Each transfer ends with its link. A new leader's transfers begin before its term does.
 #[derive(Default)]
 pub struct LearnerTransfers {
     snapshot: Option<OutgoingSnapshot>,
@@ -45,10 +45,10 @@ pub enum Progress {
     Pending,
     /// The link has sent everything, and no transfer waits for it.
     Idle(LinkId),
-    /// The entries up to this zxid have been queued on the link.
-    LogSent(LinkId, Zxid),
-    /// The last piece of the snapshot at this zxid has been queued on the link.
-    SnapshotSent(LinkId, Zxid),
+    /// The entries up to `last` have been queued on the link.
+    LogSent { link: LinkId, last: Zxid },
+    /// The last piece of the snapshot at `zxid` has been queued on the link.
+    SnapshotSent { link: LinkId, zxid: Zxid },
     /// The link must be closed.
     Failed(LinkId, CloseReason),
     /// This member's tree is corrupt. The learner discards the incomplete snapshot when this term ends.
@@ -90,7 +90,8 @@ impl LearnerTransfers {
         }
     }
 
-    /// Starts the next snapshot, unless one is being sent or written. The writer stops soon, so a later tick succeeds.
+    /// Starts the next snapshot, unless one is being sent or written to disk. The snapshot writer is asked to stop, so
+    /// a later tick succeeds.
     pub fn begin_next(&mut self, member: &mut Member, db: &Database) -> Progress {
         self.waiting
             .retain(|link| member.connections.socket_of(*link).is_some());
@@ -192,7 +193,7 @@ impl LearnerTransfers {
             let next = Some(last);
             self.reading.insert(link, LogTransfer { next, ..transfer });
         }
-        Progress::LogSent(link, last)
+        Progress::LogSent { link, last }
     }
 
     /// Encodes and queues the next piece of a snapshot, or its end.
@@ -230,6 +231,6 @@ impl LearnerTransfers {
         let last_piece = Bytes::copy_from_slice(encoder.bytes());
         member.connections.send_raw(link, last_piece);
         tracing::info!(zxid = %head.zxid, znodes = head.nodes, "a snapshot was sent to a learner");
-        Progress::SnapshotSent(link, head.zxid)
+        Progress::SnapshotSent { link, zxid: head.zxid }
     }
 }

@@ -32,8 +32,8 @@ use crate::replica::state::{ReplicaState, Term};
 const CLAIMS_PER_PACKET: usize = 4096;
 
 impl ZabHandler<'_> {
-    /// Begins the term once the tree has every transaction that was committed when this member joined the leader. It
-    /// checks the tree, because the frontend may not have applied an announced transaction yet.
+    /// Begins the term once the tree has every transaction that was committed when this member joined the leader. The
+    /// tree's zxid decides, because the frontend may not have applied an announced transaction yet.
     pub fn begin_term_if_applied(&mut self) {
         // A single voter elects itself again after it has resigned, but its log has ended.
         if self.zab.has_resigned {
@@ -44,14 +44,15 @@ impl ZabHandler<'_> {
         };
 
         let applied = self.db.tree().borrow().last_zxid();
-        let is_paused = match looking.joined() {
-            Some(joined) if joined.committed <= applied => joined.is_paused,
-            _ => return,
-        };
+        let Some(joined) = looking.joined() else { return };
+        if applied < joined.committed {
+            return;
+        }
+
         let suspended = looking.take_suspended();
         let term = Term {
             epoch: self.member.peer().epochs().current,
-            is_paused,
+            is_paused: joined.is_paused,
             digests: DigestPoll::default(),
         };
         let mode = match self.member.serving_state() {
@@ -75,7 +76,7 @@ impl ZabHandler<'_> {
         }
     }
 
-    /// Leaves the ensemble for shutdown. If leadership could not be handed over, it ends here.
+    /// Leaves the ensemble for shutdown. A leader that could not hand over stops leading here.
     pub fn resign(&mut self) {
         self.zab.is_stopping = true;
         self.while_looking(|waiting| waiting.abandon("the server is stopping"));
@@ -256,8 +257,8 @@ impl ZabHandler<'_> {
 
     /// Returns the ensemble id that proxies get, if the members agree on one.
     fn ensemble_id(&self) -> Option<EnsembleId> {
-        // Only a leader that stores ids makes its members agree on a tentative one. A leader does not announce that it
-        // stores ids, but every build with this capability does.
+        // Only a leader that stores ids makes its members agree on a tentative id. No capability announces that a
+        // leader stores ids, but every build that has `RELAYS_CONTROL` stores them.
         let leader_stores_ids = match self.member.leader_link() {
             Some(link) => self.member.connections.supports(link, Capabilities::RELAYS_CONTROL),
             None => self.state.leads(),

@@ -19,6 +19,13 @@ pub enum Program {
     ZooKeeper,
 }
 
+/// A transaction of the harness's session.
+pub struct SessionTxn {
+    pub zxid: Zxid,
+    pub cxid: i32,
+    pub op: TxnOp,
+}
+
 impl Harness {
     /// Returns a member that follows member 2 in [`EPOCH`]. Its client has sent the writes 1 and 2.
     pub fn with_two_writes() -> Harness {
@@ -29,8 +36,12 @@ impl Harness {
     pub fn with_two_writes_under(program: Program) -> Harness {
         let mut harness = Harness::new(THREE_MEMBERS, LocalSessions::Never, None);
         harness.elect_running(2, EPOCH, program);
-        let create_session = TxnOp::CreateSession { timeout_ms: TIMEOUT_MS };
-        harness.diff(&[(Zxid::new(Epoch::new(EPOCH), 1), 0, create_session)]);
+        let create_session = SessionTxn {
+            zxid: Zxid::new(Epoch::new(EPOCH), 1),
+            cxid: 0,
+            op: TxnOp::CreateSession { timeout_ms: TIMEOUT_MS },
+        };
+        harness.diff(&[create_session]);
         harness.activate(EPOCH);
         harness.resume_on(1);
         harness.confirm_session();
@@ -39,6 +50,8 @@ impl Harness {
         }
         harness.write(1, 1);
         harness.write(1, 2);
+
+        // Discard the messages so far, so that a test sees only those that it causes.
         harness.sent_to_frontend();
         harness.sent_to_leader();
         harness
@@ -100,11 +113,11 @@ impl Harness {
         });
     }
 
-    /// Sends DIFF and the given transactions of the session, each with its cxid.
-    pub fn diff(&mut self, txns: &[(Zxid, i32, TxnOp)]) {
-        let last = txns.last().map_or(Zxid::ZERO, |(zxid, ..)| *zxid);
+    /// Sends DIFF and the given transactions, each with its commit.
+    pub fn diff(&mut self, txns: &[SessionTxn]) {
+        let last = txns.last().map_or(Zxid::ZERO, |txn| txn.zxid);
         self.receive(Packet::Diff { last });
-        for (zxid, cxid, op) in txns {
+        for SessionTxn { zxid, cxid, op } in txns {
             self.proposal(*zxid, *cxid, op.clone());
             self.receive(Packet::Commit { zxid: *zxid });
         }
@@ -210,6 +223,10 @@ impl Harness {
 }
 
 /// Returns the second transaction of the first epoch: a failed write of the session.
-pub fn failed_write(cxid: i32, code: Code) -> (Zxid, i32, TxnOp) {
-    (Zxid::new(Epoch::new(EPOCH), 2), cxid, TxnOp::Error(code.to_i32()))
+pub fn failed_write(cxid: i32, code: Code) -> SessionTxn {
+    SessionTxn {
+        zxid: Zxid::new(Epoch::new(EPOCH), 2),
+        cxid,
+        op: TxnOp::Error(code.to_i32()),
+    }
 }

@@ -2,7 +2,7 @@
 
 use zab::message::Hello;
 
-use super::leader_stub::{EPOCH, NOTHING, Program, failed_write};
+use super::leader_stub::{EPOCH, NOTHING, Program, SessionTxn, failed_write};
 use super::*;
 
 #[test]
@@ -128,7 +128,7 @@ fn a_session_that_ends_before_the_leaders_reply_is_not_granted() {
 #[test]
 fn a_handshake_waits_for_the_writes_that_a_zookeeper_leader_has_accepted() {
     let mut harness = Harness::with_two_writes_under(Program::ZooKeeper);
-    let (zxid, cxid, op) = failed_write(1, Code::NoNode);
+    let SessionTxn { zxid, cxid, op } = failed_write(1, Code::NoNode);
     harness.replica.clients.abandon(SESSION);
     harness.resume_on(2);
     harness.requests().on_synced();

@@ -1,10 +1,10 @@
 //! Tests of a follower with one client while its leader is replaced.
 
-use super::leader_stub::{EPOCH, NOTHING, Program, failed_write};
+use super::leader_stub::{EPOCH, NOTHING, Program, SessionTxn, failed_write};
 use super::*;
 
-/// Like [`failed_write`], for the fence of a move to `member`.
-fn fence_for(member: i32) -> (Zxid, i32, TxnOp) {
+/// Like [`failed_write`], for the fence of a move to `member`. A fence's cxid is the sign bit plus the member's id.
+fn fence_for(member: i32) -> SessionTxn {
     failed_write(i32::MIN + member, Code::SessionMoved)
 }
 
@@ -36,7 +36,7 @@ fn a_write_in_the_new_history_is_answered_once_it_is_committed_and_the_others_ar
 #[test]
 fn a_write_whose_proposal_is_truncated_is_repeated() {
     let mut harness = Harness::with_two_writes();
-    let (zxid, cxid, op) = failed_write(1, Code::NoNode);
+    let SessionTxn { zxid, cxid, op } = failed_write(1, Code::NoNode);
     harness.proposal(zxid, cxid, op);
     harness.lose_leader();
     harness.elect(3, EPOCH + 1);
@@ -149,10 +149,12 @@ fn the_writes_of_a_moved_session_answer_no_request_here() {
     let mut harness = suspended();
     harness.write(1, 3);
     harness.elect(3, EPOCH + 1);
-    let write = |counter, cxid| {
-        let zxid = Zxid::new(Epoch::new(EPOCH + 1), counter);
-        (zxid, cxid, TxnOp::Error(Code::NoNode.to_i32()))
+    let write = |counter, cxid| SessionTxn {
+        zxid: Zxid::new(Epoch::new(EPOCH + 1), counter),
+        cxid,
+        op: TxnOp::Error(Code::NoNode.to_i32()),
     };
+    // The client's new connection has used the cxids of this member's two unanswered writes, in the opposite order.
     harness.diff(&[write(1, 2), write(2, 1)]);
     harness.activate(EPOCH + 1);
     assert!(!harness.sent_to_frontend().contains(&"reply".to_owned()));
