@@ -122,6 +122,7 @@ impl Dispatcher<'_> {
         if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
             budget.keep_received(conn, inbox.bytes().len(), pass.is_served);
             // A long multiRead may have enlarged the buffer, and the budget counts only the copy of that request.
+            // A buffer of more than two maximal frames is therefore shrunk.
             if pass.is_served && inbox.held_bytes() > 2 * context.settings.frame_len_max_bytes {
                 inbox.release_idle_memory();
             }
@@ -397,8 +398,8 @@ impl Dispatcher<'_> {
         }
 
         let body = self.intake.copier.body(frame, HEADER_LEN);
-        // A later write makes all queued reads due at once. `globalOutstandingLimit` bounds only those with a positive
-        // xid, so the others count as long, which makes that write wait for them.
+        // A later write makes all queued reads due at once, so their number must be bounded. `globalOutstandingLimit`
+        // bounds only the reads with a positive xid. The other reads are marked as long, so that the write waits.
         let is_uncounted = request.xid <= 0 && request.kind != RequestKind::PING;
         let is_long = is_uncounted || read::is_long(&client.context.tree.borrow(), op, &body);
         let answer = Answer::Read {
@@ -482,7 +483,9 @@ fn action_if_unreadable(conn: &Conn) -> Option<ReaderAction> {
 /// Classifies a request after the handshake by the opcode in its header.
 #[inline]
 fn classify(opcode: i32, conn: &Conn) -> RequestKind {
-    match conn.extensions().interpret(opcode) {
+    // For an extension, `zookeeper_op` is the ZooKeeper operation that is closest to it.
+    let (zookeeper_op, extension) = conn.extensions().interpret(opcode);
+    match (zookeeper_op, extension) {
         (Some(opcode), None) => match opcode {
             OpCode::Auth => RequestKind::Auth,
             OpCode::Sasl => RequestKind::Sasl,

@@ -175,8 +175,8 @@ impl Frontend {
         }
     }
 
-    /// Bounds the earlier states of nodes that the tree keeps for long replies. Above the limit, the oldest replies are
-    /// hurried. Above twice the limit, they fail.
+    /// Bounds the earlier states of nodes that the tree keeps for long replies. If those states exceed the
+    /// maximum size of a reply, the oldest replies are hurried. Above twice that size, the oldest replies fail.
     fn limit_read_views(&mut self, now: Now) {
         let limit_bytes = self.budget.reply_max_bytes();
         if !self.tree().borrow_mut().views_exceed(limit_bytes) {
@@ -192,7 +192,8 @@ impl Frontend {
             }
             readers.pop();
         }
-        self.fail_oldest_replies(readers, 2 * limit_bytes, now);
+        let fail_above_bytes = 2 * limit_bytes;
+        self.fail_oldest_replies(readers, fail_above_bytes, now);
     }
 
     /// Fails the long replies of `readers`, from the last one on, until the tree's earlier states fit `limit_bytes`.
@@ -306,7 +307,7 @@ impl Frontend {
         }
     }
 
-    /// Responds to a connection's handshake, unless the connection is gone or no longer waits for that.
+    /// Responds to a connection's handshake, unless the connection is gone or no longer waits for a response.
     fn end_handshake(&mut self, id: ConnId, session: SessionId, result: HandshakeResult<'_>, now: Now) {
         let Some(mut dispatcher) = self.dispatcher(id, now) else {
             return;
@@ -335,7 +336,8 @@ impl Frontend {
         tree.set_config(&ensemble.config_text, ensemble.config_version, ensemble.config_time_ms);
     }
 
-    /// Sets the server's mode. If it does not serve clients, closes their connections so that they try another member.
+    /// Sets the server's mode. If the server then serves no clients, closes their connections so that they try another
+    /// member.
     fn set_mode(&mut self, mode: Mode, now: Now) {
         self.context.is_suspended = false;
         if self.context.mode != mode {
@@ -373,15 +375,15 @@ impl Frontend {
     fn record_batch(&mut self, before: Backlog, commits: u64) {
         let after = self.context.backlog.get();
         self.metrics.record(Summary::CommitsWaiting, commits);
-        let issued = before.writes.saturating_sub(after.writes) as u64;
+        let answered_writes = before.writes.saturating_sub(after.writes) as u64;
         // Transactions from other members' clients do not affect the queues here.
-        if issued == 0 {
+        if answered_writes == 0 {
             return;
         }
 
         let reads_before = before.requests - before.writes;
         let reads_after = after.requests - after.writes;
-        let released = reads_before.saturating_sub(reads_after) as u64;
+        let released_reads = reads_before.saturating_sub(reads_after) as u64;
         let average_queue_len = before.requests.checked_div(before.queues).unwrap_or(0);
         let drained_queues = before.queues.saturating_sub(after.queues);
 
@@ -389,10 +391,10 @@ impl Frontend {
         metrics.record(Summary::PendingSessions, before.queues as u64);
         metrics.record(Summary::SessionQueue, average_queue_len as u64);
         metrics.record(Summary::SessionsDrained, drained_queues as u64);
-        metrics.record(Summary::ReadsReleased, released);
-        metrics.record(Summary::ReadsPerWrite, released / commits);
+        metrics.record(Summary::ReadsReleased, released_reads);
+        metrics.record(Summary::ReadsPerWrite, released_reads / commits);
         metrics.record(Summary::ReadsWaiting, reads_before as u64);
         metrics.record(Summary::WritesWaiting, before.writes as u64);
-        metrics.record(Summary::WritesIssued, issued);
+        metrics.record(Summary::WritesIssued, answered_writes);
     }
 }

@@ -3,8 +3,8 @@
 //! A new session is a transaction and is confirmed when it commits. For an existing session, the password is checked
 //! here, and the replica decides in `replica/requests/resume.rs`. Its result returns to [`respond`].
 //!
-//! Invariant: a wrong password has no effect on the session. ZooKeeper closes the owner's connection first, so there
-//! any client that knows a session id can disconnect its owner.
+//! Invariant: a wrong password has no effect on the session. ZooKeeper closes the owner's connection first, so with
+//! ZooKeeper any client that knows a session id can disconnect its owner.
 
 use ids::{SessionId, Zxid};
 use metrics::Counter;
@@ -82,7 +82,7 @@ fn submit(client: &mut Responder<'_>, record: &ConnectRequest<'_>, frame: &[u8],
         received: client.now.instant,
     };
     let reply_to = client.submit_without_body(request);
-    // The replica checks whether the client has seen a later state, because this frontend may lag slightly behind it.
+    // The replica checks whether the client has seen a later state, because this frontend may lag behind the replica.
     let seen = Zxid::from_wire(record.last_zxid_seen);
     let message = if session == SessionId::NONE {
         ToReplica::Open {

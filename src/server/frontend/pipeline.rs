@@ -4,13 +4,13 @@
 //! previous permit has been returned with a reply. Replies can therefore be neither reordered nor skipped: if a request
 //! gets none, no later one does.
 //!
-//! No request starts after an *exclusive* one until that has its result. An exclusive request is alone once it has the
-//! permit, so it may return the permit without a reply, and be submitted again.
+//! No request starts after an *exclusive* request until the exclusive one has its result. Once it has the permit, it is
+//! therefore the only request, so it may return the permit without a reply, and be submitted again.
 //!
-//! A write is sent to the replica without waiting for earlier requests. Those must be answered before it is applied, or
-//! an earlier read would see it. `responder.rs` ensures this by answering them at once. That makes other clients wait,
-//! so a write may not start while a read that is expected to be long is unanswered. The expectation is wrong only if
-//! the znodes grow while the read is queued.
+//! A write is sent to the replica without waiting for earlier requests. The earlier requests must be answered before
+//! the write is applied, or an earlier read would see the write. `responder.rs` ensures this by answering them at once.
+//! Other clients wait meanwhile, so a write may not start while a read that is expected to be long is unanswered. The
+//! expectation is wrong only if the znodes grow while the read is queued.
 //!
 //! Invariant: a frontend's totals equal the sum over its live pipelines.
 
@@ -53,13 +53,15 @@ impl RequestContext {
 
 /// The permission to send a connection's next reply.
 #[must_use = "no later request is answered until this one is"]
-pub(crate) struct ReplyPermit(RequestContext);
+pub(crate) struct ReplyPermit {
+    request: RequestContext,
+}
 
 impl Deref for ReplyPermit {
     type Target = RequestContext;
 
     fn deref(&self) -> &RequestContext {
-        &self.0
+        &self.request
     }
 }
 
@@ -75,7 +77,8 @@ pub(crate) enum Answer {
     Refusal(Code),
     /// With this encoded record.
     Record(Bytes),
-    /// By the replica, to which the write with this body is sent only then. The request is exclusive while it waits.
+    /// By the replica. The write with this body is sent only after all earlier requests are answered, and is exclusive
+    /// while it waits.
     ExclusiveWrite(Bytes),
 }
 
@@ -112,9 +115,9 @@ pub(crate) struct Pipeline {
 
 struct Entry {
     request: RequestContext,
-    /// The memory that it uses, in bytes.
+    /// The memory that the request uses, in bytes.
     held_bytes: u32,
-    /// Its size, if it counts as a large request.
+    /// The length of the request's body if the request counts as large, and otherwise 0.
     large_bytes: u32,
     wait: Wait,
 }
@@ -202,7 +205,7 @@ impl Pipeline {
             return None;
         }
         self.is_answering = true;
-        Some(ReplyPermit(request))
+        Some(ReplyPermit { request })
     }
 
     /// Adds a request that waits only for the requests before it.
@@ -262,8 +265,10 @@ impl Pipeline {
         id
     }
 
-    /// Records a result that needs no transaction, and may overtake earlier commits. Without an `answer`, the request
-    /// gets no reply, and neither does a handshake. Returns the request if it was still waiting.
+    /// Records a result that needs no transaction, and may overtake earlier commits. Returns the request if it was
+    /// still waiting.
+    ///
+    /// The request gets no reply if `answer` is `None`, or if the request is a handshake.
     pub fn resolve(&mut self, id: u32, answer: Option<Answer>) -> Option<RequestContext> {
         let is_long_read = matches!(answer, Some(Answer::Read { is_long: true, .. }));
         assert!(!is_long_read, "the totals would change");
@@ -353,7 +358,7 @@ impl Pipeline {
     pub fn end(&mut self, permit: ReplyPermit) -> RequestContext {
         assert!(self.is_answering, "the permit belongs to another connection");
         self.is_answering = false;
-        permit.0
+        permit.request
     }
 
     /// Takes back the permit of a reply that needs several slices. Its request stays the oldest.
@@ -402,7 +407,7 @@ impl Pipeline {
         }
     }
 
-    /// Returns whether no further reply can follow. The connection must then close, because a client cannot tell.
+    /// Returns whether no further reply can follow. The connection must then close, or its client would keep waiting.
     pub fn has_ended(&self) -> bool {
         matches!(self.first_wait(), Some(Wait::Forever))
     }
@@ -463,7 +468,8 @@ impl Pipeline {
         let entry = self.entries.pop_front_if(|first| !self.is_answering && is_due(first))?;
         self.count(&entry, Backlog::sub_assign);
         self.is_answering = true;
-        Some((ReplyPermit(entry.request), entry.wait))
+        let permit = ReplyPermit { request: entry.request };
+        Some((permit, entry.wait))
     }
 
     /// Updates the totals for an entry that is about to be added, or has been removed. `apply` adds or subtracts.

@@ -34,6 +34,9 @@ use ring::{Outcome, Reply, ResultRing};
 /// The number of transactions or changes whose comparison with a session's watches is one unit of work.
 const SCANNED_PER_UNIT: u64 = 8;
 
+/// The PROXY protocol port that is reported to a proxy that cannot use one.
+const NO_PORT: i32 = 0;
+
 /// Starts the ring if any frontend has served a proxy. Returns whether the ring records the next transaction.
 #[inline]
 pub(super) fn ensure_recording(context: &Context, results: &mut ResultRing) -> bool {
@@ -54,10 +57,11 @@ pub(super) fn welcome(
     let local = &context.settings.config.local;
     let proxy_protocol_port = match local.proxy_protocol.port {
         Some(port) if local.proxy_protocol.trusts(sender) => i32::from(port),
-        _ => 0,
+        _ => NO_PORT,
     };
     let member = ProxyWelcome {
         zxid: context.zxid(),
+        // A ring that does not record can replay after no zxid.
         replays_after: results.floor().map_or(i64::MAX, Zxid::to_wire),
         proxy_protocol_port,
     };
@@ -76,8 +80,8 @@ pub(super) fn welcome(
     frame
 }
 
-/// Restores the next watches, and after the last one replays the next transactions. Returns true when the request is
-/// done.
+/// Restores the next watches, and after the last one replays the next transactions. Returns whether the current
+/// resume request is done.
 pub(super) fn step(
     client: &mut Responder<'_>,
     pending: &mut PendingRewatch,

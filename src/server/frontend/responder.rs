@@ -113,7 +113,7 @@ impl Responder<'_> {
         }
     }
 
-    /// Answers the oldest request, which is a read. Returns false if that is deferred instead.
+    /// Answers the oldest request, which is a read. Returns false if the read is deferred instead.
     #[inline]
     fn answer_or_defer(&mut self) -> bool {
         let lacks_memory = self.budget.is_short() && self.budget.must_pause_at(self.conn.link().pending_bytes());
@@ -134,12 +134,13 @@ impl Responder<'_> {
 
     /// Answers the oldest request, a read, without deferring it, because a later write is about to be applied.
     ///
-    /// Such replies bypass backpressure. If those of this turn exceed the memory limit, a connection that already has
-    /// many unsent bytes is closed.
+    /// Such replies bypass backpressure. If this turn's overdue replies exceed the memory limit, a connection that
+    /// already has many unsent bytes is closed.
     fn answer_overdue_read(&mut self) {
         let before_bytes = self.conn.link().pending_bytes();
-        let copied_bytes = match self.answer_next() {
-            // A large value is shared with the tree.
+        let answered = self.answer_next();
+        let copied_bytes = match answered {
+            // A large value is shared with the tree instead of being copied.
             RequestKind::Read(Op::ZooKeeper(OpCode::GetData)) => 0,
             _ => self.conn.link().pending_bytes().saturating_sub(before_bytes),
         };

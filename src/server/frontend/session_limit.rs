@@ -1,8 +1,8 @@
 //! The limit on sessions: `ringkeeper.maxSessions`.
 //!
 //! `maxClientCnxns` does not bound them, because a session outlives its connection until it expires. Near the limit,
-//! this counts the new sessions of each address, and a warning names those that open many. At the limit, only they are
-//! refused, so that other clients and an operator's commands still get a session from a reserve.
+//! the new sessions of each address are counted, and a warning names those that open many. At the limit, only those
+//! addresses are refused, so that other clients and an operator's commands still get a session from a reserve.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -63,7 +63,9 @@ impl SessionLimit {
 
         let attempts = self.count(address, now);
         let opens_many = attempts > FEW_SESSIONS;
-        let is_refused = percent >= WITH_RESERVE_PERCENT || (percent >= 100 && opens_many);
+        let is_at_limit = percent >= 100;
+        let is_reserve_used_up = percent >= WITH_RESERVE_PERCENT;
+        let is_refused = is_reserve_used_up || (is_at_limit && opens_many);
         let message = match (is_refused, opens_many) {
             (false, false) => return true,
             (false, true) => "the sessions are near their limit, and this address opens many",

@@ -60,7 +60,9 @@ pub(super) trait Acceptor: 'static {
 
 /// The addresses on which the ports' tasks currently accept connections.
 #[derive(Default)]
-pub(super) struct ListeningAddresses(RefCell<Vec<(MemberPort, SocketAddr)>>);
+pub(super) struct ListeningAddresses {
+    entries: RefCell<Vec<(MemberPort, SocketAddr)>>,
+}
 
 /// Keeps an address listed until dropped.
 struct ListeningGuard<'a> {
@@ -71,24 +73,28 @@ struct ListeningGuard<'a> {
 impl ListeningAddresses {
     /// Returns each address with the kind of its port.
     pub(super) fn to_vec(&self) -> Vec<(MemberPort, SocketAddr)> {
-        self.0.borrow().clone()
+        self.entries.borrow().clone()
     }
 
     /// Empties the list without waiting for the tasks, whose ports have been closed.
     pub(super) fn clear(&self) {
-        self.0.borrow_mut().clear();
+        self.entries.borrow_mut().clear();
     }
 
+    /// Adds an address, which stays listed until the returned guard is dropped.
     fn list(&self, member_port: MemberPort, address: SocketAddr) -> ListeningGuard<'_> {
         let entry = (member_port, address);
-        self.0.borrow_mut().push(entry);
+        self.entries.borrow_mut().push(entry);
         ListeningGuard { addresses: self, entry }
     }
 }
 
 impl Drop for ListeningGuard<'_> {
     fn drop(&mut self) {
-        self.addresses.0.borrow_mut().retain(|listed| *listed != self.entry);
+        self.addresses
+            .entries
+            .borrow_mut()
+            .retain(|listed| *listed != self.entry);
     }
 }
 

@@ -27,34 +27,46 @@ const RUNNING_TIME: Duration = Duration::from_secs(60);
 /// How often expiry is checked while a backup is tracked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The last request of each backup, oldest first.
+/// The backups that are tracked.
 #[derive(Default)]
-struct Requests(VecDeque<(BackupPosition, Instant)>);
+struct Requests {
+    /// The last request of each backup, oldest first.
+    latest: VecDeque<Request>,
+}
+
+struct Request {
+    position: BackupPosition,
+    received: Instant,
+}
 
 impl Requests {
     /// Records the latest request of a backup, and drops the oldest backup if there are too many.
     fn insert(&mut self, position: BackupPosition, now: Instant) {
-        self.0.retain(|(known, _)| known.backup != position.backup);
-        if self.0.len() == BACKUPS_MAX {
-            self.0.pop_front();
+        self.latest.retain(|known| known.position.backup != position.backup);
+        if self.latest.len() == BACKUPS_MAX {
+            self.latest.pop_front();
         }
-        self.0.push_back((position, now));
+        self.latest.push_back(Request {
+            position,
+            received: now,
+        });
     }
 
     /// Forgets the backups that have expired, and returns the positions of the others.
     fn holds(&mut self, bytes_max: u64, now: Instant) -> BackupHolds {
-        self.0.retain(|(_, at)| now.duration_since(*at) < HOLD_TIME);
+        self.latest
+            .retain(|request| now.duration_since(request.received) < HOLD_TIME);
         let mut holds = BackupHolds {
             bytes_max,
             ..BackupHolds::default()
         };
-        for (position, at) in &self.0 {
-            let list = if now.duration_since(*at) < RUNNING_TIME {
+        for request in &self.latest {
+            let list = if now.duration_since(request.received) < RUNNING_TIME {
                 &mut holds.running
             } else {
                 &mut holds.idle
             };
-            list.push(position.after);
+            list.push(request.position.after);
         }
         holds
     }
@@ -65,7 +77,7 @@ pub async fn hold_log<D: Disk>(log: Rc<ServerLog<D>>, channel: RequestChannel<Ba
     let mut requests = Requests::default();
     loop {
         let check = async {
-            if requests.0.is_empty() {
+            if requests.latest.is_empty() {
                 future::pending::<()>().await;
             }
             sleep(CHECK_INTERVAL).await;
@@ -75,7 +87,8 @@ pub async fn hold_log<D: Disk>(log: Rc<ServerLog<D>>, channel: RequestChannel<Ba
         let now = Now::read().instant;
         if let Some(request) = request {
             requests.insert(request.body, now);
-            // The holds are set below, before any other task of this executor runs.
+            // The holds are set below, before any other task of this executor runs. Sending fails only if the
+            // backup has stopped waiting.
             _ = request.reply.send(());
         }
         log.set_holds(requests.holds(bytes_max, now));

@@ -131,11 +131,26 @@ mod tests {
         let tight_below = 520 + 10 + 500;
         let trim_below = 520 + 10 + 2 * 10;
         let no_room_below = 520 + 10;
-        let shrinking =
-            [tight_below, tight_below - 1, trim_below - 1, no_room_below - 1].map(|free| survey(free, None));
-        assert_eq!(shrinking.map(|survey| survey.is_tight()), [false, true, true, true]);
-        assert_eq!(shrinking.map(|survey| survey.must_trim()), [false, false, true, true]);
-        assert_eq!(shrinking.map(|survey| survey.has_room()), [true, true, true, false]);
+
+        let ample = survey(tight_below, None);
+        assert!(!ample.is_tight());
+        assert!(!ample.must_trim());
+        assert!(ample.has_room());
+
+        let tight = survey(tight_below - 1, None);
+        assert!(tight.is_tight());
+        assert!(!tight.must_trim());
+        assert!(tight.has_room());
+
+        let nearly_full = survey(trim_below - 1, None);
+        assert!(nearly_full.is_tight());
+        assert!(nearly_full.must_trim());
+        assert!(nearly_full.has_room());
+
+        let full = survey(no_room_below - 1, None);
+        assert!(full.is_tight());
+        assert!(full.must_trim());
+        assert!(!full.has_room());
 
         let less_than_a_snapshot = survey(499, None);
         assert!(less_than_a_snapshot.would_displace_snapshot());

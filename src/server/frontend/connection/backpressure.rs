@@ -1,11 +1,11 @@
 //! Backpressure: FIFO wait queues of connections that have sent requests but are not being read.
 //!
-//! `pause` queues a connection whose next frame must wait. When the end of a turn finds the resource available, it
-//! wakes the connection that has waited longest. That connection leaves the queue and checks again, and the end of its
-//! turn wakes the next.
+//! `pause` queues a connection whose next frame must wait. When the end of a turn finds the resource available,
+//! `wake` wakes the connection that has waited longest. That connection leaves the queue and checks again, and the end
+//! of its turn wakes the next.
 //!
-//! At `globalOutstandingLimit`, as many connections are woken as their expected requests fit. Each may then send all
-//! that it has, so that a burst waits only once. A connection without an outstanding request may send a single one
+//! At `globalOutstandingLimit`, connections are woken while there is room for their expected requests. Each may then
+//! send all its requests, so a burst waits only once. A connection without an outstanding request may send a single one
 //! ahead of that queue, so that clients which do not pipeline are not delayed by those that do.
 //!
 //! Invariant: the queues are fair. A connection that arrives while others wait goes to the back, and one that is woken
@@ -35,7 +35,7 @@ use crate::mailbox::messages::ConnId;
 /// Unsent reply bytes above which a client's requests are no longer read.
 pub(crate) const OUTBOX_HIGH_BYTES: usize = 1 << 20;
 
-/// Admitted connections may exceed `globalOutstandingLimit` by the limit divided by this, to finish their bursts.
+/// To finish their bursts, admitted connections may exceed the outstanding limit by `limit / EXCESS_DIVISOR` requests.
 const EXCESS_DIVISOR: usize = 4;
 
 /// Why reading from a connection is paused.
@@ -75,21 +75,21 @@ pub struct Backpressure {
     reserved_requests: usize,
     /// The number of connections that have been admitted, but have not run yet.
     woken_conns: usize,
-    /// The single requests that have passed the queue at the limit since it last advanced.
+    /// The single requests that have overtaken the [`PauseCause::Limit`] queue since that queue last advanced.
     overtaking_requests: usize,
 }
 
 /// What a connection may send while `globalOutstandingLimit` is reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Admission {
-    /// It may send a request if it has none outstanding.
+    /// The connection may send a request if it has none outstanding.
     #[default]
     SingleRequest,
-    /// It waits in the queue.
+    /// The connection waits in the queue.
     Queued,
-    /// It has reached the front of the queue, and has been woken.
+    /// The connection has reached the front of the queue, and has been woken.
     Reserved,
-    /// It may send its requests, until one of them is answered.
+    /// The connection may send its requests, until one of them is answered.
     Admitted,
 }
 
@@ -103,14 +103,15 @@ struct Place {
 /// The backpressure state of one connection.
 #[derive(Default)]
 pub(crate) struct Pause {
-    /// Since when the server's limits have held back the requests that it has received.
+    /// Since when the server's limits have held back the connection's received requests.
     held_since: Option<Instant>,
     /// Set while reading is paused.
     place: Option<Place>,
     /// The connection has been woken to write, but its task has not run yet.
     is_woken_to_write: bool,
     admission: Admission,
-    /// The number of requests that it is expected to send once admitted: as many as last time, or more if more wait.
+    /// The number of requests that the connection is expected to send once admitted: the size of its last burst, or the
+    /// number of frames in its receive buffer if that is higher.
     burst: usize,
     /// Unsent reply bytes at the last periodic check.
     unread_bytes: usize,
@@ -235,7 +236,8 @@ impl Backpressure {
         }
     }
 
-    /// Returns why the next frame in `inbox` must wait, if it must. Records in `pass` which queues it has cleared.
+    /// Returns why the next frame in `inbox` must wait, if it must. Records in `pass` which queues the connection
+    /// has got through.
     #[inline]
     pub(crate) fn pause_cause(
         &self,
@@ -402,7 +404,8 @@ impl Backpressure {
     }
 
     /// Returns whether the queue must advance although there is no room. Single requests alone can fill the limit, and
-    /// would starve the queue. So each waiting connection is admitted once per `outstanding_max` such requests.
+    /// would starve the queue. So one connection is admitted after more than `outstanding_max / waiting` overtaking
+    /// requests, which moves the whole queue once in about `outstanding_max` of them.
     fn is_overdue(&self) -> bool {
         let waiting = self.queue(PauseCause::Limit).len();
         self.overtaking_requests.saturating_mul(waiting) > self.outstanding_max
@@ -422,15 +425,18 @@ impl Backpressure {
 
         let excess = context.backlog.get().requests.saturating_sub(self.outstanding_max);
         let waits = match pass.admission {
+            // The connection may finish its burst.
             Admission::Admitted if excess <= self.outstanding_max / EXCESS_DIVISOR => false,
             Admission::Queued => true,
+            // The connection may have a single request outstanding.
             _ => conn.pipeline().backlog().requests > 0,
         };
         (waits && !inbox.bytes().is_empty()) || self.is_throttled(context)
     }
 
     /// Returns whether `request_throttle_max_requests` is reached, which stops single requests too. Each woken
-    /// connection counts as one request. Otherwise a connection that was just answered could take its place.
+    /// connection counts as one request. Otherwise a connection that was just answered could take the woken one's
+    /// place.
     #[inline]
     fn is_throttled(&self, context: &Context) -> bool {
         let limit = context.settings.config.local.request_throttle.max_requests;

@@ -29,7 +29,7 @@ const LIGHT_BYTES: usize = 4 * BLOCK_BYTES;
 /// Memory is short when usage exceeds this many of the limit's [`PARTS`].
 const PRESSURE_PARTS: usize = 6;
 const PARTS: usize = 8;
-/// A frontend publishes its total when it has changed by 1/N of the frontend's share of the limit.
+/// A frontend publishes its total when it has changed by its share of the limit divided by this.
 const PUBLISH_STEPS: usize = 64;
 /// How long a client that uses much memory may make no progress while memory is short.
 const STALL_MAX: Duration = Duration::from_secs(2);
@@ -67,7 +67,7 @@ pub(crate) struct MemoryUse {
     /// The connection's memory usage in bytes, as last computed.
     used_bytes: usize,
     /// Since when a large transfer has made no progress. It is updated only while memory is short.
-    stall: Stall,
+    stall: Option<Stall>,
 }
 
 /// A client's transfer progress at one point in time, used to detect stalls.
@@ -79,8 +79,13 @@ pub struct Progress {
     pub unread_bytes: usize,
 }
 
-/// Since when a client has made no progress, and its progress at that time.
-pub type Stall = Option<(Instant, Progress)>;
+/// A period in which a client's large transfer has made no progress.
+#[derive(Clone, Copy)]
+struct Stall {
+    since: Instant,
+    /// The progress that has not changed since then.
+    progress: Progress,
+}
 
 impl MemoryUse {
     /// Returns whether the connection used no memory when that was last computed.
@@ -146,7 +151,8 @@ impl MemoryBudget {
         self.held_by_all() > self.limit_bytes / PARTS * PRESSURE_PARTS
     }
 
-    /// Returns whether a connection that uses `bytes` must pause, because that is much and memory is short.
+    /// Returns whether a connection that uses `bytes` must pause, because it exceeds [`LIGHT_BYTES`] while memory is
+    /// short.
     pub(crate) fn must_pause_at(&self, bytes: usize) -> bool {
         bytes > LIGHT_BYTES && self.is_short()
     }
@@ -244,7 +250,7 @@ impl MemoryBudget {
         self.warn_of_largest(conns, now);
         for conn in conns.iter_mut() {
             conn.memory.stall = stall_of(conn, now);
-            if let Some((since, _)) = conn.memory.stall
+            if let Some(Stall { since, .. }) = conn.memory.stall
                 && now.instant.saturating_duration_since(since) >= STALL_MAX
             {
                 self.evict(conn, "it has stalled in the middle of a request or reply", metrics);
@@ -252,7 +258,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Returns whether usage has been well below its peak for a while.
+    /// Returns whether freed memory should be returned to the OS, because usage has been [`RELEASE_MIN_BYTES`] below
+    /// its peak for [`RELEASE_DELAY`]. If so, the current usage becomes the new peak.
     pub(crate) fn should_release(&mut self, now: Now) -> bool {
         let is_below_peak = self.held_bytes + RELEASE_MIN_BYTES <= self.peak_bytes;
         if !is_below_peak {
@@ -306,7 +313,9 @@ impl MemoryBudget {
 
     /// Returns the memory used by all of the server's connections, as far as this frontend knows.
     fn held_by_all(&self) -> usize {
-        (self.shared.connections.held_bytes() + self.held_bytes).saturating_sub(self.published_bytes)
+        // In the shared total, replace what this frontend has last published by what it holds now.
+        let shared_bytes = self.shared.connections.held_bytes();
+        (shared_bytes + self.held_bytes).saturating_sub(self.published_bytes)
     }
 
     /// Closes a connection and discards its unsent bytes. `reason` completes the sentence of the warning.
@@ -341,7 +350,7 @@ fn used_bytes_of(conn: &Conn) -> usize {
 }
 
 /// Returns since when a connection has made no progress, or `None` if it has no large transfer in progress.
-fn stall_of(conn: &Conn, now: Now) -> Stall {
+fn stall_of(conn: &Conn, now: Now) -> Option<Stall> {
     let progress = Progress {
         arrived_bytes: conn.memory.arrived_bytes,
         unread_bytes: conn.link().pending_bytes(),
@@ -352,7 +361,10 @@ fn stall_of(conn: &Conn, now: Now) -> Stall {
         return None;
     }
     match conn.memory.stall {
-        Some((since, earlier)) if earlier == progress => Some((since, progress)),
-        _ => Some((now.instant, progress)),
+        Some(stall) if stall.progress == progress => Some(stall),
+        _ => Some(Stall {
+            since: now.instant,
+            progress,
+        }),
     }
 }

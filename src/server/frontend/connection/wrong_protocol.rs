@@ -57,7 +57,10 @@ impl WrongProtocol {
 
 /// The warning throttle state for each protocol.
 #[derive(Debug, Default)]
-pub struct WrongProtocolLog([LastWarning; WrongProtocol::COUNT]);
+pub struct WrongProtocolLog {
+    /// Indexed by [`WrongProtocol`].
+    last_warnings: [LastWarning; WrongProtocol::COUNT],
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LastWarning {
@@ -75,9 +78,10 @@ impl WrongProtocolLog {
         }
     }
 
-    /// If a warning may be logged now, returns how many were suppressed for this protocol.
+    /// Counts a connection that uses `protocol`. If a warning may be logged now, returns how many warnings about that
+    /// protocol were suppressed since the last one.
     fn should_warn(&mut self, protocol: WrongProtocol, now: Instant) -> Option<u64> {
-        let last = &mut self.0[protocol as usize];
+        let last = &mut self.last_warnings[protocol as usize];
         if let Some(at) = last.at
             && now.saturating_duration_since(at) < WARNING_INTERVAL
         {

@@ -57,14 +57,17 @@ impl FirstNames<'_> {
 /// Collects the first names by sequence number, and then those without one. A lock's children have random prefixes, so
 /// its holder can be on any page of [`FirstNames`].
 #[derive(Default)]
-struct FirstInSequence(BTreeSet<(u64, Box<str>)>);
+struct FirstInSequence {
+    /// Each name after its sequence number, which is `u64::MAX` if the name has none.
+    names: BTreeSet<(u64, Box<str>)>,
+}
 
 impl FirstInSequence {
     /// Keeps `name` if it is among the first [`CHILDREN_MAX`] so far.
     fn offer(&mut self, name: &str) {
         let number = sequence_number(name).unwrap_or(u64::MAX);
-        let is_among_first = match self.0.last() {
-            Some((last_number, last_name)) if self.0.len() >= CHILDREN_MAX => {
+        let is_among_first = match self.names.last() {
+            Some((last_number, last_name)) if self.names.len() >= CHILDREN_MAX => {
                 (number, name) < (*last_number, &**last_name)
             }
             _ => true,
@@ -72,9 +75,9 @@ impl FirstInSequence {
         if !is_among_first {
             return;
         }
-        self.0.insert((number, name.into()));
-        if self.0.len() > CHILDREN_MAX {
-            self.0.pop_last();
+        self.names.insert((number, name.into()));
+        if self.names.len() > CHILDREN_MAX {
+            self.names.pop_last();
         }
     }
 }
@@ -145,7 +148,7 @@ impl<'q> Browsing<'q> {
             let stat = tree.exists(&child_path(query, &name), &query.identities, schemes);
             view.children.push((name, stat.ok()));
         }
-        for (_, name) in self.in_sequence.0 {
+        for (_, name) in self.in_sequence.names {
             if let Some(preview) = preview(&tree, schemes, query, name) {
                 view.previews.push(preview);
             }

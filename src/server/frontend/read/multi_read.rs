@@ -342,7 +342,8 @@ impl PendingMultiRead {
         Code::MarshallingError
     }
 
-    /// Adds the results to `len`, and discards them. After the last one, begins the second pass.
+    /// Adds the length of the buffered results to `len`, and discards them. After the last result, begins the second
+    /// pass. Returns that more slices follow, which holds in both cases.
     fn measure(&mut self, xid: i32, len: usize, has_more: bool) -> Result<bool, Code> {
         let len = len + self.results.len_bytes();
         self.results = ChunkedReply::default();
@@ -376,7 +377,7 @@ impl PendingMultiRead {
         self.limits_left = MultiReadLimits::default();
     }
 
-    /// Adds the results of one slice of reads. Returns false after the end marker.
+    /// Adds the results of one slice of reads. Returns whether more slices follow.
     fn read_slice(&mut self, tree: &mut Tree, schemes: &Schemes, traffic: &mut Namespaces) -> Result<bool, Code> {
         let body = self.body.clone();
         let slice_end_bytes = self.results.len_bytes() + SLICE_BYTES;
@@ -441,11 +442,11 @@ impl PendingMultiRead {
         traffic: Option<&mut Namespaces>,
     ) -> Result<bool, Code> {
         match listing.step(tree, schemes) {
-            Ok(true) => {
+            Ok(has_more) if has_more => {
                 self.listing = Some(listing);
                 return Ok(false);
             }
-            Ok(false) => {
+            Ok(_) => {
                 count_read(&mut self.limits_left, listing.names_len())?;
                 op.encode_header(OK, &mut self.results.writer());
                 self.results.append(listing.finish(traffic));

@@ -81,7 +81,8 @@ impl ResultRing {
 
     /// Forgets everything, and cannot start again before [`on_caught_up`](ResultRing::on_caught_up).
     pub fn on_tree_replaced(&mut self) {
-        *self = ResultRing::new(self.limit_bytes, false);
+        let is_tree_exact = false;
+        *self = ResultRing::new(self.limit_bytes, is_tree_exact);
     }
 
     /// Allows the ring to start, because the member has caught up with a leader.

@@ -43,7 +43,7 @@ const HURRIED_SLICES_MAX: usize = 24;
 #[derive(Default)]
 pub struct LongReplies {
     conns: Vec<ConnId>,
-    /// The index of the one that continues next.
+    /// The index in `conns` of the connection whose reply continues next.
     next: usize,
     /// The connections whose streamed reply waits for the client to read. They are not in `conns`.
     parked: Vec<ConnId>,
@@ -119,13 +119,13 @@ impl Responder<'_> {
             return;
         }
         match self.advance() {
-            Ok(true) => self.long_replies.next += 1,
-            Ok(false) => self.end_long_reply(Ok(())),
+            Ok(has_more) if has_more => self.long_replies.next += 1,
+            Ok(_) => self.end_long_reply(Ok(())),
             Err(code) => self.end_long_reply(Err(code)),
         }
     }
 
-    /// Ends the long reply without a pause. It fails if this turn has no budget for that.
+    /// Ends the long reply without a pause. The reply fails if this turn's budget of slices is not enough.
     pub fn complete_long_reply(&mut self) {
         let has_ended = self.hurry(COMPLETED_SLICES_MAX);
         if !has_ended {
@@ -224,8 +224,8 @@ impl Responder<'_> {
             }
             self.long_replies.hurried_slices += 1;
             let outcome = match self.advance() {
-                Ok(true) => continue,
-                Ok(false) => Ok(()),
+                Ok(has_more) if has_more => continue,
+                Ok(_) => Ok(()),
                 Err(code) => Err(code),
             };
             self.end_long_reply(outcome);
@@ -254,7 +254,7 @@ impl Responder<'_> {
         Err(Code::MarshallingError)
     }
 
-    /// Writes one slice. Returns false if the reply is complete or its connection is closed.
+    /// Writes one slice, and returns whether more follow. None follows if the connection is closed.
     fn write_slice(&mut self) -> Result<bool, Code> {
         work::charge(STEP_UNITS);
         if self.conn.link().is_closed() {

@@ -43,7 +43,8 @@ fn multi_list(count: usize) -> Request<'static> {
     Request::MultiRead(MultiReadRequest { ops: vec![read; count] })
 }
 
-/// The replies to a create, a long read, an `exists` with a watch, and the create of the watched znode.
+/// Returns the xid and the error code of each reply to these requests: a create (xid 1), a long read (2), an `exists`
+/// with a watch (3), and the create of the watched znode (4).
 fn replies_in_order() -> [(i32, i32); 5] {
     [
         (1, OK),
@@ -98,7 +99,7 @@ fn a_read_that_becomes_long_while_it_is_queued_does_not_see_a_later_write() {
     assert!(!harness.frontend.step_long_replies(Now::read()));
 }
 
-/// Regression: such a read was completed in one turn, however long that took.
+/// Regression: a long read before a committed write was completed in one turn, however long that took.
 #[test]
 fn the_work_of_a_read_that_must_end_at_once_is_bounded() {
     const LISTS_WITHIN_BUDGET: usize = 100;
