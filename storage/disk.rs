@@ -298,7 +298,12 @@ fn padded<F: DiskFile>(file: &F, bytes: &[u8]) -> (F::Buffer, usize) {
 /// # Errors
 /// If a write fails.
 pub async fn write_zeros<F: DiskFile>(file: &F, from: u64, to: u64) -> io::Result<()> {
-    write_zeros_while(file, from, to, async |_| true).await
+    write_zeros_while(file, from, to, never_stop).await
+}
+
+/// A `should_continue` callback with which all zeros are written, without a pause.
+pub(crate) async fn never_stop(_offset: u64) -> bool {
+    true
 }
 
 /// Like [`write_zeros`], but stops when `should_continue` returns false. It is called after each slice with the

@@ -221,8 +221,11 @@ impl<D: Disk> Log<D> {
         is_alone || state.pending_len + len <= self.options.pending_len_max
     }
 
-    /// Rolls over to the next segment if that is ready and holds a record of `len` bytes. If the record needs a longer
-    /// segment, requests one. If it waits for a segment that is being filled, ends the throttling.
+    /// Rolls over to the next segment if that is ready and can hold a record of `len` bytes. Returns whether the log
+    /// has rolled over.
+    ///
+    /// Otherwise the record has to wait, so this hurries the preparation of the next segment. It also requests a longer
+    /// segment if the record needs one.
     fn try_roll(&self, state: &mut State<D::File>, len: usize) -> bool {
         let needed = segment_len_for(len);
         if state.next.is_some() && needed <= self.next_len.get() {
@@ -231,7 +234,7 @@ impl<D: Disk> Log<D> {
         }
 
         self.hurry();
-        if needed > self.options.segment_len.max(self.requested_segment_len.get()) {
+        if needed > self.next_len_required() {
             self.requested_segment_len.set(needed);
             if let Some(waiter) = state.next_waiter.take() {
                 waiter.wake();
@@ -300,7 +303,8 @@ impl<D: Disk> Log<D> {
         self.syncing.set(true);
         let guard = SyncGuard { log: self };
 
-        // The limit on pending bytes ends this loop, because the open chunk is not written in the meantime.
+        // Appends may seal more chunks during this loop. The loop still ends: it never writes the open chunk, so the
+        // limit on pending bytes eventually stops the appends.
         while self.state.borrow().sealed_count() > 0 {
             self.write_chunk(ChunkKind::Sealed, wait).await?;
         }
@@ -391,15 +395,18 @@ impl<D: Disk> Log<D> {
     fn note_free_space(&self, free: Option<FreeSpace>) -> bool {
         let Some(free) = free else { return false };
 
-        let longest = segment_len_for(record::record_len(self.options.record_len_max));
-        let for_longest = if longest > self.options.segment_len { longest } else { 0 };
-        let for_copies = if free.is_copy_on_write {
+        // Only a record that does not fit into a usual segment needs a dedicated one.
+        let dedicated_len = segment_len_for(record::record_len(self.options.record_len_max));
+        let needs_dedicated_segment = dedicated_len > self.options.segment_len;
+        let dedicated_segment_bytes = if needs_dedicated_segment { dedicated_len } else { 0 };
+        let copy_on_write_bytes = if free.is_copy_on_write {
             self.options.pending_len_max as u64
         } else {
             0
         };
 
-        self.free_bytes_wanted.set(for_longest + for_copies);
+        self.free_bytes_wanted
+            .set(dedicated_segment_bytes + copy_on_write_bytes);
         self.is_low_on_space.set(free.bytes < self.free_bytes_wanted.get());
         true
     }
@@ -477,20 +484,22 @@ impl<D: Disk> Log<D> {
 }
 
 /// Marks an operation as in progress until it is dropped.
-pub(crate) struct InProgress<'a>(&'a Cell<bool>);
+pub(crate) struct InProgress<'a> {
+    flag: &'a Cell<bool>,
+}
 
 impl<'a> InProgress<'a> {
     /// Sets `flag`. Panics with the message `rule` if it is already set.
     pub(crate) fn begin(flag: &'a Cell<bool>, rule: &str) -> InProgress<'a> {
         assert!(!flag.get(), "{rule}");
         flag.set(true);
-        InProgress(flag)
+        InProgress { flag }
     }
 }
 
 impl Drop for InProgress<'_> {
     fn drop(&mut self) {
-        self.0.set(false);
+        self.flag.set(false);
     }
 }
 
@@ -502,7 +511,7 @@ struct SyncGuard<'a, D: Disk> {
 impl<D: Disk> Drop for SyncGuard<'_, D> {
     fn drop(&mut self) {
         let index = self.log.state.borrow().active.segment_id.index;
-        // After an error this has no effect, because the first error is kept.
+        // If the sync has already failed, this call has no effect, because the log keeps its first error.
         self.log
             .fail("finish the sync of", index, io::Error::from(io::ErrorKind::Interrupted));
         self.log.syncing.set(false);

@@ -122,8 +122,8 @@ fn pages_below_the_snapshot_do_not_matter() {
 fn an_open_log_stays_writable_and_readable_around_a_lost_page() {
     let disk = written_log();
     let (log, ..) = open(&disk);
-    let second = prev_seq(&disk, 2);
-    let third = prev_seq(&disk, 3);
+    let before_second_segment = prev_seq(&disk, 2);
+    let before_third_segment = prev_seq(&disk, 3);
     let lost_at = 9 * PAGE;
     disk.lose_page(&path(2), lost_at);
 
@@ -141,21 +141,32 @@ fn an_open_log_stays_writable_and_readable_around_a_lost_page() {
         matches!(&error, ReadError::Damaged { offset, reason: UNREADABLE, .. } if *offset == lost_at),
         "{error}"
     );
-    assert!((second + 1..third).contains(&cursor.after()), "{}", cursor.after());
+    assert!(
+        (before_second_segment + 1..before_third_segment).contains(&cursor.after()),
+        "{}",
+        cursor.after()
+    );
     assert!(cursor.next().is_err(), "a failed cursor keeps failing");
     assert!(cursor.confirm().is_err(), "a failed cursor keeps failing");
-    assert!(matches!(log.locate(third - 1), Err(ReadError::Damaged { .. })));
+    assert!(matches!(
+        log.locate(before_third_segment - 1),
+        Err(ReadError::Damaged { .. })
+    ));
 
-    let error = block_on(log.truncate_after(third - 1)).unwrap_err();
+    let error = block_on(log.truncate_after(before_third_segment - 1)).unwrap_err();
     assert!(
         matches!(error, TruncateError::Unreachable(ReadError::Damaged { .. })),
         "{error}"
     );
 
+    // Appends and the other segments are not affected, until a segment loses its header.
     write(&log, LAST_SEQ + 1..=LAST_SEQ + 50);
-    assert_eq!(log.locate(third + 1).unwrap().at_or_below, third + 1);
+    assert_eq!(
+        log.locate(before_third_segment + 1).unwrap().at_or_below,
+        before_third_segment + 1
+    );
     disk.lose_page(&path(3), 0);
-    let error = log.read_after(third + 1).err().unwrap();
+    let error = log.read_after(before_third_segment + 1).err().unwrap();
     assert!(
         matches!(
             error,
@@ -285,11 +296,13 @@ fn a_file_truncated_during_a_read_is_reported_as_damaged() {
         assert_eq!(cursor.next().unwrap(), Some((1, &[1; 1000][..])));
         drop(log);
 
+        // The file loses all but its header while recovery visits this record.
+        let truncate_at_seq = 3;
         let mut last_visited = 0;
         let mut byte_after_loss = 0;
         let visit = |seq, payload: &[u8]| {
             last_visited = seq;
-            if seq == 3 {
+            if seq == truncate_at_seq {
                 truncate_segment(dir.path(), 1, PAGE);
                 byte_after_loss = payload[0];
             }
@@ -301,7 +314,7 @@ fn a_file_truncated_during_a_read_is_reported_as_damaged() {
             matches!(
                 error,
                 OpenError::Corrupt {
-                    offset: 4096..,
+                    offset: PAGE..,
                     reason: UNREADABLE,
                     ..
                 }
@@ -309,7 +322,7 @@ fn a_file_truncated_during_a_read_is_reported_as_damaged() {
             "{error}"
         );
         assert_eq!(
-            last_visited, 3,
+            last_visited, truncate_at_seq,
             "reading stops at a record that was lost during its visit"
         );
         assert_eq!(byte_after_loss, 0);

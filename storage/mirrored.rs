@@ -132,10 +132,17 @@ mod tests {
     use super::*;
     use crate::mem::{MemDisk, block_on};
 
-    fn intact(value: &[u8], is_redundant: bool) -> Contents {
+    fn in_both_copies(value: &[u8]) -> Contents {
         Contents::Value {
             value: value.to_vec(),
-            is_redundant,
+            is_redundant: true,
+        }
+    }
+
+    fn in_one_copy(value: &[u8]) -> Contents {
+        Contents::Value {
+            value: value.to_vec(),
+            is_redundant: false,
         }
     }
 
@@ -149,11 +156,11 @@ mod tests {
 
         for value in [&[7; 3 * BLOCK][..], b"", b"short"] {
             block_on(save(&disk, dir, "file", value)).unwrap();
-            assert_eq!(read(&disk.crash(), path).unwrap(), intact(value, true));
+            assert_eq!(read(&disk.crash(), path).unwrap(), in_both_copies(value));
         }
         disk.set_free(Some(0));
         block_on(save(&disk, dir, "file", b"later")).unwrap_err();
-        assert_eq!(read(&disk, path).unwrap(), intact(b"short", true));
+        assert_eq!(read(&disk, path).unwrap(), in_both_copies(b"short"));
     }
 
     #[test]
@@ -165,10 +172,10 @@ mod tests {
             let mut flipped = bytes.clone();
             zeroed[at..at + BLOCK].fill(0);
             flipped[at + 20] ^= 0x80;
-            assert_eq!(decode(&zeroed), intact(&value, false));
-            assert_eq!(decode(&flipped), intact(&value, false));
+            assert_eq!(decode(&zeroed), in_one_copy(&value));
+            assert_eq!(decode(&flipped), in_one_copy(&value));
         }
-        assert_eq!(decode(&bytes[..bytes.len() / 2]), intact(&value, false));
+        assert_eq!(decode(&bytes[..bytes.len() / 2]), in_one_copy(&value));
         assert_eq!(decode(&[]), Contents::Damaged);
         assert_eq!(decode(&vec![0; bytes.len()]), Contents::Damaged);
     }

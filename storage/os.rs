@@ -94,20 +94,20 @@ impl Disk for OsDisk {
 
     async fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<OsFile> {
         let is_copy_on_write = async || unblock_at(path, |path| Ok(space::is_copy_on_write(path))).await;
-        let strategy = match strategy {
+        let mut strategy = match strategy {
             Strategy::DirectDsync if is_copy_on_write().await? => Strategy::Direct,
             Strategy::Mapped if is_copy_on_write().await? => Strategy::Buffered,
             strategy => strategy,
         };
 
-        let ((file, lock), strategy) = match open_file(path, open, strategy).await {
-            Err(error) if is_direct(strategy) && error.kind() == io::ErrorKind::InvalidInput => {
-                self.warn_no_direct_io(path);
-                let opened = open_file(path, open, Strategy::Buffered).await?;
-                (opened, Strategy::Buffered)
-            }
-            opened => (opened?, strategy),
-        };
+        let mut opened = open_file(path, open, strategy).await;
+        let is_rejected = matches!(&opened, Err(error) if error.kind() == io::ErrorKind::InvalidInput);
+        if is_rejected && is_direct(strategy) {
+            self.warn_no_direct_io(path);
+            strategy = Strategy::Buffered;
+            opened = open_file(path, open, strategy).await;
+        }
+        let (file, lock) = opened?;
         OsFile::new(file, lock, path, strategy, self.clone())
     }
 
@@ -302,6 +302,7 @@ static RECLAIM_QUEUE: LazyLock<mpsc::SyncSender<fs::File>> = LazyLock::new(|| {
             RECLAIMING.fetch_sub(1, Ordering::Relaxed);
         }
     };
+    // If the thread cannot start, the receiver is dropped, and `remove_and_reclaim` frees each file at once.
     let _ = thread::Builder::new().name("room".to_owned()).spawn(reclaim);
     sender
 });

@@ -37,7 +37,9 @@ pub const SPARES_MAX: usize = 1;
 /// are the limits, unless one segment is larger.
 const PURGE_SPARES_MAX: u64 = 4;
 const PURGE_SPARES_MAX_BYTES: u64 = 256 << 20;
-/// Spares must not take the space that the next snapshot needs.
+/// A purge may keep this many spares, however large a segment is and however little space is free.
+const PURGE_SPARES_MIN: u64 = 1;
+/// Each byte of a spare requires this many free bytes, so that spares do not take the space of the next snapshot.
 const FREE_PER_SPARE_BYTE: u64 = 32;
 
 /// The pause between two 64 KiB slices while a segment is filled with zeros: 25 MB/s.
@@ -140,7 +142,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the length that the next segment must have.
-    fn next_len_required(&self) -> u64 {
+    pub(crate) fn next_len_required(&self) -> u64 {
         self.options.segment_len.max(self.requested_segment_len.get())
     }
 
@@ -196,8 +198,10 @@ impl<D: Disk> Log<D> {
     async fn spares_max(&self) -> usize {
         let free = self.disk.free_async(self.dir()).await;
         let free_bytes = free.map_or(u64::MAX, |free| free.bytes);
-        let spare_bytes = PURGE_SPARES_MAX_BYTES.min(free_bytes / FREE_PER_SPARE_BYTE);
-        (spare_bytes / self.options.segment_len).clamp(1, PURGE_SPARES_MAX) as usize
+        let affordable_bytes = free_bytes / FREE_PER_SPARE_BYTE;
+        let budget_bytes = affordable_bytes.min(PURGE_SPARES_MAX_BYTES);
+        let spares_within_budget = budget_bytes / self.options.segment_len;
+        spares_within_budget.clamp(PURGE_SPARES_MIN, PURGE_SPARES_MAX) as usize
     }
 
     /// Purges the oldest segment, whose index is `index`. It becomes a spare if there are fewer than `spares_max`.
@@ -238,10 +242,11 @@ impl<D: Disk> Log<D> {
 
     /// Pauses between two slices of the zero fill, and returns whether to continue filling.
     ///
-    /// Every flush of the log waits for the zeros in the disk's cache, so filling is throttled: it stays about twice as
-    /// far as the active segment is used, and crawls beyond that. It stops when the segment is needed soon: the active
-    /// one is half full, `hurry` was called, or a record is waiting. The rest stays allocated and reads as zero;
-    /// only the first write to each block is slower.
+    /// Every flush of the log waits for the zeros in the disk's cache, so filling is throttled. The pause is short
+    /// until `filled` is twice the used part of the active segment, and long beyond that.
+    ///
+    /// Filling stops when the new segment is needed soon: the active one is half full, `hurry` was called, or a record
+    /// is waiting. The rest stays allocated and reads as zero; only the first write to each block is slower.
     async fn pace_filling(&self, filled: u64) -> bool {
         let (used, segment_len) = {
             let active = &self.state.borrow().active;

@@ -311,6 +311,7 @@ pub fn fuzz_record(bytes: &[u8]) {
         end_chain,
     };
 
+    // Any result is acceptable for arbitrary bytes.
     let _ = check_records(&batch, bytes, 0);
     if check_records(&batch, &sealed, 0).is_ok() {
         assert_eq!(

@@ -113,7 +113,7 @@ impl<D: Disk> Register<D> {
         assert!(value.len() <= VALUE_LEN_MAX, "a value of {} bytes", value.len());
         assert!(!self.saving.get(), "one save at a time");
         self.saving.set(true);
-        let _guard = SaveGuard(&self.saving);
+        let _guard = SaveGuard { saving: &self.saving };
         self.close_until_written()?;
 
         for _ in 0..SLOTS {
@@ -194,11 +194,13 @@ pub fn peek<D: Disk>(disk: &D, path: &Path) -> Result<Option<Vec<u8>>, RegisterE
 }
 
 /// Clears the `saving` flag when a save ends or is cancelled.
-struct SaveGuard<'a>(&'a Cell<bool>);
+struct SaveGuard<'a> {
+    saving: &'a Cell<bool>,
+}
 
 impl Drop for SaveGuard<'_> {
     fn drop(&mut self) {
-        self.0.set(false);
+        self.saving.set(false);
     }
 }
 
@@ -313,14 +315,13 @@ fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
     let mut newest_so_far: Option<Slot> = None;
     for slot_index in 0..SLOTS {
         match decode(bytes, slot_index) {
-            SlotStatus::Slot(slot)
-                if newest_so_far
-                    .as_ref()
-                    .is_none_or(|newest_so_far| slot.number > newest_so_far.number) =>
-            {
-                newest_so_far = Some(slot);
+            SlotStatus::Slot(slot) => {
+                let is_newer = newest_so_far.as_ref().is_none_or(|other| slot.number > other.number);
+                if is_newer {
+                    newest_so_far = Some(slot);
+                }
             }
-            SlotStatus::Slot(_) | SlotStatus::Nothing => {}
+            SlotStatus::Nothing => {}
             SlotStatus::Version(version) => {
                 return Err(RegisterError::Version {
                     path: path.to_owned(),
@@ -339,7 +340,9 @@ fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
 /// without panicking.
 pub fn fuzz_register(bytes: &[u8]) {
     let path = Path::new("register");
+    // Any result is acceptable for arbitrary bytes.
     let _ = newest(&bytes, path);
+
     let mut image = bytes.to_vec();
     image.resize(SLOTS * BLOCK, 0);
     for slot in image.chunks_mut(BLOCK) {

@@ -14,7 +14,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, Entry, OpenMode, Strategy, UNREADABLE, block_down, write_padded};
+use crate::disk::{
+    BLOCK, Disk, DiskFile, DiskMap, Entry, OpenMode, Strategy, UNREADABLE, block_down, never_stop, write_padded,
+};
 use crate::error::{OpenError, RepairError};
 use crate::log::LogOptions;
 use crate::prepare;
@@ -188,7 +190,7 @@ impl<D: Disk> Repairer<'_, D> {
 
     /// Creates the empty segment that must follow a closed one.
     async fn add_successor(&self, index: u64) -> Result<(), RepairError> {
-        let created = prepare::create_segment(self.disk, self.options, index, &[], async |_| true).await;
+        let created = prepare::create_segment(self.disk, self.options, index, &[], never_stop).await;
         created.map_err(|step| io_error(step.action, &self.path(index))(step.source))?;
         Ok(())
     }

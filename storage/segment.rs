@@ -81,7 +81,8 @@ impl Header {
 
     /// Returns the index of the previous segment.
     pub fn prev_index(&self) -> u64 {
-        self.segment_id.index.saturating_sub(u64::from(self.cut.max(1)))
+        let distance = if self.cut == 0 { 1 } else { self.cut };
+        self.segment_id.index.saturating_sub(u64::from(distance))
     }
 
     /// Returns the offset at which the previous segment was truncated, if it was.
@@ -230,7 +231,11 @@ pub(crate) fn next_in<'a>(segment_id: SegmentId, rest: &'a [u8], cursor: &Cursor
     let body = &rest[BATCH_HEADER_LEN..];
     let begin = cursor.offset + BATCH_HEADER_LEN as u64;
     let whole_end = begin + u64::from(batch.len);
-    let end = cut_at.map_or(whole_end, |cut_at| whole_end.min(cut_at.max(begin)));
+    // A truncation point inside the batch ends its records early.
+    let end = match cut_at {
+        Some(cut_at) => cut_at.clamp(begin, whole_end),
+        None => whole_end,
+    };
     let Some(records) = body.get(..(end - begin) as usize) else {
         return Next::Broken {
             bad_offset: begin,
@@ -343,6 +348,8 @@ pub(crate) fn number_after(name: &str, prefix: &str) -> Option<u64> {
 pub fn fuzz_segment(bytes: &[u8]) {
     fuzz_walk(bytes);
 
+    // Put the bytes after a valid segment header, and correct each batch's identity and CRCs, so that the scan gets
+    // beyond those checks. The fuzzer still chooses each batch's length, count, flags and durable position.
     let segment_id = SegmentId { salt: 1, index: 1 };
     let mut image = vec![0; BLOCK];
     Header::first(segment_id, bytes.len() as u64, 0).encode(&mut image);

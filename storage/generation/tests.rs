@@ -17,6 +17,13 @@ const OWN_SNAPSHOT_SEQ: u64 = 40;
 const OLD_LAST_SEQ: u64 = 160;
 /// The seq of the leader's snapshot.
 const LEADER_SNAPSHOT_SEQ: u64 = 90;
+/// The last seq that is appended after the switch.
+const NEW_LAST_SEQ: u64 = LEADER_SNAPSHOT_SEQ + 2;
+
+/// The values that the tests note on the disk, so that a crash image shows which steps had returned.
+const NOT_SWITCHED: u64 = 0;
+const SWITCHED: u64 = 1;
+const APPENDED: u64 = 2;
 
 /// Returns the options for a log in `dir`. Directories with names of different lengths get different salts.
 fn options(dir: &Path) -> LogOptions {
@@ -143,8 +150,6 @@ fn is_new(member: &Member, upto: u64) -> bool {
 
 #[test]
 fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
-    const SWITCHED: u64 = 1;
-    const APPENDED: u64 = 2;
     let disk = old_member();
     let member = start(&disk);
     let ops_before = disk.recorded();
@@ -153,7 +158,7 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
     let member = start(&disk);
     assert!(is_new(&member, LEADER_SNAPSHOT_SEQ));
 
-    write(&member.log, LEADER_SNAPSHOT_SEQ + 1..=LEADER_SNAPSHOT_SEQ + 2);
+    write(&member.log, LEADER_SNAPSHOT_SEQ + 1..=NEW_LAST_SEQ);
     disk.note(APPENDED);
 
     let mut old_states = 0;
@@ -164,21 +169,21 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
         let member = start(&image.disk);
         let was_old = is_old(&member);
         if was_old {
-            assert_eq!(image.noted, 0, "{case}");
+            assert_eq!(image.noted, NOT_SWITCHED, "{case}");
             old_states += 1;
         } else {
             let upto = if image.noted == APPENDED {
-                LEADER_SNAPSHOT_SEQ + 2
+                NEW_LAST_SEQ
             } else {
                 member.log.last_seq()
             };
             assert!(is_new(&member, upto), "{case}");
-            assert!(upto <= LEADER_SNAPSHOT_SEQ + 2, "{case}");
+            assert!(upto <= NEW_LAST_SEQ, "{case}");
             new_states += 1;
         }
 
         // For every third operation of the switch, crash again during that startup.
-        let is_during_switch = image.noted == 0 && image.ops >= ops_before;
+        let is_during_switch = image.noted == NOT_SWITCHED && image.ops >= ops_before;
         if !is_during_switch || image.ops % 3 != 0 {
             return;
         }
@@ -198,6 +203,8 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
             assert!(is_new(&start(&image.disk.crash()), LEADER_SNAPSHOT_SEQ), "{case}");
         }
     });
+
+    // The images must cover each outcome many times.
     assert!(old_states > 20, "{old_states}");
     assert!(new_states > 20, "{new_states}");
     assert!(second_crashes > 50, "{second_crashes}");
@@ -219,14 +226,15 @@ fn the_old_state_is_removed_and_other_files_remain() {
     assert_eq!(left, names.map(|name| Path::new(BASE).join(name)));
 
     // A generation whose directory holds no other files is removed with its directory.
-    block_on(switch(&disk, start(&disk), 200)).unwrap();
+    let second_snapshot_seq = 200;
+    block_on(switch(&disk, start(&disk), second_snapshot_seq)).unwrap();
     let error = block_on(disk.list(&generation_dir(Path::new(BASE), 1))).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotFound);
 
     let member = start(&disk);
     assert_eq!(member.generation, 2);
-    assert_eq!(member.snapshot_seq, 200);
-    assert_eq!(member.log.last_seq(), 200);
+    assert_eq!(member.snapshot_seq, second_snapshot_seq);
+    assert_eq!(member.log.last_seq(), second_snapshot_seq);
 }
 
 #[test]
@@ -245,12 +253,12 @@ fn leftovers_of_an_earlier_attempt_are_not_part_of_the_new_state() {
 
     let ops_before = disk.recorded();
     block_on(switch(&disk, member, LEADER_SNAPSHOT_SEQ)).unwrap();
-    disk.note(1);
+    disk.note(SWITCHED);
 
     disk.images(|image| {
         if image.ops >= ops_before {
             let member = start(&image.disk);
-            let has_not_switched = is_old(&member) && image.noted == 0;
+            let has_not_switched = is_old(&member) && image.noted == NOT_SWITCHED;
             assert!(
                 has_not_switched || is_new(&member, LEADER_SNAPSHOT_SEQ),
                 "{}",
@@ -291,27 +299,31 @@ fn removal_can_be_repeated_after_every_failure() {
 #[test]
 fn a_new_log_after_a_snapshot_accepts_the_following_records() {
     // Create, reopen and append to the log, with a crash at every operation.
+    const SNAPSHOT_SEQ: u64 = 500;
+    const SEQ_BEFORE_RESTART: u64 = SNAPSHOT_SEQ + 3;
+    const LAST_SEQ: u64 = SEQ_BEFORE_RESTART + 2;
     let disk = MemDisk::new();
     let dir = Path::new("/new");
-    let reopen = |disk: &MemDisk| open_with(disk, creating_options(dir), 500).unwrap();
+    let reopen = |disk: &MemDisk| open_with(disk, creating_options(dir), SNAPSHOT_SEQ).unwrap();
     let (log, ..) = reopen(&disk);
-    assert_eq!(log.oldest(), 500);
-    assert_eq!(log.last_seq(), 500);
-    assert_eq!(log.durable_seq(), 500);
+    assert_eq!(log.oldest(), SNAPSHOT_SEQ);
+    assert_eq!(log.last_seq(), SNAPSHOT_SEQ);
+    assert_eq!(log.durable_seq(), SNAPSHOT_SEQ);
 
-    write(&log, 501..=503);
-    disk.note(503);
+    write(&log, SNAPSHOT_SEQ + 1..=SEQ_BEFORE_RESTART);
+    disk.note(SEQ_BEFORE_RESTART);
     drop(log);
+
     let (log, _, records) = reopen(&disk);
-    assert_eq!(records, expected(501..=503));
-    write(&log, 504..=505);
-    disk.note(505);
+    assert_eq!(records, expected(SNAPSHOT_SEQ + 1..=SEQ_BEFORE_RESTART));
+    write(&log, SEQ_BEFORE_RESTART + 1..=LAST_SEQ);
+    disk.note(LAST_SEQ);
 
     disk.images(|image| {
         let (log, _, records) = reopen(&image.disk);
         let last = log.last_seq();
         assert!(last >= image.noted, "{}", crash_point(&image));
-        assert_eq!(records, expected(501..=last), "{}", crash_point(&image));
+        assert_eq!(records, expected(SNAPSHOT_SEQ + 1..=last), "{}", crash_point(&image));
         block_on(log.prepare_next()).unwrap();
         log.append(last + 1, &payload(last + 1)).unwrap();
         assert_eq!(block_on(log.sync()).unwrap(), last + 1);

@@ -90,6 +90,7 @@ impl Drop for SegmentLock {
     /// Closing the file is not enough: a forked child may share it, and glommio closes its descriptor later or never.
     fn drop(&mut self) {
         if self.writes.get() == 0 {
+            // If this fails, the kernel releases the lock when the file's last descriptor is closed.
             let _ = byte_lock::unlock(&self.file, self.offset);
         }
     }
@@ -174,7 +175,9 @@ fn wait_for_direct_io(path: &Path) -> io::Result<()> {
 /// Returns the offset of the byte that is locked in the segment at `path`.
 fn offset_for(path: &Path) -> io::Result<i64> {
     let inode = fs::metadata(path.with_file_name("."))?.ino();
-    Ok(OFFSET_MIN + inode.cast_signed().rem_euclid(OFFSET_MIN))
+    // There are as many offsets from `OFFSET_MIN` to `i64::MAX` as there are below it.
+    let offset_count = OFFSET_MIN;
+    Ok(OFFSET_MIN + inode.cast_signed().rem_euclid(offset_count))
 }
 
 /// Returns the segments in `dir`, sorted by index.

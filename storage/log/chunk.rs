@@ -118,7 +118,8 @@ impl<F: DiskFile> Chunk<F> {
         batch.encode(self.file_offset + self.batch_at as u64, &mut bytes[self.batch_at..]);
         bytes[self.used..len].fill(0);
         if self.has_witness {
-            // At the end of its block, the copy is overwritten before the log reaches it.
+            // The witness is stored at the end of its block. A later batch that enters this block writes all of it, so
+            // the witness is gone before a scan could reach its offset.
             let witness_at = len - BATCH_HEADER_LEN;
             batch.encode(self.file_offset + witness_at as u64, &mut bytes[witness_at..]);
         }

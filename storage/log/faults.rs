@@ -38,40 +38,50 @@ fn failed_sync_is_permanent_and_never_retried() {
 #[test]
 fn records_found_after_a_failed_sync_survive_a_power_failure() {
     // The batches span blocks. At the end of a segment, one sync closes it and a second begins the next.
-    for (batches, skip) in (0..20).flat_map(|batches| [(batches, 0), (batches, 1)]) {
-        let disk = MemDisk::new();
-        let (log, ..) = open(&disk);
-        let mut seqs = 1..;
-        let mut append_batch = || {
-            block_on(log.prepare_next()).unwrap();
-            for seq in seqs.by_ref().take(12) {
-                log.append(seq, &payload(seq)).unwrap();
-            }
-        };
-
-        for _ in 0..batches {
-            append_batch();
-            while log.pending() > 0 {
-                block_on(log.sync()).unwrap();
-            }
+    for batches in 0..20 {
+        for good_syncs in [0, 1] {
+            check_restart_after_failed_sync(batches, good_syncs);
         }
-
-        append_batch();
-        disk.fail_after(Call::Sync, skip, io::ErrorKind::Other);
-        while log.pending() > 0 && block_on(log.sync()).is_ok() {}
-        disk.clear_faults();
-
-        let (log, recovered, _) = open(&disk);
-        assert_eq!(
-            replayed(&disk.crash()),
-            expected(1..=recovered.last_seq),
-            "{batches}, {skip}"
-        );
-
-        let last = recovered.last_seq + 2;
-        write(&log, last - 1..=last);
-        assert_eq!(replayed(&disk.crash()), expected(1..=last), "{batches}, {skip}");
     }
+}
+
+/// Writes `batches` batches, and then one more, of whose syncs only `good_syncs` succeed. Checks that the records that
+/// the next process finds, and those that it appends, survive a power failure.
+fn check_restart_after_failed_sync(batches: usize, good_syncs: usize) {
+    const RECORDS_PER_BATCH: usize = 12;
+    let case = format!("{batches}, {good_syncs}");
+    let disk = MemDisk::new();
+    let (log, ..) = open(&disk);
+    let mut seqs = 1..;
+    let mut append_batch = || {
+        block_on(log.prepare_next()).unwrap();
+        for seq in seqs.by_ref().take(RECORDS_PER_BATCH) {
+            log.append(seq, &payload(seq)).unwrap();
+        }
+    };
+
+    for _ in 0..batches {
+        append_batch();
+        while log.pending() > 0 {
+            block_on(log.sync()).unwrap();
+        }
+    }
+
+    append_batch();
+    disk.fail_after(Call::Sync, good_syncs, io::ErrorKind::Other);
+    while log.pending() > 0 {
+        if block_on(log.sync()).is_err() {
+            break;
+        }
+    }
+    disk.clear_faults();
+
+    let (log, recovered, _) = open(&disk);
+    assert_eq!(replayed(&disk.crash()), expected(1..=recovered.last_seq), "{case}");
+
+    let last = recovered.last_seq + 2;
+    write(&log, recovered.last_seq + 1..=last);
+    assert_eq!(replayed(&disk.crash()), expected(1..=last), "{case}");
 }
 
 #[test]
@@ -107,7 +117,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         }
     };
     assert_eq!(refused, AppendError::NoSpace);
-    assert!(acked > 50);
+    assert!(acked > 50, "the active segment is still used to its end");
     assert!(!log.has_room());
     assert!(block_on(log.prepare_next()).is_err());
     assert_eq!(

@@ -210,14 +210,16 @@ impl<D: Disk> LogCursor<D> {
 
     /// Continues after the current segment, and possibly later ones, were purged.
     ///
-    /// That is no error if the skipped part has no records for this cursor: it may be an empty batch or segment, or lie
-    /// below a starting seq that was beyond the durable end.
+    /// The purge is harmless if the skipped part has no records for this cursor. That part may be an empty batch or
+    /// segment, or lie below a starting seq that was beyond the durable end. Returns true, because the new scan may
+    /// have more to read.
     async fn skip_purged(&mut self, wait: Wait) -> Result<bool, ReadError> {
         if self.view.state.borrow().oldest() > self.after {
             return Err(self.view.purged());
         }
 
         let (scan, _) = Scan::after(&self.view, self.after, wait).await?;
+        // If both scans are after the same record, they must have reached it through the same chain of CRCs.
         let old = self.scan.at();
         let new = scan.at();
         if old.last_seq == new.last_seq && old.chain != new.chain {

@@ -40,7 +40,7 @@ pub(crate) struct State<F: DiskFile> {
     /// records.
     pub truncations: u64,
     /// Segments that cursors have mapped. They may be removed, but never overwritten.
-    pins: Vec<(u64, Weak<()>)>,
+    pins: Vec<SegmentPin>,
     /// Purged segments that can be reused.
     pub spares: Vec<u64>,
     /// The task to wake when another segment must be prepared.
@@ -58,6 +58,18 @@ pub(crate) struct SegmentInfo {
     /// Whether the previous table entry is this segment's predecessor. If not, that entry is left over from an
     /// interrupted purge.
     pub linked: bool,
+}
+
+/// Prevents the reuse of a segment for as long as its handle exists.
+struct SegmentPin {
+    index: u64,
+    handle: Weak<()>,
+}
+
+impl SegmentPin {
+    fn is_held(&self) -> bool {
+        self.handle.strong_count() > 0
+    }
 }
 
 /// A segment that is ready to be appended to.
@@ -126,8 +138,9 @@ impl<F: DiskFile> State<F> {
     /// Returns whether a record of `len` bytes fits into the active segment, leaving space for the batch that closes
     /// it.
     pub(super) fn fits(&self, len: usize) -> bool {
-        let header_len = if self.open.is_some() { 0 } else { BATCH_HEADER_LEN };
-        let end = self.active.cursor.offset + (header_len + len + BATCH_HEADER_LEN) as u64;
+        let new_header_len = if self.open.is_some() { 0 } else { BATCH_HEADER_LEN };
+        let closing_batch_len = BATCH_HEADER_LEN;
+        let end = self.active.cursor.offset + (new_header_len + len + closing_batch_len) as u64;
         !self.active.closed && end <= self.active.segment_len
     }
 
@@ -264,17 +277,18 @@ impl<F: DiskFile> State<F> {
 
     /// Prevents a segment from being reused while the returned handle exists.
     pub(super) fn pin(&mut self, index: u64) -> Arc<()> {
-        self.pins.retain(|(_, pin)| pin.strong_count() > 0);
-        let pin = Arc::new(());
-        self.pins.push((index, Arc::downgrade(&pin)));
-        pin
+        self.pins.retain(SegmentPin::is_held);
+        let handle = Arc::new(());
+        self.pins.push(SegmentPin {
+            index,
+            handle: Arc::downgrade(&handle),
+        });
+        handle
     }
 
     /// Returns whether a cursor has this segment mapped.
     pub fn is_pinned(&self, index: u64) -> bool {
-        self.pins
-            .iter()
-            .any(|(pinned, pin)| *pinned == index && pin.strong_count() > 0)
+        self.pins.iter().any(|pin| pin.index == index && pin.is_held())
     }
 
     /// Removes a chunk and completes it for writing. Returns it with the number of bytes to write.

@@ -13,7 +13,7 @@ use crate::mem::{Call, Image, MemDisk};
 
 pub(crate) const SEGMENT_LEN: u64 = 64 * 1024;
 
-/// Returns options with small segments, so that tests roll over quickly.
+/// Returns options with small segments, so that tests roll over quickly: one holds about 115 records of [`write`].
 pub(crate) fn options() -> LogOptions {
     let mut options = LogOptions::new("/log", 0x5A17);
     options.segment_len = SEGMENT_LEN;
@@ -21,6 +21,9 @@ pub(crate) fn options() -> LogOptions {
     options.pending_len_max = 32 * 1024;
     options
 }
+
+/// A payload length of which five records fill a segment.
+const LONG_PAYLOAD_LEN: usize = 12_000;
 
 /// Records with their seqs.
 pub(crate) type Records = Vec<(u64, Vec<u8>)>;
@@ -142,19 +145,24 @@ fn synced_records_are_read_back_in_order() {
 fn many_records_go_in_one_batch_and_across_segments() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
+    let batches = 40;
+    let records_per_batch = 20;
+    // Seqs need not be consecutive.
+    let seq_step = 3;
     let mut seq = 0;
-    for _ in 0..40 {
+    for _ in 0..batches {
         block_on(log.prepare_next()).unwrap();
-        for _ in 0..20 {
-            seq += 3;
+        for _ in 0..records_per_batch {
+            seq += seq_step;
             log.append(seq, &payload(seq)).unwrap();
         }
         assert_eq!(block_on(log.sync()).unwrap(), seq);
         assert_eq!(log.pending(), 0);
     }
     drop(log);
-    let (_, _, records) = open(&disk);
-    assert_eq!(records, expected((1..=800).map(|n| n * 3)));
+
+    let seqs = (1..=batches * records_per_batch).map(|number| number * seq_step);
+    assert_eq!(replayed(&disk), expected(seqs));
     assert!(disk.paths().len() > 4, "{:?}", disk.paths());
 }
 
@@ -162,9 +170,13 @@ fn many_records_go_in_one_batch_and_across_segments() {
 fn only_records_after_the_snapshot_are_visited() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    write(&log, 1..=400);
-    let (_, recovered, records) = open_from(&disk, 390).unwrap();
-    assert_eq!(records, expected(391..=400));
+    let snapshot_seq = 390;
+    let last_seq = 400;
+    write(&log, 1..=last_seq);
+
+    let (_, recovered, records) = open_from(&disk, snapshot_seq).unwrap();
+
+    assert_eq!(records, expected(snapshot_seq + 1..=last_seq));
     assert!(
         recovered.bytes < 2 * SEGMENT_LEN,
         "segments below the snapshot are not read: {}",
@@ -283,7 +295,7 @@ fn next_wanted_wakes_when_the_segment_is_taken() {
     assert!(block_on(poll_once(&mut wanted)).is_none());
 
     for seq in 1..=10 {
-        log.append(seq, &[0; 12_000]).unwrap();
+        log.append(seq, &[0; LONG_PAYLOAD_LEN]).unwrap();
         block_on(log.sync()).unwrap();
         if block_on(poll_once(&mut wanted)).is_some() {
             assert!(seq > 4, "the next segment is used only when the first is full");
@@ -295,11 +307,13 @@ fn next_wanted_wakes_when_the_segment_is_taken() {
 
 /// A waker that records that it was woken.
 #[derive(Default)]
-struct FlagWaker(AtomicBool);
+struct FlagWaker {
+    was_woken: AtomicBool,
+}
 
 impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
+        self.was_woken.store(true, Ordering::Relaxed);
     }
 }
 
@@ -313,11 +327,14 @@ fn rollover_wakes_the_task_that_prepares_segments() {
     assert!(wanted.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
 
     while log.state.borrow().active.segment_id.index == 1 {
-        assert!(!flag.0.load(Ordering::Relaxed), "the prepared segment is still unused");
-        log.append(log.last_seq() + 1, &[0; 12_000]).unwrap();
+        assert!(
+            !flag.was_woken.load(Ordering::Relaxed),
+            "the prepared segment is still unused"
+        );
+        log.append(log.last_seq() + 1, &[0; LONG_PAYLOAD_LEN]).unwrap();
         block_on(log.sync()).unwrap();
     }
-    assert!(flag.0.load(Ordering::Relaxed));
+    assert!(flag.was_woken.load(Ordering::Relaxed));
 }
 
 #[test]
@@ -362,20 +379,32 @@ fn purged_segments_are_used_again() {
 
     let purged = block_on(log.purge_before(500)).unwrap();
     assert!(purged > 2, "{purged}");
-    assert_eq!(spares(&disk), purged.min(4));
+    let spares_max = 4;
+    assert_eq!(spares(&disk), purged.min(spares_max));
 
-    write(&log, 601..=1200);
+    let last_seq = 1200;
+    write(&log, 601..=last_seq);
     assert_eq!(spares(&disk), 0, "the spares were reused");
-    block_on(log.purge_before(880)).unwrap();
-    let (_, _, records) = open_from(&disk, 880).unwrap();
-    assert_eq!(records, expected(881..=1200));
-    let error = open_from(&disk, 100).err().unwrap();
-    assert!(matches!(error, OpenError::Gap { from_seq: 100, .. }), "{error}");
+
+    // The reused segments hold the new records, and none of their old ones.
+    let snapshot_seq = 880;
+    block_on(log.purge_before(snapshot_seq)).unwrap();
+    assert_eq!(
+        replayed_from(&disk, snapshot_seq),
+        expected(snapshot_seq + 1..=last_seq)
+    );
+    let purged_seq = 100;
+    let error = open_from(&disk, purged_seq).err().unwrap();
+    assert!(
+        matches!(error, OpenError::Gap { from_seq, .. } if from_seq == purged_seq),
+        "{error}"
+    );
 }
 
 #[test]
 fn segments_of_another_length_are_not_used_again() {
     // A segment that is shorter than the length in its header would be reported as damaged.
+    const SNAPSHOT_SEQ: u64 = 390;
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=400);
@@ -383,15 +412,15 @@ fn segments_of_another_length_are_not_used_again() {
     assert_eq!(spares(&disk), 1);
 
     drop(log);
-    let (log, _) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 390);
+    let (log, _) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, SNAPSHOT_SEQ);
     assert_eq!(spares(&disk), 0);
 
     write(&log, 401..=450);
-    assert!(block_on(log.purge_before(390)).unwrap() > 0);
+    assert!(block_on(log.purge_before(SNAPSHOT_SEQ)).unwrap() > 0);
     assert_eq!(spares(&disk), 0);
     write(&log, 451..=800);
-    let (_, records) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 390);
-    assert_eq!(records, expected(391..=800));
+    let (_, records) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, SNAPSHOT_SEQ);
+    assert_eq!(records, expected(SNAPSHOT_SEQ + 1..=800));
 }
 
 #[test]
@@ -421,7 +450,7 @@ fn no_segment_is_purged_before_its_successor_is_durable() {
     let (log, ..) = open(&MemDisk::new());
     block_on(log.prepare_next()).unwrap();
     for seq in 1.. {
-        log.append(seq, &[0; 12_000]).unwrap();
+        log.append(seq, &[0; LONG_PAYLOAD_LEN]).unwrap();
         if log.state.borrow().active.segment_id.index == 2 {
             break;
         }
@@ -448,24 +477,37 @@ fn filling_stops_when_the_segment_is_needed_soon() {
         block_on(log.prepare_next()).unwrap();
         disk.recorded() - before
     };
-    let whole = operations(0);
-    assert_eq!(operations(LONG / 2 - 20_000), whole);
+    // The margin exceeds one record, so that the last append does not decide on which side of the middle the log ends.
+    let margin = 20_000;
+    // Zeros are written in slices of 64 KiB.
+    let slices = 16;
+
+    let complete_fill = operations(0);
+    assert_eq!(operations(LONG / 2 - margin), complete_fill);
     assert_eq!(
-        operations(LONG / 2 + 20_000),
-        whole - 15,
+        operations(LONG / 2 + margin),
+        complete_fill - (slices - 1),
         "only the first of the sixteen slices"
     );
 }
 
 #[test]
 fn purge_keeps_the_requested_records() {
-    for keep in [1, 77, 250, 399, 400, 401] {
+    const LAST_SEQ: u64 = 400;
+    for keep in [1, 77, 250, LAST_SEQ - 1, LAST_SEQ, LAST_SEQ + 1] {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
-        write(&log, 1..=400);
+        write(&log, 1..=LAST_SEQ);
+
         block_on(log.purge_before(keep)).unwrap();
-        let (_, _, records) = open_from(&disk, keep.min(400)).unwrap();
-        assert_eq!(records, expected(keep.min(400) + 1..=400), "from {keep}");
+
+        // Recovery cannot start beyond the end of the log.
+        let from_seq = keep.min(LAST_SEQ);
+        assert_eq!(
+            replayed_from(&disk, from_seq),
+            expected(from_seq + 1..=LAST_SEQ),
+            "from {keep}"
+        );
     }
 }
 
@@ -483,12 +525,14 @@ fn failed_purge_can_be_called_again() {
 #[test]
 fn log_continues_after_each_restart() {
     let disk = MemDisk::new();
+    let records_per_round = 7;
     for round in 0..60 {
+        let last_seq = round * records_per_round;
         let (log, _, records) = open(&disk);
-        assert_eq!(records, expected(1..=round * 7));
+        assert_eq!(records, expected(1..=last_seq));
         if round % 3 == 0 {
             block_on(log.mark()).unwrap();
         }
-        write(&log, round * 7 + 1..=round * 7 + 7);
+        write(&log, last_seq + 1..=last_seq + records_per_round);
     }
 }

@@ -178,10 +178,17 @@ fn dir_of(op: &Op) -> Option<&Path> {
     }
 }
 
+/// Whether a crash can leave part of a write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writes {
+    MayTear,
+    Atomic,
+}
+
 /// Returns the possible outcomes of an operation.
-fn outcomes(op: &Op, may_tear: bool) -> &'static [Outcome] {
+fn outcomes(op: &Op, writes: Writes) -> &'static [Outcome] {
     match op {
-        Op::Write { data, .. } if may_tear && data.len() > SECTOR => &[
+        Op::Write { data, .. } if writes == Writes::MayTear && data.len() > SECTOR => &[
             Outcome::Whole,
             Outcome::Lost,
             Outcome::FirstHalf,
@@ -194,10 +201,14 @@ fn outcomes(op: &Op, may_tear: bool) -> &'static [Outcome] {
 
 /// Returns every combination of outcomes for the operations.
 fn choices(ops: &[Op]) -> Vec<Vec<Outcome>> {
-    let size = |may_tear| ops.iter().map(|op| outcomes(op, may_tear).len()).product::<usize>();
-    let may_tear = size(true) <= IMAGES_MAX;
+    let image_count = |writes| ops.iter().map(|op| outcomes(op, writes).len()).product::<usize>();
+    let writes = if image_count(Writes::MayTear) <= IMAGES_MAX {
+        Writes::MayTear
+    } else {
+        Writes::Atomic
+    };
     assert!(
-        size(may_tear) <= IMAGES_MAX,
+        image_count(writes) <= IMAGES_MAX,
         "too many operations without a sync: {}",
         ops.len()
     );
@@ -206,7 +217,7 @@ fn choices(ops: &[Op]) -> Vec<Vec<Outcome>> {
     for op in ops {
         let mut extended = Vec::new();
         for earlier in &combinations {
-            for &outcome in outcomes(op, may_tear) {
+            for &outcome in outcomes(op, writes) {
                 extended.push([earlier.as_slice(), &[outcome]].concat());
             }
         }
@@ -294,7 +305,7 @@ impl MemDisk {
         let inner = self.inner.borrow();
         let mut durable = Durable::now(&inner);
         for op in std::mem::take(&mut durable.unsynced) {
-            let outcomes = outcomes(&op, true);
+            let outcomes = outcomes(&op, Writes::MayTear);
             durable.apply(&op, outcomes[choose(outcomes.len())]);
         }
         durable.disk(&inner)

@@ -9,7 +9,9 @@ use crate::sys::map::ReadMap;
 
 /// The bytes of a whole file of a [`MemDisk`](super::MemDisk), as they were when it was mapped.
 #[derive(Debug)]
-pub struct MemMap(Bytes);
+pub struct MemMap {
+    bytes: Bytes,
+}
 
 #[derive(Debug)]
 enum Bytes {
@@ -24,14 +26,16 @@ impl MemMap {
             [] => Bytes::Whole(bytes.to_vec()),
             lost => Bytes::Lossy(ReadMap::with_losses(bytes, lost)?),
         };
-        Ok(MemMap(bytes))
+        Ok(MemMap { bytes })
     }
 }
 
 /// An empty file.
 impl Default for MemMap {
     fn default() -> MemMap {
-        MemMap(Bytes::Whole(Vec::new()))
+        MemMap {
+            bytes: Bytes::Whole(Vec::new()),
+        }
     }
 }
 
@@ -39,7 +43,7 @@ impl Deref for MemMap {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        match &self.0 {
+        match &self.bytes {
             Bytes::Whole(bytes) => bytes,
             Bytes::Lossy(map) => map,
         }
@@ -48,7 +52,7 @@ impl Deref for MemMap {
 
 impl DiskMap for MemMap {
     fn lost(&self) -> Option<u64> {
-        match &self.0 {
+        match &self.bytes {
             Bytes::Whole(_) => None,
             Bytes::Lossy(map) => map.lost(),
         }

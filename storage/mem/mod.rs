@@ -140,7 +140,7 @@ struct Inner {
     /// Whether operations are applied directly to `base`, leaving `history` empty.
     is_without_history: bool,
     faults: Vec<Fault>,
-    /// The offsets of unreadable blocks.
+    /// The unreadable blocks, each as its file and its offset.
     lost: BTreeSet<(FileId, u64)>,
     /// Bytes that may still be allocated, or `None` for no limit.
     free: Option<u64>,
@@ -150,6 +150,7 @@ struct Inner {
     is_copy_on_write: bool,
     /// How many more syncs complete before syncs are held, or `None` if none are held.
     syncs_until_hold: Option<usize>,
+    /// The tasks that wait for a held sync or for free space.
     waiting: Vec<Waker>,
 }
 

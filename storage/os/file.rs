@@ -157,7 +157,8 @@ impl OsFile {
             Wait::Blocking => Route::Inline,
             Wait::Async if !is_fast() => Route::Thread,
             Wait::Async if !is_direct(self.strategy) => Route::Inline,
-            // Such a write can outlive the process, so the next one must be able to wait for it.
+            // A write through io_uring can outlive the process. It needs the segment's lock, which the next process
+            // waits for.
             Wait::Async if self.has_direct_flag.get() && self.lock.is_some() => Route::Ring,
             Wait::Async => Route::Thread,
         }
@@ -216,6 +217,7 @@ impl DiskFile for OsFile {
     type Buffer = OsBuffer;
 
     fn buffer(&self, len: usize) -> OsBuffer {
+        // An extra block leaves room to move the start of a direct buffer to an aligned address.
         let padding = if is_direct(self.strategy) { BLOCK } else { 0 };
         let len = len.next_multiple_of(BLOCK) + padding;
         let spare = self.spare.borrow_mut().pop();

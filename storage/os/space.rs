@@ -72,18 +72,20 @@ impl SpaceTracker {
             );
             self.waiting.set(self.waiting.get() + 1);
             self.is_copy_on_write.set(true);
-            *waiting = Some(Waiting(self));
+            *waiting = Some(Waiting { tracker: self });
         }
         runtime::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Counts a write as waiting for space until it is dropped.
-pub(super) struct Waiting<'r>(&'r SpaceTracker);
+pub(super) struct Waiting<'r> {
+    tracker: &'r SpaceTracker,
+}
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.waiting.set(self.0.waiting.get() - 1);
+        self.tracker.waiting.set(self.tracker.waiting.get() - 1);
     }
 }
 

@@ -34,6 +34,9 @@ fn long_payload(seq: u64) -> Vec<u8> {
 
 /// Writes across segments, purges and reopens the log, on real files.
 async fn check_write_purge_reopen(dir: &Path, strategy: Strategy) {
+    // The last round starts from a snapshot that lacks this many records, because the round before it purges the log.
+    const UNPURGED_RECORDS: u64 = 5;
+    const PURGING_ROUND: u32 = 1;
     let mut last = 0;
     for round in 0..3 {
         let mut seen = Vec::new();
@@ -42,7 +45,11 @@ async fn check_write_purge_reopen(dir: &Path, strategy: Strategy) {
             Ok(())
         };
 
-        let from = if round == 2 { last - 5 } else { 0 };
+        let from = if round > PURGING_ROUND {
+            last - UNPURGED_RECORDS
+        } else {
+            0
+        };
         let (log, recovered) = Log::open(OsDisk::new(), options(dir, strategy), from, visit, |_, _| ())
             .await
             .expect("open");
@@ -60,8 +67,8 @@ async fn check_write_purge_reopen(dir: &Path, strategy: Strategy) {
         last = log.sync().await.expect("sync");
         log.mark().await.expect("mark");
 
-        if round == 1 {
-            assert!(log.purge_before(last - 5).await.expect("purge") > 0);
+        if round == PURGING_ROUND {
+            assert!(log.purge_before(last - UNPURGED_RECORDS).await.expect("purge") > 0);
         }
     }
 }
@@ -69,6 +76,12 @@ async fn check_write_purge_reopen(dir: &Path, strategy: Strategy) {
 /// Runs the operations of an ensemble member on real files: a cursor keeps reading while its segment is purged, and the
 /// log is truncated and continued.
 async fn check_member_operations(dir: &Path, strategy: Strategy) {
+    const LAGGING_SEQ: u64 = 20;
+    const SNAPSHOT_SEQ: u64 = 300;
+    const SEQ_AT_PURGE: u64 = 400;
+    const SEQ_AT_TRUNCATION: u64 = 700;
+    const TRUNCATED_SEQ: u64 = 555;
+    const LAST_SEQ: u64 = 560;
     let (log, _) = open_without_replay(OsDisk::new(), options(dir, strategy), 0)
         .await
         .expect("open");
@@ -79,26 +92,26 @@ async fn check_member_operations(dir: &Path, strategy: Strategy) {
             log.sync().await.expect("sync");
         }
     };
-    write(1, 400).await;
+    write(1, SEQ_AT_PURGE).await;
 
-    let mut cursor = log.read_after(20).expect("a cursor");
-    let mut tail = log.read_after(400).expect("a cursor");
-    assert!(log.purge_before(300).await.expect("purge") > 1);
+    let mut cursor = log.read_after(LAGGING_SEQ).expect("a cursor");
+    let mut tail = log.read_after(SEQ_AT_PURGE).expect("a cursor");
+    assert!(log.purge_before(SNAPSHOT_SEQ).await.expect("purge") > 1);
     // The purged segments are now reused, except for the one that the cursor has mapped.
-    write(401, 700).await;
+    write(SEQ_AT_PURGE + 1, SEQ_AT_TRUNCATION).await;
 
-    let mut next = 21;
+    let mut next = LAGGING_SEQ + 1;
     while let Ok(Some((seq, bytes))) = cursor.next() {
         assert_eq!(seq, next, "{strategy:?}");
         assert_eq!(bytes, long_payload(next).as_slice(), "{strategy:?}");
         next += 1;
     }
     assert!(
-        (100..300).contains(&next),
+        (100..SNAPSHOT_SEQ).contains(&next),
         "the cursor reads to the end of its segment, not beyond: {next}"
     );
 
-    for seq in 401..=700 {
+    for seq in SEQ_AT_PURGE + 1..=SEQ_AT_TRUNCATION {
         assert_eq!(
             tail.next().expect("readable"),
             Some((seq, long_payload(seq).as_slice())),
@@ -107,20 +120,24 @@ async fn check_member_operations(dir: &Path, strategy: Strategy) {
     }
     assert!(tail.next().expect("readable").is_none());
 
-    assert_eq!(log.truncate_after(555).await.expect("truncate").last_seq, 555);
+    assert_eq!(
+        log.truncate_after(TRUNCATED_SEQ).await.expect("truncate").last_seq,
+        TRUNCATED_SEQ
+    );
     assert!(tail.next().is_err());
-    write(556, 560).await;
+    write(TRUNCATED_SEQ + 1, LAST_SEQ).await;
 
     let oldest = log.oldest();
     drop(log);
     let (log, recovered) = open_without_replay(OsDisk::new(), options(dir, strategy), oldest)
         .await
         .expect("open");
-    assert_eq!(recovered.last_seq, 560);
-    assert_eq!(recovered.records, 560 - oldest);
+    assert_eq!(recovered.last_seq, LAST_SEQ);
+    assert_eq!(recovered.records, LAST_SEQ - oldest);
 
-    let mut cursor = log.read_after(550).expect("a cursor");
-    for seq in 551..=560 {
+    let before_truncation = TRUNCATED_SEQ - 5;
+    let mut cursor = log.read_after(before_truncation).expect("a cursor");
+    for seq in before_truncation + 1..=LAST_SEQ {
         assert_eq!(
             cursor.next().expect("readable"),
             Some((seq, long_payload(seq).as_slice())),
@@ -155,6 +172,7 @@ fn records_are_read_in_the_background_across_segments_until_a_truncation() {
         let mut cursor = log.read_after_async(7).await.expect("a cursor");
         let mut seen = Vec::new();
         while cursor.after() < last {
+            // The third record of 1,000 bytes reaches this length.
             let records = cursor.next_records(2500).await.expect("readable");
             assert!((1..=3).contains(&records.len()), "{} records", records.len());
             seen.extend(records);

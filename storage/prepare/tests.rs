@@ -122,6 +122,7 @@ fn oversized_record_gets_its_own_segment() {
     assert!(log.has_room(), "normal records are accepted");
 
     let mut records = expected(1..=5);
+    // The oversized records follow each other directly, after a few normal ones, and after several normal segments.
     for seq in [6, 7, 20, 300] {
         let long = vec![seq as u8; OVERSIZED_LEN - seq as usize];
         write(&log, log.last_seq() + 1..seq);
@@ -148,12 +149,14 @@ fn oversized_record_gets_its_own_segment() {
         assert!(replayed_with(&disk.crash(), &options) == records, "{seq}");
     }
 
+    // Normal records can follow the last oversized one.
     write(&log, 301..=400);
     records.extend(expected(301..=400));
     for seed in 0..20 {
         assert!(replayed_with(&disk.crash_by(seed), &options) == records, "{seed}");
     }
 
+    // A truncation removes the last oversized record, and a purge removes the segments of the others.
     block_on(log.truncate_after(299)).unwrap();
     write(&log, 300..=310);
     records.truncate(299);
@@ -176,7 +179,8 @@ fn crash_around_an_oversized_record_keeps_acknowledged_records() {
         write(&log, 1..=5);
 
         assert!(log.append(6, &[7; OVERSIZED_LEN]).is_err());
-        disk.fail(Call::SyncDir, 0, (seed % 2) as usize + 1, io::ErrorKind::Other);
+        let failing_syncs = if seed % 2 == 0 { 1 } else { 2 };
+        disk.fail(Call::SyncDir, 0, failing_syncs, io::ErrorKind::Other);
         // The short prepared segment may have been replaced by now.
         assert!(block_on(log.prepare_next()).is_err());
         assert!(

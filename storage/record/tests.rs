@@ -71,33 +71,42 @@ fn every_bit_flip_in_a_record_is_detected() {
 
 #[test]
 fn batch_holds_exactly_its_records() {
-    let mut bytes = vec![0; 2 * record_len(3)];
-    let first = encode_record(5, 10, &[b"abc"], &mut bytes[..24]);
-    let end_chain = encode_record(first, 12, &[b"def"], &mut bytes[24..]);
+    const RECORD_LEN: usize = record_len(3);
+    const END: usize = 2 * RECORD_LEN;
+    const SEQ_BEFORE: u64 = 9;
+    const FIRST_SEQ: u64 = 10;
+    const LAST_SEQ: u64 = 12;
+    let mut bytes = vec![0; END];
+    let first_crc = encode_record(sample_batch().chain, FIRST_SEQ, &[b"abc"], &mut bytes[..RECORD_LEN]);
+    let end_chain = encode_record(first_crc, LAST_SEQ, &[b"def"], &mut bytes[RECORD_LEN..]);
     let good = Batch {
         count: 2,
-        len: 48,
+        len: END as u32,
         end_chain,
         ..sample_batch()
     };
 
     let end = BatchEnd {
         chain: end_chain,
-        last_seq: 12,
+        last_seq: LAST_SEQ,
     };
-    assert_eq!(check_records(&good, &bytes, 9), Ok(end));
-
+    assert_eq!(check_records(&good, &bytes, SEQ_BEFORE), Ok(end));
     let seqs: Vec<u64> = records(&bytes).map(|(seq, _)| seq).collect();
-    assert_eq!(seqs, [10, 12]);
+    assert_eq!(seqs, [FIRST_SEQ, LAST_SEQ]);
+
     // Seqs must increase, starting from the one before the batch.
     let bad_at = |offset| Err(BadRecord { offset });
-    assert_eq!(check_records(&good, &bytes, 10), bad_at(0));
+    assert_eq!(check_records(&good, &bytes, FIRST_SEQ), bad_at(0));
 
     // The header must match the records, and they must be complete.
-    assert_eq!(check_records(&Batch { count: 1, ..good }, &bytes, 9), bad_at(24));
-    assert_eq!(check_records(&Batch { count: 3, ..good }, &bytes, 9), bad_at(48));
-    assert_eq!(check_records(&Batch { end_chain: 1, ..good }, &bytes, 9), bad_at(48));
-    assert_eq!(check_records(&good, &bytes[..40], 9), bad_at(24));
+    let check_with = |header: Batch| check_records(&header, &bytes, SEQ_BEFORE);
+    assert_eq!(check_with(Batch { count: 1, ..good }), bad_at(RECORD_LEN));
+    assert_eq!(check_with(Batch { count: 3, ..good }), bad_at(END));
+    assert_eq!(check_with(Batch { end_chain: 1, ..good }), bad_at(END));
+    assert_eq!(
+        check_records(&good, &bytes[..END - ALIGN], SEQ_BEFORE),
+        bad_at(RECORD_LEN)
+    );
 }
 
 #[test]

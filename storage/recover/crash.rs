@@ -7,7 +7,10 @@ use proptest::prelude::*;
 
 use crate::log::Log;
 use crate::log::tests::{crash_point, expected, open, open_from, payload, write};
-use crate::mem::MemDisk;
+use crate::mem::{Image, MemDisk};
+
+/// A test must check more crash images than this, or its run is too short to prove anything.
+const IMAGES_MIN: usize = 100;
 
 /// Which crashes a test checks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,10 +69,17 @@ fn check_records_found(records: &[(u64, Vec<u8>)], from_seq: u64, acked: u64, ca
     assert!(last >= acked, "{case}: acknowledged up to {acked}, found up to {last}");
 }
 
-/// Appends and syncs `batches` batches of `size` records, and notes each acknowledged seq.
-fn write_batches(disk: &MemDisk, log: &Log<MemDisk>, batches: u64, size: u64) {
-    for _ in 0..batches {
-        for _ in 0..size {
+/// A run of batches of equal size.
+#[derive(Clone, Copy)]
+struct Batches {
+    count: u64,
+    records: u64,
+}
+
+/// Appends and syncs each batch, and notes each acknowledged seq.
+fn write_batches(disk: &MemDisk, log: &Log<MemDisk>, batches: Batches) {
+    for _ in 0..batches.count {
+        for _ in 0..batches.records {
             let seq = log.last_seq() + 1;
             log.append(seq, &payload(seq)).unwrap();
         }
@@ -81,27 +91,29 @@ fn write_batches(disk: &MemDisk, log: &Log<MemDisk>, batches: u64, size: u64) {
 fn every_crash_of_a_small_log_recovers() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    write_batches(&disk, &log, 6, 1);
-    write_batches(&disk, &log, 4, 9);
-    assert!(check_images(&disk, no_snapshot, Crashes::Twice) > 100);
+    write_batches(&disk, &log, Batches { count: 6, records: 1 });
+    write_batches(&disk, &log, Batches { count: 4, records: 9 });
+    assert!(check_images(&disk, no_snapshot, Crashes::Twice) > IMAGES_MIN);
 }
 
 #[test]
 fn every_crash_around_a_new_segment_recovers() {
+    // These records almost fill the first segment.
+    const LAST_SEQ: u64 = 115;
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    write(&log, 1..=115);
+    write(&log, 1..=LAST_SEQ);
     let disk = disk.copy();
 
     let (log, ..) = open(&disk);
-    disk.note(115);
+    disk.note(LAST_SEQ);
     block_on(log.prepare_next()).unwrap();
     // The log rolls over during these runs: once with a batch open, and once between batches.
-    write_batches(&disk, &log, 6, 4);
+    write_batches(&disk, &log, Batches { count: 6, records: 4 });
     block_on(log.prepare_next()).unwrap();
-    write_batches(&disk, &log, 2, 30);
+    write_batches(&disk, &log, Batches { count: 2, records: 30 });
     assert!(disk.paths().len() >= 3);
-    assert!(check_images(&disk, no_snapshot, Crashes::Once) > 100);
+    assert!(check_images(&disk, no_snapshot, Crashes::Once) > IMAGES_MIN);
 }
 
 /// The seqs at which [`run_with_purges`] purges the log.
@@ -110,24 +122,25 @@ const SECOND_SNAPSHOT_SEQ: u64 = 600;
 
 /// Records a run with two purges, after the second of which a purged segment is reused.
 fn run_with_purges() -> MemDisk {
+    const LAST_SEQ_BEFORE_RUN: u64 = 500;
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    write(&log, 1..=500);
+    write(&log, 1..=LAST_SEQ_BEFORE_RUN);
     let disk = disk.copy();
 
     let (log, ..) = open(&disk);
-    disk.note(500);
+    disk.note(LAST_SEQ_BEFORE_RUN);
     assert!(block_on(log.purge_before(FIRST_SNAPSHOT_SEQ)).unwrap() >= 3);
 
     block_on(log.prepare_next()).unwrap();
-    write_batches(&disk, &log, 8, 20);
+    write_batches(&disk, &log, Batches { count: 8, records: 20 });
     assert!(block_on(log.purge_before(SECOND_SNAPSHOT_SEQ)).unwrap() > 0);
     block_on(log.prepare_next()).unwrap();
-    write_batches(&disk, &log, 3, 20);
+    write_batches(&disk, &log, Batches { count: 3, records: 20 });
     disk
 }
 
-/// Returns the seq of the oldest snapshot that `run_with_purges` retained at that point.
+/// Returns the seq of the oldest snapshot that [`run_with_purges`] retains once `acked` has been acknowledged.
 fn kept_snapshot(acked: u64) -> u64 {
     if acked > SECOND_SNAPSHOT_SEQ {
         SECOND_SNAPSHOT_SEQ
@@ -138,43 +151,53 @@ fn kept_snapshot(acked: u64) -> u64 {
 
 #[test]
 fn every_crash_around_a_purge_recovers() {
-    assert!(check_images(&run_with_purges(), kept_snapshot, Crashes::Once) > 100);
+    assert!(check_images(&run_with_purges(), kept_snapshot, Crashes::Once) > IMAGES_MIN);
 }
 
+/// After a crash, a reused segment may exist under both its old name and its new one. A later purge of the old name
+/// must not recycle the file.
 #[test]
 fn log_continues_after_every_crash_around_a_purge() {
-    // After a crash, a reused segment may also exist under its old name.
     let mut images = 0;
     run_with_purges().images(|image| {
-        let from_seq = kept_snapshot(image.noted);
-        if image.noted < from_seq {
-            return;
+        let snapshot_seq = kept_snapshot(image.noted);
+        let log_reaches_snapshot = image.noted >= snapshot_seq;
+        if log_reaches_snapshot {
+            images += 1;
+            check_log_continues(&image, snapshot_seq);
         }
-        images += 1;
-
-        let (log, ..) = open_from(&image.disk, from_seq).unwrap();
-        for _ in 0..3 {
-            block_on(log.prepare_next()).unwrap();
-            write_batches(&image.disk, &log, 4, 20);
-            block_on(log.purge_before(from_seq)).unwrap();
-        }
-
-        let (_, recovered, records) =
-            open_from(&image.disk, from_seq).unwrap_or_else(|error| panic!("{}: {error}", crash_point(&image)));
-        assert_eq!(recovered.last_seq, log.last_seq());
-        assert_eq!(records, expected(from_seq + 1..=log.last_seq()));
     });
-    assert!(images > 100, "{images}");
+    assert!(images > IMAGES_MIN, "{images}");
+}
+
+/// Recovers the log of `image`, uses it for several rounds of preparing, writing and purging, and checks that a restart
+/// then finds every record after the snapshot.
+fn check_log_continues(image: &Image, snapshot_seq: u64) {
+    const ROUNDS: usize = 3;
+    let disk = &image.disk;
+    let (log, ..) = open_from(disk, snapshot_seq).unwrap();
+    for _ in 0..ROUNDS {
+        block_on(log.prepare_next()).unwrap();
+        write_batches(disk, &log, Batches { count: 4, records: 20 });
+        block_on(log.purge_before(snapshot_seq)).unwrap();
+    }
+
+    let reopened = open_from(disk, snapshot_seq);
+    let (_, recovered, records) = reopened.unwrap_or_else(|error| panic!("{}: {error}", crash_point(image)));
+    assert_eq!(recovered.last_seq, log.last_seq());
+    assert_eq!(records, expected(snapshot_seq + 1..=log.last_seq()));
 }
 
 #[test]
 fn every_crash_while_it_opens_recovers() {
     // The server is killed during a batch and restarts with the same page cache. Then the power fails.
+    const SYNCED_SEQ: u64 = 5;
+    const UNSYNCED_SEQ: u64 = 12;
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    write(&log, 1..=5);
+    write(&log, 1..=SYNCED_SEQ);
 
-    for seq in 6..=12 {
+    for seq in SYNCED_SEQ + 1..=UNSYNCED_SEQ {
         log.append(seq, &payload(seq)).unwrap();
     }
     disk.hold_syncs();
@@ -184,14 +207,17 @@ fn every_crash_while_it_opens_recovers() {
 
     let (log, recovered, _) = open(&disk);
     disk.note(recovered.last_seq);
-    write_batches(&disk, &log, 3, 2);
+    write_batches(&disk, &log, Batches { count: 3, records: 2 });
     block_on(log.mark()).unwrap();
-    assert!(check_images(&disk, no_snapshot, Crashes::Twice) > 50);
+
+    // This run is about half as long as the others.
+    assert!(check_images(&disk, no_snapshot, Crashes::Twice) > IMAGES_MIN / 2);
 }
 
-/// One step of a random run.
+/// One step of a random run. A fraction is a `u8`: 0 selects the start of a range, and 255 its end.
 #[derive(Clone, Debug)]
 enum Step {
+    /// Appends this many records.
     Append(u8),
     Sync,
     Mark,
@@ -239,8 +265,11 @@ struct Harness {
     /// Every record that is or may be in the log, from seq 1 on. Each payload includes the value of `restarts` when it
     /// was appended.
     model: Vec<Vec<u8>>,
+    /// The highest seq that must survive a crash.
     acked: usize,
+    /// The seq of the snapshot, from which recovery starts.
     snapshot: usize,
+    /// The number of restarts and truncations so far.
     restarts: u32,
 }
 
@@ -306,6 +335,7 @@ impl Harness {
         }
     }
 
+    /// Returns the seq that lies `fraction` 255ths of the way from the snapshot to the end of the log.
     fn target(&self, fraction: u8) -> usize {
         self.snapshot + (self.model.len() - self.snapshot) * usize::from(fraction) / 255
     }
@@ -330,16 +360,19 @@ impl Harness {
         self.restart();
     }
 
+    /// Drops the log. If `syncing`, a sync of its pending records has started and not finished.
     fn stop(&mut self, syncing: bool) {
         let log = self.log.take().expect("open between steps");
         if syncing {
             self.disk.hold_syncs();
+            // The sync is held, unless no record is pending. Either way its result acknowledges nothing.
             let _ = block_on(poll_once(log.sync()));
         }
         drop(log);
         self.disk.release_syncs();
     }
 
+    /// Opens the log, and checks that it holds a prefix of the model that includes every acknowledged record.
     fn restart(&mut self) {
         let (log, recovered, records) =
             open_from(&self.disk, self.snapshot as u64).expect("the log opens after a crash");

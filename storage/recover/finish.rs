@@ -10,7 +10,8 @@ use probe::Probe;
 
 use super::End;
 use crate::disk::{
-    BLOCK, Disk, DiskFile, OpenMode, block_down, block_up, ignore_not_found, rewrite, write_padded, write_zeros,
+    BLOCK, Disk, DiskFile, OpenMode, block_down, block_up, ignore_not_found, never_stop, rewrite, write_padded,
+    write_zeros,
 };
 use crate::error::OpenError;
 use crate::log::{Active, LogOptions, Prepared, SegmentInfo, State};
@@ -48,7 +49,7 @@ pub(crate) async fn create<D: Disk>(
     batch.encode(BATCHES_AT, &mut bytes[BLOCK..]);
 
     let path = options.dir.join(segment::name(index));
-    let created = prepare::create_segment(disk, options, index, &bytes, async |_| true).await;
+    let created = prepare::create_segment(disk, options, index, &bytes, never_stop).await;
     created.map_err(|step| OpenError::io(step.action, &path)(step.source))?;
     Ok(())
 }
@@ -148,8 +149,8 @@ async fn clean_directory<D: Disk>(
         let has_segment_len = entry.len == options.segment_len;
         let path = dir.join(&entry.name);
         if let Some(index) = segment::index_of(&entry.name) {
-            // A lower segment that is not in the table was dropped by a truncation, which the caller's sync has made
-            // durable.
+            // Keep the segments of the log. An older segment that is not among them was dropped by a truncation. It may
+            // be removed, because the caller's sync has made that truncation durable.
             if segments.iter().any(|info| info.index == index) {
                 continue;
             }
@@ -158,7 +159,8 @@ async fn clean_directory<D: Disk>(
                 next = Some(adopt_next(disk, options, &path, index).await?);
                 continue;
             }
-            // Keep it until it is replaced, because the active segment's closing batch requires it to exist.
+            // A successor of the wrong length is kept until it is replaced, because the active segment's closing batch
+            // requires a file of that name.
             if is_successor && closed {
                 continue;
             }

@@ -149,7 +149,8 @@ pub(super) fn segment_table<M>(lower: &[SegmentFile], used: &[MappedSegment<M>])
 
 /// Adds the segments that recovery has not read to the front of `table`, whose first entry has the header `oldest`.
 fn prepend_lower_segments(table: &mut VecDeque<SegmentInfo>, lower: &[SegmentFile], oldest: &Header) {
-    // Go back through the lower segments. These variables hold what each one's successor records about it.
+    // Go through the lower segments from the newest to the oldest. `prev_index`, `prev_seq` and `cut_at` hold what the
+    // segment that was added last records about its predecessor.
     let salt = oldest.segment_id.salt;
     let mut prev_index = oldest.prev_index();
     let mut prev_seq = oldest.prev_seq;
@@ -177,6 +178,7 @@ fn prepend_lower_segments(table: &mut VecDeque<SegmentInfo>, lower: &[SegmentFil
             linked: true,
         });
 
+        // Without a valid header, assume that the predecessor has the next lower index and was not truncated.
         prev_index = header.map_or(file.index.saturating_sub(1), |header| header.prev_index());
         cut_at = header.and_then(|header| header.cut_at());
     }

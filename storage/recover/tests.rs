@@ -43,7 +43,8 @@ fn assert_corrupt(disk: &MemDisk, index: u64) {
     assert!(before == after, "nothing may be changed before the operator decides");
 }
 
-/// Returns the start offset of each batch in a segment, and the end offset of the last.
+/// Returns the start offset of each batch in a segment, and the end offset of the last. A log starts with an empty
+/// batch, so in the first segment of [`written_log`], batch `n` holds seq `n`.
 fn batch_offsets(disk: &MemDisk, index: u64) -> Vec<u64> {
     let bytes = disk.bytes(&path(index)).unwrap();
     let HeaderStatus::Header(header) = segment::header(&bytes) else {
@@ -105,7 +106,8 @@ fn bit_flip_before_the_last_batch_is_reported_as_corruption() {
         assert_corrupt(&disk, 1);
     }
 
-    for at in 0..64 {
+    let segment_header_len = 64;
+    for at in 0..segment_header_len {
         let disk = intact.copy();
         disk.corrupt(&path(1), |bytes| bytes[at] ^= 1 << (at % 8));
         assert_corrupt(&disk, 1);
@@ -128,12 +130,11 @@ fn damage_in_an_older_segment_is_reported_as_corruption() {
     let intact = written_log(300);
     assert!(segments_in_use(&intact) >= 3);
     let offsets = batch_offsets(&intact, 2);
-    for at in [
-        offsets[0],
-        offsets[1] + 30,
-        offsets[offsets.len() - 2],
-        offsets[offsets.len() - 2] + 50,
-    ] {
+    let first_batch = offsets[0];
+    let second_batch = offsets[1];
+    let last_batch = offsets[offsets.len() - 2];
+    // All these bytes belong to batch headers.
+    for at in [first_batch, second_batch + 30, last_batch, last_batch + 50] {
         let disk = intact.copy();
         disk.corrupt(&path(2), |bytes| bytes[at as usize] ^= 8);
         assert_corrupt(&disk, 2);
@@ -145,9 +146,9 @@ fn mark_proves_the_last_batch() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=6);
-    let offset = batch_offsets(&disk, 1)[6] as usize;
+    let in_last_record = batch_offsets(&disk, 1)[6] as usize + BATCH_HEADER_LEN + 36;
     let unmarked = disk.copy();
-    unmarked.corrupt(&path(1), |bytes| bytes[offset + 100] ^= 1);
+    unmarked.corrupt(&path(1), |bytes| bytes[in_last_record] ^= 1);
 
     // A known limit: without a later batch, this cannot be distinguished from a torn tail.
     assert_eq!(replayed(&unmarked), expected(1..=5));
@@ -158,7 +159,7 @@ fn mark_proves_the_last_batch() {
 
     for marked in [disk.copy(), restarted] {
         assert_eq!(replayed(&marked), expected(1..=6));
-        marked.corrupt(&path(1), |bytes| bytes[offset + 100] ^= 1);
+        marked.corrupt(&path(1), |bytes| bytes[in_last_record] ^= 1);
         assert_corrupt(&marked, 1);
     }
     let before = disk.recorded();
@@ -169,8 +170,8 @@ fn mark_proves_the_last_batch() {
 #[test]
 fn snapshot_proves_the_tail() {
     let disk = written_log(6);
-    let offset = batch_offsets(&disk, 1)[6] as usize;
-    disk.corrupt(&path(1), |bytes| bytes[offset + 100] ^= 1);
+    let in_last_record = batch_offsets(&disk, 1)[6] as usize + BATCH_HEADER_LEN + 36;
+    disk.corrupt(&path(1), |bytes| bytes[in_last_record] ^= 1);
     assert!(open_from(&disk.copy(), 5).is_ok());
     let error = open_from(&disk, 6).err().unwrap();
     assert!(matches!(error, OpenError::Corrupt { .. }), "{error}");
@@ -382,6 +383,7 @@ fn io_errors_during_recovery_lose_no_data() {
         for skip in 0..6 {
             let disk = intact.copy();
             disk.fail_after(call, skip, io::ErrorKind::Other);
+            // This attempt may fail or not, depending on whether it reaches the faulty call.
             let _ = open_from(&disk, 0);
             disk.clear_faults();
             assert_eq!(
@@ -463,6 +465,8 @@ fn left_overs_of_a_crash_are_removed_and_other_files_are_not() {
 fn storage_reads_no_clock() {
     // Clock jumps cannot affect code that never reads the time.
     let mut files = vec![PathBuf::from(env!("CARGO_MANIFEST_DIR"))];
+
+    // The names are split, so that this file does not match them.
     let clocks = [
         ["Instant", "::"].concat(),
         ["System", "Time"].concat(),
@@ -475,8 +479,9 @@ fn storage_reads_no_clock() {
         } else if path.extension().is_some_and(|ext| ext == "rs") {
             let text = std::fs::read_to_string(&path).unwrap();
             // This file times its syncs with the monotonic clock, which does not jump.
+            let [_monotonic, wall_clocks @ ..] = &clocks;
             let clocks = if path.ends_with("os/file.rs") {
-                &clocks[1..]
+                &wall_clocks[..]
             } else {
                 &clocks[..]
             };

@@ -88,6 +88,8 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         let stop = self.batches(segment, cut_at)?;
         let cursor = stop.cursor;
 
+        // A segment that stops before its closing batch or truncation point has lost data if anything later was
+        // durable.
         let ends_here = stop.closed || cut_at == Some(cursor.offset);
         let position = Position {
             index: file.index,
@@ -197,6 +199,8 @@ impl<P: FnMut(u64, u64)> Progress<P> {
     }
 
     fn finish_segment(&mut self, len: u64) {
+        // `len` is from the directory listing, and the mapped file may have been longer. Even then, progress must
+        // neither go back nor exceed the total.
         let read_bytes = self.finished_bytes + len.max(self.reported_offset);
         (self.report)(read_bytes.min(self.total_bytes), self.total_bytes);
         self.finished_bytes += len;

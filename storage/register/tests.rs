@@ -75,9 +75,11 @@ fn save_is_two_writes_and_two_syncs() {
 
 #[test]
 fn every_crash_leaves_the_value_before_or_after() {
+    const LAST_SAVE: u64 = 4;
+    const SAVE_AFTER_CRASH: u64 = LAST_SAVE + 1;
     let disk = disk();
     let (register, _) = open(&disk).unwrap();
-    for number in 1..=4 {
+    for number in 1..=LAST_SAVE {
         block_on(register.save(&value(number))).unwrap();
         disk.note(number);
     }
@@ -86,19 +88,19 @@ fn every_crash_leaves_the_value_before_or_after() {
         images += 1;
         let case = crash_point(&image);
         let (register, found) = open(&image.disk).unwrap_or_else(|error| panic!("{case}: {error}"));
-        let found = save_number(found.as_deref(), 4);
+        let found = save_number(found.as_deref(), LAST_SAVE);
         assert!(found >= image.noted, "{case}: {found} after {}", image.noted);
         assert!(found <= image.noted + 1, "{case}: {found} after {}", image.noted);
 
         // A value that was returned once must survive, and must be durable before the next save overwrites the other
         // slot.
-        block_on(register.save(&value(5))).unwrap();
+        block_on(register.save(&value(SAVE_AFTER_CRASH))).unwrap();
         image.disk.images(|second| {
-            let again = save_number(stored_value(&second.disk).as_deref(), 5);
+            let again = save_number(stored_value(&second.disk).as_deref(), SAVE_AFTER_CRASH);
             let was_returned = second.ops > 0 || image.noted > 0;
             let is_earlier_value = !was_returned && again <= found;
             assert!(
-                again == found || again == 5 || is_earlier_value,
+                again == found || again == SAVE_AFTER_CRASH || is_earlier_value,
                 "{case}: {found}, then {again}"
             );
         });
@@ -224,21 +226,32 @@ fn newer_format_is_named() {
 
 #[test]
 fn failed_or_dropped_save_closes_it() {
-    for (call, dropped) in [(Call::Write, false), (Call::Sync, false), (Call::Sync, true)] {
+    enum Interruption {
+        Fails(Call),
+        Dropped,
+    }
+
+    for interruption in [
+        Interruption::Fails(Call::Write),
+        Interruption::Fails(Call::Sync),
+        Interruption::Dropped,
+    ] {
         let disk = disk();
         let (register, _) = open(&disk).unwrap();
         block_on(register.save(&value(1))).unwrap();
-        if dropped {
-            disk.hold_syncs();
-            assert!(poll_once(pin!(register.save(&value(2)))).is_pending());
-            disk.release_syncs();
-        } else {
-            disk.fail_next(call, ErrorKind::Other);
-            assert!(matches!(
-                block_on(register.save(&value(2))),
-                Err(RegisterError::Io { .. })
-            ));
+        match interruption {
+            Interruption::Fails(call) => {
+                disk.fail_next(call, ErrorKind::Other);
+                let saved = block_on(register.save(&value(2)));
+                assert!(matches!(saved, Err(RegisterError::Io { .. })));
+            }
+            Interruption::Dropped => {
+                disk.hold_syncs();
+                assert!(poll_once(pin!(register.save(&value(2)))).is_pending());
+                disk.release_syncs();
+            }
         }
+
         assert!(matches!(block_on(register.save(&value(3))), Err(RegisterError::Closed)));
         assert_eq!(register.value(), Some(value(1)));
 

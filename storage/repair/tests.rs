@@ -24,7 +24,7 @@ fn written_log(count: u64) -> MemDisk {
 
 /// Repairs the log. Checks that it then opens, holds a prefix of the records and accepts appends, and that the saved
 /// files exist.
-fn repaired(disk: &MemDisk, from_seq: u64) -> (Repaired, u64) {
+fn check_repair(disk: &MemDisk, from_seq: u64) -> Repaired {
     assert!(open_from(disk, from_seq).is_err());
     let report = block_on(repair(disk, &options(), from_seq)).unwrap();
     assert!(!report.saved.is_empty());
@@ -42,7 +42,7 @@ fn repaired(disk: &MemDisk, from_seq: u64) -> (Repaired, u64) {
         replayed_from(&disk.crash(), from_seq),
         expected(from_seq + 1..=recovered.last_seq + 200)
     );
-    (report, recovered.last_seq)
+    report
 }
 
 #[test]
@@ -60,15 +60,21 @@ fn undamaged_log_is_left_unchanged() {
 fn damage_in_the_last_segment_is_truncated_and_saved() {
     let disk = written_log(10);
     let whole = disk.bytes(&path(1)).unwrap();
-    disk.corrupt(&path(1), |bytes| bytes[6000] ^= 1);
+    let damage_at = 6000;
+    disk.corrupt(&path(1), |bytes| bytes[damage_at] ^= 1);
 
-    let (report, last_seq) = repaired(&disk, 0);
+    let report = check_repair(&disk, 0);
+    let last_seq = report.last_seq;
     assert!((1..10).contains(&last_seq), "{last_seq}");
     let saved = disk.bytes(report.saved.last().unwrap()).unwrap();
-    assert!(saved.len() > 50_000);
-    assert!(saved[..] != whole[whole.len() - saved.len()..]);
+    assert!(saved.len() > 50_000, "the rest of the segment is saved");
     assert!(
-        saved.windows(100).any(|part| part == &whole[6100..6200]),
+        saved[..] != whole[whole.len() - saved.len()..],
+        "the damage is saved too"
+    );
+    let sample = &whole[damage_at + 100..damage_at + 200];
+    assert!(
+        saved.windows(sample.len()).any(|part| part == sample),
         "the bytes after the damage are saved"
     );
 }
@@ -77,7 +83,8 @@ fn damage_in_the_last_segment_is_truncated_and_saved() {
 fn damage_in_an_older_segment_sets_the_later_ones_aside() {
     let disk = written_log(400);
     disk.corrupt(&path(2), |bytes| bytes[MID_SEGMENT] ^= 1);
-    let (report, last_seq) = repaired(&disk, 0);
+    let report = check_repair(&disk, 0);
+    let last_seq = report.last_seq;
     assert!((100..300).contains(&last_seq), "{last_seq}");
     assert!(report.saved.len() >= 3, "{:?}", report.saved);
 }
@@ -86,7 +93,7 @@ fn damage_in_an_older_segment_sets_the_later_ones_aside() {
 fn missing_segment_ends_the_log_before_it() {
     let disk = written_log(400);
     disk.remove_unrecorded(&path(2));
-    let (_, last_seq) = repaired(&disk, 0);
+    let last_seq = check_repair(&disk, 0).last_seq;
     assert!((50..200).contains(&last_seq), "{last_seq}");
 }
 
@@ -95,16 +102,21 @@ fn segment_with_a_lost_header_is_set_aside() {
     for index in [1, 2] {
         let disk = written_log(400);
         disk.corrupt(&path(index), |bytes| bytes[IN_HEADER] ^= 1);
-        let (_, last_seq) = repaired(&disk, 0);
-        assert_eq!(last_seq == 0, index == 1);
+        let last_seq = check_repair(&disk, 0).last_seq;
+        assert_eq!(
+            last_seq == 0,
+            index == 1,
+            "only the loss of the first segment empties the log"
+        );
     }
 }
 
 #[test]
 fn log_that_ends_before_the_snapshot_is_recreated_after_it() {
     let disk = written_log(10);
-    let (report, last_seq) = repaired(&disk, 10_000);
-    assert_eq!(last_seq, 10_000);
+    let snapshot_seq = 10_000;
+    let report = check_repair(&disk, snapshot_seq);
+    assert_eq!(report.last_seq, snapshot_seq);
     assert!(matches!(report.damage, OpenError::Corrupt { .. }));
 }
 
@@ -127,7 +139,8 @@ fn interrupted_repair_is_still_damaged_or_done() {
     disk.corrupt(&path(2), |bytes| bytes[MID_SEGMENT] ^= 1);
     let disk = disk.copy();
     let report = block_on(repair(&disk, &options(), 0)).unwrap();
-    disk.note(1);
+    let completed = 1;
+    disk.note(completed);
     let mut images = 0;
     disk.images(|image| {
         images += 1;
@@ -137,7 +150,7 @@ fn interrupted_repair_is_still_damaged_or_done() {
                 assert_eq!(recovered.last_seq, report.last_seq);
             }
             Err(_) => {
-                assert_eq!(image.noted, 0, "a completed repair is durable");
+                assert_ne!(image.noted, completed, "a completed repair is durable");
                 let again = block_on(repair(&image.disk, &options(), 0)).unwrap();
                 assert_eq!(again.last_seq, report.last_seq);
             }
@@ -154,7 +167,7 @@ fn removed_data_survives_a_power_failure_at_any_point() {
     // The samples lie after the damage, and include several record headers so that they are unique.
     let mut samples = Vec::new();
     for index in 2..=disk.paths().len() as u64 {
-        let sample = disk.bytes(&path(index)).unwrap()[31_000..33_000].to_vec();
+        let sample = disk.bytes(&path(index)).unwrap()[MID_SEGMENT + 1000..MID_SEGMENT + 3000].to_vec();
         if sample.iter().any(|byte| *byte != 0) {
             samples.push(sample);
         }

@@ -55,7 +55,8 @@ impl<'a> DirectReader<'a> {
         let _ = fadvise(&file, 0, None, Advice::Random);
         let may_use_cache = !has_direct_flag || !rejects_unaligned_reads(&file);
         if may_use_cache {
-            // The eviction of a piece skips a cached folio that is larger than the piece.
+            // Evict the whole file once, because the eviction of a piece skips a cached folio that is larger than the
+            // piece. If this fails, a cached copy is verified instead.
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
         }
 
@@ -87,6 +88,7 @@ impl<'a> DirectReader<'a> {
             self.window_at = block_down(range.start);
         }
         while self.window_end() < range.end {
+            // Discard the part of the window that lies before the range.
             let unused = range.start.min(self.window_end()) - self.window_at;
             self.window.drain(..unused as usize);
             self.window_at += unused;
@@ -127,6 +129,7 @@ impl<'a> DirectReader<'a> {
         let wanted = self.read_end.saturating_sub(offset).min(READ_LEN_MAX as u64);
         let evict = || {
             if self.may_use_cache {
+                // If this fails, a cached copy is verified instead.
                 let _ = fadvise(&self.file, offset, NonZeroU64::new(wanted), Advice::DontNeed);
             }
         };

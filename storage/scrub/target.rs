@@ -12,7 +12,7 @@ use crate::disk::{Contents, ScrubTarget};
 /// A file that is being verified.
 pub(super) enum Reader<'a> {
     OnDisk(DirectReader<'a>),
-    InMemory(&'a Path, &'a [u8]),
+    InMemory { path: &'a Path, bytes: &'a [u8] },
 }
 
 impl ScrubTarget {
@@ -24,7 +24,10 @@ impl ScrubTarget {
     ) -> Result<Reader<'a>, VerifyError> {
         match &self.contents {
             Contents::OnDisk => DirectReader::open(&self.path, end, on_read).map(Reader::OnDisk),
-            Contents::InMemory(bytes) => Ok(Reader::InMemory(&self.path, bytes)),
+            Contents::InMemory(bytes) => Ok(Reader::InMemory {
+                path: &self.path,
+                bytes,
+            }),
             Contents::Missing => Err(failed(&self.path, 0, Errno::NOENT.into())),
         }
     }
@@ -35,7 +38,7 @@ impl Reader<'_> {
     pub fn file_len(&self) -> u64 {
         match self {
             Reader::OnDisk(file) => file.file_len(),
-            Reader::InMemory(_, bytes) => bytes.len() as u64,
+            Reader::InMemory { bytes, .. } => bytes.len() as u64,
         }
     }
 
@@ -43,10 +46,12 @@ impl Reader<'_> {
     pub fn read(&mut self, range: Range<u64>) -> Result<&[u8], VerifyError> {
         match self {
             Reader::OnDisk(file) => file.read(range),
-            Reader::InMemory(path, bytes) if range.end > bytes.len() as u64 => {
+            Reader::InMemory { path, bytes } if range.end > bytes.len() as u64 => {
                 Err(damaged(path, bytes.len() as u64, TOO_SHORT))
             }
-            Reader::InMemory(_, bytes) => Ok(bytes.get(range.start as usize..range.end as usize).unwrap_or_default()),
+            Reader::InMemory { bytes, .. } => {
+                Ok(bytes.get(range.start as usize..range.end as usize).unwrap_or_default())
+            }
         }
     }
 }

@@ -67,7 +67,12 @@ fn closed_truncated_and_open_segments_pass_and_a_change_in_any_used_block_does_n
         for at in (20..end.offset).step_by(BLOCK).chain([end.offset - 1]) {
             let changed = copy(&disk, segment, &dir, |bytes| bytes[at as usize] ^= 1);
             let offset = damage_offset(verify(&changed, None));
-            assert!((at.saturating_sub(1024)..=at).contains(&offset), "{offset} for {at}");
+            // The reported offset is the start of the damaged record or header, which is shorter than this.
+            let record_len_max = 1024;
+            assert!(
+                (at.saturating_sub(record_len_max)..=at).contains(&offset),
+                "{offset} for {at}"
+            );
         }
 
         let shortened = copy(&disk, segment, &dir, |bytes| bytes.truncate(bytes.len() - 1));
@@ -102,11 +107,14 @@ fn recovery_does_not_read_a_segment_that_was_closed_early() {
 
 #[test]
 fn a_snapshot_is_read_in_small_pieces_and_a_change_in_any_block_is_found() {
+    const SEQ: u64 = 7;
+    const SEQ_FIELD_AT: u64 = 16;
+    const READ_LEN_MAX: u64 = 64 << 10;
     let disk = MemDisk::new();
     let dir = TempDir::new().unwrap();
     block_on(async {
         disk.create_dir(Path::new("/snapshots")).await.unwrap();
-        let mut writer = SnapshotWriter::create(disk.clone(), Path::new("/snapshots"), 7)
+        let mut writer = SnapshotWriter::create(disk.clone(), Path::new("/snapshots"), SEQ)
             .await
             .unwrap();
         writer.write(&vec![1; CHUNK_LEN + 5000]).await.unwrap();
@@ -117,19 +125,21 @@ fn a_snapshot_is_read_in_small_pieces_and_a_change_in_any_block_is_found() {
     let path = dir.path().join("snapshot");
     let verify = |bytes: &[u8], seq| {
         fs::write(&path, bytes).unwrap();
-        verify_snapshot(&ScrubTarget::on_disk(&path), seq, &mut |len| assert!(len <= 64 << 10))
+        verify_snapshot(&ScrubTarget::on_disk(&path), seq, &mut |len| {
+            assert!(len <= READ_LEN_MAX);
+        })
     };
 
-    verify(&intact, 7).unwrap();
-    assert_eq!(damage_offset(verify(&intact, 8)), 16);
+    verify(&intact, SEQ).unwrap();
+    assert_eq!(damage_offset(verify(&intact, SEQ + 1)), SEQ_FIELD_AT);
     for at in (BLOCK - 1..intact.len()).step_by(BLOCK) {
         let mut changed = intact.clone();
         changed[at] ^= 1;
-        assert!(damage_offset(verify(&changed, 7)) <= at as u64);
+        assert!(damage_offset(verify(&changed, SEQ)) <= at as u64);
     }
 
     for len in [0, 1, BLOCK, 2 * BLOCK, intact.len() - 1] {
-        damage_offset(verify(&intact[..len], 7));
+        damage_offset(verify(&intact[..len], SEQ));
     }
 }
 

@@ -147,10 +147,11 @@ fn proof_of_loss_is_found_for_every_batch_but_the_last() {
         proof_of_loss(&bytes, salt, damage).map(|proof| proof.offset)
     };
 
-    assert_eq!(proof(0, Some(3)), Some(cursors[1].offset));
+    let salt = sample_header().segment_id.salt;
+    assert_eq!(proof(0, Some(salt)), Some(cursors[1].offset));
     assert_eq!(proof(1, None), Some(cursors[2].offset));
-    assert_eq!(proof(2, Some(3)), None);
-    assert_eq!(proof(0, Some(4)), None, "another log's batches prove nothing");
+    assert_eq!(proof(2, Some(salt)), None);
+    assert_eq!(proof(0, Some(salt + 1)), None, "another log's batches prove nothing");
 }
 
 #[test]
@@ -177,7 +178,9 @@ fn proof_of_loss_is_found_at_any_offset_among_zeros() {
         let mut bytes = vec![0; 3 * BLOCK + BATCH_HEADER_LEN];
         batch.encode(at as u64, &mut bytes[at..]);
         let found = proof_of_loss(&bytes, None, damage).map(|proof| proof.offset);
-        assert_eq!(found, (at >= 8).then_some(at as u64), "at {at}");
+        let is_before_damage = (at as u64) < damage.offset;
+        let expected = if is_before_damage { None } else { Some(at as u64) };
+        assert_eq!(found, expected, "at {at}");
     }
 }
 

@@ -90,6 +90,7 @@ impl<M: DiskMap> SnapshotReader<M> {
     /// # Errors
     /// If the header, trailer or footer is damaged.
     pub fn new(bytes: M, path: &Path) -> Result<SnapshotReader<M>, SnapshotError> {
+        // The whole file serves as both head and tail. A lost page is reported first, because it also fails a checksum.
         let scan = ChunkScan::new(&bytes, &bytes, bytes.len());
         check_readable(&bytes, path)?;
         let scan = scan.map_err(|damage| damage.in_file(path))?;
@@ -131,6 +132,7 @@ impl<M: DiskMap> SnapshotReader<M> {
         let Some(range) = self.scan.next_range() else {
             return Ok(None);
         };
+        // Advance a copy, so that the reader stays at this chunk if a page was lost during the check.
         let mut scan = self.scan;
         let payload = scan.check(&self.bytes[range]);
         self.confirm()?;
@@ -172,8 +174,11 @@ impl ChunkScan {
         if self.finished {
             return None;
         }
-        let end = self.layout.trailer_at.min(self.next_at().saturating_add(CHUNK_LEN));
-        Some(self.next_at().min(end)..end)
+        // The trailer cuts the last chunk short. If that chunk is missing, the range is empty.
+        let full_chunk_end = self.next_at().saturating_add(CHUNK_LEN);
+        let end = full_chunk_end.min(self.layout.trailer_at);
+        let start = self.next_at().min(end);
+        Some(start..end)
     }
 
     /// Verifies the bytes in [`next_range`](ChunkScan::next_range), moves past them, and returns their payload.

@@ -57,7 +57,7 @@ impl MapEntry {
         start <= address && address < end && self.end.load(Ordering::Acquire) == end
     }
 
-    /// Takes this entry for the map at the address `start`, if it is free.
+    /// Takes this entry for the map at the address `start`, if it is free. Returns whether it was.
     fn try_claim(&self, start: usize) -> bool {
         if self.start.load(Ordering::Relaxed) != 0 {
             return false;
@@ -89,7 +89,9 @@ impl MapEntry {
 
 /// The registration of a map with the SIGBUS handler. It must be dropped before the map is unmapped.
 #[derive(Debug)]
-pub struct MapRegistration(&'static MapEntry);
+pub struct MapRegistration {
+    entry: &'static MapEntry,
+}
 
 impl MapRegistration {
     /// Registers the map that consists of these bytes.
@@ -103,7 +105,7 @@ impl MapRegistration {
             if entry.try_claim(start) {
                 entry.lost.store(NO_PAGE_LOST, Ordering::Relaxed);
                 entry.end.store(end, Ordering::Release);
-                return Ok(MapRegistration(entry));
+                return Ok(MapRegistration { entry });
             }
         }
         Err(io::Error::other("too many files are mapped"))
@@ -114,15 +116,15 @@ impl MapRegistration {
     pub fn lost(&self) -> Option<u64> {
         // Earlier reads must not be reordered after the load. This is free on x86.
         fence(Ordering::Acquire);
-        let lost = self.0.lost.load(Ordering::Relaxed);
+        let lost = self.entry.lost.load(Ordering::Relaxed);
         (lost != NO_PAGE_LOST).then_some(lost as u64)
     }
 }
 
 impl Drop for MapRegistration {
     fn drop(&mut self) {
-        self.0.end.store(0, Ordering::Release);
-        self.0.start.store(0, Ordering::Release);
+        self.entry.end.store(0, Ordering::Release);
+        self.entry.start.store(0, Ordering::Release);
     }
 }
 

@@ -20,7 +20,7 @@ use crate::disk::{DiskMap, UNREADABLE};
 pub struct ReadMap {
     /// Declared first so that it is dropped first: the map must outlive its registration.
     registration: MapRegistration,
-    map: Mapping,
+    mapping: Mapping,
 }
 
 /// The most maps that wait for [`UNMAPPER`]. Further ones are unmapped in place.
@@ -53,7 +53,7 @@ impl ReadMap {
     /// Maps the file, and advises the kernel that it will be read sequentially.
     pub fn open(path: &Path) -> io::Result<ReadMap> {
         let read_map = ReadMap::of(&File::open(path)?)?;
-        if let Some(map) = &read_map.map.map
+        if let Some(map) = &read_map.mapping.map
             && !map.is_empty()
         {
             map.advise(Advice::Sequential)?;
@@ -63,7 +63,7 @@ impl ReadMap {
 
     /// Makes dropping this map leave the unmapping to another thread.
     pub(crate) fn unmapped_in_background(mut self) -> ReadMap {
-        self.map.is_unmapped_in_background = true;
+        self.mapping.is_unmapped_in_background = true;
         self
     }
 
@@ -79,7 +79,7 @@ impl ReadMap {
         let registration = MapRegistration::register(&map)?;
         Ok(ReadMap {
             registration,
-            map: Mapping {
+            mapping: Mapping {
                 map: Some(map),
                 is_unmapped_in_background: false,
             },
@@ -119,7 +119,7 @@ impl Deref for ReadMap {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        self.map.map.as_deref().unwrap_or_default()
+        self.mapping.map.as_deref().unwrap_or_default()
     }
 }
 

@@ -22,7 +22,7 @@ fn read(log: &Log<MemDisk>, seq: u64) -> Records {
     read_remaining(&mut log.read_after(seq).unwrap()).unwrap()
 }
 
-/// Writes a log whose seqs are multiples of ten, in batches of three.
+/// Writes a log with the seqs 10, 20, ... up to `10 * last`, in batches of three. A segment holds about 120 records.
 fn written_log(last: u64) -> (MemDisk, Log<MemDisk>) {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -111,10 +111,15 @@ fn cursor_at_the_end_continues_after_new_records() {
 fn unsynced_rollover_is_not_read() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    write(&log, 1..=120);
+    const DURABLE_SEQ: u64 = 120;
+    write(&log, 1..=DURABLE_SEQ);
     block_on(log.prepare_next()).unwrap();
-    let mut cursor = log.read_after(110).unwrap();
-    assert_eq!(read_remaining(&mut cursor).unwrap(), expected(111..=120));
+    let start_seq = DURABLE_SEQ - 10;
+    let mut cursor = log.read_after(start_seq).unwrap();
+    assert_eq!(
+        read_remaining(&mut cursor).unwrap(),
+        expected(start_seq + 1..=DURABLE_SEQ)
+    );
 
     while log.state.borrow().segments.len() == 1 {
         let seq = log.last_seq() + 1;
@@ -122,17 +127,19 @@ fn unsynced_rollover_is_not_read() {
     }
     assert_eq!(read_remaining(&mut cursor).unwrap(), []);
     let last = block_on(log.sync()).unwrap();
-    assert_eq!(read_remaining(&mut cursor).unwrap(), expected(121..=last));
+    assert_eq!(read_remaining(&mut cursor).unwrap(), expected(DURABLE_SEQ + 1..=last));
 }
 
 #[test]
 fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
+    const SNAPSHOT_SEQ: u64 = 3900;
     let (disk, log) = written_log(400);
     let mut early = log.read_after(0).unwrap();
-    let mut late = log.read_after(3900).unwrap();
-    assert_eq!(early.next().unwrap().unwrap().0, 10);
+    let mut late = log.read_after(SNAPSHOT_SEQ).unwrap();
+    let (first_seq, _) = early.next().unwrap().unwrap();
+    assert_eq!(first_seq, 10);
 
-    let purged = block_on(log.purge_before(3900)).unwrap();
+    let purged = block_on(log.purge_before(SNAPSHOT_SEQ)).unwrap();
     assert!(purged > 1);
     assert_eq!(
         spares(&disk),
@@ -149,13 +156,20 @@ fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
                     matches!(error, ReadError::Purged { oldest: found } if found == oldest),
                     "{error}"
                 );
-                assert!(number > 100);
+                assert!(number > 100, "the mapped segment has more records than that");
                 break;
             }
         }
     }
     assert!(matches!(early.next(), Err(ReadError::Purged { .. })));
-    assert_eq!(read_remaining(&mut late).unwrap(), tenfold_records(391, 400));
+
+    // A cursor beyond the purged range is not affected.
+    assert_eq!(
+        read_remaining(&mut late).unwrap(),
+        tenfold_records(SNAPSHOT_SEQ / 10 + 1, 400)
+    );
+
+    // A new cursor can start at the oldest seq, but not before it.
     assert!(matches!(
         log.read_after(oldest - 1).err().unwrap(),
         ReadError::Purged { .. }
@@ -216,14 +230,21 @@ fn cursor_continues_after_its_fully_read_segment_is_purged() {
 fn cursor_beyond_the_durable_end_ignores_purges_below_it() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    write(&log, 1..=5);
-    let mut cursor = log.read_after(290).unwrap();
+    let first_durable_seq = 5;
+    let snapshot_seq = 285;
+    let cursor_seq = 290;
+    let last_seq = 300;
+    write(&log, 1..=first_durable_seq);
+    let mut cursor = log.read_after(cursor_seq).unwrap();
     assert_eq!(read_remaining(&mut cursor).unwrap(), []);
 
-    write(&log, 6..=300);
-    assert!(block_on(log.purge_before(285)).unwrap() > 0);
-    assert!(log.oldest() > 5);
-    assert_eq!(read_remaining(&mut cursor).unwrap(), expected(291..=300));
+    write(&log, first_durable_seq + 1..=last_seq);
+    assert!(block_on(log.purge_before(snapshot_seq)).unwrap() > 0);
+    assert!(log.oldest() > first_durable_seq);
+    assert_eq!(
+        read_remaining(&mut cursor).unwrap(),
+        expected(cursor_seq + 1..=last_seq)
+    );
 }
 
 #[test]
@@ -232,13 +253,20 @@ fn purged_segment_without_records_is_not_missed() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=300);
-    let second = log.state.borrow().segments[1].prev_seq;
-    block_on(log.truncate_after(second)).unwrap();
-    write(&log, second + 1..=second + 9);
-    let mut cursor = log.read_after(second - 1).unwrap();
-    assert_eq!(cursor.next().unwrap().unwrap().0, second);
-    assert_eq!(block_on(log.purge_before(second + 9)).unwrap(), 2);
-    assert_eq!(read_remaining(&mut cursor).unwrap(), expected(second + 1..=second + 9));
+    let first_segment_end = log.state.borrow().segments[1].prev_seq;
+    let last_seq = first_segment_end + 9;
+    block_on(log.truncate_after(first_segment_end)).unwrap();
+    write(&log, first_segment_end + 1..=last_seq);
+
+    let mut cursor = log.read_after(first_segment_end - 1).unwrap();
+    let (seq, _) = cursor.next().unwrap().unwrap();
+    assert_eq!(seq, first_segment_end);
+
+    assert_eq!(block_on(log.purge_before(last_seq)).unwrap(), 2);
+    assert_eq!(
+        read_remaining(&mut cursor).unwrap(),
+        expected(first_segment_end + 1..=last_seq)
+    );
 }
 
 #[test]
@@ -246,9 +274,12 @@ fn segment_being_read_is_not_reused() {
     let (disk, log) = written_log(300);
     let cursor = log.read_after(0).unwrap();
     assert_eq!(block_on(log.purge_before(1500)).unwrap(), 1);
-    assert_eq!(spares(&disk), 0, "removed");
-
+    assert_eq!(spares(&disk), 0, "the segment is removed instead");
     drop(cursor);
+}
+
+#[test]
+fn segment_is_reused_once_its_cursor_is_dropped() {
     let (disk, log) = written_log(300);
     drop(log.read_after(0).unwrap());
     assert_eq!(block_on(log.purge_before(1500)).unwrap(), 1);
@@ -297,13 +328,14 @@ fn truncated_log_is_read_after_a_restart() {
 fn segments_below_a_gap_are_not_offered() {
     let (disk, log) = written_log(500);
     let path = log.segment_path(2);
-    let second = log.state.borrow().segments[2].prev_seq;
+    let gap_end = log.state.borrow().segments[2].prev_seq;
     drop(log);
     disk.remove_unrecorded(&path);
+
     let (log, ..) = open_from(&disk, 5000).unwrap();
-    assert_eq!(log.oldest(), second);
+    assert_eq!(log.oldest(), gap_end);
     assert!(matches!(log.read_after(0).err().unwrap(), ReadError::Purged { .. }));
-    assert_eq!(read(&log, second), tenfold_records(second / 10 + 1, 500));
+    assert_eq!(read(&log, gap_end), tenfold_records(gap_end / 10 + 1, 500));
 
     block_on(log.purge_before(5000)).unwrap();
     assert_eq!(read(&log, log.oldest()), tenfold_records(log.oldest() / 10 + 1, 500));
@@ -316,6 +348,7 @@ fn damaged_records_are_never_returned() {
     let whole = tenfold_records(1, 300);
     for path in &paths {
         let bytes = disk.bytes(path).unwrap();
+        // The step is a prime, so that the damage hits different parts of the batches.
         for at in (0..bytes.len()).step_by(997) {
             disk.corrupt(path, |bytes| bytes[at] ^= 0x10);
             let mut records = Records::new();
@@ -352,22 +385,23 @@ fn swapped_or_emptied_segment_is_damage() {
 #[test]
 fn segment_of_another_history_is_damage() {
     // The foreign segment has the same index, salt and seqs, but follows different records.
-    let write_history = |has_other_start: bool| {
+    // `start_mask` is XORed into the payloads of the first records.
+    let write_history = |start_mask: u8| {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
         for seq in 1..=300 {
             block_on(log.prepare_next()).unwrap();
             let mut bytes = payload(seq);
-            if has_other_start && seq <= 5 {
-                bytes[0] ^= 1;
+            if seq <= 5 {
+                bytes[0] ^= start_mask;
             }
             log.append(seq, &bytes).unwrap();
             block_on(log.sync()).unwrap();
         }
         (disk, log)
     };
-    let (disk, log) = write_history(false);
-    let (foreign, _) = write_history(true);
+    let (disk, log) = write_history(0x00);
+    let (foreign, _) = write_history(0x01);
 
     let path = log.segment_path(2);
     disk.corrupt(&path, |bytes| *bytes = foreign.bytes(&path).unwrap());

@@ -6,9 +6,16 @@ use std::io::ErrorKind;
 use std::pin::pin;
 
 use super::*;
+use crate::disk::BLOCK;
 use crate::error::{AppendError, OpenError};
 use crate::log::tests::{Records, expected, open, open_from, payload, replayed, replayed_from, write};
 use crate::mem::{Call, MemDisk, block_on, poll_once};
+
+/// The last seq of a log that spans four segments.
+const LAST_SEQ: u64 = 400;
+
+/// A truncation point in the first segment.
+const EARLY_SEQ: u64 = 50;
 
 /// Returns the payload of a record appended after a truncation. It differs from the truncated record with the same seq.
 fn newer(seq: u64) -> Vec<u8> {
@@ -63,7 +70,8 @@ fn write_newer(log: &Log<MemDisk>, seqs: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn later_records_are_removed_and_the_log_continues() {
-    let before = written_log(400);
+    let before = written_log(LAST_SEQ);
+    // The points lie around the first batch, around the end of the first segment, and before the end of the log.
     for seq in [0, 1, 2, 3, 4, 100, 125, 126, 127, 200, 250, 398, 399] {
         let disk = before.copy();
         let (log, ..) = open(&disk);
@@ -83,7 +91,7 @@ fn later_records_are_removed_and_the_log_continues() {
 #[test]
 fn appending_the_same_records_does_not_revive_their_successors() {
     // If the same records are appended again, the truncated records after them would continue their CRC chain.
-    for (last, seq) in [(40, 10), (400, 250), (400, 20)] {
+    for (last, seq) in [(40, 10), (LAST_SEQ, 250), (LAST_SEQ, 20)] {
         for added in 0..9 {
             let disk = written_log(last);
             let (log, ..) = open(&disk);
@@ -98,7 +106,7 @@ fn appending_the_same_records_does_not_revive_their_successors() {
 
 #[test]
 fn log_can_be_truncated_repeatedly() {
-    let disk = written_log(400);
+    let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
     for seq in [390, 389, 250, 240, 3, 2] {
         block_on(log.truncate_after(seq)).unwrap();
@@ -163,7 +171,7 @@ fn pending_records_are_removed_too() {
 
 #[test]
 fn below_the_oldest_record_nothing_is_changed() {
-    let disk = written_log(400);
+    let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
     block_on(log.purge_before(300)).unwrap();
     let oldest = log.oldest();
@@ -176,7 +184,7 @@ fn below_the_oldest_record_nothing_is_changed() {
         "{error}"
     );
     assert_eq!(disk.recorded(), before);
-    assert_eq!(log.last_seq(), 400);
+    assert_eq!(log.last_seq(), LAST_SEQ);
     assert_eq!(block_on(log.truncate_after(oldest)).unwrap(), removed_after(oldest));
 
     write_newer(&log, oldest + 1..=oldest + 9);
@@ -188,7 +196,7 @@ fn below_the_oldest_record_nothing_is_changed() {
 
 #[test]
 fn damaged_log_is_not_truncated() {
-    let disk = written_log(400);
+    let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
     let path = log.segment_path(2);
     disk.corrupt(&path, |bytes| bytes[20_000] ^= 1);
@@ -200,35 +208,35 @@ fn damaged_log_is_not_truncated() {
         "{error}"
     );
     assert_eq!(disk.recorded(), before);
-    write(&log, [401]);
+    write(&log, [LAST_SEQ + 1]);
 }
 
 #[test]
 fn truncated_segments_are_removed_and_damage_after_the_end_is_ignored() {
-    let disk = written_log(400);
+    let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
-    block_on(log.truncate_after(50)).unwrap();
+    block_on(log.truncate_after(EARLY_SEQ)).unwrap();
     assert_eq!(segments(&disk), 2, "{:?}", disk.paths());
 
     let path = log.segment_path(1);
     let end = disk.bytes(&path).unwrap().len();
     disk.corrupt(&path, |bytes| bytes[end / 2..].fill(0xEE));
-    write_newer(&log, [51]);
+    write_newer(&log, [EARLY_SEQ + 1]);
     assert_eq!(
         replayed(&disk.crash()),
-        [expected(1..=50), newer_records([51])].concat()
+        [expected(1..=EARLY_SEQ), newer_records([EARLY_SEQ + 1])].concat()
     );
 }
 
 #[test]
 fn loss_of_the_truncation_header_is_detected() {
     // Otherwise the old log would silently come back.
-    let disk = written_log(400);
+    let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
-    block_on(log.truncate_after(50)).unwrap();
+    block_on(log.truncate_after(EARLY_SEQ)).unwrap();
     let path = log.segment_path(log.state.borrow().active.segment_id.index);
 
-    disk.corrupt(&path, |bytes| bytes[..4096].fill(0));
+    disk.corrupt(&path, |bytes| bytes[..BLOCK].fill(0));
     let error = open_from(&disk.copy(), 0).err().unwrap();
     assert!(matches!(error, OpenError::Corrupt { .. }), "{error}");
 }
@@ -236,14 +244,14 @@ fn loss_of_the_truncation_header_is_detected() {
 #[test]
 fn foreign_records_before_the_truncation_point_are_detected() {
     // The foreign segment has the same index, salt, seqs and lengths, as in an older copy.
-    let disk = written_log(400);
+    let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
-    block_on(log.truncate_after(50)).unwrap();
+    block_on(log.truncate_after(EARLY_SEQ)).unwrap();
     let path = log.segment_path(1);
 
     let foreign = MemDisk::new();
     let (other, ..) = open(&foreign);
-    for seq in 1..=60 {
+    for seq in 1..=EARLY_SEQ + 10 {
         let mut bytes = payload(seq);
         bytes[0] ^= 1;
         other.append(seq, &bytes).unwrap();
@@ -259,12 +267,13 @@ fn foreign_records_before_the_truncation_point_are_detected() {
 
 #[test]
 fn damage_before_the_truncation_point_is_detected() {
-    let disk = written_log(400);
+    let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
-    block_on(log.truncate_after(50)).unwrap();
-    write_newer(&log, 51..=60);
+    block_on(log.truncate_after(EARLY_SEQ)).unwrap();
+    write_newer(&log, EARLY_SEQ + 1..=EARLY_SEQ + 10);
 
     let path = log.segment_path(1);
+    // All these bytes belong to records before the truncation point.
     for at in [5000, 8000, 12_000, 20_000] {
         let disk = disk.copy();
         disk.corrupt(&path, |bytes| bytes[at] ^= 4);
@@ -275,7 +284,7 @@ fn damage_before_the_truncation_point_is_detected() {
 
 #[test]
 fn every_failing_call_leaves_one_log_or_the_other() {
-    let before = written_log(300);
+    let before = written_log(OLD_SEQ);
     let mut failed = 0;
     for call in [
         Call::Open,
@@ -299,8 +308,12 @@ fn every_failing_call_leaves_one_log_or_the_other() {
     assert!(failed > 15, "{failed}");
 }
 
-/// Truncates a copy of `before` from 300 records to 100 while one call fails. Checks that the log is the old one or the
-/// truncated one, both before and after a restart, and returns the result of the truncation.
+/// The last seq of the log before and after a truncation that is interrupted.
+const OLD_SEQ: u64 = 300;
+const TRUNCATED_SEQ: u64 = 100;
+
+/// Truncates a copy of `before` while one call fails. Checks that the log is the old one or the truncated one, both
+/// before and after a restart, and returns the result of the truncation.
 fn check_truncation_with_fault(
     before: &MemDisk,
     call: Call,
@@ -310,26 +323,26 @@ fn check_truncation_with_fault(
     let disk = before.copy();
     let (log, ..) = open(&disk);
     disk.fail_after(call, skip, kind);
-    let result = block_on(log.truncate_after(100));
+    let result = block_on(log.truncate_after(TRUNCATED_SEQ));
     disk.clear_faults();
 
     let case = format!("{call:?} {skip}: {result:?}");
     match &result {
-        Ok(truncated) => assert_eq!(truncated.last_seq, 100, "{case}"),
+        Ok(truncated) => assert_eq!(truncated.last_seq, TRUNCATED_SEQ, "{case}"),
         Err(TruncateError::Sync(_)) => assert_eq!(log.append(500, b""), Err(AppendError::Failed), "{case}"),
         Err(_) => {
-            assert_eq!(log.last_seq(), 300, "{case}");
-            assert_eq!(replayed(&disk.crash()), expected(1..=300), "{case}");
-            let retried = block_on(log.truncate_after(100)).unwrap();
-            assert_eq!(retried.last_seq, 100, "{case}: again");
+            assert_eq!(log.last_seq(), OLD_SEQ, "{case}");
+            assert_eq!(replayed(&disk.crash()), expected(1..=OLD_SEQ), "{case}");
+            let retried = block_on(log.truncate_after(TRUNCATED_SEQ)).unwrap();
+            assert_eq!(retried.last_seq, TRUNCATED_SEQ, "{case}: again");
         }
     }
     drop(log);
 
     for disk in [disk.crash(), disk.copy()] {
         let (log, recovered, records) = open(&disk);
-        let is_old = result.is_err() && recovered.last_seq == 300;
-        assert!(recovered.last_seq == 100 || is_old, "{case}");
+        let is_old = result.is_err() && recovered.last_seq == OLD_SEQ;
+        assert!(recovered.last_seq == TRUNCATED_SEQ || is_old, "{case}");
         assert_eq!(records, expected(1..=recovered.last_seq), "{case}");
         write_newer(&log, [recovered.last_seq + 1]);
     }
@@ -338,7 +351,7 @@ fn check_truncation_with_fault(
 
 #[test]
 fn failed_removal_of_truncated_segments_is_retried() {
-    let disk = written_log(400);
+    let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
     disk.fail_next(Call::Remove, ErrorKind::PermissionDenied);
     assert!(block_on(log.truncate_after(10)).unwrap().removed);
@@ -365,7 +378,7 @@ fn truncation_during_segment_preparation_panics() {
 #[test]
 #[should_panic(expected = "nothing is purged while the log is truncated")]
 fn purge_during_a_truncation_panics() {
-    let disk = written_log(400);
+    let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
     disk.hold_syncs();
     let mut truncating = pin!(log.truncate_after(200));
@@ -376,22 +389,22 @@ fn purge_during_a_truncation_panics() {
 #[test]
 fn dropped_truncation_leaves_one_log_or_the_other() {
     for syncs in 0..3 {
-        let disk = written_log(300);
+        let disk = written_log(OLD_SEQ);
         let (log, ..) = open(&disk);
         disk.hold_syncs_after(syncs);
-        assert!(poll_once(pin!(log.truncate_after(100))).is_pending());
+        assert!(poll_once(pin!(log.truncate_after(TRUNCATED_SEQ))).is_pending());
 
         disk.release_syncs();
-        if let Ok(truncated) = block_on(log.truncate_after(100)) {
-            assert_eq!(truncated.last_seq, 100);
-            write_newer(&log, [101]);
+        if let Ok(truncated) = block_on(log.truncate_after(TRUNCATED_SEQ)) {
+            assert_eq!(truncated.last_seq, TRUNCATED_SEQ);
+            write_newer(&log, [TRUNCATED_SEQ + 1]);
         }
 
         for disk in [disk.crash(), disk.copy()] {
             let records = replayed(&disk);
-            let newer = [expected(1..=100), newer_records([101])].concat();
+            let newer = [expected(1..=TRUNCATED_SEQ), newer_records([TRUNCATED_SEQ + 1])].concat();
             assert!(
-                records == newer || records == expected(1..=100) || records == expected(1..=300),
+                records == newer || records == expected(1..=TRUNCATED_SEQ) || records == expected(1..=OLD_SEQ),
                 "{syncs}"
             );
         }

@@ -10,7 +10,8 @@ use crate::disk::BLOCK;
 use crate::log::tests::{crash_point, expected, open, path, payload, replayed, write};
 use crate::mem::{Call, MemDisk};
 
-/// Returns a disk that crashed while it wrote the records `waiting`. `seed` decides which sectors were written.
+/// Returns a disk with `count` durable records that crashed while it wrote the records `waiting`. `seed` decides which
+/// sectors were written.
 pub(super) fn crash_during_sync(count: u64, waiting: RangeInclusive<u64>, seed: u64) -> MemDisk {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -79,15 +80,19 @@ fn torn_first_batch_of_a_segment_does_not_come_back_under_the_next_header() {
     let (log, ..) = open(&disk);
     block_on(log.prepare_next()).unwrap();
 
-    for seq in 1..=13 {
+    // These records leave too little space in the first segment for the next one.
+    const FULL_SEQ: u64 = 13;
+    const OLD_PAYLOAD: [u8; 3000] = [b'o'; 3000];
+    const NEW_PAYLOAD: [u8; 3000] = [b'n'; 3000];
+    for seq in 1..=FULL_SEQ {
         log.append(seq, &[1; 4500]).unwrap();
         block_on(log.sync()).unwrap();
     }
 
     let disk = disk.copy();
     let (log, ..) = open(&disk);
-    log.append(14, &[b'o'; 3000]).unwrap();
-    assert_eq!(block_on(log.sync()).unwrap(), 14);
+    log.append(FULL_SEQ + 1, &OLD_PAYLOAD).unwrap();
+    assert_eq!(block_on(log.sync()).unwrap(), FULL_SEQ + 1);
     assert_eq!(segments_in_use(&disk), 2, "the log rolled over");
 
     let mut headless = Vec::new();
@@ -102,16 +107,18 @@ fn torn_first_batch_of_a_segment_does_not_come_back_under_the_next_header() {
     let mut images = 0;
     for disk in headless {
         let (log, _, records) = open(&disk);
-        assert_eq!(records.len(), 13);
+        assert_eq!(records.len() as u64, FULL_SEQ);
         block_on(log.prepare_next()).unwrap();
-        log.append(14, &[b'n'; 3000]).unwrap();
+        log.append(FULL_SEQ + 1, &NEW_PAYLOAD).unwrap();
         block_on(log.sync()).unwrap();
 
         disk.images(|image| {
             images += 1;
             let records = replayed(&image.disk);
-            let has_new_record = || records[13].1 == [b'n'; 3000];
-            assert!(records.len() == 13 || has_new_record(), "{}", crash_point(&image));
+            assert!(records.len() as u64 >= FULL_SEQ, "{}", crash_point(&image));
+            if let Some((_, payload)) = records.get(FULL_SEQ as usize) {
+                assert!(*payload == NEW_PAYLOAD, "{}", crash_point(&image));
+            }
         });
     }
     assert!(images > 10, "{images}");

@@ -13,11 +13,14 @@ const CURSORS_MAX: usize = 4;
 /// One step of a random run. A `u8` that selects a seq is a fraction of the log, in 255ths.
 #[derive(Clone, Debug)]
 enum Step {
+    /// Appends this many records.
     Append(u8),
     Sync,
     Mark,
     Prepare,
+    /// Purges below this fraction of the durable records.
     Purge(u8),
+    /// Truncates after this fraction of the log.
     Truncate(u8),
     Restart,
     /// Creates a cursor at this fraction of the log.
@@ -44,8 +47,11 @@ fn step() -> impl Strategy<Value = Step> {
 struct Harness {
     disk: MemDisk,
     log: Log<MemDisk>,
+    /// The payloads from seq 1 on.
     model: Vec<Vec<u8>>,
+    /// The highest durable seq.
     durable: usize,
+    /// The highest seq that has been purged.
     purged: usize,
     truncations: u32,
     cursors: Vec<OpenCursor>,
@@ -139,43 +145,44 @@ impl Harness {
             let bytes = [payload(seq).as_slice(), &self.truncations.to_le_bytes()].concat();
             match self.log.append(seq, &bytes) {
                 Ok(()) => self.model.push(bytes),
-                Err(_) => return,
+                Err(_) => return, // No space, or too much is pending. A later step resolves both.
             }
         }
     }
 
     /// Reads up to `count` records with each cursor, and drops the cursors that fail.
     fn read(&mut self, count: u8) {
-        let model = &self.model;
-        let durable = self.durable;
-        let purged = self.purged;
-        let truncations = self.truncations;
-        self.cursors.retain_mut(|open| {
-            for _ in 0..count {
-                let after = open.cursor.after() as usize;
-                match open.cursor.next() {
-                    Ok(Some((seq, payload))) => {
-                        assert_eq!(open.truncations_before, truncations);
-                        assert_eq!(seq as usize, after + 1);
-                        assert_eq!(payload, model[after].as_slice());
-                    }
-                    Ok(None) => {
-                        assert!(after >= durable, "{after} of {durable}");
-                        return true;
-                    }
-                    Err(ReadError::Truncated) => {
-                        assert!(open.truncations_before < truncations);
-                        return false;
-                    }
-                    Err(ReadError::Purged { .. }) => {
-                        assert!(after < purged);
-                        return false;
-                    }
-                    Err(error) => panic!("{error}"),
+        let mut cursors = std::mem::take(&mut self.cursors);
+        cursors.retain_mut(|open| self.read_with(open, count).is_ok());
+        self.cursors = cursors;
+    }
+
+    /// Reads up to `count` records with one cursor. Checks each record, and any error, against the model.
+    fn read_with(&self, open: &mut OpenCursor, count: u8) -> Result<(), ReadError> {
+        for _ in 0..count {
+            let after = open.cursor.after() as usize;
+            match open.cursor.next() {
+                Ok(Some((seq, payload))) => {
+                    assert_eq!(open.truncations_before, self.truncations);
+                    assert_eq!(seq as usize, after + 1);
+                    assert_eq!(payload, self.model[after].as_slice());
                 }
+                Ok(None) => {
+                    assert!(after >= self.durable, "{after} of {}", self.durable);
+                    break;
+                }
+                Err(error @ ReadError::Truncated) => {
+                    assert!(open.truncations_before < self.truncations);
+                    return Err(error);
+                }
+                Err(error @ ReadError::Purged { .. }) => {
+                    assert!(after < self.purged);
+                    return Err(error);
+                }
+                Err(error) => panic!("{error}"),
             }
-            true
-        });
+        }
+        Ok(())
     }
 }
 

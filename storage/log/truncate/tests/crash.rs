@@ -16,6 +16,7 @@ enum NextSegment {
 
 /// Truncates to `seq`, appends more, and checks every crash image. Each must hold the old log or the truncated one.
 /// Once the truncation has returned, it must be the truncated one, with every record acknowledged since.
+/// Returns the number of images.
 fn check_crashes(before: &MemDisk, last: u64, seq: u64, next: NextSegment) -> usize {
     let disk = before.copy();
     let (log, ..) = open(&disk);
@@ -55,6 +56,7 @@ fn check_crashes(before: &MemDisk, last: u64, seq: u64, next: NextSegment) -> us
             let case = format!("{case}, then {}", crash_point(&second));
             let (.., again) = open_from(&second.disk, 0).unwrap_or_else(|error| panic!("{case}: {error}"));
             let with_new_record = [records.clone(), newer_records([recovered.last_seq + 1])].concat();
+            // A truncation that had not returned may still be undone, until the first recovery has made it durable.
             let may_be_old = second.ops < image.disk.recorded() && image.noted == 0 && recovered.last_seq == seq;
             let is_old = may_be_old && again == expected(1..=last);
             assert!(again == records || again == with_new_record || is_old, "{case}");
@@ -83,7 +85,10 @@ fn every_crash_of_a_truncation_leaves_one_log_or_the_other() {
 #[test]
 fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
     // The log continues in a recycled segment that held other records of this log.
-    let disk = written_log(500);
+    const OLD_LAST_SEQ: u64 = 500;
+    const TRUNCATED_SEQ: u64 = 450;
+    const NEW_LAST_SEQ: u64 = TRUNCATED_SEQ + 3;
+    let disk = written_log(OLD_LAST_SEQ);
     let (log, ..) = open(&disk);
     assert!(block_on(log.purge_before(300)).unwrap() > 0);
 
@@ -92,16 +97,20 @@ fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
     let oldest = log.oldest();
     let (log, ..) = open_from(&disk, oldest).unwrap();
 
-    block_on(log.truncate_after(450)).unwrap();
-    disk.note(450);
-    write_newer(&log, 451..=453);
-    disk.note(453);
+    block_on(log.truncate_after(TRUNCATED_SEQ)).unwrap();
+    disk.note(TRUNCATED_SEQ);
+    write_newer(&log, TRUNCATED_SEQ + 1..=NEW_LAST_SEQ);
+    disk.note(NEW_LAST_SEQ);
 
     disk.images(|image| {
         let (_, recovered, records) = open_from(&image.disk, oldest).unwrap();
         let last = recovered.last_seq;
-        let truncated = [expected(oldest + 1..=450), newer_records(451..=last)].concat();
-        let is_old = image.noted == 0 && records == expected(oldest + 1..=500);
+        let truncated = [
+            expected(oldest + 1..=TRUNCATED_SEQ),
+            newer_records(TRUNCATED_SEQ + 1..=last),
+        ]
+        .concat();
+        let is_old = image.noted == 0 && records == expected(oldest + 1..=OLD_LAST_SEQ);
         let is_truncated = records == truncated && last >= image.noted;
         assert!(is_old || is_truncated, "operation {}: {last}", image.ops);
     });
@@ -109,26 +118,33 @@ fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
 
 #[test]
 fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state() {
-    let disk = written_log(300);
+    const OLD_LAST_SEQ: u64 = 300;
+    const TRUNCATED_SEQ: u64 = 100;
+    const KEPT_SNAPSHOT_SEQ: u64 = 50;
+    const NEWEST_SNAPSHOT_SEQ: u64 = 250;
+    let disk = written_log(OLD_LAST_SEQ);
     // Use a separate directory, so that the log's directory syncs do not make the removal of snapshots durable.
     let dir = Path::new("/snapshots");
     block_on(Snapshots::open(disk.clone(), dir)).unwrap();
 
-    for seq in [50, 150, 250] {
+    for seq in [KEPT_SNAPSHOT_SEQ, 150, NEWEST_SNAPSHOT_SEQ] {
         let writer = block_on(SnapshotWriter::create(disk.clone(), dir, seq)).unwrap();
         block_on(writer.finish(b"")).unwrap();
     }
     let disk = disk.copy();
 
-    let (log, ..) = open_from(&disk, 250).unwrap();
+    let (log, ..) = open_from(&disk, NEWEST_SNAPSHOT_SEQ).unwrap();
     let mut snapshots = block_on(Snapshots::open(disk.clone(), dir)).unwrap();
-    assert_eq!(block_on(snapshots.truncate_after(100)).unwrap(), Some(50));
-    assert_eq!(snapshots.seqs(), [50]);
-    block_on(log.truncate_after(100)).unwrap();
-    disk.note(100);
+    assert_eq!(
+        block_on(snapshots.truncate_after(TRUNCATED_SEQ)).unwrap(),
+        Some(KEPT_SNAPSHOT_SEQ)
+    );
+    assert_eq!(snapshots.seqs(), [KEPT_SNAPSHOT_SEQ]);
+    block_on(log.truncate_after(TRUNCATED_SEQ)).unwrap();
+    disk.note(TRUNCATED_SEQ);
 
     // Append beyond the removed snapshots. If one came back, startup would succeed with the wrong state.
-    for seq in 101..=260 {
+    for seq in TRUNCATED_SEQ + 1..=NEWEST_SNAPSHOT_SEQ + 10 {
         block_on(log.prepare_next()).unwrap();
         log.append(seq, &newer(seq)).unwrap();
         if seq % 20 == 0 {
@@ -141,9 +157,13 @@ fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state()
         let from = *snapshots.seqs().last().unwrap();
         let (.., records) = open_from(&image.disk, from).unwrap();
         let last = from + records.len() as u64;
-        let is_old = image.noted == 0 && records == expected(from + 1..=300);
-        let truncated = [expected(51..=100), newer_records(101..=last)].concat();
-        let is_truncated = from == 50 && records == truncated && last >= image.noted;
+        let is_old = image.noted == 0 && records == expected(from + 1..=OLD_LAST_SEQ);
+        let truncated = [
+            expected(KEPT_SNAPSHOT_SEQ + 1..=TRUNCATED_SEQ),
+            newer_records(TRUNCATED_SEQ + 1..=last),
+        ]
+        .concat();
+        let is_truncated = from == KEPT_SNAPSHOT_SEQ && records == truncated && last >= image.noted;
         assert!(is_old || is_truncated, "operation {}: {from} to {last}", image.ops);
     });
 }
