@@ -20,7 +20,9 @@ use crate::environment;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bounded set of threads, which are started on demand. Calls start in the order in which they were submitted.
-pub struct ThreadPool(Arc<Shared>);
+pub struct ThreadPool {
+    shared: Arc<Shared>,
+}
 
 /// Why a call produced no result.
 #[derive(Debug, thiserror::Error)]
@@ -88,19 +90,20 @@ impl ThreadPool {
     }
 
     fn new(name: &'static str, threads_max: usize, calls_max: usize, idle_policy: IdlePolicy) -> ThreadPool {
-        ThreadPool(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             name,
             threads_max,
             calls_max,
             idle_policy,
             state: Mutex::default(),
             queued: Condvar::new(),
-        }))
+        });
+        ThreadPool { shared }
     }
 
     /// Starts a thread if the pool has none. Returns whether it has one now.
     pub(crate) fn ensure_thread(&self) -> bool {
-        let threads = self.0.state().threads;
+        let threads = self.shared.state().threads;
         threads > 0 || self.spawn(|| ()).is_ok()
     }
 
@@ -115,6 +118,7 @@ impl ThreadPool {
         let (sender, result) = oneshot::channel();
         self.spawn(move || {
             if !sender.is_canceled() {
+                // The caller may have stopped waiting while the call ran.
                 drop(sender.send(call()));
             }
         })?;
@@ -126,15 +130,15 @@ impl ThreadPool {
     /// # Errors
     /// The pool is full, or no thread can be started.
     pub fn spawn(&self, call: impl FnOnce() + Send + 'static) -> Result<(), BlockingError> {
-        let mut state = self.0.state();
-        if state.calls == self.0.calls_max {
+        let mut state = self.shared.state();
+        if state.calls == self.shared.calls_max {
             return Err(BlockingError::Busy(state.calls));
         }
 
         if let Some(environment) = environment::current() {
             state.calls += 1;
-            let shared = Arc::clone(&self.0);
-            environment.run_blocking(self.0.name, Box::new(move || shared.run_counted(call)));
+            let shared = Arc::clone(&self.shared);
+            environment.run_blocking(self.shared.name, Box::new(move || shared.run_counted(call)));
             return Ok(());
         }
 
@@ -144,19 +148,19 @@ impl ThreadPool {
         state.queue.push_back(Box::new(call));
         // Unlock first, or the woken thread would wait again, for the lock.
         drop(state);
-        self.0.queued.notify_one();
+        self.shared.queued.notify_one();
         Ok(())
     }
 
     /// Starts a thread for one more call if all threads are busy and the pool may grow.
     fn start_thread_if_needed(&self, state: &mut State) -> Result<(), BlockingError> {
         let are_all_busy = state.threads <= state.calls;
-        if !are_all_busy || state.threads >= self.0.threads_max {
+        if !are_all_busy || state.threads >= self.shared.threads_max {
             return Ok(());
         }
 
-        let shared = Arc::clone(&self.0);
-        let builder = thread::Builder::new().name(self.0.name.into());
+        let shared = Arc::clone(&self.shared);
+        let builder = thread::Builder::new().name(self.shared.name.into());
         match builder.spawn(move || shared.run_worker()) {
             Ok(_) => state.threads += 1,
             Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(error)),
@@ -188,7 +192,7 @@ pub fn resolve(host: &str) -> io::Result<Vec<SocketAddr>> {
 
 impl fmt::Debug for ThreadPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ThreadPool").field(&self.0.name).finish()
+        f.debug_tuple("ThreadPool").field(&self.shared.name).finish()
     }
 }
 
@@ -199,7 +203,8 @@ impl Shared {
 
     /// Runs queued calls on this thread, until it has been idle for too long.
     fn run_worker(self: Arc<Self>) {
-        // A new thread inherits the CPU of a pinned executor. Leave that CPU to the executor, if we are allowed to.
+        // A new thread inherits the CPU of a pinned executor. Switch to the CPUs of the whole process, to leave that
+        // CPU to the executor. If the kernel refuses, the thread still works.
         if let Ok(cpus) = sched_getaffinity(Some(getpid())) {
             let _ = sched_setaffinity(None, &cpus);
         }
@@ -249,7 +254,7 @@ mod tests {
         assert!(matches!(block_on(pool.run(|| 7)), Err(BlockingError::Busy(3))));
 
         barrier.wait();
-        while pool.0.state().calls > 0 {
+        while pool.shared.state().calls > 0 {
             thread::yield_now();
         }
         assert_eq!(block_on(pool.run(|| 7)).unwrap(), 7);
@@ -266,6 +271,7 @@ mod tests {
             let sender = sender.clone();
             let call = move || sender.send(number).unwrap();
             match number {
+                // Dropping the future after one poll cancels the queued call.
                 2 => assert!(block_on(poll_once(pool.run(call))).is_none()),
                 _ => pool.spawn(call).unwrap(),
             }

@@ -29,16 +29,26 @@ pub fn wall_clock() -> SystemTime {
 /// Returns the time from the machine's boot to `instant`, without a second reading of the clock.
 #[inline]
 pub fn uptime_at(instant: Instant) -> Duration {
-    static ORIGIN: LazyLock<(Duration, Instant)> = LazyLock::new(|| {
-        let uptime = Duration::try_from(clock_gettime(ClockId::Monotonic)).expect("the uptime is positive");
-        (uptime, Instant::now())
+    /// An instant whose distance from the boot is known.
+    #[derive(Clone, Copy)]
+    struct Origin {
+        uptime: Duration,
+        instant: Instant,
+    }
+
+    static REAL_ORIGIN: LazyLock<Origin> = LazyLock::new(|| Origin {
+        uptime: Duration::try_from(clock_gettime(ClockId::Monotonic)).expect("the uptime is positive"),
+        instant: Instant::now(),
     });
 
-    let (uptime, origin) = match environment::current() {
-        Some(environment) => (Duration::ZERO, environment.booted()),
-        None => *ORIGIN,
+    let origin = match environment::current() {
+        Some(environment) => Origin {
+            uptime: Duration::ZERO,
+            instant: environment.booted(),
+        },
+        None => *REAL_ORIGIN,
     };
-    uptime + instant.saturating_duration_since(origin)
+    origin.uptime + instant.saturating_duration_since(origin.instant)
 }
 
 /// The wall clock and the monotonic clock, read together.

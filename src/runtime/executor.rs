@@ -67,16 +67,17 @@ impl Executor {
 
     /// Creates an executor of a layout plan, and pins this thread as planned.
     ///
-    /// `None` chooses the first available driver. An executor that polls prefers glommio. One that sleeps never uses
-    /// it, because glommio makes about ten system calls around each sleep.
+    /// `None` chooses the first available driver. An executor that polls prefers glommio. An executor that sleeps
+    /// never uses glommio, because glommio makes about ten system calls around each sleep.
     ///
     /// # Errors
     /// The driver is unavailable, or the thread cannot be pinned.
     pub fn planned(planned: &tuning::Executor, driver: Option<Driver>) -> Result<Executor, RuntimeError> {
-        let (candidates, preference): (&[Driver], _) = match (&driver, planned.spin_us) {
-            (Some(driver), _) => (std::slice::from_ref(driver), "as configured"),
-            (None, 0) => (&[Driver::Uring, Driver::Epoll], "the executor sleeps when idle"),
-            (None, _) => (&[Driver::Glommio, Driver::Uring, Driver::Epoll], "the executor polls"),
+        let sleeps_when_idle = planned.spin_us == 0;
+        let (candidates, preference): (&[Driver], _) = match &driver {
+            Some(driver) => (std::slice::from_ref(driver), "as configured"),
+            None if sleeps_when_idle => (&[Driver::Uring, Driver::Epoll], "the executor sleeps when idle"),
+            None => (&[Driver::Glommio, Driver::Uring, Driver::Epoll], "the executor polls"),
         };
 
         let mut failures = Vec::new();

@@ -44,7 +44,8 @@ pub struct File {
     file: Arc<fs::File>,
     /// A second descriptor of the same open file, because glommio syncs only files that it owns.
     duplicate: RefCell<Option<OwnedFd>>,
-    /// Takes over `duplicate` once there is a worker, which glommio may also need for closing it.
+    /// glommio's handle, which takes over `duplicate`. It is created only once an io_uring worker exists, because
+    /// glommio may need that worker to close the handle.
     for_glommio: OnceCell<BufferedFile>,
 }
 
@@ -121,8 +122,8 @@ impl File {
             .borrow_mut()
             .write(Arc::clone(&self.file), buffer, range.clone(), offset);
         match completion.await.expect("the ring outlives its tasks") {
-            // The request has ended, and the retry writes all of its bytes again, so its result depends on no earlier
-            // one.
+            // A retry is safe: the cancelled request has ended, and the retry writes all bytes again. Its result
+            // therefore does not depend on what the cancelled request did.
             (buffer, Err(error)) if Errno::from_io_error(&error) == Some(Errno::CANCELED) => {
                 worker::set_missing();
                 self.write_on_thread(buffer, range, offset).await
@@ -164,7 +165,7 @@ impl File {
         }
 
         let Some(ring) = ring else {
-            return self.glommio_file().fdatasync().await.map_err(into_io_error);
+            return self.ensure_glommio_file().fdatasync().await.map_err(into_io_error);
         };
         let completion = ring.borrow_mut().sync_data(Arc::clone(&self.file));
         let (_, synced) = completion.await.expect("the ring outlives its tasks");
@@ -172,7 +173,7 @@ impl File {
     }
 
     /// Returns glommio's handle to the file. The first call creates it from the duplicate descriptor.
-    fn glommio_file(&self) -> &BufferedFile {
+    fn ensure_glommio_file(&self) -> &BufferedFile {
         self.for_glommio.get_or_init(|| {
             let duplicate = self.duplicate.take().expect("the file was bound to glommio");
             adopt(duplicate)

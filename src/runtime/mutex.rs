@@ -18,7 +18,9 @@ pub struct Mutex {
 
 /// Holds the lock until dropped.
 #[must_use]
-pub struct MutexGuard<'m>(&'m Mutex);
+pub struct MutexGuard<'m> {
+    mutex: &'m Mutex,
+}
 
 impl Mutex {
     /// Waits until the mutex is free, and locks it.
@@ -29,7 +31,7 @@ impl Mutex {
         poll_fn(|context| {
             if !self.is_locked.get() {
                 self.is_locked.set(true);
-                return Poll::Ready(MutexGuard(self));
+                return Poll::Ready(MutexGuard { mutex: self });
             }
             self.waiting.borrow_mut().push(context.waker().clone());
             Poll::Pending
@@ -40,8 +42,8 @@ impl Mutex {
 
 impl Drop for MutexGuard<'_> {
     fn drop(&mut self) {
-        self.0.is_locked.set(false);
-        for waker in self.0.waiting.take() {
+        self.mutex.is_locked.set(false);
+        for waker in self.mutex.waiting.take() {
             waker.wake();
         }
     }

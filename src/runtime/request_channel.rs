@@ -24,7 +24,9 @@ pub struct QueuedRequest<Q, A> {
 }
 
 /// A request channel with requests of type `Q` and replies of type `A`. Any thread may clone it.
-pub struct RequestChannel<Q, A>(Arc<Mutex<State<Q, A>>>);
+pub struct RequestChannel<Q, A> {
+    state: Arc<Mutex<State<Q, A>>>,
+}
 
 struct State<Q, A> {
     waiting: VecDeque<QueuedRequest<Q, A>>,
@@ -34,7 +36,9 @@ struct State<Q, A> {
 
 impl<Q, A> Clone for RequestChannel<Q, A> {
     fn clone(&self) -> RequestChannel<Q, A> {
-        RequestChannel(Arc::clone(&self.0))
+        RequestChannel {
+            state: Arc::clone(&self.state),
+        }
     }
 }
 
@@ -46,16 +50,19 @@ impl<Q, A> fmt::Debug for RequestChannel<Q, A> {
 
 impl<Q, A> Default for RequestChannel<Q, A> {
     fn default() -> RequestChannel<Q, A> {
-        RequestChannel(Arc::new(Mutex::new(State {
+        let state = State {
             waiting: VecDeque::new(),
             waker: None,
-        })))
+        };
+        RequestChannel {
+            state: Arc::new(Mutex::new(state)),
+        }
     }
 }
 
 impl<Q, A> RequestChannel<Q, A> {
     fn state(&self) -> MutexGuard<'_, State<Q, A>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a request and waits for the reply. Returns `None` if the server is stopping or the queue is full.

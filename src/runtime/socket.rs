@@ -29,7 +29,9 @@ const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 /// A connected socket. At most one task may wait to read at a time, and at most one to write.
 ///
 /// After it is dropped, the socket may stay open until the executor next polls for events.
-pub struct Stream(StreamKind);
+pub struct Stream {
+    kind: StreamKind,
+}
 
 enum StreamKind {
     Glommio(Box<SharedStream>),
@@ -44,7 +46,9 @@ impl StreamKind {
 }
 
 /// A connected socket that no executor uses yet. Dropping it closes the connection.
-pub struct Unbound(UnboundKind);
+pub struct Unbound {
+    kind: UnboundKind,
+}
 
 enum UnboundKind {
     Os(OwnedFd),
@@ -52,7 +56,9 @@ enum UnboundKind {
 }
 
 /// A listening socket. At most one task may wait in [`accept`](Listener::accept) at a time.
-pub struct Listener(ListenerKind);
+pub struct Listener {
+    kind: ListenerKind,
+}
 
 enum ListenerKind {
     /// glommio's own listener keeps the descriptors that it accepts. On older kernels it also spins while it is idle.
@@ -63,7 +69,9 @@ enum ListenerKind {
 
 impl From<OwnedFd> for Unbound {
     fn from(socket: OwnedFd) -> Unbound {
-        Unbound(UnboundKind::Os(socket))
+        Unbound {
+            kind: UnboundKind::Os(socket),
+        }
     }
 }
 
@@ -73,12 +81,12 @@ impl Stream {
     /// # Errors
     /// The kernel is out of memory, or the user has reached `fs.epoll.max_user_watches`.
     pub fn new(socket: impl Into<Unbound>) -> io::Result<Stream> {
-        let kind = match (socket.into().0, EventLoop::current()) {
+        let kind = match (socket.into().kind, EventLoop::current()) {
             (UnboundKind::Simulated(stream), _) => StreamKind::Simulated(stream),
             (UnboundKind::Os(socket), Some(event_loop)) => StreamKind::EventLoop(event_loop.register(socket)?),
             (UnboundKind::Os(socket), None) => StreamKind::glommio(adopt(socket)),
         };
-        Ok(Stream(kind))
+        Ok(Stream { kind })
     }
 
     /// Connects to `address`.
@@ -92,22 +100,27 @@ impl Stream {
         if let Some(stream) = environment::current().map(|environment| environment.connect(address, timeout)) {
             let stream = stream?;
             poll_fn(|cx| stream.poll_connected(cx)).await?;
-            return Ok(Stream(StreamKind::Simulated(stream)));
+            let kind = StreamKind::Simulated(stream);
+            return Ok(Stream { kind });
         }
+
         // Without an event loop, the driver is glommio.
         let Some(event_loop) = EventLoop::current() else {
             let stream = TcpStream::connect_timeout(address, timeout).await?;
-            return Ok(Stream(StreamKind::glommio(stream)));
+            let kind = StreamKind::glommio(stream);
+            return Ok(Stream { kind });
         };
+
         let Some(connected) = crate::timeout(timeout, connect(event_loop, address)).await else {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out"));
         };
-        Ok(Stream(StreamKind::EventLoop(connected?)))
+        let kind = StreamKind::EventLoop(connected?);
+        Ok(Stream { kind })
     }
 
     /// Reads into `buffer`, or wakes the task when that is possible. 0 means the end of the stream.
     pub fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        match &self.0 {
+        match &self.kind {
             StreamKind::Glommio(stream) => Pin::new(&mut *stream.io()).poll_read(cx, buffer),
             StreamKind::EventLoop(Registration { source, .. }) => {
                 let receive = || net::recv(source, &mut *buffer, RecvFlags::DONTWAIT);
@@ -124,7 +137,7 @@ impl Stream {
 
     /// Writes a prefix of `bytes`, or wakes the task when that is possible.
     pub fn poll_write(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &self.0 {
+        match &self.kind {
             StreamKind::Glommio(stream) => Pin::new(&mut *stream.io()).poll_write(cx, bytes),
             StreamKind::EventLoop(Registration { source, .. }) => {
                 source.poll_write(cx, || net::send(source, bytes, SEND_FLAGS))
@@ -218,7 +231,7 @@ impl Stream {
     }
 
     fn backend(&self) -> Backend<'_> {
-        match &self.0 {
+        match &self.kind {
             StreamKind::Glommio(stream) => Backend::Os(stream.as_fd()),
             StreamKind::EventLoop(registration) => Backend::Os(registration.source.as_fd()),
             StreamKind::Simulated(stream) => Backend::Simulated(&**stream),
@@ -274,7 +287,7 @@ impl Listener {
             Some(event_loop) => ListenerKind::EventLoop(event_loop.register(socket)?),
             None => ListenerKind::Glommio(PollableFd::new(socket).map_err(into_io_error)?),
         };
-        Ok(Listener(kind))
+        Ok(Listener { kind })
     }
 
     /// Listens at `address`. `open` creates the listening socket, unless the machine is simulated.
@@ -283,7 +296,10 @@ impl Listener {
     /// The address cannot be used, or as [`new`](Listener::new).
     pub fn at(address: SocketAddr, open: impl FnOnce() -> io::Result<OwnedFd>) -> io::Result<Listener> {
         match environment::current() {
-            Some(environment) => Ok(Listener(ListenerKind::Simulated(environment.listen(address)?))),
+            Some(environment) => {
+                let kind = ListenerKind::Simulated(environment.listen(address)?);
+                Ok(Listener { kind })
+            }
             None => Listener::new(open()?),
         }
     }
@@ -293,7 +309,7 @@ impl Listener {
     /// # Errors
     /// The system call fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        match &self.0 {
+        match &self.kind {
             ListenerKind::Glommio(socket) => Ok(net::getsockname(socket.get_ref())?.try_into()?),
             ListenerKind::EventLoop(Registration { source, .. }) => Ok(net::getsockname(source)?.try_into()?),
             ListenerKind::Simulated(listener) => Ok(listener.local_addr()),
@@ -308,7 +324,7 @@ impl Listener {
     /// # Cancel safety
     /// If cancelled, no connection has been accepted.
     pub async fn accept(&self) -> io::Result<Unbound> {
-        match &self.0 {
+        match &self.kind {
             ListenerKind::Glommio(socket) => loop {
                 match net::accept_with(socket.get_ref(), SocketFlags::CLOEXEC) {
                     Err(Errno::AGAIN) => socket.readable().await.map_err(into_io_error)?,
@@ -322,16 +338,18 @@ impl Listener {
             }
             ListenerKind::Simulated(listener) => {
                 let stream = poll_fn(|cx| listener.poll_accept(cx)).await;
-                Ok(Unbound(UnboundKind::Simulated(stream)))
+                let kind = UnboundKind::Simulated(stream);
+                Ok(Unbound { kind })
             }
         }
     }
 }
 
 impl Drop for Listener {
-    /// Stops listening at once. A ring keeps the socket open until it has cancelled its request.
+    /// Stops listening at once. Closing alone would not, because a ring keeps the socket open until it has cancelled
+    /// its request. If the shutdown fails, listening ends with that later close.
     fn drop(&mut self) {
-        match &self.0 {
+        match &self.kind {
             ListenerKind::Glommio(socket) => _ = net::shutdown(socket.get_ref(), Shutdown::Read),
             ListenerKind::EventLoop(Registration { source, .. }) => _ = net::shutdown(source, Shutdown::Read),
             ListenerKind::Simulated(_) => {}

@@ -87,6 +87,7 @@ impl Source {
     }
 
     /// Records that a read returned fewer bytes than it had room for, so that the next read would find nothing.
+    /// A socket that has ended stays readable, because no further event would report the end.
     pub fn on_drained(&self) {
         self.is_readable.set(self.has_ended.get());
     }

@@ -10,7 +10,9 @@ use crate::glommio_driver;
 /// A spawned task. Awaiting it returns the task's output, and dropping it cancels the task.
 #[derive(Debug)]
 #[must_use = "dropping a task cancels it; call `detach` to let it run"]
-pub struct Task<T>(Handle<T>);
+pub struct Task<T> {
+    handle: Handle<T>,
+}
 
 #[derive(Debug)]
 enum Handle<T> {
@@ -24,10 +26,11 @@ enum Handle<T> {
 /// # Panics
 /// If this thread is not running an executor.
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
-    Task(match EventLoop::current() {
+    let handle = match EventLoop::current() {
         Some(event_loop) => Handle::EventLoop(event_loop.scheduler.spawn(future)),
         None => Handle::Glommio(glommio::spawn_local(future)),
-    })
+    };
+    Task { handle }
 }
 
 /// Lets the other tasks run, and the executor check its sockets and timers, before this task continues.
@@ -45,7 +48,7 @@ pub async fn yield_now() {
 impl<T> Task<T> {
     /// Lets the task run to its end in the background.
     pub fn detach(self) {
-        match self.0 {
+        match self.handle {
             Handle::Glommio(task) => drop(task.detach()),
             Handle::EventLoop(task) => task.detach(),
         }
@@ -53,7 +56,7 @@ impl<T> Task<T> {
 
     /// Cancels the task, and waits until its future has been dropped. Returns its output if it had already completed.
     pub async fn cancel(self) -> Option<T> {
-        match self.0 {
+        match self.handle {
             Handle::Glommio(task) => task.cancel().await,
             Handle::EventLoop(task) => task.cancel().await,
         }
@@ -64,7 +67,7 @@ impl<T> Future for Task<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        match &mut self.0 {
+        match &mut self.handle {
             Handle::Glommio(task) => Pin::new(task).poll(cx),
             Handle::EventLoop(task) => Pin::new(task).poll(cx),
         }

@@ -25,6 +25,7 @@ where
     F: Future<Output = Result<(), E>> + 'static,
     E: Send + 'static,
 {
+    // Sending fails only if the caller has dropped its `ExecutorThread`, and so does not want the result.
     let (sender, result) = oneshot::channel();
     if let Some(environment) = environment::current() {
         let run = async move { drop(sender.send(main().await)) };
@@ -38,17 +39,19 @@ where
         let name = name.chars().take(NAME_LEN_MAX).collect();
         thread::Builder::new().name(name).spawn(run)?;
     }
-    Ok(ExecutorThread(result))
+    Ok(ExecutorThread { result })
 }
 
 /// A thread that [`start_executor`] has started. Dropping this lets it run on.
 #[derive(Debug)]
-pub struct ExecutorThread<E>(oneshot::Receiver<Result<(), E>>);
+pub struct ExecutorThread<E> {
+    result: oneshot::Receiver<Result<(), E>>,
+}
 
 impl<E> ExecutorThread<E> {
     /// Waits until the executor has ended, and returns its result.
     pub async fn join(self) -> Result<(), E> {
-        match self.0.await {
+        match self.result.await {
             Ok(result) => result,
             // The thread has panicked, and is about to exit the process.
             Err(oneshot::Canceled) => std::future::pending().await,

@@ -74,7 +74,8 @@ impl Scheduler {
             scheduler: Rc::clone(self),
             key: self.alive.borrow().vacant_key(),
         };
-        // An `async` block that held the guard would store the future twice, which doubles the size of a task.
+        // The guard must be dropped together with `future`, so it lives in a second future that never completes. An
+        // `async` block around both would store `future` twice, which doubles the size of a task.
         let holds_guard = poll_fn(move |_| {
             let _ = &guard;
             Poll::Pending

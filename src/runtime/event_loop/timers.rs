@@ -13,8 +13,12 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
 
-/// A deadline, and a serial number that orders timers with the same deadline.
-type Key = (Instant, u64);
+/// Identifies a timer. Keys sort by deadline, and then in the order in which the timers were started.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    deadline: Instant,
+    serial: u64,
+}
 
 /// The waiting timers of one executor.
 pub(crate) struct Timers {
@@ -45,8 +49,8 @@ impl Timers {
     /// Returns the earliest deadline.
     pub fn earliest(&self) -> Option<Instant> {
         let waiting = self.waiting.borrow();
-        let (&(deadline, _), _) = waiting.first_key_value()?;
-        Some(deadline)
+        let (key, _) = waiting.first_key_value()?;
+        Some(key.deadline)
     }
 
     /// Completes after `deadline`. It yields even if the deadline has passed, so that a loop of short sleeps cannot
@@ -54,7 +58,7 @@ impl Timers {
     pub async fn wait_until(&self, deadline: Instant) {
         let serial = self.serial.get();
         self.serial.set(serial + 1);
-        let key = (deadline, serial);
+        let key = Key { deadline, serial };
         let _cancel = CancelOnDrop { timers: self, key };
 
         // The timer has fired once its entry is gone.
@@ -73,7 +77,7 @@ impl Timers {
     pub fn fire(&self, now: Instant) {
         let mut waiting = self.waiting.borrow_mut();
         while let Some(timer) = waiting.first_entry()
-            && timer.key().0 <= now
+            && timer.key().deadline <= now
         {
             timer.remove().wake();
         }

@@ -41,7 +41,7 @@ pub(super) async fn start() -> bool {
         adopt::<BufferedFile>(probe).fdatasync().await.map_err(into_io_error)
     };
 
-    // An eventfd cannot be synced, but only a worker finds that out.
+    // The sync of an eventfd fails with EINVAL. Only a worker produces that error, so it proves that a worker runs.
     match synced {
         Err(error) if error.kind() != io::ErrorKind::InvalidInput => set_missing(),
         _ => HAS_WORKER.set(Some(true)),

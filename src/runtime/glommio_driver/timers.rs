@@ -21,9 +21,11 @@ use crate::event_loop::timers::Timers;
 /// The longest alarm. glommio truncates ids to 32 bits, so dropping a timer would cancel one that is 2³² timers older.
 const ALARM_MAX: Duration = Duration::from_secs(3600);
 
-/// Beyond this many alarms, a new one is at most half as far away as the earliest. [`ALARM_MAX`] is below 2⁴² ns, so
-/// 43 more can follow. With more than 256 timers, glommio switches to a wheel that first steps through its whole
-/// uptime.
+/// The number of alarms that are set exactly to their deadlines.
+///
+/// The total must stay below 256, because glommio then switches to a timer wheel, which first steps through the
+/// executor's whole uptime. Each further alarm is therefore at most half as far away as the earliest one. [`ALARM_MAX`]
+/// is below 2⁴² ns, so at most 43 further alarms can follow.
 const EXACT_ALARMS_MAX: usize = 64;
 
 thread_local! {
@@ -33,14 +35,15 @@ thread_local! {
 
 /// Completes after `deadline`. It yields even if the deadline has passed.
 pub(crate) async fn wait_until(deadline: Instant) {
-    let current = GlommioTimers::current();
+    let current = GlommioTimers::get_or_create();
     current.set_alarm(deadline);
     current.timers.wait_until(deadline).await;
 }
 
 /// Suspends the task until a glommio timer of its own wakes it at `time`. Nothing else may wake the task.
 pub(super) async fn suspend_until(time: Instant) {
-    // A timer that expires before its first poll is not registered. Doubling soon exceeds any such delay.
+    // glommio does not register a timer that expires before its first poll. Retry with a doubled minimum duration
+    // until the timer outlasts the delay before that poll.
     let mut duration_min = Duration::from_micros(1);
     let _registered = loop {
         let left = time.saturating_duration_since(Instant::now());
@@ -56,13 +59,13 @@ pub(super) async fn suspend_until(time: Instant) {
 /// Returns the number of timers that wait on this executor.
 #[cfg(test)]
 pub(crate) fn waiting_count() -> usize {
-    GlommioTimers::current().timers.len()
+    GlommioTimers::get_or_create().timers.len()
 }
 
 /// Returns the number of alarms that are set on this executor.
 #[cfg(test)]
 pub(crate) fn alarm_count() -> usize {
-    GlommioTimers::current().alarms.borrow().len()
+    GlommioTimers::get_or_create().alarms.borrow().len()
 }
 
 /// The timers of one executor.
@@ -74,7 +77,8 @@ struct GlommioTimers {
 }
 
 impl GlommioTimers {
-    fn current() -> Rc<GlommioTimers> {
+    /// Returns the timers of the current executor, and creates them if it has none.
+    fn get_or_create() -> Rc<GlommioTimers> {
         let executor_id = glommio::executor().id();
         // An earlier executor on this thread may have leaked tasks, whose alarms never go off.
         if let Some(current) = CURRENT.with_borrow(Weak::upgrade)
@@ -100,7 +104,8 @@ impl GlommioTimers {
                 return;
             }
             if self.alarms.borrow().len() >= EXACT_ALARMS_MAX {
-                time = time.min(now + (earliest - now) / 2);
+                let halfway_to_earliest = now + (earliest - now) / 2;
+                time = time.min(halfway_to_earliest);
             }
         }
         self.alarms.borrow_mut().push(time);

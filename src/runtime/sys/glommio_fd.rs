@@ -7,17 +7,21 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use glommio::net::TcpStream;
 
 /// A glommio stream that can be read and written through a shared reference.
-pub(crate) struct SharedStream(RefCell<TcpStream>);
+pub(crate) struct SharedStream {
+    stream: RefCell<TcpStream>,
+}
 
 impl SharedStream {
     /// Wraps a stream that belongs to the current glommio executor.
     pub fn new(stream: TcpStream) -> SharedStream {
-        SharedStream(RefCell::new(stream))
+        SharedStream {
+            stream: RefCell::new(stream),
+        }
     }
 
     /// Borrows the stream as a reader and writer. Its type is hidden, so that the caller cannot replace it.
     pub fn io(&self) -> RefMut<'_, impl futures_lite::AsyncRead + futures_lite::AsyncWrite + Unpin + use<>> {
-        self.0.borrow_mut()
+        self.stream.borrow_mut()
     }
 }
 
@@ -26,7 +30,7 @@ impl AsFd for SharedStream {
         // SAFETY:
         // - open: the stream closes its descriptor only when it is dropped, which the returned borrow excludes;
         // - valid: a stream's descriptor is never -1.
-        unsafe { BorrowedFd::borrow_raw(self.0.borrow().as_raw_fd()) }
+        unsafe { BorrowedFd::borrow_raw(self.stream.borrow().as_raw_fd()) }
     }
 }
 

@@ -171,9 +171,11 @@ impl Ring {
 
     /// Submits the queued requests, and delivers the completions that have arrived. If `sleeps`, waits for one first.
     pub fn poll(&mut self, sleeps: bool) {
-        // The kernel may deliver only a few completions per call. The bound lets tasks run during a flood of events.
-        // A cancellation has two completions. Without room for them, closed sockets would pile up in the queue.
-        let completed_max = COMPLETIONS_MAX as usize + 2 * self.queued.len();
+        // The kernel may deliver only a few completions per call, so this loops. The loop is bounded, so that tasks can
+        // run during a flood of events. The bound grows with the queued requests: each may be a cancellation, which has
+        // two completions. Otherwise closed sockets would pile up in the queue.
+        let cancellation_completions = 2 * self.queued.len();
+        let completed_max = COMPLETIONS_MAX as usize + cancellation_completions;
         let mut completed = self.deliver_completions();
         while completed < completed_max {
             let awaits_event = sleeps && completed == 0;
@@ -186,8 +188,11 @@ impl Ring {
             let has_succeeded = self.enter(submissions, waits);
             let delivered = self.deliver_completions();
             completed += delivered;
-            // The kernel's flag for deferred work can stay set although there is none, until the next event.
-            if !has_succeeded || (delivered == 0 && self.queued.is_empty()) {
+
+            // `needs_the_kernel` alone cannot end the loop: the kernel's flag for deferred work can stay set without
+            // any such work, until the next event.
+            let is_drained = delivered == 0 && self.queued.is_empty();
+            if !has_succeeded || is_drained {
                 return;
             }
         }
@@ -323,7 +328,8 @@ mod tests {
             let key = ring.watch(Rc::clone(&source));
             ring.unwatch(key);
         }
-        ring.poll(false);
+        let sleeps = false;
+        ring.poll(sleeps);
         assert_eq!(Rc::strong_count(&source), 1);
     }
 
@@ -347,7 +353,8 @@ mod tests {
             };
             flags.fetch_or(IoringSqFlags::TASKRUN.bits(), Ordering::SeqCst);
             assert!(ring.needs_the_kernel());
-            ring.poll(false);
+            let sleeps = false;
+            ring.poll(sleeps);
         });
     }
 }

@@ -93,6 +93,7 @@ fn a_write_waits_until_the_peer_reads() {
             written += len.unwrap();
         }
 
+        // The peer reads the full buffer and one byte of the next write. It is returned, so that it stays connected.
         let reader = thread::spawn(move || peer.read_exact(&mut vec![0; written + 1]).map(|()| peer));
         assert!(write().await.unwrap() > 0);
         reader.join().unwrap().unwrap();

@@ -117,6 +117,7 @@ proptest! {
                         assert!(signal.is_canceled());
                     }
                 }
+                // A dropped or cancelled task no longer waits for its signal.
                 let _ = signal.send(());
                 if let Some(task) = awaited {
                     task.await;
@@ -188,6 +189,7 @@ fn remaining_tasks_are_dropped_even_while_another_thread_wakes_them() {
                         let held = Rc::clone(&held);
                         let task = spawn(async move {
                             let _held = held;
+                            // The other thread drops the sender, which wakes this task with an error.
                             let _ = signalled.await;
                             future::pending::<()>().await;
                         });

@@ -14,6 +14,7 @@ use crate::event_loop::EventLoop;
 use crate::{Driver, glommio_driver, sleep, sleep_until, spawn, timeout, yield_now};
 
 const FOREVER: Duration = Duration::MAX;
+const HOUR_US: u64 = 3_600_000_000;
 
 proptest! {
     #![proptest_config(cases())]
@@ -62,7 +63,7 @@ proptest! {
     #[test]
     fn a_cancelled_timer_does_not_delay_the_next_one(
         driver in any_driver(),
-        rounds in prop::collection::vec((0..400_u64, prop_oneof![0..400_u64, Just(3_600_000_000)]), 1..20),
+        rounds in prop::collection::vec((0..400_u64, prop_oneof![0..400_u64, Just(HOUR_US)]), 1..20),
     ) {
         run_on(driver, async move || {
             for (first_us, second_us) in rounds {
@@ -121,7 +122,7 @@ fn a_timer_holds_one_waker_however_often_it_is_polled() {
             let waker = Waker::from(Arc::clone(&counted));
             assert!(timer.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         }
-        assert_eq!(Arc::strong_count(&counted), 2);
+        assert_eq!(Arc::strong_count(&counted), 2, "the test and one waker hold it");
 
         drop(timer);
         assert_eq!(Arc::strong_count(&counted), 1);
