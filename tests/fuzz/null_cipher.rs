@@ -28,7 +28,9 @@ pub static TLS12: LazyLock<Tls12CipherSuite> = LazyLock::new(|| {
     };
     Tls12CipherSuite {
         common: CipherSuiteCommon { ..real.common },
-        aead_alg: &Null(ProtocolVersion::TLSv1_2),
+        aead_alg: &Null {
+            version: ProtocolVersion::TLSv1_2,
+        },
         ..*real
     }
 });
@@ -38,13 +40,18 @@ pub static TLS13: LazyLock<Tls13CipherSuite> = LazyLock::new(|| {
     let real = TLS13_AES_128_GCM_SHA256.tls13().expect("it is a TLS 1.3 suite");
     Tls13CipherSuite {
         common: CipherSuiteCommon { ..real.common },
-        aead_alg: &Null(ProtocolVersion::TLSv1_3),
+        aead_alg: &Null {
+            version: ProtocolVersion::TLSv1_3,
+        },
         ..*real
     }
 });
 
+/// The cipher that only appends and removes [`TAG`].
 #[derive(Clone, Copy)]
-struct Null(ProtocolVersion);
+struct Null {
+    version: ProtocolVersion,
+}
 
 type Extracted = Result<ConnectionTrafficSecrets, UnsupportedOperationError>;
 
@@ -70,7 +77,7 @@ impl MessageDecrypter for Null {
         let plain_len = message.payload.strip_suffix(&[TAG]).ok_or(Error::DecryptError)?.len();
         message.payload.truncate(plain_len);
         // rustls parses handshake messages by this version.
-        message.version = self.0;
+        message.version = self.version;
         Ok(message.into_plain_message())
     }
 }

@@ -41,9 +41,19 @@ const ACTION_MASK: u8 = 0b1110;
 /// The length of the shortest records that rustls writes.
 const FRAGMENT_LEN_MIN: usize = 32;
 
+/// The side that takes a step, in the lowest bit of the step's first byte.
 const CLIENT: u8 = 0;
 const SERVER: u8 = 1;
+/// Two steps, in which each side receives everything that is in flight. They ignore their arguments.
 const ROUND_TRIP: [u8; 4] = [CLIENT | RECEIVE_ALL, 0, SERVER | RECEIVE_ALL, 0];
+
+/// The content types of TLS records.
+const ALERT: u8 = 21;
+const HANDSHAKE: u8 = 22;
+const APPLICATION_DATA: u8 = 23;
+/// The types of TLS handshake messages. In a message, the type is followed by a length of three bytes.
+const HELLO_REQUEST: u8 = 0;
+const KEY_UPDATE: u8 = 24;
 
 /// The certificate that both sides present and trust.
 static STORE: LazyLock<Store> =
@@ -58,18 +68,23 @@ pub fn fuzz_tls_records(bytes: &[u8]) {
 
 /// Returns scripts that forge one record for either side after each flight of the handshake, and then continue.
 pub fn seeds() -> Vec<Vec<u8>> {
-    // Half a KeyUpdate, a whole one, a HelloRequest, a warning, and data.
-    let records: [&[u8]; 5] = [
-        &[22, 24, 0, TAG],
-        &[22, 24, 0, 0, 1, 1, TAG],
-        &[22, 0, 0, 0, 0, TAG],
-        &[21, 1, 90, TAG],
-        &[23, 7, TAG],
-    ];
+    let half_key_update: &[u8] = &[HANDSHAKE, KEY_UPDATE, 0, TAG];
+    let key_update: &[u8] = &[HANDSHAKE, KEY_UPDATE, 0, 0, 1, 1, TAG];
+    let hello_request: &[u8] = &[HANDSHAKE, HELLO_REQUEST, 0, 0, 0, TAG];
+    let user_canceled_warning: &[u8] = &[ALERT, 1, 90, TAG];
+    let data: &[u8] = &[APPLICATION_DATA, 7, TAG];
+    let records = [half_key_update, key_update, hello_request, user_canceled_warning, data];
+
     let mut seeds = Vec::new();
     for options in 0..=(USE_TLS13 | FRAGMENT) {
         for side in [CLIENT, SERVER] {
-            let rest = [side | RECEIVE_ALL, 0, side | WRITE, 9, side | CLOSE, 0, RECONNECT, 0];
+            let rest = [
+                [side | RECEIVE_ALL, 0],
+                [side | WRITE, 9],
+                [side | CLOSE, 0],
+                [RECONNECT, 0],
+            ]
+            .concat();
             for flights in 0..4 {
                 let before = ROUND_TRIP.repeat(flights);
                 let after = ROUND_TRIP.repeat(3);
@@ -99,6 +114,7 @@ struct Side {
     written: Vec<u8>,
     /// All plaintext that this side has read.
     read: Vec<u8>,
+    /// The error of the last attempt to decrypt.
     failure: Option<Error>,
 }
 
@@ -114,82 +130,135 @@ impl Side {
         }
     }
 
-    /// Decrypts up to the first record that has data, like a connection that writes between two reads.
+    /// Lets up to `count` bytes in flight arrive, and decrypts them. The session's own replies go to `outgoing`.
+    ///
+    /// Decryption stops after the first record that has plaintext, as on a connection that writes between two reads.
+    /// Returns whether there was such a record. If so, more records may be waiting.
     fn receive(&mut self, count: usize, outgoing: &mut Vec<u8>) -> bool {
-        let count = count.min(self.in_flight.len());
-        self.received.extend(self.in_flight.drain(..count));
-        let (used, opened) = self
+        let arriving_len = count.min(self.in_flight.len());
+        self.received.extend(self.in_flight.drain(..arriving_len));
+
+        let (consumed_len, outcome) = self
             .session
-            .decrypt(&mut self.received, outgoing, &mut |bytes| self.read.extend(bytes));
-        self.received.drain(..used);
-        let has_data = opened == Ok(Decrypted::Bytes);
-        self.failure = opened.err();
-        has_data
+            .decrypt(&mut self.received, outgoing, &mut |plain| self.read.extend(plain));
+        self.received.drain(..consumed_len);
+
+        let has_plaintext = outcome == Ok(Decrypted::Bytes);
+        self.failure = outcome.err();
+        has_plaintext
     }
 
+    /// Receives and decrypts everything that is in flight.
+    fn receive_all(&mut self, outgoing: &mut Vec<u8>) {
+        let mut may_have_more = true;
+        while may_have_more {
+            may_have_more = self.receive(usize::MAX, outgoing);
+        }
+    }
+
+    /// Encrypts `count` bytes of plaintext into `outgoing`, unless the session has failed or is closed.
     fn write(&mut self, count: u8, outgoing: &mut Vec<u8>) {
         let plain: Vec<u8> = (0..count).collect();
         if self.session.encrypt(&plain, &mut self.received, outgoing).is_ok() {
             self.written.extend(plain);
         }
     }
+
+    /// Writes `close_notify` into `outgoing`.
+    fn close(&mut self, outgoing: &mut Vec<u8>) {
+        // A script may close a session in any state, so an error is a valid outcome.
+        _ = self.session.send_close_notify(&mut self.received, outgoing);
+    }
+
+    /// Inserts `record`, which is a content type and a payload, before the bytes in flight to this side.
+    fn insert_in_flight(&mut self, record: &[u8]) {
+        let [content_type, payload @ ..] = record else { return };
+        let tls12_version = [3, 3];
+        let payload_len = (payload.len() as u16).to_be_bytes();
+        self.in_flight = [
+            &[*content_type][..],
+            &tls12_version,
+            &payload_len,
+            payload,
+            &self.in_flight,
+        ]
+        .concat();
+    }
+
+    /// Replaces the first bytes in flight to this side with `bytes`.
+    fn overwrite_in_flight(&mut self, bytes: &[u8]) {
+        for (old, new) in self.in_flight.iter_mut().zip(bytes) {
+            *old = *new;
+        }
+    }
 }
 
-/// Runs a script, and returns the client and the server in their final states.
-fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
-    let (client, server) = configs(options);
-    let connect = || {
+/// Both ends of the connection.
+struct Connection {
+    client: Side,
+    server: Side,
+}
+
+impl Connection {
+    fn new(client_config: &Arc<ClientConfig>, server_config: &Arc<ServerConfig>) -> Connection {
         let name = "localhost".try_into().expect("it is a host name");
-        [
-            Session::client(Arc::clone(&client), name),
-            Session::server(Arc::clone(&server)),
-        ]
-        .map(|session| Side::new(session.expect("the settings fit")))
-    };
-    let mut sides = connect();
+        let client = Session::client(Arc::clone(client_config), name).expect("the settings fit");
+        let server = Session::server(Arc::clone(server_config)).expect("the settings fit");
+        Connection {
+            client: Side::new(client),
+            server: Side::new(server),
+        }
+    }
+
+    /// Asserts that neither side has failed, and that each has read a prefix of what the other has written.
+    fn assert_intact(&self) {
+        assert_eq!(self.client.failure, None);
+        assert_eq!(self.server.failure, None);
+        assert!(self.client.written.starts_with(&self.server.read));
+        assert!(self.server.written.starts_with(&self.client.read));
+    }
+}
+
+/// Runs a script, and returns the connection in its final state.
+fn play(options: u8, mut steps: &[u8]) -> Connection {
+    let (client_config, server_config) = configs(options);
+    let mut connection = Connection::new(&client_config, &server_config);
     let mut is_tampered = false;
-    while let Some(&[action, count]) = steps.split_off(..2) {
-        let [client, server] = &mut sides;
-        let (side, other) = if action & SERVER == 0 {
+    while let Some(&[side_and_action, count]) = steps.split_off(..2) {
+        let Connection { client, server } = &mut connection;
+        let is_client_step = side_and_action & SERVER == 0;
+        let (side, peer) = if is_client_step {
             (client, server)
         } else {
             (server, client)
         };
-        let mut forged = || {
-            is_tampered = true;
-            steps.split_off(..usize::from(count)).unwrap_or_default()
-        };
-        match action & ACTION_MASK {
-            RECEIVE_ALL => while side.receive(usize::MAX, &mut other.in_flight) {},
-            RECEIVE => _ = side.receive(count.into(), &mut other.in_flight),
-            WRITE if !side.session.is_handshaking() => side.write(count, &mut other.in_flight),
-            CLOSE if !side.session.is_handshaking() => {
-                _ = side.session.send_close_notify(&mut side.received, &mut other.in_flight);
-            }
-            FORGE => {
-                if let [kind, payload @ ..] = forged() {
-                    // The type, the version of TLS 1.2, and the length.
-                    let header = [*kind, 3, 3, 0, count - 1];
-                    side.in_flight = [&header, payload, &side.in_flight].concat();
-                }
-            }
-            OVERWRITE => {
-                for (old, new) in side.in_flight.iter_mut().zip(forged()) {
-                    *old = *new;
-                }
-            }
-            RECONNECT => sides = connect(),
+        let outgoing = &mut peer.in_flight;
+
+        let action = side_and_action & ACTION_MASK;
+        match action {
+            RECEIVE_ALL => side.receive_all(outgoing),
+            RECEIVE => _ = side.receive(count.into(), outgoing),
+            WRITE if !side.session.is_handshaking() => side.write(count, outgoing),
+            CLOSE if !side.session.is_handshaking() => side.close(outgoing),
+            FORGE => side.insert_in_flight(take_bytes(&mut steps, count)),
+            OVERWRITE => side.overwrite_in_flight(take_bytes(&mut steps, count)),
+            RECONNECT => connection = Connection::new(&client_config, &server_config),
             _ => {}
         }
+
+        if matches!(action, FORGE | OVERWRITE) {
+            is_tampered = true;
+        }
         if !is_tampered {
-            let [client, server] = &sides;
-            assert_eq!(client.failure, None);
-            assert_eq!(server.failure, None);
-            assert!(client.written.starts_with(&server.read));
-            assert!(server.written.starts_with(&client.read));
+            connection.assert_intact();
         }
     }
-    sides
+    connection
+}
+
+/// Removes the next `count` bytes from a script, and returns them. Returns no bytes if the script is too short.
+fn take_bytes<'s>(steps: &mut &'s [u8], count: u8) -> &'s [u8] {
+    steps.split_off(..usize::from(count)).unwrap_or_default()
 }
 
 /// Creates new configurations for each input, so that no input resumes another input's session.
@@ -242,7 +311,7 @@ mod tests {
                 &ROUND_TRIP,
             ]
             .concat();
-            let [client, server] = play(options, &steps);
+            let Connection { client, server } = play(options, &steps);
             assert_eq!(client.read.len(), 100, "options {options}");
             assert_eq!(server.read.len(), 200, "options {options}");
         }
@@ -261,13 +330,14 @@ mod tests {
         let failure_after = |records| {
             // Forged records go to the front: this header of a 60 KiB message arrives first.
             let message = [
-                forge(SERVER, &[22, 0, TAG]).repeat(records),
-                forge(SERVER, &[22, 24, 0, 240, 0, TAG]),
+                forge(SERVER, &[HANDSHAKE, 0, TAG]).repeat(records),
+                forge(SERVER, &[HANDSHAKE, KEY_UPDATE, 0, 240, 0, TAG]),
             ];
             let steps = [ROUND_TRIP.repeat(3), message.concat(), ROUND_TRIP.into()].concat();
-            let [_, server] = play(USE_TLS13, &steps);
-            server.failure
+            play(USE_TLS13, &steps).server.failure
         };
+
+        // Each record takes 7 bytes for one byte of the message, so these counts buffer 123 KiB and 130 KiB.
         assert_eq!(failure_after(18_000), None);
         assert_eq!(
             failure_after(19_000),

@@ -263,7 +263,7 @@ impl Follower {
         Some(())
     }
 
-    /// Handles the DIFF or TRUNC that the leader chooses. Returns `None` if it chooses neither.
+    /// Handles the DIFF or TRUNC that the leader chooses. Returns `None` if the leader chooses neither.
     fn diff_or_truncate(&self, leaders: &Leaders, disk: &mut Disk, term: &mut Term) -> Option<()> {
         match leaders.plan(term.epoch, term.base, term.last()) {
             SyncPlan::Trunc { .. } if self.has(Bug::NoTruncation) => {}
@@ -323,7 +323,8 @@ impl State {
 
     /// Returns whether the disk has the first `len` entries of the leader of `epoch`.
     ///
-    /// An entry is exempt if a later leader that the member has accepted lacks it, because it was never committed.
+    /// An entry need not be kept if the leader of a later epoch, up to the accepted one, was elected without it. Such
+    /// an entry was never committed.
     fn has_kept(&self, epoch: u8, len: usize) -> bool {
         let later_epochs = epoch + 1..=self.disk.accepted_epoch;
         let survives = |zxid: &&Zxid| {

@@ -50,7 +50,7 @@ enum Bug {
     TrustsConfiguration,
     /// A member finds the committed list in its log, but does not store it.
     ListNotStored,
-    /// The promise of a member counts although its data is in this state.
+    /// A leader counts the promise of a member whose data is in this state.
     PromiseCounts(Data),
     /// A leader answers a sync without a round of confirmations.
     UnconfirmedSync,
@@ -171,8 +171,9 @@ impl Members {
     fn protocol_steps(&self, state: &Ensemble, id: u8, steps: &mut Vec<Step>) {
         let member = state.member(id);
         if member.accepted_epoch % EPOCH_GAP < self.epoch_max {
-            let sets = (0..1 << MEMBERS).filter(|set| lists::contains(*set, id));
-            steps.extend(sets.map(|voters| Step::Elect { leader: id, voters }));
+            let all_sets = 0..1 << MEMBERS;
+            let sets_with_member = all_sets.filter(|set| lists::contains(*set, id));
+            steps.extend(sets_with_member.map(|voters| Step::Elect { leader: id, voters }));
         }
 
         for other in (0..MEMBERS).filter(|other| *other != id) {
@@ -269,17 +270,19 @@ impl Members {
     fn promise_counts(&self, voter: &Member, leader: &Member) -> bool {
         let is_survivor =
             leader.origin == Origin::Seed || (leader.origin == Origin::Recovered && self.has(Bug::SeedNeverEnds));
-        let counts = match voter.data {
+        let data_allows_promise = match voter.data {
             Data::Intact => voter.vote() <= leader.vote(),
             Data::Wiped if is_survivor => true,
             data => self.has(Bug::PromiseCounts(data)),
         };
-        counts && voter.shares_ensemble_with(leader) && voter.lists.committed.version <= leader.lists.committed.version
+        let has_no_newer_list = voter.lists.committed.version <= leader.lists.committed.version;
+        data_allows_promise && voter.shares_ensemble_with(leader) && has_no_newer_list
     }
 
     /// Activates the leader `id` or commits its next entry, as in `Leader::activate` and `Leader::commit`.
     fn commit(&self, state: &mut Ensemble, id: u8) -> Option<()> {
         let leader = state.member(id);
+        // The leader commits its first `len` entries, once a quorum of `lists` holds them.
         let (len, lists) = match leader.role {
             Role::Active { committed } if committed == leader.log.len() => return None,
             // An ordinary write needs only a quorum of the committed list.
@@ -324,6 +327,7 @@ impl Members {
         let committed = match self.bug {
             Some(Bug::TrustsConfiguration) => None,
             Some(Bug::ListNotStored) => replayed,
+            // The newer of the two lists wins. `None` compares as the oldest.
             _ => replayed.max(Some(member.stored_list)),
         };
         member.load_lists(committed.unwrap_or(self.configured()));

@@ -25,7 +25,9 @@ const EC: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 
 /// A certificate authority and the directory that holds its files.
 #[derive(Debug)]
-pub struct Authority(TempDir);
+pub struct Authority {
+    directory: TempDir,
+}
 
 impl Authority {
     /// Creates a CA. Its certificate is written to `ca.pem` and to the trust store `trust.jks`.
@@ -34,7 +36,7 @@ impl Authority {
     /// If OpenSSL or Java's keytool is missing.
     pub fn new() -> Self {
         let directory = TempDir::with_prefix("ringkeeper-ca-").expect("a temporary directory can be made");
-        let authority = Self(directory);
+        let authority = Self { directory };
         authority.openssl(format!(
             "req -x509 -newkey {EC} -nodes -keyout ca.key -out ca.pem -days 30 -subj /CN=Test"
         ));
@@ -44,7 +46,7 @@ impl Authority {
 
     /// Returns the path of a file in the CA's directory.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// Runs OpenSSL in the CA's directory.
@@ -54,7 +56,7 @@ impl Authority {
     pub fn openssl(&self, arguments: impl AsRef<str>) {
         let arguments = arguments.as_ref();
         let mut command = needs::program("openssl");
-        command.args(arguments.split(' ')).current_dir(self.0.path());
+        command.args(arguments.split(' ')).current_dir(self.directory.path());
         run(&mut command, LIMIT).expect_success(arguments);
     }
 
@@ -127,7 +129,7 @@ impl Authority {
         command
             .args(arguments.as_ref().split(' '))
             .args(["-storepass", PASSWORD])
-            .current_dir(self.0.path());
+            .current_dir(self.directory.path());
         run(&mut command, LIMIT).expect_success(arguments.as_ref());
     }
 

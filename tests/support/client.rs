@@ -75,6 +75,7 @@ impl Connection {
 
     /// Shuts down the sending side and waits until the server closes its side, which proves that it has noticed.
     pub fn hang_up(mut self) {
+        // This fails only if the server has already reset the connection.
         let _ = self.stream.shutdown(Shutdown::Write);
         while let Received::Frame(_) = self.receive() {}
     }

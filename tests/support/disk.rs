@@ -230,18 +230,21 @@ impl SmallDisk {
             "frozen\n",
             "cannot freeze the disk: this requires fsfreeze and root"
         );
-        Stall(freezer)
+        Stall { freezer }
     }
 }
 
 /// Keeps a disk frozen until dropped.
 #[derive(Debug)]
-pub struct Stall(Child);
+pub struct Stall {
+    /// The process that runs [`STALL`].
+    freezer: Child,
+}
 
 impl Drop for Stall {
     fn drop(&mut self) {
-        drop(self.0.stdin.take());
+        drop(self.freezer.stdin.take());
         // Ignore the result. If the disk stays frozen, the test that waits for it fails.
-        let _ = self.0.wait();
+        let _ = self.freezer.wait();
     }
 }

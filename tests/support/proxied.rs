@@ -151,7 +151,8 @@ impl<S: Read + Write> Proxied<S> {
         ];
         for (op, paths) in one_time {
             for path in paths {
-                self.call(op, &record::read(path, true));
+                let with_watch = record::read(path, true);
+                self.call(op, &with_watch);
             }
         }
 
@@ -198,7 +199,8 @@ impl<S: Read + Write> Proxied<S> {
     /// # Errors
     /// The member refuses the request.
     pub fn resume(&mut self, after: i64, watches: Watches<'_>, write_xids: &[i32]) -> Result<Vec<Reply>, i32> {
-        self.send_resume(after, watches, write_xids, true);
+        let is_last = true;
+        self.send_resume(after, watches, write_xids, is_last);
         let (frames, reply) = self.until(RESUME_XID);
         if reply.err == code::OK {
             Ok(frames)

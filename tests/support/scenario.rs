@@ -55,7 +55,9 @@ pub struct Run {
 }
 
 /// A running witness program.
-struct Witness(Child);
+struct Witness {
+    child: Child,
+}
 
 impl Witness {
     fn start(run: &Run, ensemble: &Ensemble) -> Option<Self> {
@@ -65,14 +67,14 @@ impl Witness {
             .stdout(Stdio::piped())
             .spawn()
             .expect("the witness starts");
-        let mut witness = Self(child);
+        let mut witness = Self { child };
         witness.expect_line("ready");
         Some(witness)
     }
 
     fn expect_line(&mut self, expected: &str) {
         let mut line = String::new();
-        let stdout = self.0.stdout.as_mut().expect("stdout is piped");
+        let stdout = self.child.stdout.as_mut().expect("stdout is piped");
         // Read one byte at a time, so that later lines remain for the next call.
         while !line.ends_with('\n') {
             let mut byte = [0];
@@ -86,9 +88,9 @@ impl Witness {
     }
 
     fn end(mut self) {
-        drop(self.0.stdin.take());
+        drop(self.child.stdin.take());
         self.expect_line("the same");
-        let status = self.0.wait().expect("waiting for a child process succeeds");
+        let status = self.child.wait().expect("waiting for a child process succeeds");
         assert!(status.success());
     }
 }

@@ -466,8 +466,8 @@ fn mount_disk(kind: DiskKind, directory: &Path) -> Option<SmallDisk> {
     }
     match kind {
         DiskKind::Shared => None,
-        DiskKind::Memory(len_mib) => Some(SmallDisk::mount(&data_dir, len_mib)),
-        DiskKind::File(system, len_mib) => {
+        DiskKind::Memory { len_mib } => Some(SmallDisk::mount(&data_dir, len_mib)),
+        DiskKind::File { system, len_mib } => {
             let image = directory.join("disk.image");
             Some(SmallDisk::mount_file(system, &data_dir, &image, len_mib))
         }

@@ -168,7 +168,9 @@ pub mod code {
 
 /// Builds jute records.
 #[derive(Clone, Debug, Default)]
-pub struct Writer(Vec<u8>);
+pub struct Writer {
+    encoded: Vec<u8>,
+}
 
 impl Writer {
     /// Creates an empty record.
@@ -178,13 +180,13 @@ impl Writer {
 
     /// Returns the encoded bytes.
     pub fn done(self) -> Vec<u8> {
-        self.0
+        self.encoded
     }
 
     /// Appends raw bytes.
     #[must_use]
     pub fn raw(mut self, bytes: &[u8]) -> Self {
-        self.0.extend_from_slice(bytes);
+        self.encoded.extend_from_slice(bytes);
         self
     }
 
@@ -292,22 +294,24 @@ impl MultiHeader {
 
 /// Reads jute records. Its methods return `None` if the input is too short.
 #[derive(Clone, Debug)]
-pub struct Reader<'a>(&'a [u8]);
+pub struct Reader<'a> {
+    unread: &'a [u8],
+}
 
 impl<'a> Reader<'a> {
     /// Creates a reader at the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self(bytes)
+        Self { unread: bytes }
     }
 
     /// Returns the unread bytes.
     pub fn rest(&self) -> &'a [u8] {
-        self.0
+        self.unread
     }
 
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (head, tail) = self.0.split_at_checked(count)?;
-        self.0 = tail;
+        let (head, tail) = self.unread.split_at_checked(count)?;
+        self.unread = tail;
         Some(head)
     }
 

@@ -318,18 +318,24 @@ fn multis() -> Vec<Vec<u8>> {
         MultiResult::Check,
         MultiResult::Error(-101),
     ];
-    // A recursive delete of "/a", and in the second half the results of its transaction.
-    let mut keeper = b"\0\0\x01\xf7\0\0\0\0\0\0\0\0\x02/a\0\0\0\x09".to_vec();
-    keeper.extend(encode(&MultiRequest { ops: vec![] }));
-    let len = 2 * keeper.len();
-    keeper.extend(encode(&MultiResponse {
-        results: vec![MultiResult::Delete, MultiResult::Check],
-    }));
-    keeper.resize(len, 0);
     vec![
         encode(&writes()),
         encode(&reads()),
         encode(&MultiResponse { results }),
-        keeper,
+        recursive_delete(),
     ]
+}
+
+/// Returns a seed whose first half is a multi with a recursive delete of "/a". The second half has the results of its
+/// transaction.
+fn recursive_delete() -> Vec<u8> {
+    let mut seed = b"\0\0\x01\xf7\0\0\0\0\0\0\0\0\x02/a\0\0\0\x09".to_vec();
+    let end_marker = encode(&MultiRequest { ops: vec![] });
+    seed.extend(end_marker);
+    let half_len = seed.len();
+
+    let results = vec![MultiResult::Delete, MultiResult::Check];
+    seed.extend(encode(&MultiResponse { results }));
+    seed.resize(2 * half_len, 0);
+    seed
 }

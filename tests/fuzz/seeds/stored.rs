@@ -36,7 +36,7 @@ fn segment() -> Vec<u8> {
         cut: 0,
     };
     header.encode(&mut bytes);
-    let mut chain = 5;
+    let mut chain = header.link;
     for first_seq in [1, 3, 5] {
         let at = bytes.len();
         bytes.resize(at + BATCH_HEADER_LEN, 0);

@@ -86,7 +86,8 @@ impl Log {
         (0..self.len).rev().filter_map(|index| self.list_at(index))
     }
 
-    /// Returns the newest list that another list or a later epoch follows. Recovery knows that it is committed.
+    /// Returns the newest list that recovery knows to be committed, because the log continues after it with another
+    /// list or with an entry of a later epoch.
     pub fn last_known_committed_list(&self) -> Option<List> {
         let mut lists = self.lists();
         let newest = lists.next()?;

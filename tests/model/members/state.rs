@@ -88,7 +88,7 @@ impl Member {
         }
     }
 
-    /// Returns what an election and ACKEPOCH compare.
+    /// Returns the current epoch and the last zxid, which an election and ACKEPOCH compare in that order.
     pub fn vote(&self) -> (u8, Position) {
         (self.current_epoch, self.log.last())
     }
@@ -198,7 +198,7 @@ impl Ensemble {
         set_of(|id| id == leader || holds(self.member(id)))
     }
 
-    /// Ends the term of a member, and those of its learners.
+    /// Ends the term of a member, and those of its learners. Returns that member.
     pub fn end_term(&mut self, id: u8) -> &mut Member {
         for learner in self.members.iter_mut().filter(|member| member.leader() == Some(id)) {
             learner.role = Role::Looking;

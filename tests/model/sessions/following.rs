@@ -49,11 +49,13 @@ impl Sessions {
         }
 
         let is_move = state.conn(conn).is_move();
+        // A ZooKeeper leader could handle the revalidation before the unanswered writes, so a move is refused.
         let is_overtaking = state.leader.is_zookeeper && !state.follower(member).forwarded.is_empty();
         if is_overtaking && is_move && !self.has(Bug::MoveOvertakes) {
             return;
         }
 
+        // Writes that the member has discarded may still be queued at that leader. The revalidation waits for them.
         let may_have_queued_writes = if self.has(Bug::ForgetsDiscards) {
             is_overtaking
         } else {
@@ -88,7 +90,9 @@ impl Sessions {
             .conns
             .iter()
             .filter(|conn| conn.member == member && conn.stage == Stage::Revalidating);
-        if waiting.count() > 1 && !self.has(Bug::AttachesEarly) {
+        // `conn` itself is one of the waiting connections.
+        let awaits_another_revalidation = waiting.count() > 1;
+        if awaits_another_revalidation && !self.has(Bug::AttachesEarly) {
             state.conn(conn).stage = Stage::Closed;
             return;
         }
@@ -161,7 +165,9 @@ impl Sessions {
 fn forward(state: &mut State, member: u8, conn: u8, write: Write) {
     let is_zookeeper = state.leader.is_zookeeper;
     let follower = state.follower(member);
-    follower.may_have_queued_writes |= is_zookeeper;
+    if is_zookeeper {
+        follower.may_have_queued_writes = true;
+    }
     follower.forwarded.push((conn, write));
     follower.requests.push(Request::Write { conn, write });
 }
@@ -183,6 +189,7 @@ fn resend(state: &mut State, member: u8, conn: u8) {
 /// Applies the first `len` transactions, and matches them with the forwarded writes.
 fn apply(state: &mut State, member: u8, len: u8, clients: Clients) {
     for index in state.follower(member).applied..len {
+        // A transaction answers the oldest forwarded write, or else may show that the session is in use elsewhere.
         let oldest = state.follower(member).forwarded.first().copied();
         match state.leader.log[usize::from(index)] {
             Txn::Write { conn, write, .. } if oldest == Some((conn, write)) => {

@@ -97,6 +97,7 @@ impl Sessions {
         for member in 0..FOLLOWERS {
             if state.serves(member) {
                 let replies = &mut state.follower(member).replies;
+                // The new COMMIT includes one that is still last in the queue. Merging them saves states.
                 replies.pop_if(|last| matches!(last, Reply::Commit { .. }));
                 replies.push(Reply::Commit { len });
             }
@@ -106,7 +107,7 @@ impl Sessions {
         }
     }
 
-    /// Sends a reply now. If it has waited, the session may have got another owner in the meantime.
+    /// Sends a reply now. If the reply has waited for a commit, another member may own the session by now.
     fn reply(&self, state: &mut State, member: u8, mut packet: Reply) {
         let is_owner = state.leader.owner == Some(member);
         if let Reply::Revalidated { conn, is_valid } = &mut packet {

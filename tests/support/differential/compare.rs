@@ -40,8 +40,13 @@ impl Mapping {
     /// A description of the first difference.
     pub fn frames(&mut self, left: &[Frame], right: &[Frame], any_order: bool) -> Result<(), String> {
         if any_order {
-            return self.frames(&sorted(left), &sorted(right), false);
+            self.frames_in_order(&sorted(left), &sorted(right))
+        } else {
+            self.frames_in_order(left, right)
         }
+    }
+
+    fn frames_in_order(&mut self, left: &[Frame], right: &[Frame]) -> Result<(), String> {
         for (index, (left, right)) in left.iter().zip(right).enumerate() {
             self.frame(left, right)
                 .map_err(|problem| format!("frame {index}: {problem}"))?;
@@ -108,6 +113,7 @@ impl Mapping {
         Ok(())
     }
 
+    /// Checks that `left` and `right` can be the same transaction. Maps them to each other if both are new.
     fn zxid(&mut self, field_path: &str, left: i64, right: i64) -> Result<(), String> {
         if FIXED_ZXIDS.contains(&left) || FIXED_ZXIDS.contains(&right) {
             return check_equal(field_path, &left, &right);
@@ -141,6 +147,7 @@ impl Mapping {
         Ok(())
     }
 
+    /// Checks that `left` and `right` can be the same session. Maps them to each other if both are new.
     fn session(&mut self, field_path: &str, left: i64, right: i64) -> Result<(), String> {
         if left == 0 || right == 0 {
             return check_equal(field_path, &left, &right);

@@ -12,8 +12,10 @@ const SHOWN_BYTES_MAX: usize = 80;
 /// What `Debug` prints before the numbers of an `Option<Vec<u8>>`.
 const LIST_START: &str = "Some([";
 
-/// Formats a divergence: every remaining step, and both servers' responses to the last one.
+/// Formats a divergence: every remaining step, and both servers' responses to the last one. `names` are those of the
+/// reference and of the subject.
 pub fn describe(divergence: &Divergence, names: [&str; 2]) -> String {
+    // Writing to a `String` cannot fail.
     let mut text = String::new();
     let plan = &divergence.plan;
     let _ = writeln!(text, "seed {} ({:?}): {}", plan.seed, plan.profile, divergence.problem);

@@ -249,15 +249,21 @@ impl Generator {
     }
 
     fn raw(&mut self, slot: usize) -> Step {
-        let (bytes, server_closes): (&[u8], bool) = match self.random.below(5) {
-            // Invalid frame lengths.
-            0 => (&[0xff, 0xff, 0xff, 0xff], true),
-            1 => (&[0x80, 0, 0, 0, 1, 2, 3], true),
-            2 => (&[0x7f, 0xff, 0xff, 0xff], true),
-            3 => (&[0x00, 0x10, 0x00, 0x00], true),
-            // A partial frame, after which the client disconnects.
-            _ => (&[0, 0, 0, 50, 0, 0, 0, 1, 0], false),
-        };
+        /// A frame of 50 bytes, of which only five are sent before the client disconnects.
+        const PARTIAL_FRAME: &[u8] = &[0, 0, 0, 50, 0, 0, 0, 1, 0];
+        const LENGTH_MINUS_ONE: &[u8] = &[0xff, 0xff, 0xff, 0xff];
+        const NEGATIVE_LENGTH_WITH_BODY: &[u8] = &[0x80, 0, 0, 0, 1, 2, 3];
+        const HIGHEST_LENGTH: &[u8] = &[0x7f, 0xff, 0xff, 0xff];
+        const LENGTH_ABOVE_LIMIT: &[u8] = &[0x00, 0x10, 0x00, 0x00];
+
+        let bytes = self.random.pick(&[
+            LENGTH_MINUS_ONE,
+            NEGATIVE_LENGTH_WITH_BODY,
+            HIGHEST_LENGTH,
+            LENGTH_ABOVE_LIMIT,
+            PARTIAL_FRAME,
+        ]);
+        let server_closes = bytes != PARTIAL_FRAME;
         Step::Raw {
             slot,
             bytes: bytes.to_vec(),
@@ -304,14 +310,28 @@ impl Generator {
     }
 
     fn corruption(&mut self) -> Corruption {
-        // Of 1,000 requests, 955 stay intact.
-        match self.random.weighted(&[955, 18, 9, 18]) {
-            0 => Corruption::No,
-            1 => Corruption::Truncate(1 + self.random.below(30)),
-            2 => Corruption::Append(vec![0xab; 1 + self.random.below(5)]),
-            _ => {
+        #[derive(Clone, Copy)]
+        enum Kind {
+            Intact,
+            Truncate,
+            Append,
+            Replace,
+        }
+
+        let kinds = [
+            (955, Kind::Intact),
+            (18, Kind::Truncate),
+            (9, Kind::Append),
+            (18, Kind::Replace),
+        ];
+        match self.random.pick_weighted(&kinds) {
+            Kind::Intact => Corruption::No,
+            Kind::Truncate => Corruption::Truncate(1 + self.random.below(30)),
+            Kind::Append => Corruption::Append(vec![0xab; 1 + self.random.below(5)]),
+            Kind::Replace => {
                 let byte = self.random.pick(&[0x00, 0xff, 0x7f, 0x80, 0x01, 0x2f]);
-                Corruption::Replace(self.random.below(4096), byte)
+                let offset = self.random.below(4096);
+                Corruption::Replace(offset, byte)
             }
         }
     }

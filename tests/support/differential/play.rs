@@ -221,8 +221,9 @@ impl Slot {
     /// Returns whether both servers must send `frame` for `requests`.
     ///
     /// ZooKeeper 3.9.5 answers setWatches with events for znodes that the client may not read (CVE-2026-59739).
-    /// Ringkeeper sends those after an auth packet that allows it. `exists` shows which they are, unless other requests
-    /// were in the step.
+    /// Ringkeeper holds such an event back until an auth packet grants the permission, so these events are left out. An
+    /// `exists` request shows whether the client may read a znode. If the step had further requests, they may have
+    /// changed that, and the event is left out too.
     fn is_compared(&mut self, frame: &Frame, requests: &[Request]) -> bool {
         let Frame::Event(event) = frame else {
             return true;
@@ -249,7 +250,8 @@ impl Slot {
 
     /// Asks the server whether this client may read `path`.
     fn may_read(&mut self, path: &str) -> bool {
-        let exists = wire::request(FENCE_XID, opcode::EXISTS, &record::read(path, false));
+        let without_watch = record::read(path, false);
+        let exists = wire::request(FENCE_XID, opcode::EXISTS, &without_watch);
         self.send(&frame(&exists));
 
         let mut frames = Vec::new();

@@ -85,12 +85,28 @@ fn bytes(text: &str) -> Path {
 
 /// Picks a path, which may be valid, invalid or null.
 pub fn path(random: &mut Random) -> Path {
-    match random.weighted(&[40, 15, 25, 18, 2]) {
-        0 => bytes(random.pick(&PATHS)),
-        1 => bytes(random.pick(&SEQUENTIAL)),
-        2 => bytes(random.pick(&RESERVED)),
-        3 => Some(random.pick(&INVALID_PATHS).to_vec()),
-        _ => None,
+    #[derive(Clone, Copy)]
+    enum Kind {
+        Ordinary,
+        Sequential,
+        Reserved,
+        Invalid,
+        Null,
+    }
+
+    let kinds = [
+        (40, Kind::Ordinary),
+        (15, Kind::Sequential),
+        (25, Kind::Reserved),
+        (18, Kind::Invalid),
+        (2, Kind::Null),
+    ];
+    match random.pick_weighted(&kinds) {
+        Kind::Ordinary => bytes(random.pick(&PATHS)),
+        Kind::Sequential => bytes(random.pick(&SEQUENTIAL)),
+        Kind::Reserved => bytes(random.pick(&RESERVED)),
+        Kind::Invalid => Some(random.pick(&INVALID_PATHS).to_vec()),
+        Kind::Null => None,
     }
 }
 
@@ -101,13 +117,31 @@ pub fn prefix(random: &mut Random) -> Path {
 
 /// Picks a value, which may be null or empty. Some lengths are near the size at which servers may switch storage.
 pub fn data(random: &mut Random) -> Data {
-    let length = match random.weighted(&[5, 10, 60, 10, 10, 5]) {
-        0 => return None,
-        1 => 0,
-        2 => 1 + random.below(8),
-        3 => 100 + random.below(900),
-        4 => 4090 + random.below(12),
-        _ => 70_000,
+    #[derive(Clone, Copy)]
+    enum Size {
+        Null,
+        Empty,
+        Short,
+        Medium,
+        AboutOnePage,
+        Long,
+    }
+
+    let sizes = [
+        (5, Size::Null),
+        (10, Size::Empty),
+        (60, Size::Short),
+        (10, Size::Medium),
+        (10, Size::AboutOnePage),
+        (5, Size::Long),
+    ];
+    let length = match random.pick_weighted(&sizes) {
+        Size::Null => return None,
+        Size::Empty => 0,
+        Size::Short => 1 + random.below(8),
+        Size::Medium => 100 + random.below(900),
+        Size::AboutOnePage => 4090 + random.below(12),
+        Size::Long => 70_000,
     };
     let letter = b'a' + u8::try_from(random.below(26)).expect("less than 26");
     Some(vec![letter; length])
@@ -132,11 +166,8 @@ pub fn quota(random: &mut Random) -> Data {
 
 /// Picks an expected version for a request. `current` is the version that the znode probably has.
 pub fn version(random: &mut Random, current: i32) -> i32 {
-    match random.weighted(&[50, 35, 15]) {
-        0 => ANY_VERSION,
-        1 => current,
-        _ => random.pick(&[0, 1, 2, 3, -2, i32::MAX, i32::MIN]),
-    }
+    let matching = random.pick_weighted(&[(50, Some(ANY_VERSION)), (35, Some(current)), (15, None)]);
+    matching.unwrap_or_else(|| random.pick(&[0, 1, 2, 3, -2, i32::MAX, i32::MIN]))
 }
 
 /// Picks a watch flag. Any byte other than 0 means true.
@@ -185,16 +216,34 @@ pub fn acl(random: &mut Random) -> AclList {
 
 /// Picks a restrictive or invalid ACL list.
 pub fn unusual_acl(random: &mut Random) -> AclList {
-    match random.weighted(&[24, 30, 10, 30, 3, 3]) {
-        0 => Some(vec![world(READ_PERMISSION)]),
-        1 => Some(vec![entry(ALL_PERMISSIONS, "auth", "")]),
-        2 => Some(vec![world(random.pick(&PARTIAL_PERMISSIONS))]),
-        3 => {
+    #[derive(Clone, Copy)]
+    enum Kind {
+        ReadOnly,
+        Creator,
+        SomePermissions,
+        Arbitrary,
+        Empty,
+        Null,
+    }
+
+    let kinds = [
+        (24, Kind::ReadOnly),
+        (30, Kind::Creator),
+        (10, Kind::SomePermissions),
+        (30, Kind::Arbitrary),
+        (3, Kind::Empty),
+        (3, Kind::Null),
+    ];
+    match random.pick_weighted(&kinds) {
+        Kind::ReadOnly => Some(vec![world(READ_PERMISSION)]),
+        Kind::Creator => Some(vec![entry(ALL_PERMISSIONS, "auth", "")]),
+        Kind::SomePermissions => Some(vec![world(random.pick(&PARTIAL_PERMISSIONS))]),
+        Kind::Arbitrary => {
             let count = 1 + random.below(3);
             Some((0..count).map(|_| any_entry(random)).collect())
         }
-        4 => Some(Vec::new()),
-        _ => None,
+        Kind::Empty => Some(Vec::new()),
+        Kind::Null => None,
     }
 }
 
@@ -250,10 +299,22 @@ const ENTRIES: [(&str, &str); 35] = [
 ];
 
 fn any_entry(random: &mut Random) -> Acl {
-    let perms = match random.weighted(&[50, 45, 5]) {
-        0 => ALL_PERMISSIONS,
-        1 => i32::try_from(random.below(32)).expect("less than 32"),
-        _ => random.pick(&[0, 32, -1, 0x40, i32::MIN]),
+    #[derive(Clone, Copy)]
+    enum Permissions {
+        All,
+        Subset,
+        Unusual,
+    }
+
+    let choices = [
+        (50, Permissions::All),
+        (45, Permissions::Subset),
+        (5, Permissions::Unusual),
+    ];
+    let perms = match random.pick_weighted(&choices) {
+        Permissions::All => ALL_PERMISSIONS,
+        Permissions::Subset => i32::try_from(random.below(32)).expect("less than 32"),
+        Permissions::Unusual => random.pick(&[0, 32, -1, 0x40, i32::MIN]),
     };
     let (scheme, id) = random.pick(&ENTRIES);
     let mut acl = entry(perms, scheme, id);

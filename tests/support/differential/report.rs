@@ -43,7 +43,7 @@ pub struct Divergence {
     pub plan: Plan,
     /// A description of the difference.
     pub problem: String,
-    /// The frames that each server sent in that step.
+    /// The frames that ZooKeeper, and then the subject, sent in that step.
     pub answers: [Outcome; 2],
 }
 
@@ -164,7 +164,8 @@ impl ServerPair {
         if !requests.any(|request| touches_quota_usage(&request.op)) {
             names.push(DATA_SIZE_GAUGE);
         }
-        compare_gauges(&self.servers, &names).map_err(|problem| self.divergence(problem, [Vec::new(), Vec::new()]))
+        let no_answers = [Outcome::new(), Outcome::new()];
+        compare_gauges(&self.servers, &names).map_err(|problem| self.divergence(problem, no_answers))
     }
 
     /// Walks both trees as the super user, and compares every znode.
@@ -287,11 +288,12 @@ fn touches_quota_usage(op: &Op) -> bool {
     matches!(op.path(), Some(Some(path)) if path.ends_with(b"zookeeper_stats"))
 }
 
-fn compare_gauges(servers: &[Server; 2], names: &[&str]) -> Result<(), String> {
+/// Waits until both servers report the same values for the gauges in `names`.
+fn compare_gauges([reference, tested]: &[Server; 2], names: &[&str]) -> Result<(), String> {
     let deadline = Instant::now() + GAUGE_LIMIT;
     loop {
-        let left = gauges(&servers[0], names);
-        let right = gauges(&servers[1], names);
+        let left = gauges(reference, names);
+        let right = gauges(tested, names);
         if left == right {
             return Ok(());
         }

@@ -27,22 +27,26 @@ struct Node {
 
 /// The expected contents of the tree.
 #[derive(Clone, Debug)]
-pub struct TreeModel(BTreeMap<String, Node>);
+pub struct TreeModel {
+    /// The znodes by path.
+    nodes: BTreeMap<String, Node>,
+}
 
 impl TreeModel {
     /// Creates the model of a new server's tree, which has only the root.
     pub fn new() -> Self {
-        Self(BTreeMap::from([("/".to_owned(), Node::default())]))
+        let nodes = BTreeMap::from([("/".to_owned(), Node::default())]);
+        Self { nodes }
     }
 
     /// Picks a znode that should exist. The root is rarely picked.
     pub fn existing(&self, random: &mut Random) -> String {
         // The root sorts first, so starting at index 1 leaves it out.
-        let skips_root = self.0.len() > 1 && random.chance(95);
+        let skips_root = self.nodes.len() > 1 && random.chance(95);
         let first = if skips_root { 1 } else { 0 };
-        let index = first + random.below(self.0.len() - first);
+        let index = first + random.below(self.nodes.len() - first);
         let path = self
-            .0
+            .nodes
             .keys()
             .nth(index)
             .expect("the index is less than the number of nodes");
@@ -76,7 +80,7 @@ impl TreeModel {
 
     /// Returns the paths of the znodes that `is_selected` accepts, in sorted order.
     fn paths_where(&self, is_selected: impl Fn(&str, &Node) -> bool) -> Vec<String> {
-        self.0
+        self.nodes
             .iter()
             .filter(|(path, node)| is_selected(path, node))
             .map(|(path, _)| path.clone())
@@ -85,18 +89,18 @@ impl TreeModel {
 
     /// Returns the expected version of a znode.
     pub fn version(&self, path: &str) -> i32 {
-        self.0.get(path).map_or(0, |node| node.version)
+        self.nodes.get(path).map_or(0, |node| node.version)
     }
 
     /// Returns the expected ACL version of a znode.
     pub fn acl_version(&self, path: &str) -> i32 {
-        self.0.get(path).map_or(0, |node| node.acl_version)
+        self.nodes.get(path).map_or(0, |node| node.acl_version)
     }
 
     /// Records a create that should succeed. `owner` is the slot that owns an ephemeral.
     pub fn create(&mut self, path: &str, is_sequential: bool, owner: Option<usize>) {
         if is_sequential {
-            let parent = self.0.get(&parent_of(path));
+            let parent = self.nodes.get(&parent_of(path));
             let number = parent.map_or(0, |parent| parent.created);
             self.mark_present(&format!("{path}{number:010}"), owner);
         } else {
@@ -106,10 +110,10 @@ impl TreeModel {
 
     /// Records that a znode exists.
     pub fn mark_present(&mut self, path: &str, owner: Option<usize>) {
-        if self.0.contains_key(path) || !path.starts_with('/') {
+        if self.nodes.contains_key(path) || !path.starts_with('/') {
             return;
         }
-        let Some(parent) = self.0.get_mut(&parent_of(path)) else {
+        let Some(parent) = self.nodes.get_mut(&parent_of(path)) else {
             return;
         };
         parent.created += 1;
@@ -119,7 +123,7 @@ impl TreeModel {
             owner,
             ..Node::default()
         };
-        self.0.insert(path.to_owned(), node);
+        self.nodes.insert(path.to_owned(), node);
     }
 
     /// Records that a znode and its descendants do not exist.
@@ -134,18 +138,18 @@ impl TreeModel {
 
     /// Records a delete that succeeded or should succeed.
     pub fn delete(&mut self, path: &str) {
-        if path == "/" || self.0.get(path).is_none_or(|node| node.children > 0) {
+        if path == "/" || self.nodes.get(path).is_none_or(|node| node.children > 0) {
             return;
         }
-        self.0.remove(path);
-        if let Some(node) = self.0.get_mut(&parent_of(path)) {
+        self.nodes.remove(path);
+        if let Some(node) = self.nodes.get_mut(&parent_of(path)) {
             node.children = node.children.saturating_sub(1);
         }
     }
 
     /// Records a znode's versions after a change.
     pub fn set_versions(&mut self, path: &str, version: i32, acl_version: i32) {
-        if let Some(node) = self.0.get_mut(path) {
+        if let Some(node) = self.nodes.get_mut(path) {
             node.version = version;
             node.acl_version = acl_version;
         }

@@ -4,10 +4,12 @@
 //!
 //! A Java member legitimately reports mismatches while it builds its tree from a fuzzy snapshot: its own at startup, or
 //! the leader's until NEWLEADER. The tree is then in a state that never existed on any member. Such runs are accepted
-//! if they end. So are those that begin as the member ends a term: it applies the rest of its log without waiting for
-//! its commit thread, which may still be applying an earlier transaction. A wrong digest in one of those last
-//! transactions therefore goes unnoticed. An observer logs no election, so its mismatches are accepted until the next
-//! NEWLEADER.
+//! if they end.
+//!
+//! Runs that begin as the member ends a term are accepted too. The member then applies the rest of its log without
+//! waiting for its commit thread, which may still be applying an earlier transaction. A wrong digest in one of those
+//! last transactions therefore goes unnoticed. An observer logs no election, so its mismatches are accepted until the
+//! next NEWLEADER.
 
 use super::Ensemble;
 use crate::four_letter;
@@ -103,7 +105,9 @@ impl Ensemble {
 
 /// Returns the lines that start a run of mismatches while the member neither loads its tree nor ends a term.
 fn mismatches(log: &str) -> Vec<String> {
+    // Set from the start of a rebuild, or from the end of a term, until the next election or NEWLEADER.
     let mut is_loading = false;
+    // Set while the commit thread of a term that has ended may still apply a transaction.
     let mut is_stopping = false;
     let mut found = Vec::new();
     for line in log.lines() {

@@ -179,7 +179,10 @@ impl<'a> HistoryIndex<'a> {
 }
 
 /// The highest zxid that any client had seen in a reply, over time.
-struct SeenZxids(Vec<(Duration, i64)>);
+struct SeenZxids {
+    /// For each reply, in order of arrival: its time, and the highest zxid up to and including it.
+    replies: Vec<(Duration, i64)>,
+}
 
 impl SeenZxids {
     fn new(history: &History) -> Self {
@@ -195,13 +198,13 @@ impl SeenZxids {
             highest = highest.max(*zxid);
             *zxid = highest;
         }
-        Self(replies)
+        Self { replies }
     }
 
     /// Returns the highest zxid in the replies that arrived before `time`.
     fn before(&self, time: Duration) -> i64 {
-        let count = self.0.partition_point(|(returned, _)| *returned < time);
-        self.0[..count].last().map_or(0, |(_, highest)| *highest)
+        let count = self.replies.partition_point(|(returned, _)| *returned < time);
+        self.replies[..count].last().map_or(0, |(_, highest)| *highest)
     }
 }
 

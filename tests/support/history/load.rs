@@ -53,7 +53,9 @@ struct Shared {
 
 /// The still open sessions of a finished load.
 #[derive(Debug)]
-pub struct Sessions(Vec<Session>);
+pub struct Sessions {
+    open: Vec<Session>,
+}
 
 impl Load {
     /// Creates the parent znodes and starts `clients` clients, spread over the members.
@@ -121,7 +123,7 @@ impl Load {
             let session = client.finish(&mut history);
             sessions.push(session);
         }
-        (history, Sessions(sessions))
+        (history, Sessions { open: sessions })
     }
 }
 
@@ -136,8 +138,8 @@ fn create_parents(addresses: &[SocketAddr], root: &str) {
     session.close();
 }
 
-/// Tries the members in turn, starting at `first`, until one accepts the handshake. When resuming `old`, the returned
-/// session has id 0 if it has expired.
+/// Tries the members in turn, starting at `first`, until one accepts the handshake. Returns the session and the index
+/// of that member. When resuming `old`, the returned session has id 0 if `old` has expired.
 fn connect_to_any(addresses: &[SocketAddr], first: usize, old: Option<&Session>) -> (Session, usize) {
     let handshake = match old {
         Some(old) => old.resume_handshake(),
@@ -186,7 +188,7 @@ impl Sessions {
 
     /// Pings every session, and moves those whose connection has failed.
     fn ping(&mut self, addresses: &[SocketAddr]) {
-        for session in &mut self.0 {
+        for session in &mut self.open {
             if session.try_call(opcode::PING, &[]).is_err() {
                 (*session, _) = connect_to_any(addresses, 0, Some(session));
                 assert_ne!(session.id(), 0, "a session expired although it was in use");
@@ -199,7 +201,7 @@ impl Sessions {
     /// # Panics
     /// If a session has expired, or the member does not serve.
     pub fn close(self, address: SocketAddr) {
-        for session in self.0 {
+        for session in self.open {
             let (mut moved, _) = connect_to_any(&[address], 0, Some(&session));
             assert_eq!(
                 moved.id(),

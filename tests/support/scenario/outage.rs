@@ -35,7 +35,7 @@ pub fn run(run: &Run) {
             .all(|index| has_snapshot(&ensemble.member(*index).data_dir()))
     });
 
-    // This also empties the leader's cache, from which it would send the missed writes.
+    // The crash also empties the leader's cache, from which the leader would otherwise send the missed writes.
     crash(&mut ensemble, &others);
     load.wait_for_writes(WRITES);
 

@@ -17,10 +17,10 @@ pub(super) enum DiskKind {
     /// The machine's own disk.
     #[default]
     Shared,
-    /// A tmpfs of this many MiB.
-    Memory(u64),
-    /// A file-backed file system of this many MiB, which can be frozen.
-    File(FileSystem, u64),
+    /// A tmpfs.
+    Memory { len_mib: u64 },
+    /// A file-backed file system, which can be frozen.
+    File { system: FileSystem, len_mib: u64 },
 }
 
 /// The settings that a test adds to the default server configuration.
@@ -103,21 +103,20 @@ impl Settings {
     /// Puts the data on a tmpfs of `len_mib` MiB.
     #[must_use]
     pub fn disk_mib(mut self, len_mib: u64) -> Self {
-        self.disk = DiskKind::Memory(len_mib);
+        self.disk = DiskKind::Memory { len_mib };
         self
     }
 
     /// Puts the data on a disk that can be frozen.
     #[must_use]
-    pub fn disk_that_stalls(mut self) -> Self {
-        self.disk = DiskKind::File(FileSystem::Ext4, FILE_DISK_MIB);
-        self
+    pub fn disk_that_stalls(self) -> Self {
+        self.file_system(FileSystem::Ext4, FILE_DISK_MIB)
     }
 
     /// Puts the data on a file system of the given type and size.
     #[must_use]
     pub fn file_system(mut self, system: FileSystem, len_mib: u64) -> Self {
-        self.disk = DiskKind::File(system, len_mib);
+        self.disk = DiskKind::File { system, len_mib };
         self
     }
 

@@ -222,11 +222,14 @@ impl Generator {
     fn new_node(&mut self, flags: i32, owner: Option<usize>) -> NewNode {
         let is_sequential = create_mode::is_sequential(flags);
         let has_known_parent = self.random.chance(88);
-        let path = match (has_known_parent, is_sequential) {
-            (true, false) => path_of(self.model.new_child(&mut self.random)),
-            (true, true) => path_of(self.model.new_prefix(&mut self.random)),
-            (false, true) => pool::prefix(&mut self.random),
-            (false, false) => pool::path(&mut self.random),
+        let path = if has_known_parent && is_sequential {
+            path_of(self.model.new_prefix(&mut self.random))
+        } else if has_known_parent {
+            path_of(self.model.new_child(&mut self.random))
+        } else if is_sequential {
+            pool::prefix(&mut self.random)
+        } else {
+            pool::path(&mut self.random)
         };
 
         let acl = pool::acl(&mut self.random);
@@ -239,10 +242,18 @@ impl Generator {
     }
 
     fn delete(&mut self) -> Op {
-        let path = match self.random.weighted(&[65, 15, 20]) {
-            0 => path_of(self.model.leaf(&mut self.random)),
-            1 => path_of(self.model.existing(&mut self.random)),
-            _ => pool::path(&mut self.random),
+        #[derive(Clone, Copy)]
+        enum Target {
+            Leaf,
+            Existing,
+            Arbitrary,
+        }
+
+        let targets = [(65, Target::Leaf), (15, Target::Existing), (20, Target::Arbitrary)];
+        let path = match self.random.pick_weighted(&targets) {
+            Target::Leaf => path_of(self.model.leaf(&mut self.random)),
+            Target::Existing => path_of(self.model.existing(&mut self.random)),
+            Target::Arbitrary => pool::path(&mut self.random),
         };
         let version = self.version_for(&path);
 

@@ -209,6 +209,7 @@ fn add_version<'a>(versions: &mut Versions<'a>, observation: Observation<'a>, fo
 
 /// Checks that zxids increase from each version to the next, and from each incarnation of a path to the next.
 fn check_zxid_order(incarnations: &Incarnations<'_>, found: &mut Vec<String>) {
+    // The path and the last mzxid of the previous incarnation.
     let mut previous: Option<(&str, i64)> = None;
     for (&(path, czxid), versions) in incarnations {
         if let Some((previous_path, previous_mzxid)) = previous
@@ -250,6 +251,7 @@ fn check_unacknowledged_versions(index: &HistoryIndex<'_>, incarnations: &Incarn
 
     let lost_at = |path: &str| index.lost_writes.get(path).copied().unwrap_or(0);
     for (path, count) in unacknowledged {
+        // A lost sequential create is recorded under its prefix, because only the reply has the full path.
         let lost = lost_at(path).max(lost_at(without_number(path)));
         if count > lost {
             found.push(format!(

@@ -357,7 +357,10 @@ fn overlapping_incarnations_are_found() {
     builder.get(SECOND, KEY, 16, Some(("b", deleted_key_at(11, Version(1)))));
     let found = builder.violations(Guarantees::default());
     assert!(found.iter().any(|line| line.contains("session had seen")), "{found:#?}");
+}
 
+#[test]
+fn a_write_to_a_deleted_incarnation_is_found() {
     let mut builder = valid_history();
     builder.history.alive.push(THIRD);
     builder.lost_set(THIRD, KEY, "g");
@@ -451,7 +454,10 @@ fn a_stale_read_is_found() {
     builder.set_final(KEY, "g", key_at(30, Version(1)));
     builder.get(FIRST, KEY, 30, Some(("c", created_at(KEY_CZXID))));
     builder.assert_violation("was written at 0x1e");
+}
 
+#[test]
+fn a_read_that_misses_a_created_znode_is_found() {
     let mut builder = valid_history();
     builder.create(FIRST, "/key/1", "g", 30);
     builder.set_final("/key/1", "g", created_at(30));
@@ -495,14 +501,20 @@ fn ephemerals_that_do_not_match_their_session_are_found() {
     builder.call(FIRST, Request::Close, done_at(30));
     builder.history.alive = vec![SECOND];
     builder.assert_violation("has ended, but its ephemerals remain");
+}
 
+#[test]
+fn an_unanswered_close_may_or_may_not_delete_the_ephemerals() {
     let mut builder = valid_history();
     builder.call(FIRST, Request::Close, Answer::Lost);
     builder.assert_valid();
 
     builder.end.nodes.remove("/ephemeral/x");
     builder.assert_valid();
+}
 
+#[test]
+fn an_unexpected_expiry_is_found() {
     let mut builder = valid_history();
     builder.end.nodes.remove("/ephemeral/x");
     builder.history.alive = vec![SECOND];

@@ -133,7 +133,8 @@ impl Client {
         self.chosen += 1;
         let data = format!("{}:{}", self.index, self.chosen);
         let key = self.random.below(KEYS);
-        let other_key = (key + 1 + self.random.below(KEYS - 1)) % KEYS;
+        let distance_to_other_key = 1 + self.random.below(KEYS - 1);
+        let other_key = (key + distance_to_other_key) % KEYS;
         let root = &self.shared.root;
         let path = format!("{root}/key/{key}");
 
