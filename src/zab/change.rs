@@ -113,8 +113,8 @@ impl MembershipChange<'_> {
     }
 }
 
-/// Checks the rules of a configuration file that the text format does not enforce. A member that saved a list against
-/// these rules could not start again. `voters_min` is as in [`MembershipChange::apply`].
+/// Checks the rules of a configuration file that the text format does not enforce. A member that saved a list which
+/// breaks these rules could not start again. `voters_min` is as in [`MembershipChange::apply`].
 ///
 /// # Errors
 /// The first rule that `config` breaks.
@@ -136,7 +136,7 @@ pub fn check_loadable(config: &EnsembleConfig, voters_min: usize) -> Result<(), 
         let problem = match spec.addresses.as_slice() {
             [address] if address.host.len() > HOST_LEN_MAX => "has a host name of more than 255 bytes",
             [_] if lacks_group => "is not in a group: with group.N or weight.N lines, every participant must be in one",
-            [_] => continue,
+            [_] => continue, // The member is valid.
             _ => "has several addresses, which is not supported: give it one",
         };
         return Err(ChangeError::Member(*sid, problem));
@@ -145,7 +145,8 @@ pub fn check_loadable(config: &EnsembleConfig, voters_min: usize) -> Result<(), 
     if let Some((sid, _)) = config.weights().iter().find(|(_, weight)| **weight > WEIGHT_MAX) {
         return Err(ChangeError::Member(*sid, "has a weight above 2^40"));
     }
-    if !config.verifier().is_quorum(|_| true) {
+    let all_voters_are_quorum = config.verifier().is_quorum(|_| true);
+    if !all_voters_are_quorum {
         return Err(ChangeError::Text(
             "groups and weights with which the participants form a quorum",
         ));
@@ -170,6 +171,7 @@ fn parse_leaving(id: &str) -> Result<Sid, ChangeError> {
 /// Parses an item of `joining`, as a configuration with exactly that member.
 fn parse_joining(line: &str) -> Result<EnsembleConfig, ChangeError> {
     let (key, spec) = line.split_once('=').ok_or(MALFORMED_JOINING)?;
+    // The key is `server.N`, or only `N`.
     let id = key.rsplit('.').next().unwrap_or(key).trim();
     let joining = parse(&format!("server.{id}={spec}"))?;
 

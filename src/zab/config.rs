@@ -238,10 +238,11 @@ struct Host<'a>(&'a str);
 
 impl fmt::Display for Host<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.contains(':') {
-            write!(f, "[{}]", self.0)
+        let Host(host) = self;
+        if host.contains(':') {
+            write!(f, "[{host}]")
         } else {
-            f.write_str(self.0)
+            f.write_str(host)
         }
     }
 }
@@ -289,7 +290,7 @@ impl ConfigParser {
             }
             members.insert(sid);
         }
-        // If a group is defined twice, its earlier members stay in `grouped`. That only makes the check stricter.
+        // If a group is defined twice, its earlier members stay in `grouped`, so no other group may list them.
         self.groups.insert(group, members);
         Ok(())
     }
@@ -340,6 +341,7 @@ fn parse_member(text: &str) -> Option<MemberSpec> {
     };
     for text in parts.next()?.split('|') {
         let (address, is_observer) = parse_address(text.trim())?;
+        // The role follows each address. One address with the role `observer` makes the member an observer.
         member.is_observer |= is_observer;
         member.addresses.push(address);
     }
@@ -349,7 +351,7 @@ fn parse_member(text: &str) -> Option<MemberSpec> {
     Some(member)
 }
 
-/// Parses one address, and returns whether its role is observer.
+/// Parses `host:port:port[:role]`. Returns the address, and whether its role is `observer`.
 fn parse_address(text: &str) -> Option<(MemberAddress, bool)> {
     let (host, rest) = split_host(text)?;
     let mut parts = rest.split(':');
@@ -511,6 +513,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_is_read_or_refused(text in "\\PC*") {
+            // Either result is correct. The parser only must not panic.
             let _ = EnsembleConfig::parse(&text);
         }
 

@@ -72,8 +72,8 @@ pub struct ElectionSettings {
     pub resend_max_ms: i64,
     /// Whether a newer configuration in a peer's notification is reported to the caller (reconfigEnabled).
     pub takes_newer_config: bool,
-    /// The lowest version of such a configuration. An edited configuration keeps its own version, although this server
-    /// knows that all versions before the one that it replaced are superseded.
+    /// The lowest version that is reported as newer. This matters after an operator has edited the configuration: the
+    /// edited one may have a low version, but the versions below the one that it replaced are still outdated.
     pub config_version_min: u64,
 }
 
@@ -180,7 +180,8 @@ pub struct Election {
     awaits_voters: bool,
     /// How often this server has elected a winner that did not lead, since it last served.
     premature_decisions: u32,
-    /// While this server yields: its own history. It is no candidate, but votes for any that is not behind it.
+    /// This server's history, set only while it yields. It is then no candidate, but votes for any candidate whose
+    /// history is not behind this one.
     yields_with: Option<Candidacy>,
     /// The last notification from each voter between the end of a term and `start`.
     early_notifications: BTreeMap<Sid, Notification>,
@@ -323,7 +324,8 @@ impl Election {
 
     /// Records that the failure detector suspects `sid`. The election does not wait for it until it is heard again.
     pub fn on_suspect(&mut self, sid: Sid, now: Millis, out: &mut Vec<ElectionAction>) {
-        self.on_reachable(sid, false, now, out);
+        let is_reachable = false;
+        self.on_reachable(sid, is_reachable, now, out);
     }
 
     /// Handles a newly committed or proposed configuration. New committed members reset the round counter. If the
@@ -356,8 +358,8 @@ impl Election {
         self.check_invariants();
     }
 
-    /// Reports `epoch` in future votes, once this server leads it or has adopted its history. A server that joins late
-    /// can only count equal votes.
+    /// Reports `epoch` in future votes, once this server leads it or has adopted its history. All members must report
+    /// the same epoch, because a server that joins late looks for a quorum of equal votes.
     pub fn refresh_epoch(&mut self, epoch: Epoch) {
         self.current_vote.epoch = epoch.to_u32().into();
     }
@@ -444,8 +446,8 @@ impl Election {
         self.check_invariants();
     }
 
-    /// Sends the designated leader to every voter. A reconnecting server is resent the last notification; if that still
-    /// named the previous leader, that server would believe it still leads.
+    /// Sends the vote for the designated leader to every voter. This replaces the last notification, which is resent to
+    /// a server that reconnects. If it still named the previous leader, that leader would believe that it still leads.
     pub fn announce(&self, out: &mut Vec<ElectionAction>) {
         for sid in self.electorate.voters().iter().filter(|sid| **sid != self.me) {
             self.send(*sid, self.current_vote, self.current_round, out);

@@ -44,7 +44,7 @@ const DIAL_BACK_TIMEOUT_MS: i64 = 1000;
 const SILENCE_MIN_MS: i64 = 3000;
 /// The upper bound of the timeout that starts at [`SILENCE_MIN_MS`].
 const SILENCE_MAX_MS: i64 = 60_000;
-/// If a connection closes after this age, the cause is not assumed to be a replacement by the peer.
+/// A connection is settled at this age. If a younger one closes, the peer may only have replaced it with another.
 const SETTLED_AGE_MS: i64 = 1000;
 
 /// A server is considered down after this many consecutive connections were closed without a notification. One such
@@ -237,8 +237,8 @@ impl ElectionConnManager {
         self.check_invariants();
     }
 
-    /// Returns the connection to `sid`. If there is none and it is this server's turn to dial, it dials. Knocking is
-    /// left out, because it could destroy the connection that `sid` is establishing for the same reason.
+    /// Returns the connection to `sid`. If there is none, this server dials, provided that it has the larger id. It
+    /// does not knock, because a knock could destroy the connection that `sid` is establishing at the same time.
     pub fn keep_connected(
         &mut self,
         sid: Sid,
@@ -267,14 +267,15 @@ impl ElectionConnManager {
         peer.failures = 0;
 
         if sid < self.me {
+            // After repeated hangups, an accepted connection no longer shows that the server is alive.
             if peer.hangups < HANGUPS_MAX {
                 peer.report_reachable(sid, out);
             }
             out.push(ElectionConnAction::Introduce { conn });
             peer.attach(conn, now, out);
         } else {
-            // An accepted knock does not prove that the server is alive (see `on_closed`); its dial-back does. A knock
-            // makes it drop any existing connection, so if there is one, close without sending anything.
+            // This dial is a knock. Only the dial-back proves that the server is alive (see `on_closed`). An
+            // introduction makes the server drop its connection to us, so none is sent if that connection exists.
             if peer.link.is_none() {
                 out.push(ElectionConnAction::Introduce { conn });
                 peer.not_before = now.plus(DIAL_BACK_TIMEOUT_MS);
@@ -331,6 +332,7 @@ impl ElectionConnManager {
         peer.report_reachable(sid, out);
 
         if sid > self.me {
+            // The larger sid has dialled, so this is the connection to keep.
             peer.attach(conn, now, out);
         } else {
             // This is a knock, so the peer has no connection.
@@ -368,11 +370,8 @@ impl ElectionConnManager {
         }
 
         let is_settled = now >= link.since.plus(SETTLED_AGE_MS);
-        peer.hangups = if link.is_heard || is_settled {
-            0
-        } else {
-            peer.hangups.saturating_add(1)
-        };
+        let is_hangup = !link.is_heard && !is_settled;
+        peer.hangups = if is_hangup { peer.hangups.saturating_add(1) } else { 0 };
         let delay_ms = self.timing.hangup_delay_ms(peer.hangups);
         peer.postpone_dial(now.plus(delay_ms));
 
@@ -392,9 +391,9 @@ impl ElectionConnManager {
     pub fn on_heard(&mut self, conn: ElectionConnId) {
         let Some(sid) = self.sid_of(conn) else { return };
         let Some(peer) = self.peers.get_mut(&sid) else { return };
-        // The notification itself makes the election wait for the server again.
         peer.silences = 0;
         peer.hangups = 0;
+        // No `Reachability` action is needed, because the election receives the notification itself.
         peer.is_unreachable = false;
         if let Some(link) = &mut peer.link {
             link.is_heard = true;

@@ -68,9 +68,11 @@ impl Electorate {
         }
     }
 
-    /// Takes the configuration from NEWLEADER, which takes effect with the leader's history. A newer proposal in this
-    /// member's log is kept, because the leader did not truncate it and it is part of that history. The older
-    /// configuration is then committed. This member may have received it only inside a snapshot.
+    /// Takes the configuration from NEWLEADER, which takes effect with the leader's history.
+    ///
+    /// If this member's log has a newer proposal, that proposal is part of the leader's history, because the leader did
+    /// not truncate it. It is kept, and shows that `config` is committed. This member may not know `config` yet, if it
+    /// was only inside a snapshot.
     pub fn on_new_leader(&mut self, config: Arc<EnsembleConfig>) {
         let proposed_version = self.proposed.as_ref().map(|proposed| proposed.version());
         if proposed_version.is_some_and(|proposed| config.version() < proposed) {
@@ -114,6 +116,7 @@ impl Electorate {
             return false;
         }
         self.committed = config;
+        // Proposing again drops a proposal that is no longer newer than the committed configuration.
         self.propose(self.proposed.clone());
         true
     }
@@ -183,6 +186,17 @@ impl Electorate {
 mod tests {
     use super::*;
 
+    #[derive(PartialEq, Debug)]
+    struct Versions {
+        committed: u64,
+        proposed: Option<u64>,
+    }
+
+    fn versions(electorate: &Electorate) -> Versions {
+        let (committed, proposed) = electorate.versions();
+        Versions { committed, proposed }
+    }
+
     fn config(text: &str) -> Arc<EnsembleConfig> {
         Arc::new(EnsembleConfig::parse(text).unwrap())
     }
@@ -202,7 +216,13 @@ mod tests {
         assert!(!electorate.activate(Zxid::from_u64(8)));
 
         electorate.truncate(Zxid::from_u64(8));
-        assert_eq!(electorate.versions(), (5, None));
+        assert_eq!(
+            versions(&electorate),
+            Versions {
+                committed: 5,
+                proposed: None
+            }
+        );
 
         electorate.on_logged(b"server.2=b:1:2\nversion=9");
         assert!(electorate.activate(Zxid::from_u64(9)));
@@ -220,16 +240,34 @@ mod tests {
         let mut logged = first.clone();
         logged.on_logged(b"server.2=b:1:2\nversion=7");
         logged.on_logged(b"server.3=c:1:2\nversion=9");
-        assert_eq!(logged.versions(), (7, Some(9)));
+        assert_eq!(
+            versions(&logged),
+            Versions {
+                committed: 7,
+                proposed: Some(9)
+            }
+        );
 
         logged.truncate(Zxid::from_u64(8));
-        assert_eq!(logged.versions(), (7, None));
+        assert_eq!(
+            versions(&logged),
+            Versions {
+                committed: 7,
+                proposed: None
+            }
+        );
 
         // The configuration with version 7 was in a snapshot.
         let mut sent = first;
         sent.on_logged(b"server.3=c:1:2\nversion=9");
         sent.on_new_leader(config("server.2=b:1:2\nversion=7"));
-        assert_eq!(sent.versions(), (7, Some(9)));
+        assert_eq!(
+            versions(&sent),
+            Versions {
+                committed: 7,
+                proposed: Some(9)
+            }
+        );
     }
 
     #[test]
@@ -239,11 +277,24 @@ mod tests {
         electorate.begin_versions(Epoch::new(3));
         electorate.on_logged(b"server.2=b:1:2\nversion=9");
         electorate.on_new_leader(config("server.2=b:1:2\nversion=9"));
-        assert_eq!(electorate.versions(), (0, None));
+        assert_eq!(
+            versions(&electorate),
+            Versions {
+                committed: 0,
+                proposed: None
+            }
+        );
 
         let mut electorate = Electorate::new(unversioned, None).with_reader(Some(reader));
         electorate.begin_versions(Epoch::new(3));
-        assert_eq!(electorate.versions(), (0, Some(Zxid::new(Epoch::new(3), 0).to_u64())));
+        let epoch_start = Zxid::new(Epoch::new(3), 0).to_u64();
+        assert_eq!(
+            versions(&electorate),
+            Versions {
+                committed: 0,
+                proposed: Some(epoch_start)
+            }
+        );
     }
 
     #[test]

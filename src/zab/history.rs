@@ -133,12 +133,12 @@ impl History {
     /// Returns the cached proposals after `after`, oldest first. The caller must check that the cache reaches back that
     /// far.
     pub fn after(&self, after: Zxid) -> impl Iterator<Item = &(Zxid, Bytes)> {
-        // Zxids are consecutive within an epoch, so the index can usually be computed. That saves a binary search
-        // through cold memory.
-        let distance = self.last().to_u64().saturating_sub(after.to_u64());
-        let distance = usize::try_from(distance).unwrap_or(usize::MAX);
-        let guess = self.entries.len().saturating_sub(distance);
-        let is_guess_right = guess > 0 && self.entries[guess - 1].0 == after;
+        // Zxids are consecutive within an epoch, so `last - after` is usually the number of later entries. Trying that
+        // first saves a binary search through cold memory.
+        let later_count = self.last().to_u64().saturating_sub(after.to_u64());
+        let later_count = usize::try_from(later_count).unwrap_or(usize::MAX);
+        let guess = self.entries.len().saturating_sub(later_count);
+        let is_guess_right = guess > 0 && self.zxid_at(guess - 1) == after;
         let start = if is_guess_right {
             guess
         } else {
@@ -149,9 +149,21 @@ impl History {
 
     /// Returns the last proposal at or before `zxid`, and the first cached one after it.
     pub fn around(&self, zxid: Zxid) -> (Zxid, Option<Zxid>) {
-        let next = self.entries.partition_point(|(cached, _)| *cached <= zxid);
-        let floor = next.checked_sub(1).map_or(self.before, |at| self.entries[at].0);
-        (floor, self.entries.get(next).map(|(zxid, _)| *zxid))
+        let next_index = self.entries.partition_point(|(cached, _)| *cached <= zxid);
+        let floor = if next_index == 0 {
+            self.before
+        } else {
+            self.zxid_at(next_index - 1)
+        };
+        let next = self.entries.get(next_index).map(|(zxid, _)| *zxid);
+        (floor, next)
+    }
+
+    /// Returns the zxid of the cached entry at `index`.
+    #[inline]
+    fn zxid_at(&self, index: usize) -> Zxid {
+        let (zxid, _) = &self.entries[index];
+        *zxid
     }
 
     /// Drops the oldest entries while the cache is too large, as far as they are committed and durable.
@@ -221,6 +233,7 @@ mod tests {
     #[test]
     fn only_committed_and_durable_entries_are_evicted() {
         let mut history = History::new(Zxid::ZERO);
+        // Four of these entries fill the cache.
         let big = Bytes::from(alloc::vec![0; history.bytes_max / 4]);
         for counter in 1..=8 {
             history.append(zxid(counter), big.clone());

@@ -38,8 +38,8 @@ const RETRY_FIRST_MS: i64 = 10;
 /// waiting longer for a dead leader would delay the next election. Unanswered attempts run until the deadline.
 const TRIES_MAX: u32 = 8;
 
-/// The factor on the suspect timeout before this member serves, when a Ringkeeper leader may be busy with other
-/// learners.
+/// For how many suspect timeouts a Ringkeeper leader may be silent until this member serves. The leader may be busy
+/// with other learners during that time.
 const SYNC_TIMEOUT_FACTOR: i64 = 4;
 
 // The reasons for ending a term that follow from an operator's request.
@@ -92,7 +92,7 @@ pub struct Learner {
     /// The epoch from LEADERINFO, and 0 before that.
     epoch: Epoch,
     leader_is_ringkeeper: bool,
-    /// This member has no data and is not a founder. It abstains if its leader has data.
+    /// This member has no data and is not a founder. It abstains if its leader's ensemble already exists.
     is_new: bool,
     /// Whether its promise must not count toward the quorum.
     abstains: bool,
@@ -110,7 +110,7 @@ pub struct Learner {
     awaits_first_proposal: bool,
     /// The last proposal that this member has acknowledged.
     acked: Zxid,
-    /// When the leader was last heard, or this member last kept it waiting.
+    /// When the leader was last heard. Time in which this member does not read the leader's packets also advances it.
     heard_at: Millis,
     /// The deadline for connecting to the leader.
     give_up_at: Millis,
@@ -356,6 +356,7 @@ impl Learner {
     fn on_history_packet(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
         match packet {
             Packet::Proposal { zxid, entry } => {
+                // Nothing follows here, so it does not matter whether the proposal was logged.
                 self.on_proposal(history, zxid, entry, out);
             }
             Packet::Commit { zxid } => self.on_commit(history, zxid, out),
@@ -382,7 +383,7 @@ impl Learner {
         }
     }
 
-    /// Appends a proposal. Returns whether it is now in the log.
+    /// Appends a proposal, or ends the term if it would leave a gap. Returns whether the proposal is now in the log.
     fn on_proposal(&mut self, history: &mut History, zxid: Zxid, entry: Bytes, out: &mut Outbox) -> bool {
         let last = history.last();
         if zxid <= last {
@@ -477,12 +478,18 @@ impl Learner {
     /// Returns how long the leader may be silent. Ringkeeper leaders ping more often, and also before UPTODATE.
     fn silence_limit_ms(&self) -> i64 {
         let limits = &self.limits;
-        match (self.is_serving(), self.leader_is_ringkeeper) {
-            (true, true) => limits.suspect_ms,
-            (true, false) => limits.sync_ms,
-            (false, true) => limits.suspect_timeouts_ms(SYNC_TIMEOUT_FACTOR).min(limits.init_ms),
-            (false, false) => limits.init_ms,
+        if !self.leader_is_ringkeeper {
+            return if self.is_serving() {
+                limits.sync_ms
+            } else {
+                limits.init_ms
+            };
         }
+        if self.is_serving() {
+            return limits.suspect_ms;
+        }
+        let sync_timeout_ms = limits.suspect_timeouts_ms(SYNC_TIMEOUT_FACTOR);
+        sync_timeout_ms.min(limits.init_ms)
     }
 
     fn send(&self, packet: Packet, out: &mut Outbox) {

@@ -226,8 +226,8 @@ impl Peer {
         self.mode.leader().is_some_and(|leader| leader.has_quorum_of(config))
     }
 
-    /// Returns the priority to report to the leader. It is at most the default after a handover to this member has
-    /// failed: that it can follow does not show that the others can reach it.
+    /// Returns the priority to report to the leader. After a handover to this member has failed, the priority is at
+    /// most the default, because the other members may be unable to reach this one.
     pub fn priority_to_report(&self, configured: Priority, now: Millis) -> Priority {
         if self.handover_backoff.has_failed_to_take_over(now) {
             configured.min(Priority::DEFAULT)
@@ -250,12 +250,15 @@ impl Peer {
             PeerMode::Settling(_) | PeerMode::Looking => "leaderelection",
             PeerMode::Leading { leader, .. } if leader.is_active() => "leading",
             PeerMode::Leading { .. } => "leading - discovery or synchronization",
-            PeerMode::Learning { learner, .. } => match (self.is_observer(), learner.is_serving()) {
-                (false, true) => "following - broadcast",
-                (false, false) => "following - discovery or synchronization",
-                (true, true) => "observing - broadcast",
-                (true, false) => "observing - discovery or synchronization",
-            },
+            PeerMode::Learning { learner, .. } if self.is_observer() => {
+                if learner.is_serving() {
+                    "observing - broadcast"
+                } else {
+                    "observing - discovery or synchronization"
+                }
+            }
+            PeerMode::Learning { learner, .. } if learner.is_serving() => "following - broadcast",
+            PeerMode::Learning { .. } => "following - discovery or synchronization",
         }
     }
 

@@ -142,6 +142,7 @@ mod tests {
         verifier.contains_quorum(ids.into_iter().map(Sid::new))
     }
 
+    /// Returns a verifier for `groups` of sids. Each of the `weights` is a sid with its weight, which is otherwise 1.
     fn grouped(groups: &[&[u64]], weights: &[(u64, u64)]) -> QuorumVerifier {
         let voters = sids(groups.iter().copied().flatten().copied());
         let groups = groups
@@ -235,7 +236,7 @@ mod tests {
     proptest! {
         #[test]
         fn two_quorums_share_a_voter(verifier in verifiers()) {
-            // All subsets: two disjoint quorums exist iff some set and the rest are both quorums.
+            // Two disjoint quorums exist only if some set and its complement are both quorums, so try every set.
             for bits in 0..=u8::MAX {
                 let is_quorum = contains(&verifier, subset(bits));
                 let is_rest_quorum = contains(&verifier, subset(!bits));

@@ -33,10 +33,9 @@ pub const EPOCH_GAP: u32 = 1 << 16;
 
 /// Epochs that a leader skips when empty members replace a lost majority. The lost members must have held fewer
 /// elections than this without that leader.
-///
-/// It is far below [`EPOCH_GAP`], so that the skip is not mistaken for a restore. That holds for three skips. Four add
-/// up to half of [`EPOCH_GAP`]: data without a decided id that is older than all four can then be mistaken for data
-/// from before a restore.
+/// A jump of more than half of [`EPOCH_GAP`] is taken for a restore. This gap is an eighth, so three such skips are
+/// safe. After four, data that is older than all of them and has no decided id can be mistaken for data from before a
+/// restore.
 pub const RECOVERY_EPOCH_GAP: u32 = EPOCH_GAP / 8;
 
 /// Epochs that `ringkeeper recover` skips. It exceeds half of [`EPOCH_GAP`], so that data from before the recovery is
@@ -143,7 +142,11 @@ impl Epochs {
         }
 
         let vote = notification.vote;
-        let is_old = u32::try_from(vote.epoch).is_ok_and(|epoch| predates_restore(Epoch::new(epoch), self.accepted));
+        let is_old = match u32::try_from(vote.epoch) {
+            Ok(epoch) => predates_restore(Epoch::new(epoch), self.accepted),
+            // The votes of observers and of new successors have a negative epoch.
+            Err(_) => false,
+        };
         // Empty members and other restored members vote with no more than our own candidacy.
         let has_history = vote.epoch > 0 || vote.zxid > CANDIDACY_ZXID.to_wire();
         is_old && has_history

@@ -92,8 +92,8 @@ pub fn decide(learner: Zxid, commit_point: Zxid, history: &History, is_ringkeepe
         return SyncPlan::Diff { after: learner };
     }
     if learner > commit_point {
-        // Counter 0 is a former leader's epoch marker, and does not show where its log ends. A log also cannot be
-        // truncated before its first record, because Java would keep that record.
+        // A zxid with the counter 0 only marks the start of an epoch, and does not show where the learner's log ends. A
+        // log also cannot be truncated to nothing, because Java would keep its first record.
         let can_truncate = learner.counter() != 0 && commit_point != Zxid::ZERO;
         return if can_truncate {
             SyncPlan::Trunc { last: commit_point }
@@ -122,6 +122,7 @@ fn decide_between(learner: Zxid, floor: Zxid, next: Option<Zxid>, is_ringkeeper:
         return SyncPlan::Diff { after: learner };
     }
     match next {
+        // The leader's log continues in the learner's epoch, so the two logs agree up to `floor`.
         Some(next) if next.epoch() == learner.epoch() => SyncPlan::Trunc { last: floor },
         // All proposals of an epoch come from one leader. A member with one of them has all earlier ones, so both have
         // `floor`.

@@ -123,6 +123,8 @@ pub struct Notification {
 
 /// The notification format that this server sends.
 pub const NOTIFICATION_VERSION: i32 = 2;
+/// The notification format of old servers, which has no epoch.
+pub(crate) const VERSION_WITHOUT_EPOCH: i32 = 0;
 
 /// A received vote, with the round and state in which it was sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -149,7 +151,7 @@ impl CountedVote {
     /// Returns the vote of `notification` as if an old server had sent it, for the tally of the current round.
     pub fn without_version(notification: &Notification) -> CountedVote {
         CountedVote {
-            version: 0,
+            version: VERSION_WITHOUT_EPOCH,
             ..CountedVote::new(notification)
         }
     }
@@ -163,13 +165,13 @@ impl CountedVote {
         if self.state == PeerState::Looking || other.state == PeerState::Looking {
             return self.vote == other.vote && self.round == other.round;
         }
-        let is_one_old = self.reports_epoch() != other.reports_epoch();
-        self.vote.leader == other.vote.leader && (is_one_old || self.vote.epoch == other.vote.epoch)
+        let only_one_has_epoch = self.reports_epoch() != other.reports_epoch();
+        self.vote.leader == other.vote.leader && (only_one_has_epoch || self.vote.epoch == other.vote.epoch)
     }
 
     /// Returns whether the sender's message format includes the epoch.
     fn reports_epoch(&self) -> bool {
-        self.version > 0
+        self.version > VERSION_WITHOUT_EPOCH
     }
 }
 
@@ -243,7 +245,7 @@ mod tests {
         assert!(!mine.agrees(&counted(PeerState::Following, Vote { leader: 4, ..VOTE }, ROUND)));
 
         let from_old_server = CountedVote {
-            version: 0,
+            version: VERSION_WITHOUT_EPOCH,
             ..counted(PeerState::Following, Vote { epoch: 2, ..VOTE }, ROUND)
         };
         assert!(mine.agrees(&from_old_server), "old servers do not know their epoch");

@@ -93,9 +93,10 @@ impl Election {
         if self.state != PeerState::Looking || !self.settings.takes_newer_config {
             return None;
         }
-        // Never adopt another ensemble's member list. A member that is restored late does need the list of those
-        // restored earlier.
-        let is_other_ensemble = if self.epochs.seed().is_some() {
+        // Never adopt another ensemble's member list. A member that was just restored compares only the seeds, because
+        // it needs the list of those restored earlier, whose id already differs from its own.
+        let is_just_restored = self.epochs.seed().is_some();
+        let is_other_ensemble = if is_just_restored {
             self.epochs.is_unrelated_to(notification)
         } else {
             self.is_foreign(notification)
@@ -113,7 +114,8 @@ impl Election {
 
     /// Counts a voter's notification while this server is looking, and replies if that voter is behind.
     fn on_vote(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Vec<ElectionAction>) {
-        // A non-voter must not reply: it would get the reply for non-voters, and the exchange would never end.
+        // This server replies only if it is a voter. Voters answer every notification of a non-voter, so otherwise the
+        // exchange would never end.
         let may_reply = notification.state == PeerState::Looking && self.electorate.is_voter(self.me);
         if may_reply && notification.round < self.round {
             self.send(from, self.proposal, self.round, out);

@@ -15,13 +15,12 @@ use ids::{Millis, Sid};
 
 use super::{Election, ElectionAction, Outcome, PREMATURE_DECISIONS_MAX, RunningElection};
 use crate::origin::HeldData;
-use crate::vote::{CountedVote, Notification, PeerState, Vote};
+use crate::vote::{CountedVote, Notification, PeerState, VERSION_WITHOUT_EPOCH, Vote};
 
 impl Election {
     /// Returns whether `new` is better than `old`. A vote for a server that may not lead is never adopted.
-    ///
-    /// A joiner starts with a vote for no server. It gives that up even for an older history, because it cannot lead
-    /// itself.
+    /// A server that votes only in the proposed configuration cannot lead, so its first vote names no leader. Any vote
+    /// for a server that may lead beats that one, even with an older history.
     fn beats(&self, new: &Vote, old: &Vote) -> bool {
         let may_lead = new.leader().is_some_and(|leader| self.electorate.may_lead(leader));
         may_lead && (new > old || old.leader().is_none())
@@ -71,9 +70,10 @@ impl Election {
     fn count_abstention(&mut self, from: Sid, notification: &Notification, out: &mut Vec<ElectionAction>) {
         let Some(running) = &mut self.running else { return };
         let initial = running.initial;
-        // It may have voted before it learned that another member has data.
+        // The sender may have voted before it learned that another member has data.
         running.received.remove(&from);
         if notification.is_ringkeeper {
+            // The election does not wait for the sender's vote, and sends it the result.
             self.unreachable.insert(from);
             self.add_result_waiter(from);
         }
@@ -98,6 +98,7 @@ impl Election {
             running.received.remove(&from);
             return;
         }
+        // A server that abstains votes only for a recovered survivor, or for a candidate to which it yields.
         let may_adopt = !initial.is_abstention() || self.is_for_survivor(&vote) || self.yields_to(&vote);
         if !may_adopt || notification.round < self.round {
             return;
@@ -140,9 +141,10 @@ impl Election {
         }
         running.established.insert(from, theirs);
 
-        let counts_round = is_our_round && !self.awaits_voters;
+        // The votes of our round include our own, which must not decide anything while this server waits for voters.
+        let may_use_round = is_our_round && !self.awaits_voters;
         let Some(running) = &self.running else { return };
-        let has_won_our_round = counts_round && self.has_established_quorum(&theirs, &running.received);
+        let has_won_our_round = may_use_round && self.has_established_quorum(&theirs, &running.received);
         let has_followers = self.has_established_quorum(&theirs, &running.established);
         if has_won_our_round || has_followers || self.completes_quorum_of(from, notification) {
             self.round = notification.round;
@@ -156,6 +158,7 @@ impl Election {
             return false;
         };
         let leads = if leader == self.me {
+            // Votes for this server from another round belong to an earlier term, which it must not resume.
             theirs.round == self.round
         } else {
             votes.get(&leader).is_some_and(|vote| vote.state == PeerState::Leading)
@@ -170,7 +173,7 @@ impl Election {
             vote: self.proposal,
             round: self.round,
             state: PeerState::Looking,
-            version: 0,
+            version: VERSION_WITHOUT_EPOCH,
             is_ringkeeper: true,
         }
     }
@@ -241,7 +244,8 @@ impl Election {
         is_leader_reachable && self.electorate.voters().iter().all(needs_no_wait)
     }
 
-    /// Schedules the result for the voters that may have seen no quorum, because they hear only the winner.
+    /// Makes this server, which has won, send the result to each Ringkeeper voter that is no quorum together with it.
+    /// If such a voter hears only the winner, it cannot count a quorum by itself.
     fn add_dependent_voters_to_waiters(&mut self) {
         let Some(running) = &self.running else { return };
         for (&voter, vote) in &running.received {

@@ -1,10 +1,9 @@
 //! Decides whether a looking server may count itself when it checks that a leader has a quorum.
+//! A ZooKeeper server never counts itself. It therefore never joins a leader that is the only server it reaches, or a
+//! successor that needs it for a quorum after it has missed the handover. Counting itself is safe, because the leader
+//! still needs the promises of a quorum.
 //!
-//! In ZooKeeper it never does. A server that reaches only the leader then never joins, and neither does one that has
-//! missed a handover, if the successor needs it. Counting itself is safe, because the leader still needs the promises
-//! of a quorum.
-//!
-//! For the same reason, it may join a leader whose other followers it cannot hear.
+//! For the same reason, a server may join a leader whose other followers it cannot hear.
 //!
 //! Invariant: only a report of the leader itself has this effect, and only on a server that votes and is known to
 //! belong to the same ensemble. The rules for empty, damaged and foreign servers rely on a quorum of others.
@@ -31,7 +30,8 @@ impl Election {
         } else {
             !would_depose(&running.initial, vote)
         };
-        // The other voters may be about to replace that leader. They have until our vote is first resent.
+        // The other voters may be about to replace that leader. They have until our vote is first resent to agree on
+        // another. A successor that was just designated is joined without this wait.
         let has_no_other_winner = running.has_resent && running.decide_at.is_none();
 
         let theirs = CountedVote::new(notification);
@@ -45,8 +45,8 @@ impl Election {
         may_follow && (is_new_successor(vote) || has_no_other_winner) && has_quorum
     }
 
-    /// Returns whether this server yields, and can follow an active `leader`. That leader's vote lacks the writes of
-    /// its own epoch.
+    /// Returns whether this server yields, and can follow the active leader whose vote is `leader`. Unlike `yields_to`,
+    /// this compares no zxids, because an active leader's vote lacks the writes of its own epoch.
     fn yields_under(&self, leader: &Vote) -> bool {
         let own = self.yields_with.map(|history| self.history_vote(history));
         is_active(leader) && own.is_some_and(|own| !would_depose(&own, leader))
@@ -57,6 +57,7 @@ impl Election {
         let is_same_ensemble = match (self.holds, notification.holds) {
             (HeldData::Nothing, _) | (_, HeldData::Nothing) => false,
             (HeldData::DataOf(ours), HeldData::DataOf(theirs)) => ours == theirs,
+            // At least one ensemble id is unknown, so the member lists must be equal instead.
             _ => notification.config.as_ref() == Some(&self.config_text),
         };
         is_same_ensemble && notification.is_ringkeeper && !self.foreign_voters.contains(&from)
@@ -68,15 +69,17 @@ fn is_new_successor(leader: &Vote) -> bool {
     leader.epoch < 0
 }
 
-/// Returns whether a leader may be active. It then reports its new epoch, with the zxid that it had at its election.
-/// After an epoch without transactions, a leader that is only elected looks the same. Joining that one costs at most a
-/// failed term.
+/// Returns whether the vote `leader` looks like that of an active leader, which reports its new epoch together with the
+/// zxid that it had at its election.
+///
+/// After an epoch without transactions, the vote of a leader that is only elected looks the same. Joining such a leader
+/// costs at most a failed term.
 fn is_active(leader: &Vote) -> bool {
     leader.epoch > i64::from(Zxid::from_wire(leader.zxid).epoch().to_u32())
 }
 
-/// Returns whether a server with the history `own` is ahead of a leader that is not active yet, and so cannot give it a
-/// promise.
+/// Returns whether a server with the history `own` is ahead of the leader whose vote is `leader`, and so cannot follow
+/// it. Only the fields that the leader's vote reports reliably are compared.
 fn would_depose(own: &Vote, leader: &Vote) -> bool {
     if is_new_successor(leader) {
         own.zxid > leader.zxid

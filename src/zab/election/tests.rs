@@ -76,12 +76,12 @@ fn vote(leader: u64, last: Zxid) -> Vote {
 }
 
 /// Returns a notification as a Java server sends it.
-fn notification_of(state: PeerState, vote: Vote, round: Round) -> Notification {
+fn notification_of(state: PeerState, vote: Vote, Round(round): Round) -> Notification {
     Notification {
         state,
         vote,
-        round: round.0,
-        version: 2,
+        round,
+        version: NOTIFICATION_VERSION,
         config: None,
         is_ringkeeper: false,
         holds: HeldData::Nothing,
@@ -142,6 +142,9 @@ fn won(leader: u64, round: Round) -> Won {
 const STRANGER: u64 = 77;
 
 const START: Millis = Millis::new(1_000_000);
+
+/// The default wait for a better vote, once a quorum agrees.
+const FINAL_WAIT_MS: i64 = 200;
 
 /// An election under test, and the actions from its last input.
 struct Server {
@@ -243,12 +246,16 @@ fn the_first_vote_is_for_oneself_and_goes_to_all_voters() {
 
 #[test]
 fn an_observer_sends_an_empty_vote_to_all_voters() {
-    let mut server = Server::looking(4);
+    let server = Server::looking(4);
     let sent = server.sent();
     let recipients: Vec<u64> = sent.iter().map(|sent| sent.to).collect();
     assert_eq!(recipients, [1, 2, 3]);
     assert!(sent.iter().all(|sent| sent.vote == Vote::NONE));
+}
 
+#[test]
+fn an_observer_joins_a_leader_that_a_quorum_follows() {
+    let mut server = Server::looking(4);
     server.receive(1, &following(vote(3, zxid(2, 0)), Round(7)));
     server.receive(3, &leading(vote(3, zxid(2, 0)), Round(7)));
     assert_eq!(server.elected(), Some(won(3, Round(7))));
@@ -277,8 +284,8 @@ fn a_quorum_waits_200_ms_for_a_better_vote() {
     let mut server = Server::looking(3);
     server.receive(1, &looking(vote(3, OWN_LAST), Round(1)));
     assert_eq!(server.elected(), None);
-    assert_eq!(server.election.next_deadline(), Some(START.plus(200)));
-    assert_eq!(server.after(199).elected(), None);
+    assert_eq!(server.election.next_deadline(), Some(START.plus(FINAL_WAIT_MS)));
+    assert_eq!(server.after(FINAL_WAIT_MS - 1).elected(), None);
     assert_eq!(server.after(1).elected(), Some(won(3, Round(1))));
     assert_eq!(server.election.state(), PeerState::Leading);
     assert_eq!(server.election.next_deadline(), None);
@@ -289,7 +296,11 @@ fn a_better_vote_restarts_the_wait() {
     let mut server = Server::looking(1);
     server.receive(2, &looking(vote(2, OWN_LAST), Round(1)));
     server.after(150).receive(3, &looking(vote(3, OWN_LAST), Round(1)));
-    assert_eq!(server.after(100).elected(), None);
+    assert_eq!(
+        server.after(100).elected(),
+        None,
+        "the first wait would have ended by now"
+    );
     assert_eq!(server.after(100).elected(), Some(won(3, Round(1))));
     assert_eq!(server.election.state(), PeerState::Following);
 }
@@ -377,7 +388,8 @@ fn observers_and_votes_for_non_voters_are_not_counted() {
 
 #[test]
 fn non_voters_are_always_answered() {
-    for from in [4, STRANGER] {
+    let observer = 4;
+    for from in [observer, STRANGER] {
         let mut server = Server::looking(2);
         let query = looking(Vote::NONE, Round(9));
         server.receive(1, &looking(vote(2, OWN_LAST), Round(3)));
@@ -386,7 +398,7 @@ fn non_voters_are_always_answered() {
         assert_eq!(server.sent(), [sent_to(from, &looking(vote(2, OWN_LAST), Round(3)))]);
         assert_eq!(server.election.round(), 3, "a non-voter's round is not adopted");
 
-        server.after(200);
+        server.after(FINAL_WAIT_MS);
         server.election.refresh_epoch(Epoch::new(2));
         let mine = Vote {
             epoch: 2,
@@ -407,14 +419,14 @@ fn ringkeeper_observers_get_the_result_without_asking_again() {
     server.receive(4, &from_ringkeeper(looking(Vote::NONE, Round(1))));
     server.receive(STRANGER, &looking(Vote::NONE, Round(1)));
     server.receive(1, &looking(vote(3, OWN_LAST), Round(1)));
-    server.after(200);
+    server.after(FINAL_WAIT_MS);
 
     assert_eq!(server.sent(), [sent_to(4, &leading(vote(3, OWN_LAST), Round(1)))]);
 
     server.start();
     server.receive(1, &looking(vote(3, OWN_LAST), Round(2)));
     assert_eq!(
-        server.after(200).sent(),
+        server.after(FINAL_WAIT_MS).sent(),
         [],
         "the observer has not asked in this election"
     );
@@ -436,7 +448,8 @@ fn replies_to_non_voters_are_rate_limited() {
     let query = looking(Vote::NONE, Round(9));
     let count_replies = |server: &mut Server| {
         let mut replies = 0;
-        for _ in 0..5000 {
+        let queries = 5 * NON_VOTER_REPLIES_MAX;
+        for _ in 0..queries {
             server.receive(STRANGER, &query);
             if !server.out.is_empty() {
                 replies += 1;
@@ -455,7 +468,7 @@ fn replies_to_non_voters_are_rate_limited() {
 fn after_the_election_only_looking_voters_are_answered() {
     let mut server = Server::looking(3);
     server.receive(1, &looking(vote(3, OWN_LAST), Round(1)));
-    server.after(200);
+    server.after(FINAL_WAIT_MS);
     server.election.refresh_epoch(Epoch::new(2));
     let mine = Vote {
         epoch: 2,
@@ -517,7 +530,7 @@ fn votes_received_between_elections_are_counted_in_the_next() {
     assert_eq!(server.out, []);
 
     server.start();
-    assert_eq!(server.after(200).elected(), Some(won(3, Round(1))));
+    assert_eq!(server.after(FINAL_WAIT_MS).elected(), Some(won(3, Round(1))));
 }
 
 #[test]
@@ -546,7 +559,9 @@ fn a_notification_with_our_own_id_is_ignored() {
 
 #[test]
 fn a_non_voter_does_not_reply_to_replies() {
-    for me in [4, 9] {
+    let observer = 4;
+    let non_member = 9;
+    for me in [observer, non_member] {
         let mut server = Server::looking(me);
         server.start();
         for round in [1, 2] {

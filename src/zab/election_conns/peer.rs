@@ -46,7 +46,7 @@ pub(super) struct RemoteServer {
     pub(super) next_address: usize,
     pub(super) link: Option<ElectionConn>,
     pub(super) is_dialling: bool,
-    /// It knocked during our dial, which may be going to an outdated address.
+    /// The server knocked during our dial, which may be going to an outdated address.
     pub(super) has_knocked: bool,
     /// The earliest time for the next dial.
     pub(super) not_before: Millis,
@@ -93,9 +93,11 @@ impl RemoteServer {
     /// configured ones.
     pub(super) fn next_dial_address(&mut self, cause: DialCause) -> Option<DialAddress> {
         if cause == DialCause::Knock {
+            // The advertised addresses follow the configured ones.
             self.next_address = self.configured.len();
         }
         let count = self.configured.len() + self.advertised.len();
+        // There is no remainder if the server has no known address.
         let index = self.next_address.checked_rem(count)?;
         self.next_address = index + 1;
         self.configured.iter().chain(&self.advertised).nth(index).cloned()
@@ -138,7 +140,7 @@ impl RemoteServer {
         }
     }
 
-    /// Reports to the election that the server is reachable, unless it knows that.
+    /// Reports to the election that the server is reachable, unless that was the last report.
     pub(super) fn report_reachable(&mut self, sid: Sid, out: &mut Vec<ElectionConnAction>) {
         if self.is_unreachable {
             self.is_unreachable = false;
@@ -149,7 +151,7 @@ impl RemoteServer {
         }
     }
 
-    /// Reports to the election that the server is unreachable, unless it knows that.
+    /// Reports to the election that the server is unreachable, unless that was the last report.
     pub(super) fn report_unreachable(&mut self, sid: Sid, out: &mut Vec<ElectionConnAction>) {
         if !self.is_unreachable {
             self.is_unreachable = true;

@@ -15,6 +15,9 @@ const SMALLER: u64 = 1;
 /// The member that dials the server under test, which may only knock.
 const LARGER: u64 = 3;
 
+/// The default delays after consecutive failures.
+const BACKOFF_MS: [i64; 7] = [50, 100, 200, 400, 800, 1000, 1000];
+
 // Connection ids.
 const CONN_A: u64 = 7;
 const CONN_B: u64 = 8;
@@ -110,7 +113,13 @@ impl Server {
         self.act(|manager, _, out| manager.on_written(ElectionConnId(conn), out))
     }
 
-    fn set_looking(&mut self, is_looking: bool) -> Vec<ElectionConnAction> {
+    fn begin_election(&mut self) -> Vec<ElectionConnAction> {
+        let is_looking = true;
+        self.act(|manager, now, out| manager.on_looking(is_looking, now, out))
+    }
+
+    fn end_election(&mut self) -> Vec<ElectionConnAction> {
+        let is_looking = false;
         self.act(|manager, now, out| manager.on_looking(is_looking, now, out))
     }
 
@@ -289,11 +298,11 @@ fn a_new_connection_resends_the_last_notification() {
 #[test]
 fn failed_dials_are_retried_with_backoff_during_an_election() {
     let mut server = Server::new();
-    assert_eq!(server.set_looking(true), [dial(SMALLER), dial(LARGER)]);
+    assert_eq!(server.begin_election(), [dial(SMALLER), dial(LARGER)]);
     assert_eq!(server.dial_fails(SMALLER), [unreachable(SMALLER)]);
 
     let mut waits = vec![];
-    for _ in 0..7 {
+    for _ in 0..BACKOFF_MS.len() {
         let wait = server.next_wait_ms().unwrap();
         assert_eq!(
             server.send(SMALLER, 9),
@@ -306,8 +315,10 @@ fn failed_dials_are_retried_with_backoff_during_an_election() {
 
         waits.push(wait);
     }
-    assert_eq!(waits, [50, 100, 200, 400, 800, 1000, 1000]);
-    assert_eq!(server.set_looking(false), []);
+    assert_eq!(waits, BACKOFF_MS);
+
+    // The retries end with the election.
+    assert_eq!(server.end_election(), []);
     assert_eq!(server.next_wait_ms(), None, "there are no retries outside an election");
     assert_eq!(server.after(5000), []);
     assert_eq!(
@@ -323,14 +334,14 @@ fn failed_dials_are_retried_with_backoff_during_an_election() {
 #[test]
 fn connections_that_are_accepted_and_closed_are_retried_with_backoff() {
     let mut server = Server::new();
-    server.set_looking(true);
+    server.begin_election();
     server.dialled(SMALLER, CONN_A);
     assert_eq!(server.lose(CONN_A), [unreachable(SMALLER), dial(SMALLER)]);
 
     server.dialled(SMALLER, CONN_B);
     assert_eq!(server.lose(CONN_B), [unreachable(SMALLER)]);
 
-    for (conn, wait) in (CONN_C..).zip([50, 100, 200, 400, 800, 1000, 1000]) {
+    for (conn, wait) in (CONN_C..).zip(BACKOFF_MS) {
         assert_eq!(server.after(wait - 1), []);
         assert_eq!(server.after(1), [dial(SMALLER)]);
         assert_eq!(
@@ -367,7 +378,7 @@ fn only_the_larger_sid_restores_a_connection_outside_an_election() {
 #[test]
 fn reachability_is_reported_when_it_changes() {
     let mut server = Server::new();
-    server.set_looking(true);
+    server.begin_election();
     assert_eq!(server.dial_fails(SMALLER), [unreachable(SMALLER)]);
     assert_eq!(server.dial_fails(LARGER), [unreachable(LARGER)]);
     assert_eq!(server.accept(LARGER, CONN_A, &[]), [reachable(LARGER)]);
@@ -390,7 +401,7 @@ fn a_lost_connection_is_redialled_only_during_an_election() {
     assert_eq!(server.next_wait_ms(), None);
 
     server.accept(LARGER, CONN_B, &[]);
-    assert_eq!(server.set_looking(true), [dial(SMALLER)]);
+    assert_eq!(server.begin_election(), [dial(SMALLER)]);
 
     server.after(SETTLED_AGE_MS);
     assert_eq!(
@@ -417,7 +428,7 @@ fn a_lost_connection_is_redialled_only_during_an_election() {
 #[test]
 fn a_knocked_peer_has_one_second_to_dial_back() {
     let mut server = Server::new();
-    server.set_looking(true);
+    server.begin_election();
     server.dialled(LARGER, CONN_A);
     assert_eq!(server.send(LARGER, 1), []);
     assert_eq!(server.next_wait_ms(), Some(1000));
@@ -541,9 +552,10 @@ fn unexpected_dial_results_are_dropped() {
 #[test]
 fn a_silent_connection_is_replaced() {
     let mut server = Server::new();
-    server.set_looking(true);
+    server.begin_election();
     server.dialled(SMALLER, CONN_D);
     server.send(SMALLER, 1);
+    // The silence is measured from the first tick after the notification.
     assert_eq!(server.after(1), []);
     assert_eq!(server.after(SILENCE_MIN_MS - 1), []);
     assert_eq!(server.after(1), [close(CONN_D), dial(SMALLER)]);
@@ -557,7 +569,7 @@ fn a_silent_connection_is_replaced() {
 
     server.write_done(CONN_E);
     server.send(SMALLER, 2);
-    server.set_looking(false);
+    server.end_election();
     server.after(1);
     assert_eq!(
         server.after(SILENCE_MAX_MS),

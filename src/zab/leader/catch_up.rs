@@ -72,6 +72,7 @@ impl Leader {
 
         // A learner requests a snapshot by sending zxid 0 and no epoch.
         let wants_snapshot = handler.current_epoch.is_none() && handler.last == Zxid::ZERO;
+        // An abstaining Java learner sends the zxid -1.
         let has_no_history = handler.last.to_wire() < 0;
         let plan = if wants_snapshot || has_no_history {
             SyncPlan::Snap

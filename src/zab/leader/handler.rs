@@ -101,7 +101,8 @@ pub struct LearnerHandler {
     pub requests: RequestFlow,
     /// The leader priority that it last reported.
     pub priority: Priority,
-    /// A voter that could not connect to its quorum port at the last probe, and so could not follow it.
+    /// A voter that could not connect to this learner's quorum port at the last probe. That voter could not follow if
+    /// this learner became the leader.
     pub unreached_by: Option<Sid>,
     /// Since when it has served without lagging or draining.
     pub(super) steady_since: Option<Millis>,
@@ -117,7 +118,7 @@ pub struct LearnerHandler {
     pub(super) round_sent: u64,
     /// The last confirmation round that it has answered, or 0.
     pub(super) round_answered: u64,
-    /// The first tick since the last confirmation at which a sync waited for its answer.
+    /// Since when a sync has waited for this learner to answer a round. Each confirmed round resets it.
     pub(super) round_waiting_since: Option<Millis>,
     /// The end of the range being read from disk for it. `sent` advances as each part is sent.
     reading_upto: Option<Zxid>,
@@ -224,7 +225,7 @@ impl LearnerHandler {
     /// Queues the held SYNCs of all rounds up to `confirmed`.
     pub(super) fn release_syncs(&mut self, link: LinkId, confirmed: u64, out: &mut Outbox) {
         while let Some(round) = self.unconfirmed_syncs.pop_front_if(|round| round.id <= confirmed) {
-            // `hold_sync` has checked the bound.
+            // The result is ignored, because `hold_sync` has already checked the number of unanswered SYNCs.
             self.queue_sync(link, round.last, out);
         }
     }
@@ -232,7 +233,7 @@ impl LearnerHandler {
     /// Queues a confirmed SYNC, to be answered once `last` is committed. Returns false if too many are unanswered.
     ///
     /// The answer must keep its position among the commits. A Java learner handles answers in request order, so if a
-    /// later commit overtook it, all of that learner's clients would wait forever.
+    /// later commit overtook the answer, all of that learner's clients would wait forever.
     pub fn queue_sync(&mut self, link: LinkId, last: Zxid, out: &mut Outbox) -> bool {
         self.confirmed_syncs.push_back(last);
         self.answer_syncs(link, out);
@@ -329,7 +330,8 @@ impl LearnerHandler {
     /// Asks the caller to send the next committed entries from the log on disk.
     fn read_from_disk(&mut self, link: LinkId, history: &History, commit_point: Zxid, out: &mut Outbox) {
         Probe::LeaderSendsLogFromDisk.reach();
-        let upto = self.sync_bound(commit_point.min(history.durable()));
+        let committed_on_disk = commit_point.min(history.durable());
+        let upto = self.sync_bound(committed_on_disk);
         assert!(upto > self.sent, "evicted entries are committed and on disk");
         self.reading_upto = Some(upto);
         out.push(Action::SendHistory {

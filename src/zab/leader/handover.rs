@@ -103,6 +103,7 @@ impl Leader {
 
     /// Returns the first of the `candidates` with the highest priority that can take over.
     fn best_candidate(&self, candidates: &[Sid]) -> Option<Sid> {
+        // Of equal elements, `min_by_key` returns the first, whereas `max_by_key` would return the last.
         let best = candidates
             .iter()
             .filter_map(|sid| self.handler_of(*sid))
@@ -118,7 +119,8 @@ impl Leader {
         }
     }
 
-    /// Returns whether a learner can take over through a handover, and keep all voters of this leader.
+    /// Returns whether a learner can take over through a handover: it must be a voter with weight that supports
+    /// handovers, and no voter may have failed to reach its quorum port.
     pub(super) fn can_succeed(&self, handler: &LearnerHandler) -> bool {
         let verifier = self.electorate.committed().verifier();
         let votes = !handler.is_observer && verifier.is_voter(handler.sid) && verifier.weight(handler.sid) > 0;
@@ -136,7 +138,8 @@ impl Leader {
             }
             return None;
         }
-        // On a slow link, syncs may not be confirmed in time. This member then repeats its own under the successor.
+        // After the deadline, the handover goes ahead even if syncs are unconfirmed, as they may be on a slow link.
+        // This member then repeats the syncs of its own clients under the successor.
         if !is_late && self.is_worth_waiting(handover) {
             return None;
         }
@@ -161,7 +164,10 @@ impl Leader {
     /// Returns whether waiting for acknowledgements would lead to a better successor.
     fn is_best_behind(&self, preferred: Option<Sid>) -> bool {
         let candidates = self.handlers.values().filter(|handler| self.can_succeed(handler));
-        let best = candidates.max_by_key(|handler| (Some(handler.sid) == preferred, handler.priority, handler.acked));
+        let best = candidates.max_by_key(|handler| {
+            let is_preferred = Some(handler.sid) == preferred;
+            (is_preferred, handler.priority, handler.acked)
+        });
         best.is_some_and(|handler| handler.acked < self.committed)
     }
 
@@ -229,6 +235,7 @@ impl LearnerHandler {
 
     /// Returns whether the learner has paused, and was sent all answers, and all proposals and commits up to `last`.
     fn is_ready_for_handover(&self, last: Zxid) -> bool {
-        self.requests == RequestFlow::Paused && self.sent.min(self.sent_commit) >= last && !self.holds_syncs()
+        let was_sent_all = self.sent >= last && self.sent_commit >= last;
+        self.requests == RequestFlow::Paused && was_sent_all && !self.holds_syncs()
     }
 }

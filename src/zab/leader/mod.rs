@@ -196,7 +196,8 @@ impl Leader {
         self.new_id = id;
     }
 
-    /// Makes the new epoch exceed one that a voter is known to have promised, which saves an election.
+    /// Makes the new epoch exceed `promised`, which a voter is known to have promised. Otherwise that voter's hello
+    /// could end this term and cause another election.
     pub fn begin_above(&mut self, promised: Epoch) {
         if self.phase == Phase::AwaitingHellos {
             self.epoch = self.epoch.max(next_epoch(promised));
@@ -403,13 +404,14 @@ impl Leader {
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         let is_awaited = epoch == self.epoch && handler.has_sent_new_leader && !handler.has_acked_new_leader;
         if !is_awaited {
-            return; // Ignore it, as with the second ACK that learners send after UPTODATE.
+            return; // This is no error: learners repeat the ACK after UPTODATE.
         }
 
         handler.has_acked_new_leader = true;
         handler.progress_at = now;
         // This ACK also covers everything that the learner received while synchronising.
-        handler.acked = handler.acked.max(handler.sent.min(commit_point));
+        let synced_upto = handler.sent.min(commit_point);
+        handler.acked = handler.acked.max(synced_upto);
         if !handler.is_observer && self.electorate.is_voter(handler.sid) {
             self.synced.insert(handler.sid);
         }
@@ -519,8 +521,8 @@ impl Leader {
     }
 }
 
-/// Returns the epoch after `accepted`. It saturates, because a voter could claim the maximum epoch even though real
-/// elections never reach it.
+/// Returns the epoch after `accepted`. Real elections never reach the maximum epoch, but a voter could claim it, so the
+/// sum saturates.
 fn next_epoch(accepted: Epoch) -> Epoch {
     Epoch::new(accepted.to_u32().saturating_add(1))
 }

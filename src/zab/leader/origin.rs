@@ -21,8 +21,9 @@ use crate::restored::has_old_data;
 const ORIGINS_MAX: usize = 2 * LEARNERS_MAX;
 
 impl Leader {
-    /// Returns whether a learner may join. One with another ensemble's data is rejected before it can affect the epoch
-    /// or replace the connection of a member with the same id.
+    /// Admits a learner, or rejects it if it has another ensemble's data. Returns whether it was admitted.
+    ///
+    /// Call this before the hello can affect the epoch, or replace the connection of a member with the same id.
     pub(super) fn admit(&mut self, link: LinkId, hello: &Hello, out: &mut Outbox) -> bool {
         let Some(origin) = hello.origin else {
             // The learner stores no ensemble id, so only its epoch can show that its data predates a restore.
@@ -33,7 +34,8 @@ impl Leader {
             return !is_old;
         };
 
-        // The id of a restored ensemble takes effect before it is decided: the old members must not end its first term.
+        // The id of a restored ensemble is binding even before it is decided. Otherwise members with data from before
+        // the restore could end its first term.
         let is_binding = self.origin.decided().is_some() || self.origin.id().is_some_and(EnsembleId::is_restored);
         if !is_binding || !self.is_other_ensemble(origin) {
             return true;
@@ -54,7 +56,8 @@ impl Leader {
         out.push(Action::LogEvent(ZabEvent::Excluded { member }));
     }
 
-    /// Returns whether data of this origin belongs to another ensemble. Data with this ensemble's seed id does not.
+    /// Returns whether `origin` is a decided id of another ensemble. The seed from which this ensemble's id was derived
+    /// counts as this ensemble's.
     fn is_other_ensemble(&self, origin: DataOrigin) -> bool {
         match (origin.decided(), self.origin.id()) {
             (Some(theirs), Some(ours)) => theirs != ours && Some(theirs) != ours.seed(),
@@ -107,12 +110,14 @@ impl Leader {
         if let Some(seed) = self.origin.id()
             && self.is_just_restored
         {
+            // This is the first term after a restore, which gets an id of its own.
             self.origin = DataOrigin::Tentative(seed.with_random_bits(self.new_id));
             return;
         }
 
         let decided_id = self.known_origins().find_map(DataOrigin::decided);
         let any_id = self.known_origins().find_map(DataOrigin::id);
+        // Only if the quorum stores ids is every later leader sure to learn of the id from it.
         let quorum_stores_ids = self.is_quorum_with_ids(&self.promised);
         self.origin = match (decided_id, any_id) {
             (Some(id), _) if quorum_stores_ids => DataOrigin::Decided(id),
@@ -122,7 +127,8 @@ impl Leader {
         };
     }
 
-    /// Returns this leader's origin, and then those of the voters that have promised, unless they have only a seed.
+    /// Returns this leader's origin, followed by those of the voters that have promised. A voter whose id is only a
+    /// seed is skipped.
     fn known_origins(&self) -> impl Iterator<Item = DataOrigin> {
         let of_voters = self
             .promised
@@ -133,7 +139,7 @@ impl Leader {
     }
 
     /// Returns the action that saves the epoch as current, together with the ensemble id.
-    pub(super) fn save_current_epoch(&self) -> Action {
+    pub(super) fn save_current_epoch_action(&self) -> Action {
         let epochs = Epochs {
             accepted: self.epoch,
             current: self.epoch,
@@ -150,7 +156,7 @@ impl Leader {
         }
 
         self.origin = DataOrigin::Decided(id);
-        out.push(self.save_current_epoch());
+        out.push(self.save_current_epoch_action());
         let serving = self.handlers.iter().filter(|(_, handler)| handler.is_serving);
         for (link, handler) in serving {
             self.send_ensemble_id(*link, handler.sid, out);

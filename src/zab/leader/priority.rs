@@ -38,9 +38,11 @@ impl Leader {
         }
     }
 
-    /// Returns the best voter above the priority `own` that has kept up for its `wait_ms`. Returns `None` during a
-    /// member change, and while a handover would disconnect the clients of a ZooKeeper member, or abort a snapshot
-    /// transfer.
+    /// Returns the best voter whose priority is above `own`. `wait_ms` returns for how long a voter must have kept up
+    /// to qualify.
+    ///
+    /// Returns `None` during a reconfiguration, and while a handover would disconnect the clients of a ZooKeeper member
+    /// or abort a snapshot transfer.
     pub(crate) fn better_leader(&self, own: Priority, wait_ms: impl Fn(Sid) -> i64, now: Millis) -> Option<Sid> {
         let would_be_disrupted = |handler: &LearnerHandler| {
             let receives_snapshot = handler.sync_kind == Some(SyncKind::Snap) && !handler.has_acked_new_leader;

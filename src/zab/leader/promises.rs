@@ -2,7 +2,7 @@
 //!
 //! A voter with a newer history is disconnected, so that it can win the next election. A *joiner* votes only in the
 //! proposed configuration, and cannot be elected. Refusing its promise could leave the ensemble without a leader for
-//! good, so it counts, and the joiner's log is truncated.
+//! good. The promise of a joiner with a newer history therefore counts, and its log is truncated.
 //!
 //! Invariant: the leader adopts its epoch only if every quorum of either configuration includes a member that has
 //! promised and is not ahead. No transaction that the leader lacks was therefore committed.
@@ -30,7 +30,7 @@ impl Leader {
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.stage = HandlerStage::Promised;
         if abstains && handler.is_ringkeeper {
-            // It is empty, and is synchronised like any other empty learner.
+            // A Ringkeeper learner sends -1 only if it is empty, so it is synchronised like any other empty learner.
             handler.last = Zxid::ZERO;
             handler.current_epoch = Some(Epoch::default());
         } else {
@@ -79,6 +79,7 @@ impl Leader {
         if self.phase != Phase::AwaitingPromises || !self.is_quorum(&self.promised) {
             return;
         }
+        // If the members that may be ahead are a quorum, they may have committed a transaction that this leader lacks.
         let may_be_ahead = |sid| !self.promised.contains(&sid) || self.joiners_ahead.contains(&sid);
         if self.electorate.may_be_quorum(may_be_ahead) {
             return;
@@ -88,7 +89,7 @@ impl Leader {
         self.electorate.begin_versions(self.epoch);
         self.choose_origin();
         out.push(Action::LogEvent(ZabEvent::EpochBegins { epoch: self.epoch }));
-        out.push(self.save_current_epoch());
+        out.push(self.save_current_epoch_action());
 
         for link in self.links_where(|handler| handler.stage == HandlerStage::Promised) {
             self.begin_sync(history, link, out);

@@ -44,8 +44,8 @@ impl Leader {
             self.handler_of(sid)
                 .is_some_and(|handler| handler.is_serving && !handler.is_observer)
         };
-        // Skip a member that connected as a voter but is now an observer. If it is partitioned, it will reconnect as an
-        // observer, and a change that needs its vote would wait forever.
+        // Skip a member that connected as a voter but has since become an observer. It may be partitioned, and will
+        // then reconnect as an observer, so a change that needs its vote would wait forever.
         let is_counted = |sid| !is_observer(&self.electorate, sid) && follows(sid);
         config.verifier().is_quorum(|sid| sid == self.me || is_counted(sid))
     }
@@ -118,7 +118,7 @@ impl Leader {
         for (link, handler) in &mut self.handlers {
             // Ringkeeper learners keep this leader until the handover that follows, so that they keep their clients.
             let designated = if handler.is_ringkeeper { self.me } else { designated };
-            let is_informed = handler.activate(*link, at, designated, history, out);
+            let is_informed = handler.send_activation(*link, at, designated, history, out);
             if !is_informed {
                 missed.push(*link);
             }
@@ -147,8 +147,9 @@ impl Leader {
     /// supports handover), then the highest priority, then the member that has acknowledged the most.
     fn designate(&self, at: Zxid) -> Sid {
         let proposed = self.electorate.proposed().expect("a configuration is proposed");
-        let address = |config: &EnsembleConfig| config.member(self.me).map(|member| member.addresses.clone());
-        if proposed.voters().contains(&self.me) && address(proposed) == address(self.electorate.committed()) {
+        let own_addresses = |config: &EnsembleConfig| config.member(self.me).map(|member| member.addresses.clone());
+        let stays_voter = proposed.voters().contains(&self.me);
+        if stays_voter && own_addresses(proposed) == own_addresses(self.electorate.committed()) {
             return self.me;
         }
 
@@ -162,7 +163,8 @@ impl Leader {
     }
 }
 
-/// Returns the last zxid that a quorum has. `marks` is in descending order.
+/// Returns the last zxid that a quorum has. `marks` is in descending order, so a mark's zxid is held by its own member
+/// and by the members of all earlier marks.
 fn held_by_quorum(marks: &[DurableMark], verifier: &QuorumVerifier) -> Zxid {
     for (index, mark) in marks.iter().enumerate() {
         let holders = &marks[..=index];
@@ -175,15 +177,23 @@ fn held_by_quorum(marks: &[DurableMark], verifier: &QuorumVerifier) -> Zxid {
 }
 
 impl LearnerHandler {
-    /// Sends the commit of a configuration. Returns false if the learner needs it but is too far behind to receive it
-    /// now.
-    fn activate(&mut self, link: LinkId, at: Zxid, designated: Sid, history: &History, out: &mut Outbox) -> bool {
+    /// Sends the commit of the configuration at `at`. Returns false if the learner needs it but is too far behind to
+    /// receive it now.
+    fn send_activation(
+        &mut self,
+        link: LinkId,
+        at: Zxid,
+        designated: Sid,
+        history: &History,
+        out: &mut Outbox,
+    ) -> bool {
         if self.stage != HandlerStage::Streaming || !self.has_sent_new_leader {
             return true; // It will receive the configuration in NEWLEADER.
         }
         if self.is_reading() || self.sent_commit < history.before() {
             return false;
         }
+        // The configuration must be the next entry to commit for this learner.
         let entry = match history.after(self.sent_commit).next() {
             Some((next, entry)) if *next == at => entry,
             _ => return false,

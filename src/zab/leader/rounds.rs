@@ -44,8 +44,8 @@ pub(super) struct Rounds {
     newest: u64,
     /// The newest round was sent to a follower, so no further sync may join it.
     is_sent: bool,
-    /// The unconfirmed rounds, oldest first. There is at most one for each uncommitted proposal and each PING sent
-    /// since the last confirmation, plus one.
+    /// The unconfirmed rounds, oldest first. Their number is bounded, because a new round begins only after a proposal
+    /// or a round's PING, and a commit or a quorum's answer removes the earlier rounds.
     unconfirmed: VecDeque<PendingRound>,
 }
 
@@ -191,6 +191,7 @@ impl Leader {
     }
 }
 
+/// Returns the zxid field of the PING that carries `round`.
 fn round_on_wire(round: u64) -> Zxid {
     Zxid::from_u64(ROUND_MARK | round)
 }

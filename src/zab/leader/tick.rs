@@ -12,8 +12,9 @@ use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
 use crate::settings::ZabLimits;
 
-/// Within how many suspect timeouts a successor must have stored its epoch. That takes several syncs, but the other
-/// members could replace it if its disk has stalled.
+/// Within how many suspect timeouts a successor must have stored its epoch. Storing it takes several disk syncs, so the
+/// limit is generous. By default it is still far below `initLimit`, so that a successor whose disk has stalled is
+/// replaced soon.
 const SUCCESSOR_DISK_FACTOR: i64 = 8;
 
 /// For how many suspect timeouts a Ringkeeper follower may be silent and still count as in sync.
@@ -27,7 +28,8 @@ struct Laggard {
 }
 
 impl Leader {
-    /// Returns how long the next tick can wait, in ms. It is 0 while a learner is joining, so that it is not delayed.
+    /// Returns how long the next tick can wait, in ms. The result is 0 until this leader is active, during a handover,
+    /// and while a learner is joining.
     pub fn pause_ms(&self, now: Millis) -> i64 {
         let all_serve = self.handlers.values().all(|handler| handler.is_serving);
         if !self.is_active() || self.handing_over.is_some() || !all_serve {
@@ -155,9 +157,8 @@ impl Leader {
 
     /// Disconnects learners that have lacked a committed transaction for syncLimit, because they serve stale data.
     /// Their clients move to other members, and they rejoin after catching up.
-    ///
-    /// If all are slow, as on one shared busy disk, the commits are as slow, and they keep serving. No learner is
-    /// disconnected unless the remaining members are a quorum.
+    /// If all learners are slow, as on one shared busy disk, commits are just as slow, so none of them falls behind. No
+    /// learner is disconnected unless the remaining members are a quorum.
     fn drop_laggards(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         let mut late = Vec::new();
         for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving) {
@@ -197,7 +198,7 @@ impl Leader {
     /// only once per tick.
     fn check_quorum(&mut self, now: Millis) {
         let is_in_sync = |handler: &LearnerHandler| {
-            let limit_ms = self.silence_limit_ms(handler).min(self.limits.sync_ms);
+            let limit_ms = self.silence_limit_ms(handler);
             handler.has_acked_new_leader && elapsed_ms(handler.heard, now) <= limit_ms
         };
         if !self.has_quorum(is_in_sync) {
@@ -228,11 +229,13 @@ impl Leader {
         self.electorate.is_quorum(|sid| present.contains(&sid))
     }
 
-    /// Returns how long a follower may be silent and still be in sync. It answers no pings until it has processed
-    /// UPTODATE, so this is longer than the timeout for heartbeats.
+    /// Returns how long a follower may be silent and still be in sync. A follower answers no pings until it has
+    /// processed UPTODATE, so this is longer than the timeout for heartbeats. It never exceeds `syncLimit`.
     fn silence_limit_ms(&self, handler: &LearnerHandler) -> i64 {
         if handler.is_ringkeeper {
-            self.limits.suspect_timeouts_ms(IN_SYNC_SILENCE_FACTOR)
+            self.limits
+                .suspect_timeouts_ms(IN_SYNC_SILENCE_FACTOR)
+                .min(self.limits.sync_ms)
         } else {
             self.limits.sync_ms
         }
@@ -287,9 +290,11 @@ impl LearnerHandler {
         self.has_sent_new_leader || (self.is_ringkeeper && self.stage != HandlerStage::Snapshot)
     }
 
-    /// Returns whether a Ringkeeper learner is late with its reply to LEADERINFO or NEWLEADER. It then gets no pings.
-    /// While it waits for its disk, it needs none. Once it has replied, they would keep it with a leader that can send
-    /// but not receive.
+    /// Returns whether a Ringkeeper learner is late with its reply to LEADERINFO or NEWLEADER. Such a learner gets no
+    /// pings.
+    ///
+    /// If the learner still waits for its disk, it needs no pings. If it has replied, this leader can send but not
+    /// receive, and pings would keep the learner from leaving.
     fn owes_reply(&self, limits: &ZabLimits, now: Millis) -> bool {
         let owes_promise = self.stage == HandlerStage::Promising;
         let owes_ack = self.has_sent_new_leader && !self.has_acked_new_leader;
@@ -304,8 +309,8 @@ impl LearnerHandler {
         }
     }
 
-    /// Returns the earliest time at which this follower abandons the leader, if it has missed the unanswered
-    /// heartbeats. Its timeout then runs from the heartbeat before them.
+    /// Returns the earliest time at which this follower abandons the leader, assuming that none of the unanswered
+    /// heartbeats has reached it. Returns `None` for an observer, and if every heartbeat was answered.
     ///
     /// The time is derived from a heartbeat that was sent, so a leader that is late with its heartbeats does not blame
     /// the follower for the silence.
@@ -318,8 +323,10 @@ impl LearnerHandler {
         } else {
             limits.sync_ms
         };
-        let sent_at = self.unanswered_since?;
-        Some(sent_at.plus(timeout_ms - self.ping_interval_ms(limits)))
+        let first_unanswered_at = self.unanswered_since?;
+        // The follower's timeout runs from the last heartbeat that reached it, which was sent one interval earlier.
+        let remaining_ms = timeout_ms - self.ping_interval_ms(limits);
+        Some(first_unanswered_at.plus(remaining_ms))
     }
 }
 

@@ -17,60 +17,74 @@ impl Learner {
         self.abstains = true;
     }
 
-    /// Handles the leader's ENSEMBLE packet.
-    pub(super) fn on_ensemble(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
+    /// Handles the leader's ENSEMBLE packet, and leaves a leader that belongs to another ensemble.
+    pub(super) fn on_ensemble(&mut self, leader_origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
         // Until this member serves, the id is kept to be saved with the epoch.
         if self.stage != LearnerStage::Serving {
-            self.leader_origin = Some(origin);
+            self.leader_origin = Some(leader_origin);
         }
-        if let Some(id) = origin.decided()
-            && self.is_new
-        {
-            // An operator has accepted that a recovered survivor lacks what this member may once have acknowledged.
-            self.abstains = !id.is_recovery_seed();
+        if let Some(leader_id) = leader_origin.decided() {
+            self.update_abstention(leader_id, epochs);
         }
 
-        if let Some(seed) = epochs.seed() {
-            // The ensemble has run without this member, or the member has lost its record of taking part.
-            self.abstains |= origin.decided().is_some_and(|id| id != seed);
+        let is_just_restored = epochs.seed().is_some();
+        if is_just_restored {
+            // The id of this member is only a seed, from which the leader's id must have been derived.
             self.stop_if_restore_mismatch(epochs, out);
             return;
         }
 
-        self.compare_ids(origin, epochs, out);
-    }
-
-    /// Leaves a leader whose ensemble id differs from this member's decided one. If this member's id is not decided, it
-    /// may now become so.
-    fn compare_ids(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
-        let (Some(ours), Some(theirs)) = (epochs.origin.decided(), origin.id()) else {
-            return self.save_decided_id(origin, epochs, out);
+        let (Some(own_id), Some(leader_id)) = (epochs.origin.decided(), leader_origin.id()) else {
+            // There is no conflict, because this member has no decided id, or the leader has no id.
+            return self.save_id_once_decided(leader_origin, epochs, out);
         };
-        if ours == theirs {
+        if own_id == leader_id {
             return;
         }
-        if origin.decided().is_some() {
+
+        // Only a decided id ends the process. A leader with a tentative id may have been elected by mistake, and the
+        // next election corrects that.
+        if leader_origin.decided().is_some() {
             out.push(Action::KeepForeignData {
                 leader: self.leader,
-                ours,
-                theirs,
+                ours: own_id,
+                theirs: leader_id,
             });
         }
-        // If the leader's id is not decided yet, it may have been elected by mistake, and the next election corrects
-        // that.
         self.leave_other_ensemble(out);
+    }
+
+    /// Decides whether this member's promise may count, now that the leader has reported the decided id `leader_id`.
+    ///
+    /// Safety rule: a member that may have forgotten its promises and acknowledgements must not complete a quorum. That
+    /// can be a member without data, or one that was just restored.
+    fn update_abstention(&mut self, leader_id: EnsembleId, epochs: Epochs) {
+        if self.is_new {
+            // The ensemble already exists, so this member's disk may have been wiped. The only exception is a leader
+            // that was just recovered: the operator who recovered it has accepted the loss.
+            let is_loss_accepted = leader_id.is_recovery_seed();
+            self.abstains = !is_loss_accepted;
+        }
+
+        if let Some(own_seed) = epochs.seed()
+            && leader_id != own_seed
+        {
+            // A leader's id differs from the seed once its ensemble has had a term. This member may have taken part in
+            // that term, and have been restored again since.
+            self.abstains = true;
+        }
     }
 
     /// Ends the process if this member was restored and its leader was not, or the reverse. Returns whether it did.
     pub(super) fn stop_if_restore_mismatch(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
         let leader = self.leader;
         let leader_origin = self.leader_origin.unwrap_or_default();
-        let their_seed = leader_origin.id().and_then(EnsembleId::seed);
-        let predates_restore =
-            epochs.origin.id() != leader_origin.id() && has_old_data(epochs.accepted, leader_origin, self.epoch);
+        let leader_seed = leader_origin.id().and_then(EnsembleId::seed);
+        let has_other_id = epochs.origin.id() != leader_origin.id();
+        let predates_restore = has_other_id && has_old_data(epochs.accepted, leader_origin, self.epoch);
 
         let refusal = match epochs.seed() {
-            Some(seed) if their_seed != Some(seed) => Action::KeepRestoredData { leader },
+            Some(own_seed) if leader_seed != Some(own_seed) => Action::KeepRestoredData { leader },
             None if predates_restore => Action::KeepOldData { leader },
             _ => return false,
         };
@@ -79,27 +93,32 @@ impl Learner {
         true
     }
 
+    /// Closes the link and ends the term, without changing anything on disk.
     fn leave_other_ensemble(&mut self, out: &mut Outbox) {
         let reason = "the leader belongs to another ensemble";
         self.abort(CloseReason::OtherEnsemble, reason, out);
     }
 
-    /// Saves the id as decided once a quorum has it. This happens at most once per term.
-    fn save_decided_id(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
-        let is_ours = origin.decided().is_some() && epochs.origin.id() == origin.id();
-        if self.stage == LearnerStage::Serving && is_ours && !self.has_saved_decided_id {
+    /// Saves this member's tentative id as decided, if the leader reports after UPTODATE that a quorum has that id. The
+    /// save happens at most once per term.
+    fn save_id_once_decided(&mut self, leader_origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
+        let is_own_id_decided = leader_origin.decided().is_some() && epochs.origin.id() == leader_origin.id();
+        if self.stage == LearnerStage::Serving && is_own_id_decided && !self.has_saved_decided_id {
             self.has_saved_decided_id = true;
-            let epochs = Epochs { origin, ..epochs };
+            let epochs = Epochs {
+                origin: leader_origin,
+                ..epochs
+            };
             out.push(Action::SaveEpochs { epochs, adopt: false });
         }
     }
 
-    /// Returns the origin to save with the leader's epoch. If the leader sent no id, ours becomes tentative, because
-    /// its quorum may not store ids and could lose ours.
-    pub(super) fn origin_to_save(&self, ours: DataOrigin) -> DataOrigin {
+    /// Returns the origin to save with the leader's epoch. If the leader sent no id, this member's id becomes
+    /// tentative, because the leader's quorum may not store ids, and so may not preserve it.
+    pub(super) fn origin_to_save(&self, own_origin: DataOrigin) -> DataOrigin {
         match self.leader_origin {
-            Some(origin) if origin.id().is_some() => origin,
-            _ => ours.to_tentative(),
+            Some(leader_origin) if leader_origin.id().is_some() => leader_origin,
+            _ => own_origin.to_tentative(),
         }
     }
 }

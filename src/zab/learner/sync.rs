@@ -44,15 +44,16 @@ impl Learner {
 
         let can_count = !self.abstains && current_epoch.is_some();
         let (last, current_epoch) = if self.wants_snapshot && can_count && self.leader_is_ringkeeper {
-            // An intact member's promise may be needed for the quorum. Overstating its history is safe, and the start
-            // of a later epoch can be neither truncated nor continued.
+            // The quorum may need this promise, so the snapshot must be requested without giving up the epoch. The
+            // leader can neither truncate nor continue a log that ends at the start of a later epoch, and so sends a
+            // snapshot. Overstating the history is safe.
             let next_epoch = Epoch::new(self.epoch.to_u32().saturating_add(1));
             (Zxid::new(next_epoch, 0), current_epoch)
         } else if self.wants_snapshot {
             // Zxid 0 without an epoch is the request for a snapshot.
             (Zxid::ZERO, None)
         } else if self.abstains && history.last() == Zxid::ZERO {
-            // Sending 0 here would request a snapshot.
+            // The leader does not count a promise with the zxid -1. Zxid 0 without an epoch would request a snapshot.
             (Zxid::from_wire(ABSTAINING), current_epoch)
         } else if self.abstains {
             // The leader does not count a promise without an epoch.
@@ -67,7 +68,10 @@ impl Learner {
     pub(super) fn on_sync_start(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
         self.awaits_first_proposal = true;
 
-        let extends_history = matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last());
+        let extends_history = match packet {
+            Packet::Diff { last } | Packet::Snap { last } => last > history.last(),
+            _ => false,
+        };
         if self.is_just_restored && extends_history {
             out.push(Action::LogEvent(ZabEvent::AdvancesRestoredState {
                 leader: self.leader,
@@ -210,6 +214,7 @@ impl Learner {
         out.push(Action::SetServing(serving));
         out.push(Action::LogEvent(ZabEvent::Synced { learner: self.me }));
 
+        // The leader needs no ACK for what is already committed and on disk.
         self.acked = history.committed().min(history.durable());
         self.acknowledge(history, out);
     }

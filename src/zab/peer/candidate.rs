@@ -57,6 +57,7 @@ impl Candidate {
         election.set_awaits_voters(self.awaits_voters(member, local));
 
         if abstains || yields {
+            // A candidacy without a last zxid is an abstention.
             Candidacy { last: None, ..history }
         } else {
             history
@@ -187,8 +188,9 @@ impl Candidate {
         local.is_new() && !self.abstains(local)
     }
 
-    /// Returns whether this member may yield, if every reachable voter that was empty still is.
+    /// Returns whether this member may yield, assuming that every reachable voter that was empty still is.
     fn may_yield(&self, member: &Member, local: &LocalState, election: &Election) -> bool {
-        self.founding.permits_yield(member, local, election, |_| true)
+        let is_heard = |_: Sid| true;
+        self.founding.permits_yield(member, local, election, is_heard)
     }
 }

@@ -1,9 +1,10 @@
 //! Backoff for a learner that fetches its leader's state again and again, for example because its disk is full.
 //!
-//! Each transfer costs the leader a traversal of its tree, and keeps it from writing its own snapshot.
+//! Each transfer costs the leader a traversal of its tree, and keeps the leader from writing its own snapshot.
 //!
 //! Invariant: a connection is delayed only after two failures with the same leader, so a member that can catch up with
-//! another leader never waits. While it waits it hears no pings, so it joins an election that another voter starts.
+//! another leader never waits. A waiting member receives no pings and cannot notice the leader's death, so it joins any
+//! election that another voter starts.
 
 use ids::{Millis, Sid};
 
@@ -25,7 +26,7 @@ pub(super) struct FetchBackoff {
 }
 
 impl FetchBackoff {
-    /// Records that a state from `leader` could not be adopted, or that it must be fetched because the trees differ.
+    /// Records that a snapshot from `leader` could not be adopted, or that another is needed because the trees differ.
     pub fn on_failure(&mut self, leader: Sid, now: Millis) {
         let is_repeated = self.leader == Some(leader) && now < self.not_before.plus(FORGET_AFTER_MS);
         let pause_ms = if is_repeated {

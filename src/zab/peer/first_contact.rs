@@ -2,11 +2,11 @@
 //! address, or if the leader can send its votes but receives nothing.
 //!
 //! The timeout doubles whenever a leader is tried again, so that a slow handshake, or a host's second address, still
-//! succeeds. Another leader does not double it, because several unreachable winners must be tried before the first ends
-//! its yield.
+//! succeeds. Trying a different leader does not double the timeout: several unreachable winners may have to be tried
+//! while the first of them still yields.
 //!
-//! It does not apply to a leader that is known to run ZooKeeper. That leader is silent until it has a quorum, and would
-//! wait for `initLimit` after its voters had left.
+//! The timeout does not apply to a leader that is known to run ZooKeeper. That leader is silent until it has a quorum,
+//! and would wait for `initLimit` after its voters had left.
 
 use alloc::collections::BTreeSet;
 
@@ -35,10 +35,12 @@ impl FirstContact {
         } else {
             self.repeats
         };
-        let timeout_ms = limits.suspect_timeouts_ms(CONNECT_TIMEOUT_FACTOR << doublings.min(DOUBLINGS_MAX));
+        let factor = CONNECT_TIMEOUT_FACTOR << doublings.min(DOUBLINGS_MAX);
+        let timeout_ms = limits.suspect_timeouts_ms(factor);
 
-        // `connect_ms` equals `init_ms` unless an operator has chosen it.
-        let max_ms = if limits.connect_ms == limits.init_ms {
+        // The upper bound is the operator's connect limit, or half of `initLimit` if there is none.
+        let has_default_connect_limit = limits.connect_ms == limits.init_ms;
+        let max_ms = if has_default_connect_limit {
             limits.init_ms / 2
         } else {
             limits.connect_ms
@@ -64,6 +66,9 @@ impl FirstContact {
 mod tests {
     use super::*;
 
+    /// The default of `connect_ms`, which equals `init_ms`.
+    const DEFAULT_CONNECT_MS: i64 = 20_000;
+
     /// Returns the timeout for `leader` in seconds, and lets it expire.
     fn time_out(timer: &mut FirstContact, connect_ms: i64, leader: u64) -> i64 {
         let limits = ZabLimits {
@@ -79,21 +84,29 @@ mod tests {
     fn only_a_leader_that_is_tried_again_doubles_the_timeout() {
         let mut timer = FirstContact::default();
         for (leader, expected_s) in [(5, 2), (4, 2), (3, 2), (5, 4), (2, 4)] {
-            assert_eq!(time_out(&mut timer, 20_000, leader), expected_s, "leader {leader}");
+            assert_eq!(
+                time_out(&mut timer, DEFAULT_CONNECT_MS, leader),
+                expected_s,
+                "leader {leader}"
+            );
         }
     }
 
     #[test]
     fn the_timeout_doubles_up_to_half_of_init_limit_or_the_configured_limit() {
         let leader = 1;
-        for (connect_ms, timeouts_s) in [(20_000, [2, 4, 8, 10, 10, 10]), (60_000, [2, 4, 8, 16, 32, 60])] {
+        for (connect_ms, timeouts_s) in [
+            (DEFAULT_CONNECT_MS, [2, 4, 8, 10, 10, 10]),
+            (60_000, [2, 4, 8, 16, 32, 60]),
+        ] {
             let mut timer = FirstContact::default();
             for expected_s in timeouts_s {
                 assert_eq!(time_out(&mut timer, connect_ms, leader), expected_s);
             }
 
+            let [.., longest_s] = timeouts_s;
             timer.repeats = u32::MAX;
-            assert_eq!(time_out(&mut timer, connect_ms, leader), timeouts_s[5]);
+            assert_eq!(time_out(&mut timer, connect_ms, leader), longest_s);
         }
     }
 }

@@ -54,7 +54,8 @@ impl ForeignData {
     }
 }
 
-/// Returns whichever of `me` and `other` still has the seed from which the id of the other's data was derived.
+/// Returns the member that was restored late, if one of `me` and `other` was. Such a member still has the seed, whereas
+/// the second member already has an id derived from that seed.
 ///
 /// That member cannot vote with those restored earlier. It may have been restored a second time, and so have lost its
 /// promises and acknowledgements like a wiped member.

@@ -2,8 +2,8 @@
 //!
 //! An empty member completes an election only after every other voter has answered, or after a grace period. A voter
 //! with data thus has time to make it abstain (`newcomer`). The period starts when this member and the voters that have
-//! answered are a quorum, so time spent alone is not counted. A refused connection does not shorten it: a member
-//! refuses connections while it restarts and loads its data, and so does a proxy in front of it.
+//! answered are a quorum, so time spent alone is not counted. A refused connection does not shorten the period: a
+//! member refuses connections while it restarts and loads its data, and so does a proxy in front of that member.
 //!
 //! A founder votes without waiting, but has forgotten its promises. A leader with data that needed a founder's vote
 //! skips [`RECOVERY_EPOCH_GAP`] epochs, because the lost members may have used the next ones.
@@ -62,8 +62,8 @@ impl Founding {
         self.answers.retain(|sid, _| member.electorate().is_voter(*sid));
     }
 
-    /// Forgets which voters were empty, once in each `epoch` in which this member serves. A voter that gets data does
-    /// not report that.
+    /// Forgets which voters were empty, once in each `epoch` in which this member serves. They may have received data
+    /// since, and send no notification about that.
     pub fn on_serving(&mut self, epoch: Epoch) {
         if self.served_in == epoch {
             return;
@@ -119,7 +119,8 @@ impl Founding {
             return false;
         }
 
-        // The votes decide, because the hellos of members that abstained may complete the quorum before a founder's.
+        // The election's votes show whether empty members were needed. The hellos do not, because those of members that
+        // abstained may complete the quorum before a founder's hello arrives.
         let Some(outcome) = election.outcome() else {
             return false;
         };
@@ -129,9 +130,8 @@ impl Founding {
 
     /// Returns whether this member may yield. It may not if the others might then need the vote of an empty member,
     /// which has forgotten what it acknowledged.
-    ///
-    /// Only an empty voter that `is_heard` prevents a yield. A voter that gets data does not report that, so a silent
-    /// one may no longer be empty.
+    /// An empty voter prevents a yield only if `is_heard` accepts it. A voter sends no notification when it receives
+    /// data, so one that has been silent may no longer be empty.
     pub fn permits_yield(
         &self,
         member: &Member,
@@ -144,7 +144,8 @@ impl Founding {
         let is_still_empty = |sid: &Sid| is_present(*sid) && self.is_known_empty(*sid) && is_heard(*sid);
         let has_empty_voter = electorate.voters().iter().any(is_still_empty);
         let others_suffice = electorate.is_quorum(|sid| is_present(sid) && !self.is_known_empty(sid));
-        local.holds() == HeldData::Nothing || !has_empty_voter || others_suffice
+        let has_nothing_to_lose = local.holds() == HeldData::Nothing;
+        has_nothing_to_lose || !has_empty_voter || others_suffice
     }
 
     fn has_answered(&self, sid: Sid) -> bool {

@@ -113,7 +113,8 @@ impl Peer {
         }
     }
 
-    /// Counts a connecting voter as support for this leader, which skips epochs if empty members replace lost ones.
+    /// Counts a connecting voter as support for this leader. If that voter is empty and replaces a lost member, the
+    /// leader also skips the epochs that the lost members may have used.
     fn note_hello(&mut self, hello: &Hello) {
         let PeerMode::Leading { leader, support } = &mut self.mode else {
             return;
@@ -364,8 +365,8 @@ impl Peer {
         let has_just_resigned =
             matches!(self.mode, PeerMode::Settling(_)) && self.election.state() == PeerState::Leading;
         if has_just_resigned {
-            // The reply would report that this member still leads, and the others would keep joining it while its disk
-            // stalls.
+            // Drop the reply, which would report that this member still leads. If its disk stalls, the others would
+            // keep joining it instead of electing another leader.
             actions.clear();
         }
         self.run_election_actions(actions, now, out);
@@ -386,9 +387,9 @@ impl Peer {
             self.foreign_data.report(from, out);
         }
 
-        let abstained = self.candidate.abstains(&self.local);
+        let was_abstaining = self.candidate.abstains(&self.local);
         self.candidate.note_data_holder(from);
-        if !abstained && self.candidate.abstains(&self.local) {
+        if !was_abstaining && self.candidate.abstains(&self.local) {
             Probe::EmptyMemberStartsAbstaining.reach();
             self.start_abstaining(now, out);
         }
@@ -412,7 +413,8 @@ impl Peer {
     fn end_term_if_it_cannot_begin(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
         match &mut self.mode {
             PeerMode::Leading { leader, support } => {
-                // That voter joins when it gets our reply, and a successor waits for it only briefly anyway.
+                // A voter that has missed the handover is no reason to resign. It joins when it receives our reply, and
+                // a successor waits only briefly for its quorum anyway.
                 let has_missed_handover =
                     self.election.is_designated() && leader.awaits_hellos() && notification.is_ringkeeper;
                 if has_missed_handover || leader.is_active() || !self.member.is_other_voter(from) {

@@ -37,14 +37,16 @@ struct LookingVoter {
 }
 
 impl LookingVoter {
-    /// Returns whether its next vote may still come. A looking voter repeats its vote at doubling intervals, and sends
-    /// nothing when it finds a leader.
+    /// Returns whether the voter may still be looking. A voter sends nothing when it finds a leader, so only a missing
+    /// vote shows that it has stopped.
     fn may_still_look(&self, suspect_ms: i64, now: Millis) -> bool {
         let looked_ms = self.last_heard.to_i64() - self.first_heard.to_i64();
-        now <= self.last_heard.plus(2 * looked_ms).plus(suspect_ms)
+        // The interval between its votes doubles each time, and the last interval was at most `looked_ms`.
+        let next_vote_due = self.last_heard.plus(2 * looked_ms);
+        now <= next_vote_due.plus(suspect_ms)
     }
 
-    /// Returns whether it has kept looking for a suspect timeout. A voter that has only restarted finds its
+    /// Returns whether the voter has kept looking for a suspect timeout. A voter that has only restarted finds its
     /// leader sooner.
     fn finds_no_leader(&self, suspect_ms: i64) -> bool {
         self.last_heard >= self.first_heard.plus(suspect_ms)
@@ -108,7 +110,8 @@ impl JoinCheck<'_> {
             return self.on_leaders_report(notification);
         }
 
-        // The minimum wait keeps two pausing members from interrupting each other without end.
+        // A member that pauses between fetches joins another voter's election, but only after a suspect timeout.
+        // Otherwise two pausing members would interrupt each other without end.
         let is_pausing = self.fetch_backoff.has_waited(self.member.limits().suspect_ms, now);
         let is_looking_voter = notification.state == PeerState::Looking && self.member.electorate().is_voter(from);
         if is_pausing && is_looking_voter {
@@ -130,7 +133,8 @@ impl JoinCheck<'_> {
         let leader = self.learner.leader();
         let is_designated = self.election.is_designated();
         let does_not_lead = if is_designated {
-            // It has missed the handover, unless this is a vote from an earlier election that was sent again.
+            // A successor that is looking has missed the handover. A vote with an older history than ours does not show
+            // that, because it was resent from an earlier election.
             let own_history = Vote::new(leader, self.local.history().last(), self.local.epochs().current);
             notification.state == PeerState::Looking && notification.vote >= own_history
         } else {
@@ -153,7 +157,7 @@ impl JoinCheck<'_> {
         if self.learner.is_dialling() {
             return true;
         }
-        // If the two are a quorum, then the leader is only slow.
+        // If this member and the leader are a quorum, no other voter is needed, and the leader is only slow.
         let leader = self.learner.leader();
         self.learner.awaits_quorum() && !self.member.is_quorum_with(|sid| sid == leader)
     }

@@ -1,8 +1,9 @@
 //! Makes a looking member [yield](super::yielding) while it hears other voters, but no quorum.
+//! Without this rule, a voter that the member reaches would pass the member's vote on. The others would adopt that vote
+//! and keep it, although the member can never lead. The member would not even be elected, so no failed term would start
+//! a yield.
 //!
-//! A voter that it reaches passes its vote on. The others adopt that vote, and keep it although the member can never
-//! lead. It is not even elected, so no term fails and starts a yield. An open connection is not enough, because a
-//! paused process keeps its connections.
+//! A voter counts as heard only through its notifications, because a paused process keeps its connections open.
 //!
 //! Invariant: a member that hears no other voter stays a candidate, because it has no sign that its vote spreads. If
 //! any two voters are a quorum, this rule therefore never applies.

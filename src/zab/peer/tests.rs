@@ -39,6 +39,13 @@ struct End {
     link: LinkId,
 }
 
+/// A notification that was sent and has not arrived yet.
+struct InFlightNotification {
+    from: u64,
+    to: u64,
+    notification: Notification,
+}
+
 /// A member, with its disk and what it has reported.
 struct Node {
     peer: Peer,
@@ -80,11 +87,11 @@ impl Node {
 /// The members, and the messages between them.
 struct World {
     nodes: BTreeMap<u64, Node>,
+    /// The open links, each as its two ends.
     links: Vec<[End; 2]>,
     /// The packets in flight, each with the end at which it arrives.
     packets: VecDeque<(End, Packet)>,
-    /// The notifications in flight, each with its sender and recipient.
-    notifications: VecDeque<(u64, u64, Notification)>,
+    notifications: VecDeque<InFlightNotification>,
     /// The last notification for each sender and recipient, which is resent to a restarted member.
     last_notifications: BTreeMap<(u64, u64), Notification>,
     now: i64,
@@ -94,7 +101,7 @@ struct World {
     misses_handover: Option<u64>,
     /// Set if reconfiguration is enabled.
     reader: Option<ConfigReader>,
-    /// Members that stopped because their data belongs to another ensemble.
+    /// Members that have ended their process because their data belongs to another ensemble.
     refused: BTreeSet<u64>,
     /// Members whose quorum port is unreachable.
     quorum_port_blocked: BTreeSet<u64>,
@@ -231,9 +238,13 @@ impl World {
     fn perform(&mut self, sid: u64, action: Action) {
         match action {
             Action::Notify { to, notification } => {
-                self.last_notifications
-                    .insert((sid, to.to_u64()), (*notification).clone());
-                self.notifications.push_back((sid, to.to_u64(), *notification));
+                let to = to.to_u64();
+                self.last_notifications.insert((sid, to), (*notification).clone());
+                self.notifications.push_back(InFlightNotification {
+                    from: sid,
+                    to,
+                    notification: *notification,
+                });
             }
             Action::Connect { to, link } => self.connect(End { sid, link }, to.to_u64()),
             Action::Send { link, packet } => self.send(End { sid, link }, packet),
@@ -359,7 +370,7 @@ impl World {
     /// Processes all pending notifications, packets and disk operations, in this order of precedence.
     fn settle(&mut self) {
         loop {
-            if let Some((from, to, notification)) = self.notifications.pop_front() {
+            if let Some(InFlightNotification { from, to, notification }) = self.notifications.pop_front() {
                 self.deliver_notification(from, to, &notification);
             } else if let Some((to, packet)) = self.take_ready_packet() {
                 self.receive(to.sid, to.link, packet);
@@ -425,7 +436,9 @@ impl World {
 
         for (&(from, to), notification) in &self.last_notifications {
             if to == sid {
-                self.notifications.push_back((from, to, notification.clone()));
+                let notification = notification.clone();
+                self.notifications
+                    .push_back(InFlightNotification { from, to, notification });
             }
         }
     }

@@ -88,6 +88,7 @@ impl Peer {
             Probe::LearnerLeavesUnreachedLeader.reach();
             let leader = learner.leader();
             self.first_contact.on_expired(leader);
+            // No election is running, so this produces no actions.
             self.election.on_suspect(leader, now, &mut Vec::new());
 
             let reason = "the leader's quorum port does not answer; check its address in DNS, and any firewall";
@@ -100,7 +101,8 @@ impl Peer {
         // If the same input has activated the term, the caller must not begin to serve: it could no longer propose.
         out.retain(|action| !starts_serving(action));
 
-        let mut keeps_clients = successor.is_some();
+        // Whether client requests that this member has forwarded may never be answered.
+        let mut may_have_lost_requests = false;
         let settling = PeerMode::Settling(Settling::new(successor));
         match core::mem::replace(&mut self.mode, settling) {
             PeerMode::Leading { leader, support } => {
@@ -115,13 +117,14 @@ impl Peer {
                     Probe::SnapshotNotAdopted.reach();
                     self.local.request_reload();
                 }
-                // Without a PAUSE, forwarded client requests may have been lost.
-                keeps_clients &= learner.is_paused();
+                // The leader answers all forwarded requests only in a handover, which it announces with PAUSE.
+                may_have_lost_requests = !learner.is_paused();
                 out.push(Action::close(learner.link(), CloseReason::TermEnded));
             }
             PeerMode::Settling(_) | PeerMode::Looking => {}
         }
 
+        let keeps_clients = successor.is_some() && !may_have_lost_requests;
         let serving = if keeps_clients {
             ServingState::HandingOver
         } else {
@@ -403,7 +406,8 @@ impl Peer {
 
         self.early_learners.close_all(out);
         if self.foreign_data.is_unrelated(leader, &self.local) {
-            // Do not send a hello, which would make that ensemble skip as many epochs as the restore did.
+            // Send no hello. It would report the high epoch of this restored member, and the leader's ensemble would
+            // then skip to that epoch.
             return out.push(Action::KeepRestoredData { leader });
         }
         self.begin_learning(leader, delay_ms, now, out);

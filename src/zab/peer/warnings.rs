@@ -56,7 +56,7 @@ impl LeaderlessWarnings {
             out.push(Action::LogEvent(ZabEvent::WaitsForEarlierMembers { late: late.voter }));
         }
 
-        let warn_at = self.start_abstention_timer(now);
+        let warn_at = self.ensure_abstention_timer(now);
         if let Some(abstention) = abstention
             && now >= warn_at
         {
@@ -73,11 +73,11 @@ impl LeaderlessWarnings {
     /// Cancels the warning about a late restore. The timer for an abstention keeps running.
     pub fn on_tick_outside_election(&mut self, now: Millis) {
         self.late_restore = None;
-        self.start_abstention_timer(now);
+        self.ensure_abstention_timer(now);
     }
 
     /// Starts the timer unless it is running, and returns when it expires.
-    fn start_abstention_timer(&mut self, now: Millis) -> Millis {
+    fn ensure_abstention_timer(&mut self, now: Millis) -> Millis {
         *self.abstention_warn_at.get_or_insert(now.plus(WARN_AFTER_MS))
     }
 }

@@ -6,8 +6,8 @@
 //!
 //! A member also yields to a successor that has missed its handover, and while it is in a [minority](super::minority).
 //!
-//! Invariant: a yield after a failed term always ends. No yield helps a shorter history to win, or empty members that
-//! this member hears.
+//! Invariant: a yield after a failed term always ends. A yield never lets a shorter history win, and never leaves the
+//! election to empty members that this member hears.
 
 use alloc::collections::btree_map::{BTreeMap, Entry};
 
@@ -18,11 +18,12 @@ use crate::settings::ZabLimits;
 
 /// For how many suspect timeouts the others may look for a leader during a first yield.
 const YIELD_TIMEOUT_FACTOR: i64 = 2;
-/// How often that time doubles. It delays a member that has become reachable, if no other can lead.
+/// How often that time doubles. The bound is low, because a member that has become reachable waits this long even if no
+/// other member can lead.
 const DOUBLINGS_MAX: u32 = 2;
 /// After this many terms that did not begin, a member yields whatever the cause was.
 const FAILED_TERMS_MAX: u32 = 3;
-/// How many attempts a winner gets that does not yield in turn.
+/// After this many failed attempts to follow the same winner, the yield ends.
 const ATTEMPTS_MAX: u32 = 2;
 
 /// Why a term as leader did not begin.
@@ -100,8 +101,8 @@ impl Yielding {
         is_due
     }
 
-    /// Records that the successor has missed its handover. It is still the best leader, although it may have a lower
-    /// id.
+    /// Makes this member yield, because the successor has missed its handover. The successor is still the best leader,
+    /// but would lose the election to a member with a higher id.
     pub fn on_missed_handover(&mut self) {
         self.state = State::Due;
     }
@@ -119,8 +120,10 @@ impl Yielding {
         self.on_other_winner();
     }
 
-    /// Ends the yield if a winner has used up its attempts. A short one does not count: the first voter to leave a
-    /// winner elects it again from the replies of the others, until they leave too.
+    /// Counts the current attempt as failed, and ends the yield if its winner has used up its attempts.
+    ///
+    /// An attempt shorter than a suspect timeout does not count. The first voter to leave a winner elects it again from
+    /// the replies of the other voters, until those leave too.
     fn end_attempt(&mut self, limits: &ZabLimits, now: Millis) {
         let Some(Attempt { winner, since }) = self.attempt.take() else {
             return;
@@ -134,7 +137,8 @@ impl Yielding {
         }
     }
 
-    /// Extends a yield while another winner is tried. If that one fails too, both must yield at the same time.
+    /// Extends a yield while another winner is tried. If that winner fails too, this member must still be yielding, so
+    /// that a third member can win.
     pub fn on_other_winner(&mut self) {
         if self.is_active() {
             self.state = State::Until(self.latest_end);
@@ -152,11 +156,12 @@ impl Yielding {
         }
 
         let doublings = self.yields.saturating_sub(1).min(DOUBLINGS_MAX);
-        let end = now.plus(limits.suspect_timeouts_ms(YIELD_TIMEOUT_FACTOR << doublings));
+        let election_ms = limits.suspect_timeouts_ms(YIELD_TIMEOUT_FACTOR << doublings);
+        let election_end = now.plus(election_ms);
         self.state = match self.state {
             State::Candidate => State::Candidate,
-            State::Due => State::Until(end),
-            State::Until(until) => State::Until(until.min(end)),
+            State::Due => State::Until(election_end),
+            State::Until(yield_end) => State::Until(yield_end.min(election_end)),
         };
     }
 }

@@ -21,16 +21,16 @@ fn an_election_needs_a_quorum_of_both_configurations() {
         Some(START.plus(200)),
         "this is the resend deadline"
     );
-    assert_eq!(server.after(200).elected(), None, "two of five are no quorum");
+    assert_eq!(server.after(FINAL_WAIT_MS).elected(), None, "two of five are no quorum");
 
     server.receive(5, &looking(vote(3, OWN_LAST), Round(1)));
-    assert!(server.after(200).elected().is_some());
+    assert!(server.after(FINAL_WAIT_MS).elected().is_some());
 }
 
 #[test]
 fn a_newer_configuration_is_reported_once_if_enabled() {
     let newer = voters(5).version(7).config();
-    let notification = with_config(looking(vote(3, zxid(9, 9)), Round(1)), &voters(5).version(7).config());
+    let notification = with_config(looking(vote(3, zxid(9, 9)), Round(1)), &newer);
     let mut server = Server::looking(1);
     server.receive(3, &notification);
     assert_eq!(
@@ -69,23 +69,16 @@ fn a_newer_configuration_is_reported_once_if_enabled() {
 fn the_same_members_under_a_newer_version_disturb_nothing() {
     let mut server = Server::looking(1);
     server.election.settings.takes_newer_config = true;
-    server.receive(
-        3,
-        &with_config(
-            looking(vote(3, zxid(9, 9)), Round(1)),
-            &voters(3).observers(1).version(7).config(),
-        ),
-    );
+    let same_members = voters(3).observers(1).version(7).config();
+    let better_vote = looking(vote(3, zxid(9, 9)), Round(1));
+    server.receive(3, &with_config(better_vote, &same_members));
     assert!(matches!(server.out[0], ElectionAction::NewerConfig(_)));
     assert_eq!(server.election.proposal(), vote(3, zxid(9, 9)));
 
     server.out.clear();
-    server.election.on_config(
-        voters(3).observers(1).version(7).config(),
-        None,
-        server.now,
-        &mut server.out,
-    );
+    server
+        .election
+        .on_config(same_members, None, server.now, &mut server.out);
     assert_eq!(server.out.len(), 0);
     assert_eq!(server.election.proposal(), vote(3, zxid(9, 9)));
 }
@@ -106,21 +99,20 @@ fn configurations_that_are_old_broken_or_come_late_are_ignored() {
         "the vote is still counted"
     );
 
-    server.receive(
-        3,
-        &with_config(looking(vote(3, zxid(1, 7)), Round(1)), &voters(9).config()),
-    );
-    assert_eq!(server.election.proposal(), vote(3, zxid(1, 7)));
+    // A configuration whose version is not newer.
+    let best = vote(3, zxid(1, 7));
+    let old = voters(9).config();
+    server.receive(3, &with_config(looking(best, Round(1)), &old));
+    assert_eq!(server.election.proposal(), best);
 
-    server.receive(2, &looking(vote(3, zxid(1, 7)), Round(1)));
-    assert!(server.after(200).elected().is_some());
+    server.receive(2, &looking(best, Round(1)));
+    assert!(server.after(FINAL_WAIT_MS).elected().is_some());
 
-    server.receive(
-        3,
-        &with_config(looking(vote(3, zxid(1, 7)), Round(1)), &voters(5).version(7).config()),
-    );
+    // A newer configuration that arrives after the election.
+    let late = voters(5).version(7).config();
+    server.receive(3, &with_config(looking(best, Round(1)), &late));
     assert_eq!(server.sent().len(), 1);
-    assert_eq!(server.out.len(), 1);
+    assert_eq!(server.out.len(), 1, "the reply is the only action");
 }
 
 #[test]
@@ -154,7 +146,7 @@ fn the_round_of_a_joiner_with_an_empty_vote_is_adopted() {
     assert_eq!(server.sent(), [sent_to(2, &looking(vote(1, OWN_LAST), Round(4)))]);
 
     server.receive(2, &looking(vote(1, OWN_LAST), Round(4)));
-    assert_eq!(server.after(200).elected(), Some(won(1, Round(4))));
+    assert_eq!(server.after(FINAL_WAIT_MS).elected(), Some(won(1, Round(4))));
 }
 
 /// Server 2 has not received the proposal, and would never vote for server 3.

@@ -43,7 +43,10 @@ fn unreachable_voters_are_not_waited_for() {
     let agreed = from_ringkeeper(looking(vote(3, OWN_LAST), Round(1)));
     let mut server = Server::looking(3);
     server.receive(1, &agreed);
-    server.election.on_reachable(sid(2), false, server.now, &mut server.out);
+    let is_reachable = false;
+    server
+        .election
+        .on_reachable(sid(2), is_reachable, server.now, &mut server.out);
     assert_eq!(server.elected(), Some(won(3, Round(1))));
 
     let mut server = Server::looking(3);
@@ -61,7 +64,10 @@ fn a_suspect_that_responds_is_waited_for_again() {
     assert_eq!(server.elected(), None);
 
     server.election.on_suspect(sid(2), server.now, &mut server.out);
-    server.election.on_reachable(sid(2), true, server.now, &mut server.out);
+    let is_reachable = true;
+    server
+        .election
+        .on_reachable(sid(2), is_reachable, server.now, &mut server.out);
     server.receive(1, &from_ringkeeper(looking(vote(3, OWN_LAST), Round(1))));
     assert_eq!(server.elected(), None);
 }
@@ -85,7 +91,7 @@ fn repeated_premature_decisions_bring_the_wait_back_until_the_server_serves() {
     assert_eq!(server.elected(), None);
 
     server.receive(2, &from_ringkeeper(looking(best, Round(1))));
-    assert_eq!(server.after(200).elected(), Some(won(3, Round(1))));
+    assert_eq!(server.after(FINAL_WAIT_MS).elected(), Some(won(3, Round(1))));
 
     let mut server = cut_off_from_best();
     server.election.on_serving();
@@ -99,7 +105,7 @@ fn one_java_voter_brings_the_wait_back() {
     server.receive(1, &looking(vote(3, OWN_LAST), Round(1)));
     server.receive(2, &from_ringkeeper(looking(vote(3, OWN_LAST), Round(1))));
     assert_eq!(server.elected(), None);
-    assert_eq!(server.after(200).elected(), Some(won(3, Round(1))));
+    assert_eq!(server.after(FINAL_WAIT_MS).elected(), Some(won(3, Round(1))));
 }
 
 #[test]

@@ -22,12 +22,18 @@ const NARROW_SPREAD_MS: u64 = 50;
 const NO_SPREAD_MS: u64 = 0;
 
 /// A seeded random number generator (SplitMix64).
-struct Rng(u64);
+struct Rng {
+    state: u64,
+}
 
 impl Rng {
+    fn new(seed: u64) -> Rng {
+        Rng { state: seed }
+    }
+
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
@@ -56,13 +62,20 @@ fn java_if(condition: bool) -> Software {
     }
 }
 
+/// The leader that a node has elected, and when.
+#[derive(Clone, Copy)]
+struct Decision {
+    leader: Sid,
+    at: Millis,
+}
+
+/// A simulated server.
 struct Node {
     election: Election,
     candidacy: Candidacy,
     is_java: bool,
     start_at: Option<Millis>,
-    /// The leader that it has elected, and when.
-    elected: Option<(Sid, Millis)>,
+    elected: Option<Decision>,
     /// Whether it leads and a quorum follows it.
     is_established: bool,
     /// When it next checks that its leader leads, or that a quorum follows it.
@@ -71,7 +84,7 @@ struct Node {
 
 impl Node {
     fn leader(&self) -> Option<Sid> {
-        self.elected.map(|(leader, _)| leader)
+        self.elected.map(|decision| decision.leader)
     }
 }
 
@@ -124,7 +137,7 @@ impl Network {
     fn new(seed: u64, config: Arc<EnsembleConfig>, conditions: NetworkConditions) -> Network {
         Network {
             config,
-            rng: Rng(seed),
+            rng: Rng::new(seed),
             conditions,
             now: Millis::new(0),
             nodes: BTreeMap::new(),
@@ -159,13 +172,17 @@ impl Network {
 
     /// Reports the partitioned servers as unreachable, as the connection managers eventually would.
     fn report_unreachable(&mut self) {
+        let is_reachable = false;
         for me in self.nodes.keys().copied().collect::<Vec<_>>() {
             for gone in self.cut_off.clone() {
-                self.act(me, |node, now, out| node.election.on_reachable(gone, false, now, out));
+                self.act(me, |node, now, out| {
+                    node.election.on_reachable(gone, is_reachable, now, out);
+                });
             }
         }
     }
 
+    /// Passes a node one input, and performs its actions.
     fn act(&mut self, me: Sid, input: impl FnOnce(&mut Node, Millis, &mut Vec<ElectionAction>)) {
         let mut out = Vec::new();
         let node = self.nodes.get_mut(&me).unwrap();
@@ -183,7 +200,7 @@ impl Network {
                 }
                 ElectionAction::Elected { leader, .. } => {
                     let node = self.nodes.get_mut(&me).unwrap();
-                    node.elected = Some((leader, self.now));
+                    node.elected = Some(Decision { leader, at: self.now });
                     node.discovery_at = Some(self.now.plus(DISCOVERY_MS));
                 }
                 ElectionAction::ConnectAll => {}
@@ -192,6 +209,7 @@ impl Network {
         }
     }
 
+    /// Puts a notification in flight, unless it is lost. It may be duplicated.
     fn send(&mut self, from: Sid, to: Sid, notification: Notification) {
         if self.cut_off.contains(&from) || self.cut_off.contains(&to) || !self.nodes.contains_key(&to) {
             return;
@@ -256,6 +274,7 @@ impl Network {
         });
     }
 
+    /// Runs the timers that are due on every node.
     fn wake(&mut self) {
         for me in self.nodes.keys().copied().collect::<Vec<_>>() {
             let node = &self.nodes[&me];
@@ -302,6 +321,7 @@ impl Network {
         });
     }
 
+    /// Returns whether the leader that `me` has elected leads, has a quorum, and is behind none of its voters.
     fn discovery_succeeds(&self, me: Sid) -> bool {
         let Some(leader) = self.nodes[&me].leader() else {
             return false;
@@ -336,7 +356,7 @@ impl Network {
         self.nodes
             .values()
             .filter_map(|node| node.elected)
-            .map(|(_, at)| at)
+            .map(|decision| decision.at)
             .max()
             .unwrap()
     }
@@ -363,7 +383,8 @@ fn best(network: &Network) -> Sid {
 
 /// Returns a network of voters, some of which are cut off from the start, and an observer.
 fn ensemble(seed: u64, conditions: NetworkConditions, java_percent: u64) -> Network {
-    let mut rng = Rng(!seed);
+    // The seed is inverted, so that these draws differ from the network's.
+    let mut rng = Rng::new(!seed);
     let voter_count = [3, 4, 5, 7][rng.below(4) as usize];
     let mut network = Network::new(seed, voters(voter_count).observers(1).config(), conditions);
     for id in 1..=voter_count + 1 {
@@ -371,7 +392,9 @@ fn ensemble(seed: u64, conditions: NetworkConditions, java_percent: u64) -> Netw
         let is_java = rng.chance_percent(java_percent);
         network.add(id, candidacy, java_if(is_java), WIDE_SPREAD_MS);
     }
-    for _ in 0..rng.below(voter_count.div_ceil(2)) {
+    // Fewer than half of the voters are cut off, so the others are a quorum.
+    let cut_off_count = rng.below(voter_count.div_ceil(2));
+    for _ in 0..cut_off_count {
         network.cut_off(1 + rng.below(voter_count));
     }
     network
@@ -386,7 +409,8 @@ fn a_connected_quorum_elects_its_best_candidate() {
             network.report_unreachable();
         }
         let best = best(&network);
-        network.run_until(Millis::new(1400));
+        // Stop before the first check of discovery, which could start a second election.
+        network.run_until(Millis::new(DISCOVERY_MS - 100));
 
         assert_eq!(network.leader(), Some(best), "seed {seed}");
 
@@ -494,10 +518,7 @@ fn a_lost_leader_is_replaced() {
 
         assert_eq!(network.leader(), Some(sid(2)), "seed {seed}");
 
-        let decided_at = |id| {
-            let (_, at) = network.nodes[&sid(id)].elected.unwrap();
-            at
-        };
+        let decided_at = |id| network.nodes[&sid(id)].elected.unwrap().at;
         let longest = decided_at(1).max(decided_at(2));
         assert!(
             longest <= began.plus(2 * RELIABLE.delay_max_ms as i64),
@@ -510,8 +531,9 @@ fn a_lost_leader_is_replaced() {
 fn only_with_a_java_voter_there_is_a_wait() {
     for seed in 0..100 {
         for java_voters in [0, 1, 3] {
+            let delay_max_ms = 5;
             let conditions = NetworkConditions {
-                delay_max_ms: 5,
+                delay_max_ms,
                 ..RELIABLE
             };
             let mut network = Network::new(seed, voters(3).config(), conditions);
@@ -521,12 +543,12 @@ fn only_with_a_java_voter_there_is_a_wait() {
             network.run_until(Millis::new(1000));
             assert_eq!(network.leader(), Some(sid(3)));
             let at = network.elected_at();
-            let three_delays = Millis::new(3 * 5);
+            let three_delays = Millis::new(3 * delay_max_ms as i64);
             if java_voters == 0 {
                 assert!(at <= three_delays, "seed {seed}: {at:?}");
             } else {
-                assert!(at >= Millis::new(200), "seed {seed}: {at:?}");
-                assert!(at <= three_delays.plus(200), "seed {seed}: {at:?}");
+                assert!(at >= Millis::new(FINAL_WAIT_MS), "seed {seed}: {at:?}");
+                assert!(at <= three_delays.plus(FINAL_WAIT_MS), "seed {seed}: {at:?}");
             }
         }
     }
@@ -536,7 +558,7 @@ fn only_with_a_java_voter_there_is_a_wait() {
 fn stale_messages_do_not_change_the_leader() {
     for seed in 0..50 {
         let mut network = Network::new(seed, voters(3).observers(1).config(), RELIABLE);
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         for id in 1..=4 {
             network.add(id, random_candidacy(&mut rng), Software::Ringkeeper, NARROW_SPREAD_MS);
         }

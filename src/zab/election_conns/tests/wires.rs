@@ -7,15 +7,26 @@ use std::vec::Vec;
 
 use super::*;
 
-/// The two ends of connection `n` are numbered `2n` and `2n + 1`; the first is the dialler's.
-fn other_end(conn: ElectionConnId) -> ElectionConnId {
-    ElectionConnId(conn.0 ^ 1)
+/// Returns the opposite end of a connection. The two ends of connection `n` are numbered `2n` and `2n + 1`.
+fn other_end(ElectionConnId(end): ElectionConnId) -> ElectionConnId {
+    ElectionConnId(end ^ 1)
+}
+
+/// Returns whether this is the end that has dialled, which has the even number.
+fn is_diallers_end(ElectionConnId(end): ElectionConnId) -> bool {
+    end.is_multiple_of(2)
+}
+
+/// Reports to a manager that an election has begun.
+fn begin_election(manager: &mut ElectionConnManager, now: Millis, out: &mut Vec<ElectionConnAction>) {
+    let is_looking = true;
+    manager.on_looking(is_looking, now, out);
 }
 
 #[derive(Clone, Debug)]
 enum Payload {
     Introduction(Sid),
-    Notification(i64),
+    Notification { round: i64 },
     End,
 }
 
@@ -108,7 +119,12 @@ impl Wires {
                 }
                 ElectionConnAction::Introduce { conn } => self.send(conn, Payload::Introduction(me)),
                 ElectionConnAction::Write { conn, notification } => {
-                    self.send(conn, Payload::Notification(notification.round));
+                    self.send(
+                        conn,
+                        Payload::Notification {
+                            round: notification.round,
+                        },
+                    );
                     self.schedule(Event::Written { conn });
                 }
                 ElectionConnAction::Close { conn } => {
@@ -181,7 +197,7 @@ impl Wires {
                     manager.on_accepted(conn, from, Vec::new(), now, out);
                 });
             }
-            Payload::Notification(round) => {
+            Payload::Notification { round } => {
                 if let Some(from) = self.managers[&me].sid_of(conn) {
                     self.heard.insert((from, me), round);
                     self.act(me, |manager, _, _| manager.on_heard(conn));
@@ -204,7 +220,7 @@ impl Wires {
 
     fn all_look(&mut self) {
         for me in self.all_sids() {
-            self.act(me, |manager, now, out| manager.on_looking(true, now, out));
+            self.act(me, begin_election);
         }
     }
 
@@ -231,7 +247,7 @@ impl Wires {
         self.act(revived, |manager, now, out| {
             manager.on_config(&config(count), None, now, out);
         });
-        self.act(revived, |manager, now, out| manager.on_looking(true, now, out));
+        self.act(revived, begin_election);
     }
 
     /// Asserts that each pair has one connection, dialled by the larger sid, and that both sides received `round`.
@@ -242,10 +258,7 @@ impl Wires {
             for smaller in up.iter().filter(|smaller| *smaller < larger) {
                 let ours = link(larger, smaller);
                 let theirs = link(smaller, larger);
-                assert!(
-                    ours.is_some_and(|conn| conn.0 % 2 == 0),
-                    "seed {seed}: the larger sid dials"
-                );
+                assert!(ours.is_some_and(is_diallers_end), "seed {seed}: the larger sid dials");
                 assert_eq!(
                     ours.map(other_end),
                     theirs,
@@ -265,12 +278,15 @@ fn each_pair_converges_on_one_connection_and_the_latest_notification() {
         let mut wires = Wires::new(seed, 4);
         wires.all_look();
         wires.all_send(1);
+        // The second round is sent while connections are still being established.
         wires.run_for(15);
         wires.all_send(2);
         wires.run_for(3000);
         wires.assert_connected(seed, 2);
 
-        assert!(wires.dials < 60, "seed {seed}: {} dials", wires.dials);
+        // Four servers make six pairs. Ten dials for each would mean that they keep replacing their connections.
+        let dials_limit = 6 * 10;
+        assert!(wires.dials < dials_limit, "seed {seed}: {} dials", wires.dials);
     }
 }
 
@@ -287,6 +303,7 @@ fn a_restarted_server_is_reconnected_within_1500_ms() {
         wires.run_for(10_000);
         let dials = wires.dials;
         wires.run_for(10_000);
+        // In ten seconds, each of the two survivors dials the dead server at most eleven times.
         let dials_to_dead_max = 2 * 11;
         // The two survivors also redial each other once or twice, because their idle connection looks dead.
         let redials_max = 4;

@@ -14,14 +14,18 @@ use crate::message::{Hello, LinkId, Packet};
 use crate::outbox::{Epochs, Outbox};
 use crate::settings::ZabLimits;
 
-/// Returns the leader of five voters, elected at time 0, with an `epoch_timeout_ms` of 500.
+const EPOCH_TIMEOUT_MS: i64 = 500;
+/// The default of `init_ms`.
+const INIT_MS: i64 = 20_000;
+
+/// Returns the leader of five voters and one observer, elected at time 0, with its history.
 fn elected() -> (Leader, History) {
     let voters: String = (1..=5).map(|sid| format!("server.{sid}=h{sid}:1:2\n")).collect();
     let members = voters + "server.6=h6:1:2:observer\nversion=0";
     let config = Arc::new(EnsembleConfig::parse(&members).unwrap());
     let history = History::new(Zxid::ZERO);
     let limits = ZabLimits {
-        epoch_timeout_ms: 500,
+        epoch_timeout_ms: EPOCH_TIMEOUT_MS,
         ..ZabLimits::default()
     };
     let electorate = Electorate::new(config, None);
@@ -48,8 +52,8 @@ fn waits(leader: &mut Leader, history: &History, at_ms: i64) -> bool {
 fn a_leader_whose_voter_looks_for_another_gives_up_soon() {
     let (mut leader, history) = elected();
     leader.on_looking(Sid::new(1));
-    assert!(waits(&mut leader, &history, 499));
-    assert!(!waits(&mut leader, &history, 500));
+    assert!(waits(&mut leader, &history, EPOCH_TIMEOUT_MS - 1));
+    assert!(!waits(&mut leader, &history, EPOCH_TIMEOUT_MS));
 }
 
 #[test]
@@ -59,7 +63,7 @@ fn without_a_looking_voter_the_leader_waits_for_init_limit() {
     let stranger = Sid::new(77);
     leader.on_looking(observer);
     leader.on_looking(stranger);
-    assert!(waits(&mut leader, &history, 500), "only voters matter");
+    assert!(waits(&mut leader, &history, EPOCH_TIMEOUT_MS), "only voters matter");
 
     leader.on_looking(Sid::new(1));
     let hello = Hello {
@@ -77,6 +81,6 @@ fn without_a_looking_voter_the_leader_waits_for_init_limit() {
         Millis::new(600),
         &mut Outbox::new(),
     );
-    assert!(waits(&mut leader, &history, 19_999), "the voter has connected");
-    assert!(!waits(&mut leader, &history, 20_000));
+    assert!(waits(&mut leader, &history, INIT_MS - 1), "the voter has connected");
+    assert!(!waits(&mut leader, &history, INIT_MS));
 }

@@ -136,9 +136,10 @@ impl Term {
     /// Advances time while the slow follower answers pings. Returns the reasons of any closed links.
     fn advance_time(&mut self, ms: i64) -> Vec<CloseReason> {
         let mut reasons = Vec::new();
-        for _ in 0..ms / 50 {
+        let tick_ms = 50;
+        for _ in 0..ms / tick_ms {
             let mut out = Outbox::new();
-            self.now = self.now.plus(50);
+            self.now = self.now.plus(tick_ms);
             self.receive(SLOW, Packet::Pong { last: Zxid::ZERO });
             self.leader.on_tick(&self.history, self.now, &mut out);
             reasons.extend(close_reasons(&out));
@@ -225,10 +226,13 @@ fn a_learner_waiting_for_the_leaders_disk_is_not_stuck() {
     term.leader.on_closed(FAST, term.now);
     term.report_sent(8);
     term.receive(SLOW, Packet::Ack { zxid: term.zxid(8) });
-    assert_eq!(term.advance_time(11_000), []);
+    // The learner has acknowledged all that it was sent, so it may wait for longer than `syncLimit`.
+    let sync_ms = ZabLimits::default().sync_ms;
+    assert_eq!(term.advance_time(sync_ms + 1000), []);
 
+    // Now it owes an ACK, and is dropped once `syncLimit` has passed.
     term.report_sent(12);
-    assert_eq!(term.advance_time(9_000), []);
+    assert_eq!(term.advance_time(sync_ms - 1000), []);
 
     let reasons = term.advance_time(2_000);
     assert!(

@@ -69,6 +69,7 @@ fn a_healed_follower_counts_in_the_next_election() {
 fn a_member_whose_tree_keeps_differing_pauses_between_fetches() {
     let mut world = started(3);
     world.propose(1);
+    // For 30 s, member 1 finds damage as soon as it serves.
     for _ in 0..300 {
         if world.nodes[&1].peer.leader().is_some() {
             world.act(1, Peer::on_damage);
@@ -89,6 +90,7 @@ fn a_member_that_pauses_between_fetches_joins_an_election() {
     world.restart(1);
     let now = Millis::new(world.now);
     let backoff = &mut world.node(1).peer.fetch_backoff;
+    // So many failures lead to the longest pause, which outlasts this test.
     for _ in 0..8 {
         backoff.on_failure(Sid::new(3), now);
     }
@@ -142,6 +144,7 @@ fn a_term_that_ends_with_the_input_that_activates_it_is_not_announced() {
 
 #[test]
 fn a_follower_or_leader_that_finds_damage_fetches_the_state_of_the_others() {
+    // Member 3 leads at first. If it is the damaged one, member 2 takes over.
     for (damaged, leader) in [(1, 3), (3, 2)] {
         let mut world = started(3);
         world.propose(1);

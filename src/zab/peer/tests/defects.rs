@@ -66,7 +66,8 @@ fn a_commit_between_newleader_and_uptodate_finds_its_proposal() {
     world.settle();
 
     // Once log and epoch are on disk, the ACK is sent. The queued packets arrive before UPTODATE.
-    for _ in 0..5 {
+    let appends_and_epoch_save = 4 + 1;
+    for _ in 0..appends_and_epoch_save {
         assert!(world.step_disk(1));
     }
     world.settle();
@@ -90,7 +91,8 @@ fn a_proposal_ack_before_the_newleader_ack_is_counted_later() {
         "the follower may still be truncated"
     );
 
-    world.receive(3, link, Packet::Ack { zxid: zxid(1, 0) });
+    let new_leader_ack = Packet::Ack { zxid: zxid(1, 0) };
+    world.receive(3, link, new_leader_ack);
     assert_eq!(world.nodes[&3].delivered, last);
 }
 
@@ -341,9 +343,16 @@ fn a_leader_of_an_earlier_epoch_is_rejected() {
     let close = Action::close(follower.learner.link(), CloseReason::OldEpoch);
     assert_eq!(follower.out.last(), Some(&close));
     assert!(follower.learner.failure().is_some());
+}
 
-    // A member with a higher promise can still join. The ensemble jumps past that epoch, instead of trying each one in
-    // turn.
+/// The ensemble jumps past the promised epoch, instead of trying each epoch in turn.
+#[test]
+fn a_member_that_has_promised_a_later_epoch_can_still_join() {
+    let promised = Epochs {
+        accepted: Epoch::new(7),
+        current: Epoch::new(1),
+        ..Epochs::default()
+    };
     let mut world = started(3);
     world.propose(1);
     world.settle();

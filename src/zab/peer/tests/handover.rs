@@ -52,7 +52,8 @@ fn a_leader_waits_for_the_preferred_successor() {
     let mut world = started(3);
     world.stall_disk(1);
     world.propose(1);
-    let candidates = [Sid::new(9), Sid::new(1)];
+    let non_member = Sid::new(9);
+    let candidates = [non_member, Sid::new(1)];
     world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
     world.settle();
 
@@ -161,7 +162,8 @@ fn a_learner_that_does_not_pause_times_out() {
     world.settle();
     assert_eq!(world.leader(), 5);
 
-    world.run(600);
+    // The leader waits for member 1 during one suspect timeout.
+    world.run(world.limits.suspect_ms + 100);
     assert_eq!(world.leader(), 4);
 
     world.run(1000);

@@ -22,7 +22,7 @@ fn fall_behind(world: &mut World, slow: &[u64], for_ms: u32) -> Zxid {
 
 #[test]
 fn a_lagging_follower_is_disconnected_and_rejoins() {
-    // The first second's proposals take nine more seconds to be logged, and the limit is 10 s.
+    // A follower may lag for `syncLimit`, which is 10 s. The first run ends before that, and the second long after.
     let mut world = started(3);
     fall_behind(&mut world, &[1], 9_000);
     assert_eq!(world.nodes[&1].serving_stops, 0);
@@ -67,12 +67,13 @@ fn a_follower_that_has_every_committed_transaction_is_kept() {
     }
     world.run(3000);
 
-    // Both then have eleven proposals. Member 1 has lacked the last one since it was sampled, and member 2 is sampled
-    // again.
+    // Member 1 has ten proposals and member 2 has none. Bring both to eleven, which commits those. The lag of member 1
+    // behind the proposals keeps growing, whereas that of member 2 is measured anew.
     for _ in 0..11 {
         world.step_disk(2);
     }
     world.step_disk(1);
+    // Together with the earlier 3 s, this exceeds `syncLimit`.
     world.run(8000);
     assert!(world.nodes.values().all(|node| node.serving_stops == 0));
 }

@@ -173,6 +173,7 @@ fn empty_members_wait_for_a_voter_that_answers_late_or_refuses_connections() {
             world.kill(1);
         }
         world.down.insert(1);
+        // Member 1 returns before the grace period of 3 s ends.
         world.run(2500);
 
         world.down.clear();
@@ -190,6 +191,7 @@ fn a_new_ensemble_starts_at_once_with_all_voters_and_after_the_grace_period_with
 
     let mut world = World::new(3);
     world.kill(3);
+    // The grace period is 3 s.
     world.run(2900);
     assert!(!is_serving(&world, 2));
 
@@ -206,6 +208,7 @@ fn a_quorum_of_empty_members_that_start_far_apart_forms_an_ensemble() {
         world.run(60_000);
 
         world.restart(second);
+        // The grace period of 3 s begins only now, and the election follows it.
         world.run(3300);
         assert_eq!(world.leader(), 2, "member {first} started first");
     }
@@ -262,6 +265,7 @@ fn the_grace_period_starts_only_when_a_quorum_has_answered() {
         let ends_grace = |event: &ZabEvent| matches!(event, ZabEvent::StartsWithout { .. });
         assert_eq!(world.count_events(alone, ends_grace), 0, "member {alone}");
     }
+    // The empty members meet, and member 1 returns before the grace period of 3 s ends.
     world.down = [1].into();
     world.run(2500);
 

@@ -4,6 +4,9 @@ use super::*;
 use crate::leader::Priority;
 use crate::message::Hello;
 
+/// The default time for which a voter must have kept up before it is handed the leadership.
+pub(super) const PRIORITY_WAIT_MS: i64 = 10_000;
+
 impl World {
     /// Passes the leader the priority of the learner `sid`.
     pub(super) fn report_priority(&mut self, sid: u64, priority: i32) {
@@ -57,7 +60,7 @@ fn a_stop_or_a_drain_waits_briefly_for_the_highest_priority() {
 #[test]
 fn only_a_higher_priority_moves_leadership_and_the_highest_gets_it() {
     let mut world = started(3);
-    assert_eq!(world.priority_handover_after(11_000), None);
+    assert_eq!(world.priority_handover_after(PRIORITY_WAIT_MS + 1000), None);
 
     world.report_priority(1, 3);
     world.report_priority(2, 2);
@@ -82,7 +85,7 @@ fn draining_lagging_or_silence_restarts_the_wait() {
     for fault in [drain, lag, silence] {
         let mut world = started(3);
         world.report_priority(1, 2);
-        assert_eq!(world.priority_handover_after(9_000), None);
+        assert_eq!(world.priority_handover_after(PRIORITY_WAIT_MS - 1000), None);
 
         fault(&mut world);
         assert_eq!(world.priority_handover_after(1_000), None);
@@ -91,7 +94,7 @@ fn draining_lagging_or_silence_restarts_the_wait() {
         world.resume_disk(1);
         world.report_priority(1, 2);
         world.settle();
-        assert_eq!(world.priority_handover_after(9_900), None);
+        assert_eq!(world.priority_handover_after(PRIORITY_WAIT_MS - 100), None);
         assert_eq!(world.priority_handover_after(200), Some(1));
     }
 }
@@ -111,7 +114,7 @@ fn leadership_stays_while_a_zookeeper_member_is_connected() {
     };
 
     world.receive(3, link, Packet::Hello(hello));
-    assert_eq!(world.priority_handover_after(11_000), None);
+    assert_eq!(world.priority_handover_after(PRIORITY_WAIT_MS + 1000), None);
 
     world.act(3, |peer, now, out| peer.on_closed(link, now, out));
     assert_eq!(world.priority_handover_after(0), Some(1));

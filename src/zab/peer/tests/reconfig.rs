@@ -1,5 +1,6 @@
 //! Tests of reconfiguration: adding and removing members, removing the leader, and changes that are never committed.
 
+use super::priority::PRIORITY_WAIT_MS;
 use super::*;
 use crate::change::MembershipChange;
 
@@ -33,6 +34,29 @@ fn replacing_1_and_2() -> MembershipChange<'static> {
     }
 }
 
+/// The versions of the configurations that a member knows.
+#[derive(PartialEq, Debug)]
+struct Versions {
+    committed: u64,
+    proposed: Option<u64>,
+}
+
+/// Returns the versions of a member that has committed `version`, and knows of no later change.
+fn committed(version: u64) -> Versions {
+    Versions {
+        committed: version,
+        proposed: None,
+    }
+}
+
+/// Returns the versions of a member that has logged the first `change`, but has not committed it.
+fn awaiting_commit_of(change: Zxid) -> Versions {
+    Versions {
+        committed: FIRST_VERSION,
+        proposed: Some(change.to_u64()),
+    }
+}
+
 /// Returns the configuration in a log entry, which in these tests is its text.
 fn read_config(entry: &[u8]) -> Option<EnsembleConfig> {
     let text = str::from_utf8(entry).ok()?;
@@ -63,7 +87,8 @@ impl World {
         let peer = &self.nodes[&leader].peer;
         assert!(peer.electorate().proposed().is_none());
 
-        let next = change.apply(peer.config(), zxid.to_u64(), 1).unwrap();
+        let voters_min = 1;
+        let next = change.apply(peer.config(), zxid.to_u64(), voters_min).unwrap();
         assert!(peer.has_quorum_of(&next));
 
         self.act(leader, |peer, now, out| {
@@ -73,8 +98,9 @@ impl World {
         zxid
     }
 
-    fn versions(&self, sid: u64) -> (u64, Option<u64>) {
-        self.nodes[&sid].peer.electorate().versions()
+    fn versions(&self, sid: u64) -> Versions {
+        let (committed, proposed) = self.nodes[&sid].peer.electorate().versions();
+        Versions { committed, proposed }
     }
 
     fn has_leader(&self) -> bool {
@@ -116,7 +142,7 @@ fn the_commit_of_a_change_confirms_earlier_syncs() {
 fn the_first_leader_gives_the_list_its_version() {
     let world = started_with_reconfig();
     for sid in 1..=3 {
-        assert_eq!(world.versions(sid), (FIRST_VERSION, None), "member {sid}");
+        assert_eq!(world.versions(sid), committed(FIRST_VERSION), "member {sid}");
     }
 }
 
@@ -128,7 +154,7 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
     assert!(world.is_learning(4), "{:?}", world.nodes[&4].events);
     assert_eq!(
         world.versions(4),
-        (FIRST_VERSION, None),
+        committed(FIRST_VERSION),
         "the joiner has received the configuration"
     );
 
@@ -136,7 +162,7 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
     world.settle();
     world.assert_all_have(zxid);
     for sid in 1..=4 {
-        assert_eq!(world.versions(sid), (zxid.to_u64(), None), "member {sid}");
+        assert_eq!(world.versions(sid), committed(zxid.to_u64()), "member {sid}");
     }
     // Two of four are no longer a quorum, but the new member makes three.
     world.kill(1);
@@ -175,7 +201,7 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
     world.step_disk(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, before);
-    assert_eq!(world.versions(3), (FIRST_VERSION, Some(change.to_u64())));
+    assert_eq!(world.versions(3), awaiting_commit_of(change));
 
     world.step_disk(1);
     world.settle();
@@ -183,7 +209,7 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
         world.nodes[&3].delivered, after,
         "the new members have all of it, and are enough from here on"
     );
-    assert_eq!(world.versions(5), (change.to_u64(), None));
+    assert_eq!(world.versions(5), committed(change.to_u64()));
 }
 
 #[test]
@@ -216,7 +242,7 @@ fn a_change_that_only_the_dead_leader_had_is_discarded() {
     let change = world.propose_change(2, removing("1"));
     world.packets.clear();
     world.settle();
-    assert_eq!(world.versions(3), (FIRST_VERSION, Some(change.to_u64())));
+    assert_eq!(world.versions(3), awaiting_commit_of(change));
 
     world.kill(3);
     world.run(1000);
@@ -224,15 +250,11 @@ fn a_change_that_only_the_dead_leader_had_is_discarded() {
     world.settle();
 
     world.restart(3);
-    assert_eq!(
-        world.versions(3),
-        (FIRST_VERSION, Some(change.to_u64())),
-        "its log has it"
-    );
+    assert_eq!(world.versions(3), awaiting_commit_of(change), "its log has it");
 
     world.run(1000);
     world.assert_all_have(zxid);
-    assert_eq!(world.versions(3), (FIRST_VERSION, None));
+    assert_eq!(world.versions(3), committed(FIRST_VERSION));
 }
 
 /// If a change took effect as soon as it was logged, some of the old members could decide without the others.
@@ -271,19 +293,17 @@ fn a_promoted_observer_reconnects_as_a_voter() {
     world.settle();
     world.run(2000);
 
-    let is_observer = |world: &World| {
-        let leader = &world.nodes[&world.leader()].peer;
-        leader
-            .handlers()
-            .find(|(_, handler)| handler.sid == Sid::new(4))
-            .map(|(_, handler)| handler.is_observer)
+    let is_connected_as_observer = |world: &World| {
+        let mut handlers = world.nodes[&world.leader()].peer.handlers();
+        let (_, handler) = handlers.find(|(_, handler)| handler.sid == Sid::new(4)).unwrap();
+        handler.is_observer
     };
-    assert_eq!(is_observer(&world), Some(true));
+    assert!(is_connected_as_observer(&world));
 
     let zxid = world.propose_change(2, adding(VOTER_4));
     world.settle();
     world.run(2000);
-    assert_eq!(is_observer(&world), Some(false));
+    assert!(!is_connected_as_observer(&world));
 
     world.assert_all_have(zxid);
 }
@@ -316,7 +336,7 @@ fn priority_moves_leadership_neither_to_a_joiner_nor_during_a_change() {
     let mut world = started_with_reconfig();
     world.join(4);
     world.report_priority(4, 3);
-    assert_eq!(world.priority_handover_after(11_000), None);
+    assert_eq!(world.priority_handover_after(PRIORITY_WAIT_MS + 1000), None);
 
     world.report_priority(1, 2);
     world.propose_change(1, adding(VOTER_4));

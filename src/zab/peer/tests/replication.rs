@@ -167,7 +167,7 @@ fn the_epoch_is_saved_only_after_the_log() {
 fn a_silent_leader_is_replaced() {
     let mut world = started(3);
     world.down.insert(3); // Its connections stay open.
-    world.run(500);
+    world.run(world.limits.suspect_ms);
     assert!(world.is_learning(1));
 
     world.run(1500);
@@ -178,6 +178,7 @@ fn a_silent_leader_is_replaced() {
 #[test]
 fn synced_members_sleep_between_pings() {
     let mut world = started(3);
+    // When each member ticks next.
     let mut due = BTreeMap::from([(1, world.now), (2, world.now), (3, world.now)]);
     let begin = world.now;
     let mut ticks = 0;

@@ -76,7 +76,8 @@ fn a_restored_member_stops_next_to_an_old_majority_and_leaves_its_epochs_alone()
 fn members_restored_to_three_different_states_elect_no_leader() {
     let mut world = World::new(3);
     for sid in 1..=3 {
-        restore(&mut world, sid, sid as u32);
+        let state_hash = sid as u32;
+        restore(&mut world, sid, state_hash);
     }
     world.run(5000);
 
@@ -191,7 +192,9 @@ fn with_survivor(count: u64) -> World {
         current: BACKUP.epoch(),
         origin: DataOrigin::Decided(ORIGINAL_ID),
     };
-    world.add(1, config(count), old.recovered(Epoch::default(), 1), vec![BACKUP]);
+    let random = 1;
+    let recovered = old.recovered(Epoch::default(), random);
+    world.add(1, config(count), recovered, vec![BACKUP]);
     world
 }
 

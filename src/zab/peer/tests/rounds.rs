@@ -216,6 +216,7 @@ fn a_handover_waits_for_unconfirmed_syncs() {
 /// Regression: the leader checked its quorum once per tick, and led for up to two seconds beside its successor.
 #[test]
 fn a_leader_that_is_cut_off_resigns_no_later_than_its_followers_leave() {
+    // Cut the links at many points between two of the leader's quorum checks, which are 2 s apart.
     for phase_ms in (0..2000).step_by(130) {
         let mut world = started(3);
         world.run(phase_ms);
@@ -269,7 +270,7 @@ fn followers_are_not_silent_while_the_leader_sends_no_heartbeats() {
 /// A follower whose log is full reads no pings, but keeps sending pongs. A sync used to wait for it forever.
 #[test]
 fn a_follower_that_answers_no_round_is_disconnected_only_if_a_sync_waits_for_it() {
-    for (unresponsive, is_closed) in [(&[1][..], false), (&[1, 2], true)] {
+    let member_1_keeps_link = |unresponsive: &[u64]| {
         let mut world = started(3);
         let link = world.link_to(1);
         world.sync(3);
@@ -279,9 +280,11 @@ fn a_follower_that_answers_no_round_is_disconnected_only_if_a_sync_waits_for_it(
         assert_eq!(world.link_to(1), link);
 
         world.run(5000);
-        let keeps_link = world.leader() == 3 && world.link_to(1) == link;
-        assert_eq!(keeps_link, !is_closed, "{unresponsive:?}");
-    }
+        world.leader() == 3 && world.link_to(1) == link
+    };
+
+    assert!(member_1_keeps_link(&[1]), "member 2 has confirmed the round");
+    assert!(!member_1_keeps_link(&[1, 2]));
 }
 
 #[test]

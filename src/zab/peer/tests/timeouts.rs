@@ -133,12 +133,17 @@ fn observer_outages_ms(world: &mut World) -> Vec<i64> {
 #[test]
 fn observers_that_lose_their_leader_come_back_one_by_one() {
     let at_once = observer_outages_ms(&mut with_observers(NO_DELAY_MS, NO_DELAY_MS));
-    assert!(at_once.iter().all(|ms| *ms < 1000), "{at_once:?}");
+    let failover_max_ms = 1000;
+    assert!(at_once.iter().all(|ms| *ms < failover_max_ms), "{at_once:?}");
 
-    for (election_ms, reconnect_ms) in [(5000, NO_DELAY_MS), (NO_DELAY_MS, 5000)] {
+    let delay_max_ms = 5000;
+    for (election_ms, reconnect_ms) in [(delay_max_ms, NO_DELAY_MS), (NO_DELAY_MS, delay_max_ms)] {
         let spread = observer_outages_ms(&mut with_observers(election_ms, reconnect_ms));
-        assert!(spread.iter().all(|ms| *ms < 6000), "{spread:?}");
-        assert!(spread.iter().max() > Some(&1000), "{spread:?}");
+        assert!(
+            spread.iter().all(|ms| *ms < failover_max_ms + delay_max_ms),
+            "{spread:?}"
+        );
+        assert!(spread.iter().any(|ms| *ms > failover_max_ms), "{spread:?}");
         assert_ne!(spread[0], spread[1], "{spread:?}");
         assert_ne!(spread[1], spread[2], "{spread:?}");
     }
@@ -176,7 +181,7 @@ fn a_leader_resigns_when_its_voters_start_a_new_election() {
 /// The voter still votes for the leader, so only `epoch_timeout_ms` can end the term early.
 #[test]
 fn a_leader_waits_only_for_the_epoch_limit_while_a_voter_is_looking() {
-    for (epoch_timeout_ms, gives_up) in [(600, true), (20_000, false)] {
+    let resigns_within_1500_ms = |epoch_timeout_ms: i64| {
         let mut world = World::without_members();
         world.limits.epoch_timeout_ms = epoch_timeout_ms;
         for sid in 1..=3 {
@@ -197,6 +202,9 @@ fn a_leader_waits_only_for_the_epoch_limit_while_a_voter_is_looking() {
         assert!(!has_resigned(&world), "{epoch_timeout_ms} ms");
 
         world.run(1000);
-        assert_eq!(has_resigned(&world), gives_up, "{epoch_timeout_ms} ms");
-    }
+        has_resigned(&world)
+    };
+
+    assert!(resigns_within_1500_ms(600));
+    assert!(!resigns_within_1500_ms(20_000));
 }

@@ -167,7 +167,11 @@ fn a_connected_voter_counts_despite_a_stale_notification() {
         round: 0,
         ..world.last_notifications[&(1, 2)].clone()
     };
-    world.notifications.push_back((1, 2, stale));
+    world.notifications.push_back(InFlightNotification {
+        from: 1,
+        to: 2,
+        notification: stale,
+    });
     world.settle();
 
     assert_eq!(world.resignations(2), 0);
@@ -189,8 +193,8 @@ fn a_leader_that_yields_completes_the_quorum_of_another() {
     assert_eq!(world.leader(), 1);
 }
 
-/// Regression: while it waited for its disk, it still reported that it led. Each follower in turn then saw a quorum,
-/// made of that report and of the other follower, and they never held an election.
+/// Regression: while the resigned leader waited for its disk, it still reported that it led. Each follower in turn then
+/// saw a quorum, made of that report and of the other follower, and they never held an election.
 #[test]
 fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
     let mut world = started(3);
@@ -213,7 +217,7 @@ fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
 
 #[test]
 fn a_successor_may_take_four_seconds_to_store_its_epoch() {
-    for (stall_ms, leader, resignations) in [(3000, 2, 0), (5000, 3, 1)] {
+    let after_stall_of_successor = |stall_ms: i64| {
         let mut world = started(3);
         world.stall_disk(2);
         world.act(3, |peer, now, out| peer.hand_over_to(&[Sid::new(2)], now, out));
@@ -221,7 +225,14 @@ fn a_successor_may_take_four_seconds_to_store_its_epoch() {
 
         world.resume_disk(2);
         world.run(AT_ONCE_MS);
-        assert_eq!(world.leader(), leader);
-        assert_eq!(world.resignations(2), resignations);
-    }
+        world
+    };
+
+    let in_time = after_stall_of_successor(3000);
+    assert_eq!(in_time.leader(), 2);
+    assert_eq!(in_time.resignations(2), 0);
+
+    let too_late = after_stall_of_successor(5000);
+    assert_eq!(too_late.leader(), 3);
+    assert_eq!(too_late.resignations(2), 1);
 }

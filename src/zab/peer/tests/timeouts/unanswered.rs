@@ -58,6 +58,7 @@ fn each_attempt_gets_more_time_unless_another_voter_keeps_looking() {
         );
     }
 
+    // The long pause before the last vote shows that member 2 had found a leader in between.
     assert_eq!(
         time_until_giving_up_ms(&mut world, Others::Ringkeeper, &[3_000, 3_200, 6_000]),
         10_000,
@@ -65,7 +66,8 @@ fn each_attempt_gets_more_time_unless_another_voter_keeps_looking() {
     );
     assert_eq!(
         time_until_giving_up_ms(&mut world, Others::Ringkeeper, &[3_000, 3_200, 3_600]),
-        3_600
+        3_600,
+        "the voter has kept looking for more than a suspect timeout"
     );
 }
 
