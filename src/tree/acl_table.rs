@@ -120,6 +120,7 @@ impl AclTable {
         u32::try_from(self.entries.len() - 1).expect("fewer lists than nodes")
     }
 
+    /// Adds the entry `id`, whose list has `hash`, to the index by content.
     fn insert_by_content(&mut self, hash: u64, id: u32) {
         let entries = &self.entries;
         let seed = self.seed;
@@ -149,7 +150,7 @@ impl AclTable {
             .is_some_and(|id| self.entries[id as usize].references > 0)
     }
 
-    /// Adds a reference to a list that the caller already holds.
+    /// Adds a reference to the list `id`, to which the caller already holds one. Returns `id`.
     pub(crate) fn share(&mut self, id: u32) -> u32 {
         if id != OPEN {
             self.entries[id as usize].references += 1;
@@ -179,6 +180,7 @@ impl AclTable {
         }
     }
 
+    /// Removes a list that has no references, and makes its id available again.
     fn free_entry(&mut self, id: u32) {
         let list = self.entries[id as usize]
             .list
@@ -239,11 +241,11 @@ fn as_entry(acl: &Acl) -> AclEntry<'_> {
 mod tests {
     use super::*;
     use crate::acl::perms;
-    use crate::fixture::acl_entry;
+    use crate::fixture::{HASH_SEED, acl_entry};
 
     #[test]
     fn equal_lists_share_an_id_until_the_last_release() {
-        let mut table = AclTable::new(1);
+        let mut table = AclTable::new(HASH_SEED);
         assert_eq!(table.intern(&AclList::open()), OPEN);
         let first = table.intern(&AclList::anyone(perms::READ));
         assert_eq!(table.intern(&AclList::anyone(perms::READ)), first);
@@ -263,7 +265,7 @@ mod tests {
 
     #[test]
     fn ids_are_not_freed_or_reused_during_a_snapshot() {
-        let mut table = AclTable::new(1);
+        let mut table = AclTable::new(HASH_SEED);
         let read = table.intern(&AclList::anyone(perms::READ));
         table.hold();
         table.release(read);

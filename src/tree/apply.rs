@@ -122,7 +122,10 @@ impl Applier<'_> {
         match &txn.op {
             TxnOp::Multi(ops) => self.multi(ops),
             TxnOp::Create(create) => self.create(create, hashes),
-            TxnOp::SetData(set) => self.set_data(set, hashes).map_or_else(|| NO_NODE, OpResult::DataSet),
+            TxnOp::SetData(set) => match self.set_data(set, hashes) {
+                Some(stat) => OpResult::DataSet(stat),
+                None => NO_NODE,
+            },
             TxnOp::Error(code) => {
                 self.record_if_resume(txn);
                 OpResult::Error(*code)
@@ -181,7 +184,10 @@ impl Applier<'_> {
             }
             TxnOp::Create(create) => self.create(create, None),
             TxnOp::Delete { path } | TxnOp::DeleteContainer { path } => self.delete(path),
-            TxnOp::SetData(set) => self.set_data(set, None).map_or_else(|| NO_NODE, OpResult::DataSet),
+            TxnOp::SetData(set) => match self.set_data(set, None) {
+                Some(stat) => OpResult::DataSet(stat),
+                None => NO_NODE,
+            },
             TxnOp::Reconfig(set) => {
                 let text = set.data.as_deref().unwrap_or_default();
                 match self.set_data(set, None) {
@@ -196,6 +202,7 @@ impl Applier<'_> {
         }
     }
 
+    /// Creates a node, and updates its parent and its quota.
     fn create<'t>(&mut self, txn: &'t CreateTxn, hashes: Option<NodeHashes>) -> OpResult<'t> {
         // Prep may have found the parent already, and computed its resulting digest.
         let (parent, parent_digest) = match self.store.changed_node(hashes) {
@@ -209,9 +216,9 @@ impl Applier<'_> {
         let hashes = hashes.unwrap_or_else(|| self.store.hasher().node(&txn.path, txn.data.as_deref(), &stat));
 
         if let Some(existing) = self.store.nodes().find_hashed(&txn.path, hashes.path_hash) {
-            // This is a replay over a fuzzy snapshot, which may have lacked the node's ACL list. If the node was
-            // deleted and recreated during the snapshot, the parent may have been copied before this create, so update
-            // it too. ZooKeeper does that only for the plain create opcode.
+            // This is a replay over a fuzzy snapshot, which may have lacked the node's ACL list. The parent is updated
+            // too: if the node was deleted and recreated during the snapshot, the parent may have been copied before
+            // this create. ZooKeeper updates the parent only for the plain create opcode.
             self.store.replace_acl(existing, &txn.acl);
             self.advance_parent(parent, txn.parent_cversion, None);
             return OpResult::Error(Code::NodeExists.to_i32());
@@ -282,6 +289,7 @@ impl Applier<'_> {
         }
     }
 
+    /// Deletes a node, and updates its parent and its quota.
     fn delete(&mut self, node_path: &str) -> OpResult<'static> {
         // A leader never deletes a built-in node: prep rejects that, here and in ZooKeeper.
         if is_built_in(node_path) {
@@ -303,7 +311,7 @@ impl Applier<'_> {
         };
         self.detach_descendants(id);
 
-        // Detaching the node may free its list.
+        // Keep the node's ACL for the notifications, because detaching the node may free the list.
         let last_acl = if self.effects.skips_changes() {
             None
         } else {
@@ -346,6 +354,7 @@ impl Applier<'_> {
 
     /// Replaces a node's data. Returns its new stat, or `None` if the node does not exist.
     fn set_data(&mut self, txn: &SetDataTxn, hashes: Option<NodeHashes>) -> Option<Stat> {
+        // Use whatever was computed in advance: the node's id, or else the hash of its path.
         let id = match (self.store.changed_node(hashes), &hashes) {
             (Some(node), _) => node.id,
             (None, Some(hashes)) => self.store.nodes().find_hashed(&txn.path, hashes.path_hash)?,
@@ -379,6 +388,9 @@ impl Applier<'_> {
         OpResult::AclSet(self.store.stat(id))
     }
 
+    /// Closes the transaction's session and deletes its ephemerals, starting with the `listed` ones.
+    ///
+    /// The results of the deletes are ignored, because during replay a node may already be gone.
     fn close_session(&mut self, listed: &[Box<str>]) {
         let session = self.header.session;
         self.sessions.close(session);

@@ -89,7 +89,7 @@ impl<T: Default> Arena<T> {
         value
     }
 
-    /// Returns a number above the index of every value.
+    /// Returns an exclusive upper bound of the slot indexes that are in use.
     pub(crate) fn bound(&self) -> u32 {
         let Some(last) = self.chunks.last() else {
             return 0;
@@ -169,18 +169,18 @@ mod tests {
     fn empty_chunks_are_freed_and_their_slots_are_used_again() {
         let mut arena = Arena::new();
         let slots: Vec<u32> = (0..3 * CHUNK_LEN).map(|value| arena.insert(value)).collect();
-        for &slot in &slots[..3 * CHUNK_LEN - 1] {
+        let all_but_last = &slots[..slots.len() - 1];
+        for &slot in all_but_last {
             assert_eq!(arena.remove(slot), slot as usize);
         }
-        assert_eq!(
-            arena.chunks.iter().map(|chunk| chunk.slots.capacity()).sum::<usize>(),
-            CHUNK_LEN
-        );
+
+        let capacity: usize = arena.chunks.iter().map(|chunk| chunk.slots.capacity()).sum();
+        assert_eq!(capacity, CHUNK_LEN, "only the last chunk is still allocated");
         assert_eq!(arena.get(0), None);
         assert_eq!(arena.bound() as usize, 3 * CHUNK_LEN);
 
         let mut again: Vec<u32> = (1..3 * CHUNK_LEN).map(|value| arena.insert(value)).collect();
         again.sort_unstable();
-        assert_eq!(again, slots[..3 * CHUNK_LEN - 1]);
+        assert_eq!(again, all_but_last);
     }
 }

@@ -26,7 +26,8 @@ struct PendingCount {
 }
 
 impl PendingCounts {
-    /// Records `change` more descendants of `parent`. A leaf that is being deleted must still be in the slab.
+    /// Records that the number of descendants of `parent` changes by `change`. A leaf that is being deleted must still
+    /// be in the slab.
     pub(crate) fn count(&mut self, slab: &mut Slab, parent: NodeId, change: i32) {
         while let Some(deepest) = self.chain.last_mut() {
             if deepest.node == parent {
@@ -66,7 +67,7 @@ impl PendingCounts {
         }
     }
 
-    /// Returns the amount not yet added to the count of `id`.
+    /// Returns the sum of the pending changes that have yet to be added to the count of `id`.
     pub(crate) fn pending_for(&self, slab: &Slab, id: NodeId) -> i32 {
         if let Some(position) = self.chain.iter().position(|entry| entry.node == id) {
             return total(&self.chain[position..]);

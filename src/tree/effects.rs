@@ -58,12 +58,21 @@ pub struct DigestMismatch {
     pub actual: u64,
 }
 
+/// A [`NodeChange`] in owned form.
 #[derive(Debug)]
 struct Record {
     kind: ChangeKind,
+    /// Where the node's path ends in [`Effects::paths`]. It starts where the previous record's path ends.
     path_end: usize,
     acl: AclList,
     parent_acl: Option<AclList>,
+}
+
+/// A node whose number of children has just reached a large power of two.
+#[derive(Debug)]
+struct WideParent {
+    path: String,
+    child_count: u32,
 }
 
 /// The effects of one transaction.
@@ -74,7 +83,7 @@ pub struct Effects {
     paths: String,
     closed_session: Option<SessionId>,
     digest_mismatch: Option<DigestMismatch>,
-    wide_parent: Option<(String, u32)>,
+    wide_parent: Option<WideParent>,
     skips_changes: bool,
 }
 
@@ -140,13 +149,17 @@ impl Effects {
     /// Returns the path and the number of children of a node, if a create has taken that number to a large power of
     /// two.
     pub fn wide_parent(&self) -> Option<(&str, u32)> {
-        self.wide_parent.as_ref().map(|(path, count)| (path.as_str(), *count))
+        let parent = self.wide_parent.as_ref()?;
+        Some((&parent.path, parent.child_count))
     }
 
-    /// Records the parent of a new `child` as wide, if it now has a large power of two of children.
+    /// Records the parent of a new `child` as wide, if its `child_count` is now a large power of two.
     pub(crate) fn on_child_created(&mut self, child: &str, child_count: u32) {
         if child_count >= WIDE_CHILDREN_MIN && child_count.is_power_of_two() {
-            self.wide_parent = Some((path::parent(child).into(), child_count));
+            self.wide_parent = Some(WideParent {
+                path: path::parent(child).into(),
+                child_count,
+            });
         }
     }
 

@@ -36,7 +36,7 @@ pub(crate) const DEFAULT_SESSION: SessionId = SessionId::new(0x0100_0000_0000_00
 pub(crate) const BUILT_IN_NODES: usize = 4;
 
 /// An arbitrary seed for the hashes of paths.
-const HASH_SEED: u64 = 7;
+pub(crate) const HASH_SEED: u64 = 7;
 
 /// A standalone server without a log. Tests change the fields to set up the next request.
 pub(crate) struct Server {

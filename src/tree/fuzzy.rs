@@ -24,7 +24,7 @@ use crate::model::ops::{CreateOp, Op, Step, prepare, steps};
 use crate::model::reference::{child_path, model_of};
 use crate::quota::usage::Usage;
 use crate::request::{CreateKind, NO_TTL, mode};
-use crate::tree::Tree;
+use crate::tree::{Tree, TreeOptions};
 use crate::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
 
 const CREATE_KINDS: [CreateKind; 4] = [
@@ -73,22 +73,33 @@ fn parts(txn: &Txn) -> Vec<Txn> {
 
 /// Assigns ACL keys as ZooKeeper does: one per list, never reused.
 #[derive(Default)]
-struct AclKeys(Vec<AclList>);
+struct AclKeys {
+    /// The list with the key `n` is at the index `n - 1`.
+    lists: Vec<AclList>,
+}
 
 impl AclKeys {
-    fn key(&mut self, list: &AclList) -> i64 {
-        if !self.0.contains(list) {
-            self.0.push(list.clone());
+    /// Returns the key of `list`, and assigns the next one if the list is new.
+    fn intern(&mut self, list: &AclList) -> i64 {
+        if !self.lists.contains(list) {
+            self.lists.push(list.clone());
         }
-        let position = self.0.iter().position(|known| known == list).unwrap();
+        let position = self.lists.iter().position(|known| known == list).unwrap();
         position as i64 + 1
     }
+}
+
+/// Returns a loader for a fuzzy snapshot, whose hashes differ from those of the original tree.
+fn fuzzy_loader(options: TreeOptions) -> TreeLoader {
+    let hash_seed = 5;
+    let expected_nodes = 0;
+    TreeLoader::with_source(SnapshotSource::Leader, hash_seed, options, expected_nodes)
 }
 
 /// Copies `live` while it advances. `pace` gives the number of parts applied between two reads.
 fn fuzzy_copy(live: &mut LiveTree, mut pace: impl Iterator<Item = usize>, zxid: Zxid) -> Tree {
     let mut pause = |live: &mut LiveTree| live.advance(pace.next().unwrap_or(0));
-    let mut loader = TreeLoader::with_source(SnapshotSource::Leader, 5, live.tree.options(), 0);
+    let mut loader = fuzzy_loader(live.tree.options());
     pause(live);
     for (id, timeout_ms) in live.tree.sessions() {
         loader.session(id, timeout_ms);
@@ -101,7 +112,7 @@ fn fuzzy_copy(live: &mut LiveTree, mut pace: impl Iterator<Item = usize>, zxid: 
     loader.acl(unused_key, &unused_list);
     for path in model_of(&live.tree).keys() {
         let list = live.tree.get(path).unwrap().acl();
-        loader.acl(keys.key(list), list);
+        loader.acl(keys.intern(list), list);
     }
 
     let mut stack = Vec::from([String::from("/")]);
@@ -109,7 +120,7 @@ fn fuzzy_copy(live: &mut LiveTree, mut pace: impl Iterator<Item = usize>, zxid: 
         pause(live);
         let Some(node) = live.tree.get(&path) else { continue };
         let data = node.data().map(|data| data.as_slice().to_vec());
-        let acl_key = keys.key(node.acl());
+        let acl_key = keys.intern(node.acl());
         loader
             .node(&path, data.as_deref(), acl_key, node.stat_persisted())
             .unwrap();
@@ -238,7 +249,12 @@ fn malformed_ops() -> impl Strategy<Value = TxnOp> {
         1 => odd_numbers().prop_map(|timeout_ms| TxnOp::CreateSession { timeout_ms }),
         1 => prop::option::of(vec(odd_paths(), 0..4)).prop_map(|paths| TxnOp::CloseSession { paths }),
     ];
-    simple.prop_recursive(2, 8, 4, |inner| vec(inner, 0..4).prop_map(TxnOp::Multi))
+    let nesting_max = 2;
+    let ops_wanted = 8;
+    let ops_per_multi = 4;
+    simple.prop_recursive(nesting_max, ops_wanted, ops_per_multi, |inner| {
+        vec(inner, 0..4).prop_map(TxnOp::Multi)
+    })
 }
 
 proptest! {
@@ -278,7 +294,9 @@ proptest! {
         let mut copy = fuzzy_copy(&mut live, pace.into_iter(), zxid);
         copy.check();
 
-        apply_all(&mut copy, &txns[begin.saturating_sub(overlap)..]);
+        // The replay may also repeat a few transactions from before the snapshot.
+        let replay_start = begin.saturating_sub(overlap);
+        apply_all(&mut copy, &txns[replay_start..]);
         assert_same(&copy, &leader.tree);
     }
 }
@@ -352,13 +370,15 @@ fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
 fn any_create_of_an_existing_node_advances_its_parent() {
     for kind in [CreateKind::Create, CreateKind::Create2, CreateKind::Container] {
         let mut tree = Server::new().tree;
-        apply_all(&mut tree, &[txn(5, create("/a", CreateKind::Create, 1))]);
-        apply_all(&mut tree, &[txn(9, create("/a", kind, 4))]);
+        let first_cversion = 1;
+        let later_cversion = 4;
+        apply_all(&mut tree, &[txn(5, create("/a", CreateKind::Create, first_cversion))]);
+        apply_all(&mut tree, &[txn(9, create("/a", kind, later_cversion))]);
         let root = tree.get("/").unwrap().stat_persisted();
-        assert_eq!(root.cversion, 4, "{kind:?}");
+        assert_eq!(root.cversion, later_cversion, "{kind:?}");
         assert_eq!(root.pzxid, 9, "{kind:?}");
 
-        apply_all(&mut tree, &[txn(12, create("/a", kind, 3))]);
+        apply_all(&mut tree, &[txn(12, create("/a", kind, later_cversion - 1))]);
         assert_eq!(
             tree.get("/").unwrap().stat_persisted(),
             root,
@@ -400,10 +420,12 @@ fn a_replayed_delete_subtracts_children_from_the_quota() {
 #[test]
 fn a_node_with_a_missing_acl_is_inaccessible_until_replay() {
     let options = Server::new().tree.options();
-    let mut loader = TreeLoader::with_source(SnapshotSource::Leader, 5, options, 0);
+    let mut loader = fuzzy_loader(options);
     // The snapshot has no list for either of the ACL keys.
-    loader.node("", None, 1, Default::default()).unwrap();
-    loader.node("/a", None, 77, Default::default()).unwrap();
+    let root_acl_key = 1;
+    let child_acl_key = 77;
+    loader.node("", None, root_acl_key, Default::default()).unwrap();
+    loader.node("/a", None, child_acl_key, Default::default()).unwrap();
     let mut tree = loader.finish(Zxid::from_u64(4));
     tree.check();
     assert!(tree.lacks_acls());

@@ -20,17 +20,19 @@ use crate::acl::{Acl, AclList};
 pub(crate) const ACL_KEY: i64 = i64::MIN;
 const ACL_SCHEME: &str = "zxid-gap";
 
-/// The most gaps that are kept. A gap is needed until the sessions from before it have been resumed or have expired, so
-/// it is dropped too early only after this many terms in a row that are each shorter than a session's timeout.
+/// The most gaps that are kept. A gap is needed until the sessions from before it have been resumed or have expired.
+/// This limit drops one too early only if this many terms pass within one session timeout.
 const GAPS_MAX: usize = 128;
 
-/// A gap of at least this many epochs is due to a recovery or a restore. They skip more, and elections without a write
-/// in between use up fewer.
+/// A gap of at least this many epochs is due to a recovery or a restore. Those skip more epochs than this, whereas a
+/// series of elections without a write uses up fewer.
 const SKIPPED_EPOCHS_MIN: u32 = 4096;
 
 /// The most recent gaps, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Gaps(VecDeque<Gap>);
+pub(crate) struct Gaps {
+    recent: VecDeque<Gap>,
+}
 
 /// The zxids between two consecutive points of the history.
 #[derive(Clone, Copy, Debug)]
@@ -51,18 +53,18 @@ impl Gaps {
 
     /// Returns the list for a snapshot, or `None` if there are no gaps.
     pub(crate) fn to_acl(&self) -> Option<AclList> {
-        if self.0.is_empty() {
+        if self.recent.is_empty() {
             return None;
         }
-        let entries: Vec<Acl> = self.0.iter().map(|gap| gap.to_acl()).collect();
+        let entries: Vec<Acl> = self.recent.iter().map(|gap| gap.to_acl()).collect();
         Some(entries.into())
     }
 
     fn push(&mut self, gap: Gap) {
-        if self.0.len() == GAPS_MAX {
-            self.0.pop_front();
+        if self.recent.len() == GAPS_MAX {
+            self.recent.pop_front();
         }
-        self.0.push_back(gap);
+        self.recent.push_back(gap);
     }
 
     /// Returns whether `seen` is in a gap, or between the `last` transaction and the start of the `current` epoch.
@@ -71,7 +73,7 @@ impl Gaps {
             last,
             next: Zxid::new(current, 0),
         };
-        self.0.iter().any(|gap| gap.contains(seen)) || before_current.contains(seen)
+        self.recent.iter().any(|gap| gap.contains(seen)) || before_current.contains(seen)
     }
 
     /// Records that the transaction `next` follows `last`.
@@ -84,7 +86,8 @@ impl Gap {
     /// Encodes the gap as an entry that grants nothing, with both zxids in hex as its id.
     fn to_acl(self) -> Acl {
         let id = format!("{:x}-{:x}", self.last.to_u64(), self.next.to_u64());
-        Acl::new(0, ACL_SCHEME, &id)
+        let no_perms = 0;
+        Acl::new(no_perms, ACL_SCHEME, &id)
     }
 
     fn from_acl(entry: &Acl) -> Option<Gap> {
@@ -173,9 +176,11 @@ mod tests {
 
     #[test]
     fn only_zxids_that_the_history_has_passed_over_are_lost_also_after_a_snapshot() {
+        // An ordinary election lies between the epochs 1 and 3, and a restore between 3 and 9000.
         let mut tree = tree_with([1, 3, 9000]);
+        let current_epoch = Epoch::new(9002);
         for tree in [through_snapshot(&mut tree), tree] {
-            let is_lost = |epoch, counter| tree.has_lost(zxid(epoch, counter), Epoch::new(9002));
+            let is_lost = |epoch, counter| tree.has_lost(zxid(epoch, counter), current_epoch);
 
             let passed_over = [(1, 3), (2, 1), (3, 3), (4, 0), (8999, 0), (9000, 3), (9001, 1)];
             for (epoch, counter) in passed_over {
@@ -195,6 +200,7 @@ mod tests {
 
     #[test]
     fn gaps_are_bounded_and_dropped_once_no_session_needs_them() {
+        // There is a gap between each two epochs, which makes one gap too many.
         let mut tree = tree_with(1..=GAPS_MAX as u32 + 2);
         assert!(
             !tree.has_lost(zxid(1, 3), Epoch::default()),
@@ -215,8 +221,8 @@ mod tests {
 
         let gaps = Gaps::from_acl(&entries.into());
 
-        let is_lost = |counter: &u32| gaps.0.iter().any(|gap| gap.contains(zxid(0, *counter)));
+        let is_lost = |counter: &u32| gaps.recent.iter().any(|gap| gap.contains(zxid(0, *counter)));
         let lost: Vec<u32> = (0..10).filter(is_lost).collect();
-        assert_eq!(lost, [5]);
+        assert_eq!(lost, [5], "only the entry 4-6 is a gap that contains anything");
     }
 }

@@ -80,7 +80,10 @@ impl<'i> PrefixHashes<'i> {
     /// Returns the hash of the first `len` bytes.
     pub(crate) fn hash(&self, len: usize) -> u64 {
         match self.states.get(len / BLOCK_LEN) {
-            Some(&state) => finish(self.seed, state, &self.input[len / BLOCK_LEN * BLOCK_LEN..len], len),
+            Some(&state) => {
+                let whole_blocks_len = len / BLOCK_LEN * BLOCK_LEN;
+                finish(self.seed, state, &self.input[whole_blocks_len..len], len)
+            }
             None => bytes(self.seed, &self.input[..len]),
         }
     }
@@ -105,7 +108,9 @@ pub(crate) struct NumberHash;
 
 /// The hasher that [`NumberHash`] builds.
 #[derive(Default)]
-pub(crate) struct NumberHasher(u64);
+pub(crate) struct NumberHasher {
+    state: u64,
+}
 
 impl BuildHasher for NumberHash {
     type Hasher = NumberHasher;
@@ -117,19 +122,19 @@ impl BuildHasher for NumberHash {
 
 impl Hasher for NumberHasher {
     fn finish(&self) -> u64 {
-        self.0
+        self.state
     }
 
     fn write(&mut self, input: &[u8]) {
-        self.0 = bytes(self.0, input);
+        self.state = bytes(self.state, input);
     }
 
     fn write_u32(&mut self, value: u32) {
-        self.0 = number(self.0 ^ u64::from(value));
+        self.state = number(self.state ^ u64::from(value));
     }
 
     fn write_u64(&mut self, value: u64) {
-        self.0 = number(self.0 ^ value);
+        self.state = number(self.state ^ value);
     }
 
     fn write_i64(&mut self, value: i64) {
@@ -155,8 +160,10 @@ mod tests {
             .collect();
         let low: HashSet<u32> = hashes.iter().map(|hash| *hash as u32).collect();
         let high: HashSet<u32> = hashes.iter().map(|hash| (*hash >> 32) as u32).collect();
-        assert!(low.len() > 99_990, "{}", low.len());
-        assert!(high.len() > 99_990, "{}", high.len());
+        // Among 100,000 random 32-bit values, about one collision is expected. Allow for nine.
+        let distinct_min = 99_991;
+        assert!(low.len() >= distinct_min, "{}", low.len());
+        assert!(high.len() >= distinct_min, "{}", high.len());
     }
 
     #[test]

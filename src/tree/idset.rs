@@ -72,10 +72,11 @@ impl IdSet {
             let start = if chunk == first.chunk { first.word } else { 0 };
             for (word, &value) in words.iter().enumerate().skip(start) {
                 // In the first word, ignore the ids below `from`.
-                let at_start = chunk == first.chunk && word == first.word;
-                let value = if at_start { value & !(first.bit - 1) } else { value };
-                if value != 0 {
-                    let id = chunk * CHUNK_BITS + word * WORD_BITS + value.trailing_zeros() as usize;
+                let is_first_word = chunk == first.chunk && word == first.word;
+                let ignored_bits = if is_first_word { first.bit - 1 } else { 0 };
+                let bits = value & !ignored_bits;
+                if bits != 0 {
+                    let id = chunk * CHUNK_BITS + word * WORD_BITS + bits.trailing_zeros() as usize;
                     return Some(u32::try_from(id).expect("only u32 ids were inserted"));
                 }
             }

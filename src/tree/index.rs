@@ -126,8 +126,10 @@ pub(crate) fn short_hash(path_hash: u64) -> u32 {
     (path_hash >> 32) as u32
 }
 
-/// Returns whether the names of `id` and its ancestors spell `path`. `known` can decide early, given an ancestor and
-/// the remaining path.
+/// Returns whether the names of `id` and its ancestors spell `path`.
+///
+/// `known` is called with each node on the way up and the path that this node must have. It ends the walk early by
+/// returning whether the node has that path, or returns `None` if it does not know.
 fn is_at(slab: &Slab, mut id: NodeId, path: &str, known: impl Fn(NodeId, &[u8]) -> Option<bool>) -> bool {
     let mut rest = path.as_bytes();
     while id != ROOT {
@@ -170,7 +172,9 @@ impl Shard {
     /// Returns the home slot, which increases with the hash. The top `shard_bits` bits are ignored, as they select the
     /// shard.
     fn home(&self, hash: u32, shard_bits: u32) -> usize {
-        ((u64::from(hash << shard_bits) * u64::from(self.homes)) >> u32::BITS) as usize
+        // Read the remaining bits as a fraction of 2^32, and take that fraction of the home slots.
+        let fraction = u64::from(hash << shard_bits);
+        ((fraction * u64::from(self.homes)) >> u32::BITS) as usize
     }
 
     fn find(&self, hash: u32, shard_bits: u32, is_match: impl Fn(NodeId) -> bool) -> Option<NodeId> {
@@ -225,6 +229,7 @@ impl Shard {
         self.count -= 1;
     }
 
+    /// Makes room for `count` entries at a load of at most 7/8.
     fn reserve(&mut self, count: usize, shard_bits: u32) {
         let homes = u32::try_from(count * 8 / 7 + 1).expect("fewer nodes than ids");
         if homes > self.homes {
@@ -232,6 +237,7 @@ impl Shard {
         }
     }
 
+    /// Rebuilds the shard with a larger number of home slots.
     fn resize(&mut self, homes: u32, shard_bits: u32) {
         assert!(homes > self.homes, "a shard only grows");
         self.homes = homes;
@@ -275,12 +281,15 @@ mod tests {
         let mut model: Vec<Slot> = Vec::new();
         for step in 0..20_000_u32 {
             let random = crate::hash::number(step.into());
+            // Separate bits of `random` choose the hash, the operation and the entry to remove. The hashes have only
+            // the 20 bits that do not select the shard.
             let hashes = [0x000f_ffff, 0x000f_fff0, 0x0007_0000, random as u32 & 0x000f_ffff];
             let hash = hashes[(random >> 32) as usize % hashes.len()];
 
             // The shard grows in the first half of the steps, and shrinks in the second.
             let inserts_of_16 = if step < 10_000 { 10 } else { 7 };
-            if random >> 60 < inserts_of_16 || model.is_empty() {
+            let roll_of_16 = random >> 60;
+            if roll_of_16 < inserts_of_16 || model.is_empty() {
                 let entry = Slot { hash, id: step };
                 shard.insert(entry, LARGE_SHARD_BITS);
                 model.push(entry);
@@ -300,7 +309,7 @@ mod tests {
             }
         }
 
-        assert!(shard.count > 100);
+        assert!(shard.count > 100, "the removals must not have emptied the shard");
         assert_eq!(shard.count as usize, model.len());
     }
 

@@ -77,6 +77,7 @@ fn exceeds_java_limit<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str>
 }
 
 fn is_too_deep(path: &str) -> bool {
+    // Comparing the length first saves the scan for nearly every path.
     path.len() > DEPTH_MAX && path.matches('/').nth(DEPTH_MAX).is_some()
 }
 
@@ -150,8 +151,10 @@ fn is_fatal_to_create(tree: &Tree, path: &str) -> bool {
 
 /// Returns whether `path` is a quota node with this name. ZooKeeper never reads the root's.
 fn is_quota_node(path: &str, wanted: &str) -> bool {
-    let covered = path.strip_prefix(ROOT).and_then(|inside| inside.rsplit_once('/'));
-    covered.is_some_and(|(covered, name)| name == wanted && covered.starts_with('/'))
+    let Some((covered, name)) = path.strip_prefix(ROOT).and_then(|inside| inside.rsplit_once('/')) else {
+        return false;
+    };
+    name == wanted && covered.starts_with('/')
 }
 
 /// Returns whether ZooKeeper can parse `data` as the text of a stats node.
@@ -274,6 +277,7 @@ mod tests {
         server.fails(&create_quota(limits), Code::BadArguments);
         server.fails(&set(stats_path, "count", ANY_VERSION), Code::BadArguments);
 
+        // ZooKeeper 3.6 cannot parse a count that needs more than 32 bits.
         server.settings.protects_java_members = false;
         server.ok(&set(stats_path, "count=3000000000,bytes=0", ANY_VERSION));
         server.settings.protects_java_members = true;
@@ -283,6 +287,7 @@ mod tests {
         server.ok(&create_quota(limits));
         server.fails(&create("/zookeeper/quota/zookeeper_limits"), Code::BadArguments);
 
+        // A dangerous node that was created without Java members cannot be deleted with them.
         server.settings.protects_java_members = false;
         server.ok(&create("/zookeeper/quota/zookeeper_limits"));
         server.settings.protects_java_members = true;

@@ -149,7 +149,7 @@ impl TreeLoader {
         stat: StatPersisted,
         hashes: NodeHashes,
     ) -> Result<(), LoadError> {
-        let acl = self.acl_id(acl_key)?;
+        let acl = self.resolve_acl_key(acl_key)?;
         let data = NewData::copied(data);
         let node_path = if node_path.is_empty() { path::ROOT } else { node_path };
         if is_built_in(node_path) {
@@ -163,7 +163,7 @@ impl TreeLoader {
             return Err(LoadError::BadPath(node_path.into()));
         }
 
-        let parent = self.parent_of(node_path)?;
+        let parent = self.find_parent(node_path)?;
         if self.store.nodes().find_hashed(node_path, hashes.path_hash).is_some() {
             return Err(LoadError::Twice(node_path.into()));
         }
@@ -180,9 +180,9 @@ impl TreeLoader {
         Ok(())
     }
 
-    /// Maps an ACL key to its id. A list missing from a leader's snapshot gets a placeholder, until a replayed create
-    /// or setACL supplies it.
-    fn acl_id(&mut self, key: i64) -> Result<u32, LoadError> {
+    /// Returns the id of the list with this key. A list missing from a leader's snapshot gets a placeholder, until a
+    /// replayed create or setACL supplies it.
+    fn resolve_acl_key(&mut self, key: i64) -> Result<u32, LoadError> {
         match self.acl_ids.get(&key) {
             Some(id) => Ok(*id),
             None if self.source == SnapshotSource::Own => Err(LoadError::NoAcl(key)),
@@ -194,7 +194,8 @@ impl TreeLoader {
         }
     }
 
-    fn parent_of(&mut self, node_path: &str) -> Result<NodeId, LoadError> {
+    /// Finds the parent of `node_path`, and caches it for the node's siblings.
+    fn find_parent(&mut self, node_path: &str) -> Result<NodeId, LoadError> {
         let parent_path = path::parent(node_path);
         if parent_path != self.last_parent_path {
             let Some(parent) = self.store.nodes().find(parent_path) else {

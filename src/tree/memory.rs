@@ -40,8 +40,10 @@ pub(crate) fn of_acl(list: &[Acl]) -> u64 {
 
 /// Rounds up as the allocator does, which has four sizes between two powers of two.
 fn allocated(len: usize) -> u64 {
-    // Lengths below 64 bytes have the same steps as those from 64 to 128.
-    let step_bits = (len | 64).ilog2() - 2;
-    let mask = (1 << step_bits) - 1;
-    (len as u64 + mask) & !mask
+    // Lengths below 64 bytes have the same steps as those from 64 to 128. Setting that bit changes no higher power.
+    let power_of_two_bits = (len | 64).ilog2();
+    // The step between two sizes is a quarter of the power of two at or below the length.
+    let step_bits = power_of_two_bits - 2;
+    let below_step = (1 << step_bits) - 1;
+    (len as u64 + below_step) & !below_step
 }

@@ -29,6 +29,9 @@ use reference::{Model, ModelTree, model_of};
 /// The ACL key that needs no entry in a snapshot.
 const OPEN_KEY: i64 = -1;
 
+/// The hash seed of a loaded tree. It differs from the fixture's, because a snapshot must not depend on the seed.
+const LOADER_SEED: u64 = 11;
+
 /// Prepares and applies a step.
 fn run(server: &mut Server, step: &Step) -> OpResult<'static> {
     let txn = prepare(server, step);
@@ -58,7 +61,7 @@ impl SnapshotCopy {
         assert_eq!(head.nodes, expected.len());
         assert_eq!(head.digest, server.tree.digest());
 
-        let loader = TreeLoader::new(11, server.tree.options(), head.nodes);
+        let loader = TreeLoader::new(LOADER_SEED, server.tree.options(), head.nodes);
         SnapshotCopy {
             loader,
             expected,
@@ -215,6 +218,7 @@ proptest! {
 
         let mut listed = Vec::new();
         let mut is_listing = true;
+        // Each element creates or deletes one child, and then advances the listing.
         for (is_create, number, budget) in during {
             let path = name(number);
             let request = if is_create { create(&path) } else { delete(&path, ANY_VERSION) };
@@ -239,7 +243,7 @@ proptest! {
 fn loading_rejects_inconsistent_items() {
     // The announced number of nodes is untrusted, and may be far too large.
     let announced_nodes = usize::MAX >> 40;
-    let new_loader = || TreeLoader::new(1, crate::tree::TreeOptions::default(), announced_nodes);
+    let new_loader = || TreeLoader::new(LOADER_SEED, crate::tree::TreeOptions::default(), announced_nodes);
     let stat = StatPersisted::default();
     assert_eq!(
         new_loader().node("/a/b", None, OPEN_KEY, stat),
@@ -268,7 +272,7 @@ fn loading_rejects_inconsistent_items() {
 
 #[test]
 fn the_last_list_with_a_key_applies_and_the_root_can_be_replaced() {
-    let mut loader = TreeLoader::new(1, crate::tree::TreeOptions::default(), 0);
+    let mut loader = TreeLoader::new(LOADER_SEED, crate::tree::TreeOptions::default(), 0);
     let key = 5;
     loader.acl(key, &AclList::anyone(perms::READ | perms::WRITE));
     loader.acl(key, &AclList::anyone(perms::CREATE));
@@ -294,9 +298,12 @@ fn a_sweep_finds_expired_nodes() {
     server.ok(&create("/used/x"));
     server.ok(&delete("/used/x", ANY_VERSION));
     server.ok(&create("/busy/x"));
-    server.ok(&create_as(CreateKind::Ttl, "/t", mode::TTL, 1000));
-    server.ok(&create_as(CreateKind::Ttl, "/t/parent", mode::TTL, 1000));
+    let ttl_ms = 1000;
+    server.ok(&create_as(CreateKind::Ttl, "/t", mode::TTL, ttl_ms));
+    server.ok(&create_as(CreateKind::Ttl, "/t/parent", mode::TTL, ttl_ms));
 
+    // With this value of `never_used_ms`, a container that never had a child is kept.
+    let keep_unused = 0;
     let sweep = |now_ms: i64, never_used_ms: i64| {
         let mut due = Vec::new();
         let mut sweep = crate::reaper::ReaperSweep::new(now_ms, never_used_ms);
@@ -305,14 +312,16 @@ fn a_sweep_finds_expired_nodes() {
         due
     };
 
-    assert_eq!(sweep(server.time, 0), ["/used"]);
+    assert_eq!(sweep(server.time, keep_unused), ["/used"]);
     assert_eq!(
-        sweep(server.time + 1000, 0),
+        sweep(server.time + ttl_ms, keep_unused),
         ["/used"],
         "a node expires only after its TTL has passed"
     );
-    assert_eq!(sweep(server.time + 1001, 0), ["/t/parent", "/used"]);
-    assert_eq!(sweep(server.time + 1001, 500), ["/new", "/t/parent", "/used"]);
+    let after_ttl = server.time + ttl_ms + 1;
+    assert_eq!(sweep(after_ttl, keep_unused), ["/t/parent", "/used"]);
+    let never_used_ms = 500;
+    assert_eq!(sweep(after_ttl, never_used_ms), ["/new", "/t/parent", "/used"]);
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! Invariant: a node is in the table from the first transaction that touches it until the last one is applied. During
 //! that time its latest change takes precedence over the tree.
 //!
-//! A change waits for a sync of the log, which is long enough to leave the CPU cache. Changes and their paths are
+//! A change waits for a sync of the log, and drops out of the CPU cache during that time. Changes and their paths are
 //! therefore stored consecutively, so that the CPU can read ahead. A busy server does not allocate here.
 
 use alloc::collections::VecDeque;
@@ -35,9 +35,9 @@ pub(crate) struct NodeState {
     /// The node's id, or `None` if its create had not been applied when the overlay first saw it.
     pub(crate) id: Option<NodeId>,
     pub(crate) stat: StatPersisted,
-    /// The suffix of the next sequential child. It equals the stat's cversion, except that cversion saturates while
-    /// this wraps to `i32::MIN` until everything is applied, as in ZooKeeper. Pipelined sequential creates therefore
-    /// still succeed.
+    /// The suffix of the next sequential child, which normally equals the stat's cversion. At `i32::MAX` the cversion
+    /// saturates, whereas this wraps to `i32::MIN` until everything is applied, as in ZooKeeper. Pipelined sequential
+    /// creates therefore still succeed.
     pub(crate) next_child: i32,
     pub(crate) child_count: u32,
     pub(crate) data_len: usize,
@@ -142,7 +142,7 @@ impl Overlay {
         Some(self.queue.get(*number))
     }
 
-    /// Records that the node has `state` as of `zxid`.
+    /// Records that the node at `path` has `state` as of `zxid`. The state `None` means that the node is deleted.
     pub(crate) fn put(&mut self, owners: OwnerRules, path: &str, hash: u64, zxid: Zxid, state: Option<NodeState>) {
         let queue = &mut self.queue;
         assert!(
@@ -327,7 +327,7 @@ impl ChangeQueue {
 #[derive(Debug, Default)]
 struct PathQueue {
     text: String,
-    /// The position of the first byte of `text`.
+    /// The position of the first byte of `text`. Positions also count the bytes that were dropped before it.
     start: usize,
 }
 

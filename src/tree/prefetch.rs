@@ -106,7 +106,8 @@ fn peek_all<T>(items: &[T], peek: impl Fn(&T) -> u8) {
     black_box(items.iter().fold(0, |read, item| read ^ peek(item)));
 }
 
-/// Reads the first two cache lines of `bytes`, and the last. The CPU reads ahead by itself in longer values.
+/// Reads one byte from each of the first two cache lines of `bytes`, and from the last. The CPU reads ahead by itself
+/// in longer values.
 fn peek_bytes(bytes: &[u8]) -> u8 {
     let Some(last) = bytes.len().checked_sub(1) else {
         return 0;

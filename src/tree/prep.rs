@@ -151,7 +151,7 @@ impl Prep {
     }
 
     /// Like [`prepare`](Prep::prepare), but subtracts the work of recursive deletes from `steps`, and returns `None` if
-    /// none are left. The caller must then repeat the call with the same request and context, before it prepares
+    /// the steps run out. The caller must then repeat the call with the same request and context, before it prepares
     /// anything else. Earlier transactions may be applied meanwhile.
     ///
     /// # Panics

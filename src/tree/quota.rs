@@ -57,6 +57,7 @@ impl<'a> QuotaText<'a> {
 
         let mut parsed = QuotaText::default();
         for pair in text.split(SEPARATORS).filter(|pair| !pair.is_empty()) {
+            // Java's `split` drops empty parts at the end, and `StatsTrack` ignores any part after the value.
             let mut parts = pair.trim_end_matches('=').split('=');
             let key = parts.next()?;
             let value = match parts.next()? {
@@ -209,16 +210,26 @@ mod tests {
         assert_eq!(paths.deepest("/a/b/c"), Some("/a/b"));
         assert_eq!(paths.deepest("/a/bc"), Some("/a"));
         assert_eq!(paths.deepest("/ab"), None);
-
-        // A long path is hashed once, not once per ancestor.
-        let deep = format!("/a{}", "/c".repeat(5_000));
-        let effort = crate::tests::effort::of(|| assert_eq!(paths.deepest(&deep), Some("/a")));
-        assert!(effort.hashed < 2 * deep.len() as u64, "{effort:?}");
-
         assert!(
             quota_node("/zookeeper/quota/zookeeper_limits").is_none(),
             "the root has no quota"
         );
+    }
+
+    #[test]
+    fn a_long_path_is_hashed_once_and_not_once_per_ancestor() {
+        let mut paths = QuotaPaths::default();
+        paths.insert("/a");
+        paths.insert("/a/b");
+        let deep = format!("/a{}", "/c".repeat(5_000));
+
+        let effort = crate::tests::effort::of(|| assert_eq!(paths.deepest(&deep), Some("/a")));
+
+        assert!(effort.hashed < 2 * deep.len() as u64, "{effort:?}");
+    }
+
+    #[test]
+    fn quota_nodes_are_recognised_only_below_the_quota_root() {
         assert!(quota_node("/zookeeper/quotas/x/zookeeper_limits").is_none());
         assert!(matches!(
             quota_node("/zookeeper/quota/a/b/zookeeper_stats"),

@@ -24,8 +24,8 @@ pub struct ReaperSweep {
 /// The set being scanned, and the node id at which to continue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    Containers(u32),
-    Ttls(u32),
+    Containers { next_id: NodeId },
+    Ttls { next_id: NodeId },
     Done,
 }
 
@@ -36,7 +36,7 @@ impl ReaperSweep {
         ReaperSweep {
             now_ms,
             never_used_ms,
-            stage: Stage::Containers(0),
+            stage: Stage::Containers { next_id: 0 },
         }
     }
 
@@ -70,15 +70,21 @@ impl ReaperSweep {
     /// Returns the next node of the current set. At the end of the set, moves to the next stage and returns `None`.
     fn advance(&mut self, store: &NodeStore) -> Option<NodeId> {
         match self.stage {
-            Stage::Containers(from) => {
-                let next = store.owned().containers().next_from(from);
-                self.stage = next.map_or(Stage::Ttls(0), |id| Stage::Containers(id + 1));
-                next
+            Stage::Containers { next_id } => {
+                let found = store.owned().containers().next_from(next_id);
+                self.stage = match found {
+                    Some(id) => Stage::Containers { next_id: id + 1 },
+                    None => Stage::Ttls { next_id: 0 },
+                };
+                found
             }
-            Stage::Ttls(from) => {
-                let next = store.owned().ttls().next_from(from);
-                self.stage = next.map_or(Stage::Done, |id| Stage::Ttls(id + 1));
-                next
+            Stage::Ttls { next_id } => {
+                let found = store.owned().ttls().next_from(next_id);
+                self.stage = match found {
+                    Some(id) => Stage::Ttls { next_id: id + 1 },
+                    None => Stage::Done,
+                };
+                found
             }
             Stage::Done => None,
         }

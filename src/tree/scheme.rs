@@ -226,8 +226,8 @@ fn without_duplicates<'s, 'a>(requested: &'s [AclEntry<'a>]) -> Result<Vec<&'s A
     Ok(unique)
 }
 
-/// Returns whether ZooKeeper reaches a null in `entry` when it compares it with the `kept` entries. It does so if one
-/// of them has the same fields before that null.
+/// Returns whether ZooKeeper would hit a null field of `entry` while comparing it with the `kept` entries. That happens
+/// if a kept entry equals `entry` in all the fields that are compared before the null one.
 fn compares_null<'a>(kept: &BTreeSet<AclEntry<'a>>, entry: &AclEntry<'a>) -> bool {
     if entry.scheme.is_some() && entry.id.is_some() {
         return false;
@@ -295,30 +295,40 @@ fn parse_java_int(text: &str) -> Option<i32> {
     text.parse().ok()
 }
 
-/// Parses an `ip` entry into its address and prefix length.
-fn parse_ip_entry(id: &str) -> Option<(Address, u32)> {
+/// The addresses that share their first `prefix_len` bits with `base`.
+struct Network {
+    base: Address,
+    prefix_len: u32,
+}
+
+/// Parses the id of an `ip` entry: `address/prefix length`, or a single address.
+fn parse_ip_entry(id: &str) -> Option<Network> {
     let Some((text, prefix_len)) = id.split_once('/') else {
-        let address = parse_address(id)?;
-        return Some((address, address.bit_len));
+        let base = parse_address(id)?;
+        return Some(Network {
+            base,
+            prefix_len: base.bit_len,
+        });
     };
 
-    let address = parse_address(text)?;
+    let base = parse_address(text)?;
     let prefix_len = u32::try_from(parse_java_int(prefix_len)?).ok()?;
-    (prefix_len <= address.bit_len).then_some((address, prefix_len))
+    (prefix_len <= base.bit_len).then_some(Network { base, prefix_len })
 }
 
 /// Returns whether the address `identity` is in the network that `entry` describes.
 fn ip_matches(identity: &str, entry: &str) -> bool {
-    let Some((network, prefix_len)) = parse_ip_entry(entry) else {
+    let Some(Network { base, prefix_len }) = parse_ip_entry(entry) else {
         return false;
     };
     let Some(client) = parse_address(identity) else {
         return false;
     };
 
-    let host_len = network.bit_len - prefix_len;
-    let differing_prefix_bits = (network.bits ^ client.bits).checked_shr(host_len).unwrap_or(0);
-    network.bit_len == client.bit_len && differing_prefix_bits == 0
+    let host_len = base.bit_len - prefix_len;
+    // The shift overflows only for an IPv6 prefix of length 0, in which no bit can differ.
+    let differing_prefix_bits = (base.bits ^ client.bits).checked_shr(host_len).unwrap_or(0);
+    base.bit_len == client.bit_len && differing_prefix_bits == 0
 }
 
 #[cfg(test)]
@@ -373,6 +383,8 @@ mod tests {
     #[test]
     fn auth_expands_within_its_budget_only() {
         let identities = [Identity::new("digest", &alloc::format!("{}:h", "u".repeat(1000)))];
+        // Each entry expands to slightly more than 1 KiB, so three fit in the budget. Their permissions differ, so that
+        // none is a duplicate.
         let auth = |perms| null_id(perms, "auth");
         assert_eq!(fix_up(&[auth(1), auth(2), auth(3)], &identities).unwrap().len(), 3);
         assert_eq!(
@@ -488,18 +500,14 @@ mod tests {
             ..Schemes::default()
         };
 
-        for (id, scheme, is_allowed) in [
-            ("staff", "sasl", true),
-            ("eve", "sasl", false),
-            ("staff", "digest", false),
-        ] {
-            let acl = [Acl::new(perms::READ, "sasl", id)];
-            assert_eq!(
-                for_all.allow(&acl, perms::READ, &[Identity::new(scheme, "bob")]),
-                is_allowed,
-                "{id}, {scheme}"
-            );
-        }
+        let allows_bob = |entry_id: &str, bobs_scheme: &str| {
+            let acl = [Acl::new(perms::READ, "sasl", entry_id)];
+            for_all.allow(&acl, perms::READ, &[Identity::new(bobs_scheme, "bob")])
+        };
+
+        assert!(allows_bob("staff", "sasl"));
+        assert!(!allows_bob("eve", "sasl"));
+        assert!(!allows_bob("staff", "digest"));
     }
 
     #[test]
@@ -527,7 +535,10 @@ mod tests {
         assert!(ip_matches("fe80::1", "fe80::/10"));
         assert!(ip_matches("1.2.3.4", "1.2.3.4"));
         assert!(!ip_matches("1.2.3.5", "1.2.3.4"));
+    }
 
+    #[test]
+    fn malformed_ip_entries_are_rejected() {
         for bad in [
             "1.2.3",
             "1.2.3.4.5",
@@ -553,6 +564,12 @@ mod tests {
         assert!(schemes.allow(&acl, perms::READ, &[Identity::new("super", "")]));
         assert!(schemes.allow(&[], perms::READ, &[]));
         assert!(!schemes.allow(&acl, perms::ADMIN, &[]));
+    }
+
+    #[test]
+    fn settings_can_skip_all_checks_or_disable_the_digest_scheme() {
+        let acl = [Acl::new(perms::ADMIN, "digest", "a:h")];
+        let admin = [Identity::new("digest", "a:h")];
 
         let skipping = Schemes {
             skip_acl: true,

@@ -59,6 +59,9 @@ impl SessionState {
     }
 }
 
+/// An open session, and the time at which it expires unless it is touched.
+pub type SessionExpiry = (SessionId, Millis);
+
 /// The end of a bucket's list.
 const NONE: u32 = u32::MAX;
 
@@ -76,7 +79,7 @@ struct Slot {
 
 impl Slot {
     /// Returns the session and its expiry time, unless it is closing.
-    fn open_session(&self) -> Option<(SessionId, Millis)> {
+    fn session_expiry(&self) -> Option<SessionExpiry> {
         if self.is_closing {
             return None;
         }
@@ -89,9 +92,11 @@ impl Slot {
 pub struct SessionTracker {
     tick_ms: i64,
     slots: Vec<Slot>,
+    /// The indexes of the slots whose sessions were removed.
     free: Vec<u32>,
+    /// The index of each session's slot.
     by_id: NumberMap<i64, u32>,
-    /// First session of each bucket; keys are multiples of the tick.
+    /// The slot of the first session in each bucket, by expiry time. The times are multiples of the tick.
     buckets: BTreeMap<i64, u32>,
 }
 
@@ -114,6 +119,7 @@ impl SessionTracker {
     /// Starts tracking a new or restored session, with its full timeout from `now`. A known session is renewed.
     pub fn track(&mut self, id: SessionId, timeout_ms: i32, now: Millis) {
         if self.by_id.contains_key(&id.to_i64()) {
+            // The result is ignored, because a session that is closing must stay so.
             self.renew(id, timeout_ms, now);
             return;
         }
@@ -132,7 +138,7 @@ impl SessionTracker {
 
     /// Extends a session's expiry. Returns false if it is closing or unknown, in which case the caller drops the frame.
     pub fn touch(&mut self, id: SessionId, now: Millis) -> bool {
-        let Some(at) = self.open_slot(id) else {
+        let Some(at) = self.find_open_session(id) else {
             return false;
         };
         self.reschedule(at, now);
@@ -141,7 +147,7 @@ impl SessionTracker {
 
     /// Sets a renegotiated timeout after a reconnect. Returns false if the session is closing or unknown.
     pub fn renew(&mut self, id: SessionId, timeout_ms: i32, now: Millis) -> bool {
-        let Some(at) = self.open_slot(id) else {
+        let Some(at) = self.find_open_session(id) else {
             return false;
         };
         self.slots[at as usize].timeout_ms = timeout_ms;
@@ -167,7 +173,7 @@ impl SessionTracker {
 
     /// Marks a session as closing, so that touches and requests fail. Ignores unknown sessions.
     pub fn set_closing(&mut self, id: SessionId) {
-        if let Some(at) = self.open_slot(id) {
+        if let Some(at) = self.find_open_session(id) {
             self.unlink(at);
             self.slots[at as usize].is_closing = true;
         }
@@ -217,12 +223,15 @@ impl SessionTracker {
         self.by_id.is_empty()
     }
 
-    /// Returns each slot from `first` on, with its open session and that session's expiry time. A session never changes
-    /// its slot.
-    pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<(SessionId, Millis)>)> {
-        (first..).map_while(|at| {
-            let slot = self.slots.get(at as usize)?;
-            Some((at, slot.open_session()))
+    /// Lists the sessions from the slot with the index `first` on. A session never changes its slot, so a listing can
+    /// pause, and resume at any index.
+    ///
+    /// Each item is a slot's index and its session. The session is `None` if the slot is free or its session is
+    /// closing.
+    pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<SessionExpiry>)> {
+        (first..).map_while(|index| {
+            let slot = self.slots.get(index as usize)?;
+            Some((index, slot.session_expiry()))
         })
     }
 
@@ -236,9 +245,14 @@ impl SessionTracker {
         u32::try_from(self.slots.len() - 1).expect("the slot index fits in u32")
     }
 
-    fn open_slot(&self, id: SessionId) -> Option<u32> {
+    /// Returns the index of a session's slot, or `None` if the session is closing or unknown.
+    fn find_open_session(&self, id: SessionId) -> Option<u32> {
         let at = *self.by_id.get(&id.to_i64())?;
-        (!self.slots[at as usize].is_closing).then_some(at)
+        if self.slots[at as usize].is_closing {
+            None
+        } else {
+            Some(at)
+        }
     }
 
     /// Returns the end of the tick in which the timeout elapses.
@@ -248,6 +262,7 @@ impl SessionTracker {
         next_tick.saturating_mul(self.tick_ms)
     }
 
+    /// Moves a session to the bucket in which its timeout, counted from `now`, elapses.
     fn reschedule(&mut self, at: u32, now: Millis) {
         let slot = self.slots[at as usize];
         let expiry = self.expiry_after(slot.timeout_ms, now);
@@ -288,9 +303,13 @@ impl SessionTracker {
 /// Returns the first session id to assign after a server starts serving; later ids count up from it. `now_ms` must
 /// differ between starts. `server_id` keeps the ids of different servers distinct.
 pub fn first_session_id(server_id: u8, now_ms: u64) -> SessionId {
-    // The id has 8 bits of the server id, 40 bits of the clock, and a 16-bit counter that starts at 0.
-    let clock = (now_ms << 24) >> 8;
-    let base = ((u64::from(server_id) << 56) | clock) as i64;
+    // From the highest bit down, the id has the server id, the low bits of the clock, and a counter that starts at 0.
+    const CLOCK_BITS: u32 = 40;
+    const COUNTER_BITS: u32 = 16;
+
+    let server = u64::from(server_id) << (CLOCK_BITS + COUNTER_BITS);
+    let clock = (now_ms & ((1 << CLOCK_BITS) - 1)) << COUNTER_BITS;
+    let base = (server | clock) as i64;
     // Avoid the value that marks containers.
     SessionId::new(if base == i64::MIN { base + 1 } else { base })
 }
@@ -308,7 +327,9 @@ pub fn password(id: SessionId) -> [u8; 16] {
     let mut out = [0; 16];
     for word in out.chunks_exact_mut(4) {
         state = (state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT)) & MASK;
-        word.copy_from_slice(&((state >> 16) as u32).to_le_bytes());
+        // Java's `nextInt` is the top 32 of the 48 bits.
+        let next_int = (state >> 16) as u32;
+        word.copy_from_slice(&next_int.to_le_bytes());
     }
     out
 }
@@ -326,8 +347,14 @@ mod tests {
         Millis::new(ms)
     }
 
-    /// Returns each bucket's expiry time and session ids, in time order.
-    fn buckets(tracker: &SessionTracker) -> Vec<(i64, Vec<i64>)> {
+    #[derive(PartialEq, Debug)]
+    struct Bucket {
+        expiry_ms: i64,
+        ids: Vec<i64>,
+    }
+
+    /// Returns the buckets in time order.
+    fn buckets(tracker: &SessionTracker) -> Vec<Bucket> {
         let mut buckets = Vec::new();
         for (&expiry, &head) in &tracker.buckets {
             let mut ids = Vec::new();
@@ -337,16 +364,18 @@ mod tests {
                 ids.push(slot.id);
                 next = slot.next;
             }
-            buckets.push((expiry, ids));
+            buckets.push(Bucket { expiry_ms: expiry, ids });
         }
         buckets
     }
 
     #[test]
     fn a_session_lives_its_timeout_and_at_most_a_tick_more() {
-        let mut tracker = SessionTracker::new(2000);
+        let tick_ms = 2000;
+        let timeout_ms = 4000;
+        let mut tracker = SessionTracker::new(tick_ms);
         let id = SessionId::new(7);
-        tracker.track(id, 4000, at(100));
+        tracker.track(id, timeout_ms, at(100));
         assert_eq!(tracker.next_expiry(), Some(at(6000)));
         assert!(
             tracker.touch(id, at(2000)),
@@ -370,15 +399,30 @@ mod tests {
 
     #[test]
     fn sessions_can_be_removed_from_buckets_in_any_order() {
-        let mut tracker = SessionTracker::new(10);
+        let tick_ms = 10;
+        let short_timeout_ms = 5;
+        let long_timeout_ms = 100;
+        let mut tracker = SessionTracker::new(tick_ms);
         for id in 1..=5 {
-            tracker.track(SessionId::new(id), 5, at(0));
+            tracker.track(SessionId::new(id), short_timeout_ms, at(0));
         }
+
+        // The bucket lists the newest session first, so these leave from its middle, its front and its back.
         tracker.set_closing(SessionId::new(3));
         tracker.set_closing(SessionId::new(5));
-        tracker.renew(SessionId::new(1), 100, at(0));
+        tracker.renew(SessionId::new(1), long_timeout_ms, at(0));
 
-        assert_eq!(buckets(&tracker), [(10, Vec::from([4, 2])), (110, Vec::from([1]))]);
+        let untouched = Bucket {
+            expiry_ms: 10,
+            ids: Vec::from([4, 2]),
+        };
+        let renewed = Bucket {
+            expiry_ms: 110,
+            ids: Vec::from([1]),
+        };
+        assert_eq!(buckets(&tracker), [untouched, renewed]);
+
+        // Remove the open sessions. The two closing ones stay.
         tracker.remove(SessionId::new(4));
         tracker.remove(SessionId::new(2));
         tracker.remove(SessionId::new(1));

@@ -115,7 +115,8 @@ mod tests {
     /// More items than any snapshot in these tests has.
     const STEP_BUDGET: usize = 128;
 
-    /// Finishes the snapshot. Returns how many values of `value_len` bytes each step has emitted, unless that is none.
+    /// Finishes the snapshot. Returns how many values of `value_len` bytes each step has emitted, and omits the steps
+    /// that have emitted none.
     fn large_values_per_step(tree: &mut Tree, value_len: usize) -> Vec<usize> {
         let mut counts = Vec::new();
         while tree.is_snapshotting() {
@@ -155,7 +156,10 @@ mod tests {
         let siblings: Vec<String> = (0..6).map(|number| format!("/n{number}")).collect();
         let chain: Vec<String> = (1..=6).map(|depth| "/a".repeat(depth)).collect();
 
-        for (paths, is_changed) in [(&siblings, false), (&siblings, true), (&chain, false)] {
+        // The values are either read from the tree, or queued because they are overwritten during the snapshot.
+        let unchanged = false;
+        let overwritten = true;
+        for (paths, is_changed) in [(&siblings, unchanged), (&siblings, overwritten), (&chain, unchanged)] {
             let mut server = Server::new();
             // Slots are reused in LIFO order, so the walk reaches the deepest node of the chain before its ancestors.
             for path in &siblings {

@@ -62,16 +62,22 @@ impl StatPersisted {
 
     /// Returns the stat's input to the digest: big-endian, in `DigestCalculator`'s field order, where `pzxid` is third.
     pub fn digest_bytes(&self) -> [u8; Self::DIGEST_LEN] {
+        // The five longs come first, then the three ints, and then the owner.
+        const INTS_START: usize = 5 * size_of::<i64>();
+        const OWNER_START: usize = INTS_START + 3 * size_of::<i32>();
+
         let mut out = [0; Self::DIGEST_LEN];
         let longs = [self.czxid, self.mzxid, self.pzxid, self.ctime, self.mtime];
-        for (slot, value) in out[..40].chunks_exact_mut(8).zip(longs) {
+        let long_slots = out[..INTS_START].chunks_exact_mut(size_of::<i64>());
+        for (slot, value) in long_slots.zip(longs) {
             slot.copy_from_slice(&value.to_be_bytes());
         }
         let ints = [self.version, self.cversion, self.aversion];
-        for (slot, value) in out[40..52].chunks_exact_mut(4).zip(ints) {
+        let int_slots = out[INTS_START..OWNER_START].chunks_exact_mut(size_of::<i32>());
+        for (slot, value) in int_slots.zip(ints) {
             slot.copy_from_slice(&value.to_be_bytes());
         }
-        out[52..].copy_from_slice(&self.ephemeral_owner.to_be_bytes());
+        out[OWNER_START..].copy_from_slice(&self.ephemeral_owner.to_be_bytes());
         out
     }
 
@@ -99,19 +105,23 @@ mod tests {
 
     #[test]
     fn shown_cversion_counts_creations_and_deletions() {
+        let no_owner = 0;
+        let data_length = 0;
+        let child_count = 1;
+
         let stored = StatPersisted {
             cversion: 4,
             ..StatPersisted::default()
         };
         assert_eq!(
-            stored.to_stat(0, 0, 1).cversion,
+            stored.to_stat(no_owner, data_length, child_count).cversion,
             7,
             "three creates, three deletes, one create"
         );
 
         let new_root = StatPersisted::default();
         assert_eq!(
-            new_root.to_stat(0, 0, 1).cversion,
+            new_root.to_stat(no_owner, data_length, child_count).cversion,
             -1,
             "the built-in child was never created"
         );

@@ -225,6 +225,7 @@ impl NodeStore {
     pub(crate) fn attach(&mut self, parent: NodeId, new: NewNode<'_>) -> NodeId {
         self.save_for_views(parent);
         if self.views.has_views() && self.views.needs(new.path) {
+            // The open views must keep seeing that the node does not exist.
             self.views.save(new.path, None);
         }
 

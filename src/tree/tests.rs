@@ -159,7 +159,11 @@ fn a_node_costs_the_same_at_any_depth() {
         LEVELS,
         "every create triggers the recursive watch"
     );
-    assert_eq!(server.tree.get(&paths[9]).unwrap().descendant_count(), LEVELS - 10);
+    let depth = 10;
+    assert_eq!(
+        server.tree.get(&paths[depth - 1]).unwrap().descendant_count(),
+        LEVELS - depth
+    );
 
     let mut emitted = Emitted::default();
     let effort = effort::of(|| {
@@ -168,8 +172,10 @@ fn a_node_costs_the_same_at_any_depth() {
     });
 
     // The tree may change between steps, so each step walks to the root once.
-    let climbs = (LEVELS / STEP_BUDGET + 1) * LEVELS;
-    let visited_max = VISITED_MAX * LEVELS as u64 + 2 * climbs as u64;
+    let steps = LEVELS / STEP_BUDGET + 1;
+    // Such a walk accesses each level twice: for its parent, and for its name.
+    let visited_per_walk = 2 * LEVELS;
+    let visited_max = VISITED_MAX * LEVELS as u64 + (steps * visited_per_walk) as u64;
     assert!(effort.visited < visited_max, "a snapshot: {effort:?}");
 
     let loaded = emitted.load_with_bounded_effort(server.zxid);
@@ -192,8 +198,10 @@ fn a_change_during_a_snapshot_builds_ancestor_paths_once() {
     server.create_all(&paths);
     server.tree.begin_snapshot();
     let effort = effort::of(|| _ = server.ok(&set(&paths[LEVELS - 1], "new", ANY_VERSION)));
+    // The bound only has to be linear. Building each ancestor's path separately would take quadratic effort.
+    let visited_per_level_max = 16;
     assert!(
-        effort.visited < 16 * LEVELS as u64,
+        effort.visited < visited_per_level_max * LEVELS as u64,
         "saving the old images of all ancestors: {effort:?}"
     );
 

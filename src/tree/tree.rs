@@ -231,8 +231,8 @@ impl Tree {
         self.store.sizes().memory_bytes() + self.store.acls().bytes()
     }
 
-    /// Returns the memory without everything that may exceed a limit: ephemerals, containers and ACLs. It visits those
-    /// nodes.
+    /// Returns the memory without ephemerals, containers and ACLs, which may use the reserve above the memory limit.
+    /// This takes time proportional to the number of ephemerals and containers.
     pub fn memory_bytes_without_reserve(&self) -> u64 {
         let owned = self.store.owned();
         let in_reserve = owned.ephemerals().iter_from(0).chain(owned.containers().iter_from(0));

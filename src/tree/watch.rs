@@ -173,8 +173,8 @@ struct Watcher {
     head: u32,
     /// The number of distinct paths that it watches in the `Data` and `Recursive` lists.
     data_paths: u32,
-    /// Whether reports include it. As in ZooKeeper, they still do after its last data watch has fired, but not after it
-    /// has removed that watch.
+    /// Whether reports include this watcher. As in ZooKeeper, it stays included after its last data watch has fired,
+    /// but not after it has removed that watch.
     is_reported: bool,
     /// The last trigger that notified it, so that each trigger notifies it only once.
     last_trigger: u64,
@@ -325,7 +325,7 @@ impl Watches {
     /// Sets whether [`Watches::fire`] ignores the watcher, so that it can catch up with [`Watches::replay`]. Removing
     /// the watcher ends the pause.
     pub fn set_paused(&mut self, watcher: WatcherId, is_paused: bool) {
-        self.watcher_mut(watcher).is_paused = is_paused;
+        self.find_or_add_watcher(watcher).is_paused = is_paused;
     }
 
     /// Returns whether the watcher has any watch.
@@ -355,6 +355,7 @@ impl Watches {
         self.totals
     }
 
+    /// Returns the slot of `path`, if it is watched.
     fn find_path(&self, path: &str) -> Option<u32> {
         self.find_path_hashed(path, hash::bytes(self.seed, path.as_bytes()))
     }
@@ -368,8 +369,8 @@ impl Watches {
         self.by_path.find(hash, |at| *self.paths[at].path == *path)
     }
 
-    /// Returns a watcher's state, and makes room for it if it is new.
-    fn watcher_mut(&mut self, watcher: WatcherId) -> &mut Watcher {
+    /// Returns a watcher's state, and adds an idle one if the watcher is new.
+    fn find_or_add_watcher(&mut self, watcher: WatcherId) -> &mut Watcher {
         let slot = watcher.0 as usize;
         if slot >= self.watchers.len() {
             self.watchers.resize(slot + 1, Watcher::IDLE);
@@ -377,6 +378,7 @@ impl Watches {
         &mut self.watchers[slot]
     }
 
+    /// Returns the slot of a watched path, and adds the path if it is new.
     fn find_or_add_path(&mut self, path: &str) -> u32 {
         if let Some(at) = self.find_path(path) {
             return at;
@@ -411,7 +413,7 @@ impl Watches {
         }
 
         let path_bytes = memory::of_watched_path(&self.paths[path].path);
-        self.watcher_mut(watcher).bytes += WATCH_BYTES + path_bytes;
+        self.find_or_add_watcher(watcher).bytes += WATCH_BYTES + path_bytes;
         self.bytes += WATCH_BYTES;
         if !self.is_counted_elsewhere(watcher, path, list) {
             self.count_data_pair(watcher, path);
@@ -480,6 +482,7 @@ impl Watches {
         }
     }
 
+    /// Removes the registration in slot `at` from all lists, tables and counts.
     fn unregister(&mut self, at: u32) {
         let removed = self.registrations.remove(at);
         let Registration {
@@ -531,6 +534,7 @@ impl Watches {
         state.data_paths += 1;
     }
 
+    /// Stops counting a pair of watcher and path in the data table. The watcher stays in the reports.
     fn discount_data_pair(&mut self, watcher: u32, path: u32) {
         let entry = &mut self.paths[path];
         let state = &mut self.watchers[watcher as usize];
@@ -551,6 +555,7 @@ impl Watches {
     }
 }
 
+/// Returns the hash of a registration in [`Watches::by_key`].
 fn key_hash(watcher: u32, path: u32, list: RegistrationList) -> u64 {
     let pair = (u64::from(watcher) << 32) | u64::from(path);
     hash::number(hash::number(pair) ^ list as u64)

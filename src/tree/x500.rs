@@ -5,6 +5,8 @@
 //!
 //! The result matches `javax.security.auth.x500.X500Principal`, except where Java miscounts escapes: it treats a `+`
 //! after an escaped backslash, or after a quoted value with escaped quotes, as part of the value.
+//! Each parsing function consumes its part of the text, and returns `None` if that part is invalid.
+//!
 //!
 //! Names are not interpreted. Identities and entries are compared byte for byte.
 
@@ -92,8 +94,10 @@ fn attribute_type(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
 
     let name = name.trim_matches(|c: char| c <= ' ');
     let is_known = TYPES.iter().any(|known| known.eq_ignore_ascii_case(name));
-    let number = match name.get(..4) {
-        Some(prefix) if prefix.eq_ignore_ascii_case("OID.") => &name[4..],
+    // An object id may have this prefix, in any case.
+    const OID_PREFIX: &str = "OID.";
+    let number = match name.split_at_checked(OID_PREFIX.len()) {
+        Some((prefix, number)) if prefix.eq_ignore_ascii_case(OID_PREFIX) => number,
         _ => name,
     };
     (is_known || is_object_id(number)).then_some(())
@@ -119,7 +123,7 @@ fn arc(text: &str) -> Option<u64> {
 
 /// Parses a hex value, which must be exactly one DER value.
 fn hex_value(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
-    rest.next();
+    rest.next(); // Skip the `#`.
     let mut der = alloc::vec::Vec::new();
     while let Some(high) = rest.next_if(|next| !ends_value(*next)) {
         der.push(hex_pair(high, rest)?);
@@ -138,7 +142,7 @@ fn is_der(der: &[u8]) -> bool {
     }
 
     let len_size = usize::from(first & !LONG_FORM);
-    if !(1..=4).contains(&len_size) {
+    if !(1..=size_of::<u32>()).contains(&len_size) {
         return false;
     }
 
@@ -166,7 +170,7 @@ fn escaped(rest: &mut Peekable<Chars<'_>>, allowed: &str) -> Option<()> {
 
 /// Parses a value in quotes, after which only blanks may follow.
 fn quoted_value(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
-    rest.next();
+    rest.next(); // Skip the opening quote.
     loop {
         match rest.next()? {
             '"' => break,

@@ -103,6 +103,7 @@ const _: () = assert!(
 const _: () = assert!(size_of::<NodeExtra>() == 40);
 
 impl Node {
+    /// Returns the placeholder for a free slot, which links to the next free slot.
     fn free(next_free: NodeId) -> Node {
         Node {
             block: Box::default(),
@@ -133,7 +134,7 @@ impl Node {
         let mut node = Node::free(NONE);
         node.meta = name.len() as u32 | NULL_DATA;
 
-        // Allocate the block at its final size.
+        // Allocate the block at its final size, so that `set_data` does not allocate again.
         let small = data.filter(|data| data.len() < LARGE_DATA_BYTES).unwrap_or_default();
         node.block = [name.as_bytes(), small].concat().into();
         node.set_stat(stat);
@@ -175,7 +176,7 @@ impl Node {
         }
     }
 
-    /// Prefetches the node by reading both of its cache lines.
+    /// Prefetches the node by reading a field in each of its two cache lines. The result has no meaning.
     pub(crate) fn peek(&self) -> u8 {
         self.block.len() as u8 ^ self.meta as u8
     }

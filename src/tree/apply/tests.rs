@@ -48,12 +48,18 @@ mod record {
 }
 
 /// A minimal jute decoder, sufficient for a ZooKeeper log file.
-struct Jute<'a>(&'a [u8]);
+struct Jute<'a> {
+    unread: &'a [u8],
+}
 
 impl<'a> Jute<'a> {
+    fn new(bytes: &'a [u8]) -> Jute<'a> {
+        Jute { unread: bytes }
+    }
+
     fn take(&mut self, len: usize) -> &'a [u8] {
-        let (head, rest) = self.0.split_at(len);
-        self.0 = rest;
+        let (head, rest) = self.unread.split_at(len);
+        self.unread = rest;
         head
     }
 
@@ -85,7 +91,7 @@ impl<'a> Jute<'a> {
     }
 
     fn digest(&mut self) -> Option<u64> {
-        if self.0.len() < DIGEST_LEN {
+        if self.unread.len() < DIGEST_LEN {
             return None;
         }
         let version = self.int();
@@ -143,7 +149,7 @@ impl<'a> Jute<'a> {
 
     fn sub_op(&mut self) -> TxnOp {
         let kind = self.int();
-        Jute(self.buffer().unwrap()).op(kind)
+        Jute::new(self.buffer().unwrap()).op(kind)
     }
 
     fn create(&mut self, kind: CreateKind) -> TxnOp {
@@ -195,16 +201,16 @@ fn unhex(text: &str) -> Vec<u8> {
 /// Returns the transactions of a log file written by ZooKeeper.
 fn java_log() -> Vec<Txn> {
     let bytes = unhex(include_str!("../testdata/java_380_log.hex"));
-    let mut log = Jute(&bytes[FILE_HEADER_LEN..]);
+    let mut log = Jute::new(&bytes[FILE_HEADER_LEN..]);
     let mut txns = Vec::new();
 
-    while log.0.len() >= ENTRY_HEAD_LEN {
+    while log.unread.len() >= ENTRY_HEAD_LEN {
         let _adler = log.long();
         let Some(entry) = log.buffer().filter(|entry| !entry.is_empty()) else {
             break;
         };
-        txns.push(Jute(entry).txn());
-        assert_eq!(log.take(1), b"B");
+        txns.push(Jute::new(entry).txn());
+        assert_eq!(log.take(1), b"B", "every entry ends with this marker");
     }
     txns
 }
@@ -269,23 +275,30 @@ fn every_digest_of_a_java_log_is_reproduced() {
 /// Loads the snapshot that ZooKeeper wrote after the transactions of [`java_log`].
 fn java_snapshot() -> Tree {
     let bytes = unhex(include_str!("../testdata/java_380_snapshot.hex"));
-    let mut body = Jute(&bytes[FILE_HEADER_LEN..]);
+    let mut body = Jute::new(&bytes[FILE_HEADER_LEN..]);
     let mut loader = TreeLoader::new(5, options(), 0);
-    for _ in 0..body.int() {
-        loader.session(SessionId::new(body.long()), body.int());
+    let session_count = body.int();
+    for _ in 0..session_count {
+        let session = SessionId::new(body.long());
+        let timeout_ms = body.int();
+        loader.session(session, timeout_ms);
     }
 
-    for _ in 0..body.int() {
-        loader.acl(body.long(), &body.acl());
+    let acl_count = body.int();
+    for _ in 0..acl_count {
+        let acl_key = body.long();
+        loader.acl(acl_key, &body.acl());
     }
+
     loop {
         let path = body.text();
+        // The root's path is empty, and "/" marks the end of the nodes.
         if path == "/" {
             break;
         }
         let data = body.buffer();
-        let acl = body.long();
-        loader.node(path, data, acl, body.stat()).unwrap();
+        let acl_key = body.long();
+        loader.node(path, data, acl_key, body.stat()).unwrap();
     }
 
     loader.finish(Zxid::from_wire(LAST_JAVA_ZXID))
@@ -335,6 +348,7 @@ fn replaying_twice_changes_nothing() {
     assert_eq!(dump(&tree), once);
 }
 
+/// The expected values are those that a new ZooKeeper server reports.
 #[test]
 fn empty_tree_matches_zookeeper() {
     let tree = Tree::new(1, TreeOptions::default());
@@ -382,7 +396,11 @@ fn stats_follow_the_rules() {
     assert_eq!(stat.data_length, 6);
     assert_eq!(stat.mzxid, server.zxid.to_wire());
     assert_eq!(stat.mtime, server.time);
-    assert_eq!(stat.ctime, server.time - 2);
+    assert_eq!(
+        stat.ctime,
+        server.time - 2,
+        "it was created two requests ago, and each takes 1 ms"
+    );
     assert_eq!(stat.pzxid, stat.czxid);
 
     server.ok(&set_acl("/p/d", &[READ_ONLY], 0));
@@ -421,6 +439,7 @@ fn stat_reports_only_sessions_as_owners() {
         0xff00_0000_0000_03e8
     );
 
+    // The nodes are also listed and counted by their kind.
     let ephemerals = |prefix: &str| server.tree.ephemerals_of(server.session, prefix).collect::<Vec<_>>();
     assert_eq!(ephemerals("/"), ["/e"]);
     assert_eq!(ephemerals("/e"), ["/e"]);

@@ -1,7 +1,7 @@
 //! Rejects writes that would grow the tree beyond its memory limit.
-//!
-//! Invariant: the tree's memory plus the pending growth is the memory after all prepared transactions, or more: a new
-//! ACL list counts once for each pending use, and one that is freed counts until then.
+//! Invariant: the tree's memory plus the pending growth is at least the memory after all prepared transactions. It can
+//! be more, because a new ACL list counts once for each pending use, and a list that will be freed counts until its
+//! last user is gone from the tree.
 
 use alloc::collections::VecDeque;
 
@@ -37,11 +37,18 @@ impl Pool {
     }
 }
 
+/// How one transaction changes the tree's memory.
+#[derive(Debug)]
+struct TxnGrowth {
+    zxid: Zxid,
+    bytes: i64,
+}
+
 /// How the prepared transactions change the tree's memory, in bytes.
 #[derive(Debug, Default)]
 pub(super) struct Growth {
-    /// The zxid and the change of each unapplied transaction that changes the memory.
-    pending: VecDeque<(Zxid, i64)>,
+    /// The unapplied transactions that change the memory, oldest first.
+    pending: VecDeque<TxnGrowth>,
     /// The sum of the changes in `pending`.
     pending_bytes: i64,
     /// The change by the request that is being prepared.
@@ -51,7 +58,8 @@ pub(super) struct Growth {
 }
 
 impl Growth {
-    /// Counts a change of the length of a node's data. `None` means that the node does not exist.
+    /// Counts that the length of a node's data changes from `before` to `after`. A create has no `before`, and a delete
+    /// has no `after`.
     pub(super) fn resize(&mut self, tree: &Tree, path: &str, owner: i64, before: Option<usize>, after: Option<usize>) {
         if before != after {
             let (_, name) = path::split(path);
@@ -101,7 +109,10 @@ impl Growth {
     /// Counts the request as pending.
     pub(super) fn commit(&mut self, zxid: Zxid) {
         if self.request_bytes != 0 {
-            self.pending.push_back((zxid, self.request_bytes));
+            self.pending.push_back(TxnGrowth {
+                zxid,
+                bytes: self.request_bytes,
+            });
             self.pending_bytes += self.request_bytes;
         }
         self.forget_request();
@@ -115,8 +126,8 @@ impl Growth {
 
     /// Drops the transactions up to `applied`, which the tree now counts.
     pub(super) fn expire(&mut self, applied: Zxid) {
-        while let Some((_, bytes)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= applied) {
-            self.pending_bytes -= bytes;
+        while let Some(txn) = self.pending.pop_front_if(|txn| txn.zxid <= applied) {
+            self.pending_bytes -= txn.bytes;
         }
     }
 
@@ -139,6 +150,7 @@ fn node_bytes(name: &str, data_len: Option<usize>) -> i64 {
 #[cfg(test)]
 mod tests {
     use std::format;
+    use std::vec::Vec;
 
     use crate::acl::perms;
     use crate::code::Code;
@@ -190,10 +202,8 @@ mod tests {
         ];
         let txns = requests.map(|request| server.prepare(&request));
 
-        assert_eq!(
-            txns.each_ref().map(|txn| txn.op == REJECTED),
-            [false, false, true, false, false, true]
-        );
+        let rejected: Vec<usize> = (0..txns.len()).filter(|&index| txns[index].op == REJECTED).collect();
+        assert_eq!(rejected, [2, 5], "the first create of /d, and the create of /e");
 
         for txn in txns {
             server.apply(txn);
@@ -272,6 +282,7 @@ mod tests {
 
     #[test]
     fn acl_lists_count_while_they_are_used() {
+        // There is room for two small nodes and one of the long lists below, but not for both lists.
         let mut server = with_room(2_000);
         let before = server.tree.memory_bytes();
         let long_hash = "0".repeat(1000);

@@ -20,16 +20,26 @@ pub(super) enum Progress {
     OutOfSteps,
 }
 
+/// A recursive delete that is completely prepared.
+#[derive(Debug)]
+struct DeletedSubtree {
+    /// The position of its request in the multi.
+    request_index: usize,
+    deletes: Vec<TxnOp>,
+}
+
 /// A multi that is being prepared.
 #[derive(Debug, Default)]
 pub(super) struct PartialMulti {
     /// One operation for each request that has succeeded.
     ops: Vec<TxnOp>,
-    /// The deletes of each finished subtree, with the index of its request.
-    subtrees: Vec<(usize, Vec<TxnOp>)>,
-    /// The state of the recursive deletes. It is created for the first one, because that scans the overlay.
+    /// The finished recursive deletes, in request order.
+    subtrees: Vec<DeletedSubtree>,
+    /// The state of the recursive deletes. It is created only when the first one is reached, because creating it scans
+    /// the overlay.
     deleting: Option<SubtreeDeletes>,
-    /// The index of the last request that grows the tree. It fails if the multi does not fit in memory.
+    /// The index of the last request that grows the tree. That request is reported as failed if the multi does not fit
+    /// in memory.
     last_growing: usize,
     /// The encoded length of `ops` and `subtrees`.
     ops_len: usize,
@@ -103,8 +113,8 @@ impl PartialMulti {
         let mut ops = Vec::new();
         let mut subtrees = self.subtrees.into_iter().peekable();
         for (index, op) in self.ops.into_iter().enumerate() {
-            if let Some((_, deletes)) = subtrees.next_if(|(request, _)| *request == index) {
-                ops.extend(deletes);
+            if let Some(subtree) = subtrees.next_if(|subtree| subtree.request_index == index) {
+                ops.extend(subtree.deletes);
             }
             ops.push(op);
         }
@@ -151,6 +161,7 @@ impl PartialMulti {
                 limit,
             } => {
                 let deleting = self.deleting.get_or_insert_with(|| {
+                    // With several recursive deletes, the empty prefix selects the whole overlay.
                     let prefix = only_root(requests).unwrap_or_default();
                     SubtreeDeletes::new(pending, cx, prefix, steps)
                 });
@@ -159,7 +170,10 @@ impl PartialMulti {
                 };
 
                 self.ops_len += deletes.iter().map(length::in_multi).sum::<usize>();
-                self.subtrees.push((self.ops.len(), deletes));
+                self.subtrees.push(DeletedSubtree {
+                    request_index: self.ops.len(),
+                    deletes,
+                });
                 TxnOp::no_change(root)
             }
             _ => prepare_node_op(pending, tree, cx, request)?,
@@ -167,9 +181,10 @@ impl PartialMulti {
         Ok(Some(op))
     }
 
-    /// Returns the least length that the multi's record can have, when `ops_len` includes the operation to push next.
+    /// Returns a lower bound of the length of the multi's record. `ops_len` must already include the current operation,
+    /// which is not in `ops` yet.
     ///
-    /// A failed multi keeps its earlier operations, and has an error for each of the others. No operation is shorter.
+    /// Each later request adds at least an error, which is the shortest operation.
     fn record_len_min(&self, request_count: usize) -> usize {
         let later_count = request_count - self.ops.len() - 1;
         let error_len = length::in_multi(&TxnOp::Error(0));

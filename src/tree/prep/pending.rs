@@ -149,15 +149,15 @@ impl PendingState {
         txn: &CreateTxn,
         hash: u64,
     ) {
-        let mut after = parent.state.clone();
-        after.child_count += 1;
-        after.next_child = txn.parent_cversion;
+        let mut parent_after = parent.state.clone();
+        parent_after.child_count += 1;
+        parent_after.next_child = txn.parent_cversion;
         // The tree's cversion saturates at its maximum, as in ZooKeeper.
-        if txn.parent_cversion > after.stat.cversion {
-            after.stat.cversion = txn.parent_cversion;
-            after.stat.pzxid = cx.zxid.to_wire();
+        if txn.parent_cversion > parent_after.stat.cversion {
+            parent_after.stat.cversion = txn.parent_cversion;
+            parent_after.stat.pzxid = cx.zxid.to_wire();
         }
-        let parent_digest = self.record_change(tree, cx.zxid, parent, after);
+        let parent_digest = self.record_change(tree, cx.zxid, parent, parent_after);
 
         let state = created_state(tree, cx, txn);
         let owner = state.stat.ephemeral_owner;
@@ -184,13 +184,13 @@ impl PendingState {
         parent: &PreparedNode<'_>,
         node: &PreparedNode<'_>,
     ) {
-        let mut after = parent.state.clone();
-        after.child_count = after
+        let mut parent_after = parent.state.clone();
+        parent_after.child_count = parent_after
             .child_count
             .checked_sub(1)
             .expect("the node is a child of its parent");
-        after.stat.pzxid = after.stat.pzxid.max(zxid.to_wire());
-        self.record_change(tree, zxid, parent, after);
+        parent_after.stat.pzxid = parent_after.stat.pzxid.max(zxid.to_wire());
+        self.record_change(tree, zxid, parent, parent_after);
 
         let owner = node.state.stat.ephemeral_owner;
         self.subtract_digest(tree, node);

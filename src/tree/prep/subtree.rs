@@ -55,7 +55,9 @@ impl SubtreeDeletes {
     pub(super) fn new(pending: &PendingState, cx: &PrepContext<'_>, prefix: &str, steps: &mut usize) -> SubtreeDeletes {
         let overlay = pending.overlay();
         let in_overlay: BTreeSet<_> = overlay.existing(prefix).map(Box::from).collect();
-        *steps = steps.saturating_sub(in_overlay.len() + overlay.len() / SCANNED_PER_STEP);
+        let scan_steps = overlay.len() / SCANNED_PER_STEP;
+        let copy_steps = in_overlay.len();
+        *steps = steps.saturating_sub(copy_steps + scan_steps);
 
         let request_len = cx.frame.map_or(0, Bytes::len);
         SubtreeDeletes {
@@ -121,7 +123,7 @@ impl SubtreeDeletes {
         cx.check_permission(tree, &parent.state, perms::DELETE)?;
         self.add(root.into(), steps)?;
 
-        // At most as many descendants are already deleted as the overlay has nodes.
+        // Each node in the overlay may be a pending delete of a descendant, so subtract them all for a lower bound.
         let applied_descendants = tree.get(root).map_or(0, |node| node.descendant_count());
         let descendants_min = applied_descendants.saturating_sub(pending.overlay().len());
         self.check_room(root, descendants_min)?;
@@ -192,6 +194,7 @@ impl SubtreeDeletes {
 
     /// Fails early if `count` nodes below `path` cannot be within the limits.
     fn check_room(&self, path: &str, count: usize) -> Result<(), Code> {
+        // The path of each of those nodes is longer than `path`.
         let may_fit = count <= self.nodes_left as usize && count * (DELETE_BYTES + path.len()) <= self.bytes_left;
         if may_fit { Ok(()) } else { Err(Code::NotEmpty) }
     }

@@ -133,7 +133,11 @@ fn create_checks_in_zookeepers_order() {
 
     server.ok(&create_as(CreateKind::Ttl, "/ttl", mode::TTL, 9));
     server.ok(&create("/ttl/x"));
+}
 
+#[test]
+fn a_create_with_a_null_field_fails() {
+    let mut server = Server::new();
     let null_path = Create {
         path: None,
         ..plain_create("/")
@@ -170,6 +174,7 @@ fn sequential_suffix_counts_only_creates() {
     let path = created_path(&mut server, &create_with("/q/b-", mode::EPHEMERAL_SEQUENTIAL));
     assert_eq!(path, "/q/b-0000000002");
 
+    // This create takes the name that the next sequential one would get. A failed create does not advance the counter.
     server.ok(&create("/q/c-0000000004"));
     server.fails(&create_with("/q/c-", mode::SEQUENTIAL), Code::NodeExists);
     server.fails(&create_with("/q/c-", mode::SEQUENTIAL), Code::NodeExists);
@@ -193,6 +198,7 @@ fn the_sequential_counter_sticks_at_its_maximum() {
     assert_eq!(path, "/q/b2147483647");
     assert_eq!(server.stat("/q").pzxid, pzxid, "cversion and pzxid no longer change");
 
+    // A negative counter is padded to ten characters, including its sign.
     server.change_stat("/q", |node| node.extra_mut().cversion = -7);
     let path = created_path(&mut server, &create_with("/q/n", mode::SEQUENTIAL));
     assert_eq!(path, "/q/n-000000007");

@@ -203,5 +203,6 @@ fn read_stats(store: &NodeStore, id: NodeId) -> QuotaText<'_> {
 /// Replaces the text of a stats node, and leaves its stat unchanged.
 fn write_stats(store: &mut NodeStore, id: NodeId, stats_path: &str, text: &str) {
     let data = NewData::copied(Some(text.as_bytes()));
-    store.change_data(id, stats_path, data, None, |_| {});
+    let hashes = None;
+    store.change_data(id, stats_path, data, hashes, |_node| {});
 }

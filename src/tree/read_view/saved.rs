@@ -1,7 +1,14 @@
-//! The earlier states of nodes that open read views need. Views are numbered in the order in which they were opened.
+//! Saves the earlier states of nodes that open read views still need.
 //!
-//! Invariant: a state with the number `n` is that before the node's first change after view `n` was opened. A view
-//! therefore sees the first state whose number is not below its own, or else the current one.
+//! Views are numbered in the order in which they were opened. Before a node changes, its state is saved if an open view
+//! would otherwise see the change. The saved state is tagged with the number of the newest view.
+//!
+//! Invariant: a state tagged `n` is what the node looked like when view `n` was opened. To read a node, view `v` takes
+//! the oldest state whose tag is at least `v`. If there is none, the node has not changed since `v` was opened, and the
+//! view reads the current tree.
+//!
+//! For example, if a node changes after view 2 is opened and again after view 3, views 1 and 2 read the state tagged 2,
+//! view 3 reads the state tagged 3, and view 4 reads the current tree.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -39,12 +46,15 @@ struct SavedState {
 /// The open views, and the saved states.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SavedNodes {
-    /// Each view, with a prefix of all paths that it reads.
+    /// The number of each open view, with the prefix that all paths which it reads start with.
     open: BTreeMap<u64, Box<[u8]>>,
+    /// The number of the view that was opened last.
     newest: u64,
+    /// The saved states of each node, oldest first.
     by_path: BTreeMap<Box<str>, Vec<SavedState>>,
+    /// The estimated memory of the saved states.
     bytes: usize,
-    /// The bytes that the last sweep kept. The next waits until they have doubled, so that its cost is amortized.
+    /// The bytes that the last sweep kept. The next sweep waits until `bytes` is twice this, which amortizes its cost.
     kept_bytes: usize,
     /// Whether a view was closed or narrowed since the last sweep. Otherwise a sweep would free nothing.
     may_have_garbage: bool,
@@ -72,7 +82,8 @@ impl SavedNodes {
         !self.open.is_empty()
     }
 
-    /// Returns whether an open view reads the node at `path` from the current tree.
+    /// Returns whether the node at `path` must be saved before it changes, because an open view still reads it from the
+    /// current tree.
     pub(crate) fn needs(&self, path: &str) -> bool {
         let newest_reader = self
             .open
@@ -103,7 +114,8 @@ impl SavedNodes {
 
     /// Restricts an open view to the paths that start with `prefix`.
     pub(crate) fn narrow(&mut self, view: ReadView, prefix: &[u8]) {
-        if let Some(old_prefix) = self.open.get_mut(&view.0) {
+        let ReadView(number) = view;
+        if let Some(old_prefix) = self.open.get_mut(&number) {
             *old_prefix = prefix.into();
         }
         self.may_have_garbage = true;
@@ -111,7 +123,8 @@ impl SavedNodes {
 
     /// Closes a view if it is open, and frees unneeded states if a sweep is due.
     pub(crate) fn close(&mut self, view: ReadView) {
-        if self.open.remove(&view.0).is_some() {
+        let ReadView(number) = view;
+        if self.open.remove(&number).is_some() {
             self.may_have_garbage = true;
         }
 
@@ -121,9 +134,10 @@ impl SavedNodes {
         }
     }
 
-    /// Sweeps if the saved states need more than `limit_bytes`, and returns whether they still need too much.
+    /// Sweeps if the saved states need more than `limit_bytes`. Returns whether the caller must then close a view.
     ///
-    /// After a sweep, more than three quarters of the limit is too much. Otherwise every write could cause a sweep.
+    /// That is the case unless the sweep gets below three quarters of the limit. Without this margin, every write could
+    /// cause a sweep.
     #[inline]
     pub(crate) fn sweep_and_check_limit(&mut self, limit_bytes: usize) -> bool {
         if self.bytes <= limit_bytes {
@@ -147,14 +161,16 @@ impl SavedNodes {
         self.kept_bytes = self.bytes;
     }
 
-    /// Returns the saved state that `view` sees at `path`, or `None` if it sees the current one.
+    /// Returns the saved state that `view` sees at `path`, or `None` if the view sees the current tree there. The state
+    /// itself is `None` if the node did not exist.
     pub(super) fn get(&self, view: ReadView, path: &str) -> Option<&Option<SavedNode>> {
         let states = self.by_path.get(path)?;
-        let first_seen = states.partition_point(|state| state.view < view.0);
+        let ReadView(number) = view;
+        let first_seen = states.partition_point(|state| state.view < number);
         states.get(first_seen).map(|state| &state.node)
     }
 
-    /// Returns the paths that have a saved state, in order.
+    /// Returns the paths that have a saved state, in order, from `first` on.
     pub(super) fn paths_from<'s>(&'s self, first: &str) -> impl Iterator<Item = &'s str> + use<'s> {
         self.by_path
             .range::<str, _>((Bound::Included(first), Bound::Unbounded))
@@ -165,7 +181,7 @@ impl SavedNodes {
 /// Drops the states of the node at `path` that none of the `open` views sees. Returns the memory that this frees.
 fn drop_unseen(open: &BTreeMap<u64, Box<[u8]>>, path: &str, states: &mut Vec<SavedState>) -> usize {
     let mut freed_bytes = 0;
-    // A state is seen by the views that were opened after the previous state was saved.
+    // A state can be seen by the views above the previous state's tag, up to and including its own tag.
     let mut first_view = 0;
     states.retain(|state| {
         let mut views = open.range(first_view..=state.view);

@@ -11,8 +11,26 @@ use crate::fixture::{OPEN, READ_ONLY, Server, create, create_with, delete, set, 
 use crate::request::{ANY_VERSION, Request, mode};
 use crate::tree::Tree;
 
-fn content(node: ViewedNode<'_>) -> (Stat, Option<Vec<u8>>, &AclList) {
-    (node.stat, node.data.map(|data| data.as_slice().into()), node.acl)
+/// What a client can read of a node.
+#[derive(PartialEq, Debug)]
+struct Content<'t> {
+    stat: Stat,
+    data: Option<Vec<u8>>,
+    acl: &'t AclList,
+}
+
+fn content(node: ViewedNode<'_>) -> Content<'_> {
+    Content {
+        stat: node.stat,
+        data: node.data.map(|data| data.as_slice().into()),
+        acl: node.acl,
+    }
+}
+
+/// Returns whether any saved state remains after a sweep.
+fn keeps_saved_states(tree: &mut Tree) -> bool {
+    let limit_bytes = 0;
+    tree.views_exceed(limit_bytes)
 }
 
 fn children(tree: &Tree, path: &str) -> BTreeSet<Box<str>> {
@@ -22,6 +40,7 @@ fn children(tree: &Tree, path: &str) -> BTreeSet<Box<str>> {
     }
 }
 
+/// Asserts that `view` shows the node at `path` and its children as `copy` has them.
 fn assert_same(tree: &Tree, view: ReadView, copy: &Tree, path: &str) {
     assert_eq!(
         tree.get_in(view, path).map(content),
@@ -50,10 +69,10 @@ fn a_narrowed_view_keeps_nothing_of_other_subtrees() {
     let other = server.tree.open_view();
     server.tree.narrow_view(narrowed, b"/a");
     server.ok(&create("/b"));
-    assert!(server.tree.views_exceed(0));
+    assert!(keeps_saved_states(&mut server.tree));
 
     server.tree.close_view(other);
-    assert!(!server.tree.views_exceed(0));
+    assert!(!keeps_saved_states(&mut server.tree));
 }
 
 /// What happens next in a random history.
@@ -137,6 +156,6 @@ proptest! {
         for (view, _) in views {
             server.tree.close_view(view);
         }
-        assert!(!server.tree.views_exceed(0));
+        assert!(!keeps_saved_states(&mut server.tree));
     }
 }

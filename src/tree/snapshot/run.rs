@@ -144,7 +144,8 @@ impl SnapshotRun {
         write_path(slab, id, &mut path);
         let lowest_path: Arc<str> = path.into();
 
-        // All nodes of the chain share the one path, of which each has a prefix.
+        // The path of each ancestor is a prefix of `lowest_path`, so the images share it and store only a length.
+        // `path_len` starts as that of the topmost node, and grows by one component per level.
         let chain = self.unsettled_ancestors(slab, id);
         let len_below_top: usize = chain[1..].iter().map(|&id| component_len(&slab[id])).sum();
         let mut path_len = lowest_path.len() - len_below_top;

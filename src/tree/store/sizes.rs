@@ -10,7 +10,7 @@ use crate::znode::Node;
 pub(crate) struct Sizes {
     /// The length of all paths in UTF-16 units, plus the length of all data.
     java_size: u64,
-    /// What the paths have in UTF-8 beyond their share of `java_size`.
+    /// How much longer all paths are in UTF-8 bytes than in UTF-16 units.
     multibyte_bytes: u64,
     memory_bytes: u64,
     name_len_max: usize,

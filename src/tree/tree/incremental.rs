@@ -74,7 +74,8 @@ impl Tree {
         self.store.views_mut().open()
     }
 
-    /// Promises that only paths with this prefix are read in a view from now on, so that it needs no other node saved.
+    /// Restricts a view to the paths that start with `prefix`, so that other nodes are no longer saved for it. The
+    /// caller must not read any other path in the view afterwards.
     pub fn narrow_view(&mut self, view: ReadView, prefix: &[u8]) {
         self.store.views_mut().narrow(view, prefix);
     }

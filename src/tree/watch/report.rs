@@ -2,6 +2,9 @@
 
 use super::{RegistrationList, WatcherId, Watches};
 
+/// A watcher, and the path that it watches.
+type WatcherAndPath<'w> = (WatcherId, &'w str);
+
 impl Watches {
     /// Returns the estimated memory of all watches.
     #[inline]
@@ -18,7 +21,7 @@ impl Watches {
 
     /// Counts the memory of the events that the caller keeps for a watcher instead of watches, until it is removed.
     pub fn set_withheld_bytes(&mut self, watcher: WatcherId, bytes: u64) {
-        let before = core::mem::replace(&mut self.watcher_mut(watcher).withheld_bytes, bytes);
+        let before = core::mem::replace(&mut self.find_or_add_watcher(watcher).withheld_bytes, bytes);
         self.bytes = self.bytes - before + bytes;
     }
 
@@ -29,14 +32,17 @@ impl Watches {
             .is_some_and(|state| state.is_reported)
     }
 
-    /// Returns each slot from `first` on, with its watch if that is in the data table. A watch never changes its slot.
-    /// A watcher's recursive watch and its other watches on the same path have separate slots.
-    pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<(WatcherId, &str)>)> {
+    /// Lists the data table from the slot with the index `first` on. A watch never changes its slot, so a listing can
+    /// pause, and resume at any index.
+    ///
+    /// Each item is a slot's index and its watch, which is `None` if the slot is free or has a child watch. A watcher's
+    /// recursive watch and its other watches on the same path have separate slots.
+    pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<WatcherAndPath<'_>>)> {
         (first..self.registrations.bound()).map(|slot| (slot, self.data_watch_in(slot)))
     }
 
     /// Returns the watcher and the path of the registration in `slot`, if it is in the data table.
-    fn data_watch_in(&self, slot: u32) -> Option<(WatcherId, &str)> {
+    fn data_watch_in(&self, slot: u32) -> Option<WatcherAndPath<'_>> {
         let registration = self.registrations.get(slot)?;
         let is_free = registration.modes == 0;
         if is_free || registration.list == RegistrationList::Child {
@@ -62,10 +68,12 @@ mod tests {
         let withheld_bytes = 1000;
         watches.set_withheld_bytes(second, withheld_bytes);
 
-        let path_bytes = 60;
+        // The record of a path takes 44 bytes, and the allocator rounds its text up to 16.
+        let path_bytes = 44 + 16;
         let registration_bytes = 44;
         let watch_bytes = registration_bytes + path_bytes;
         assert_eq!(watches.memory_bytes_of(first), watch_bytes);
+        // A persistent watch has a registration in both the data list and the child list.
         assert_eq!(watches.memory_bytes_of(second), 2 * watch_bytes + withheld_bytes);
         assert_eq!(
             watches.memory_bytes(),

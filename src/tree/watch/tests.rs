@@ -26,8 +26,20 @@ fn event(kind: EventKind, path: &str) -> (EventKind, String) {
     (kind, path.into())
 }
 
-/// Sets `watches` on /w and returns the events for each of: create /w/c, delete /w/c, set /w and delete /w.
-fn events_per_write(watches: &[Watch]) -> [Vec<(EventKind, String)>; 4] {
+type Events = Vec<(EventKind, String)>;
+
+/// The events that each kind of write causes.
+#[derive(Clone, PartialEq, Debug)]
+struct EventsPerWrite {
+    create_child: Events,
+    delete_child: Events,
+    set_data: Events,
+    delete: Events,
+}
+
+/// Returns the events that `watches` on /w receive, for writes to /w and to its child /w/c. Each write has its own
+/// server.
+fn events_per_write(watches: &[Watch]) -> EventsPerWrite {
     let events = |existing: &[&str], request: Request<'_>| {
         let mut server = Server::new();
         server.create_all(existing);
@@ -37,40 +49,46 @@ fn events_per_write(watches: &[Watch]) -> [Vec<(EventKind, String)>; 4] {
         events_of(&mut server, &request)
     };
 
-    [
-        events(&["/w"], create("/w/c")),
-        events(&["/w", "/w/c"], delete("/w/c", ANY_VERSION)),
-        events(&["/w"], set("/w", "x", ANY_VERSION)),
-        events(&["/w"], delete("/w", ANY_VERSION)),
-    ]
+    EventsPerWrite {
+        create_child: events(&["/w"], create("/w/c")),
+        delete_child: events(&["/w", "/w/c"], delete("/w/c", ANY_VERSION)),
+        set_data: events(&["/w"], set("/w", "x", ANY_VERSION)),
+        delete: events(&["/w"], delete("/w", ANY_VERSION)),
+    }
 }
 
 #[test]
 fn each_kind_of_watch_receives_the_right_events() {
-    let none = Vec::new;
     let one = |kind, path| Vec::from([event(kind, path)]);
-    let children = one(ChildrenChanged, "/w");
-    let data = one(DataChanged, "/w");
-    let gone = one(Deleted, "/w");
-    assert_eq!(
-        events_per_write(&[Watch::Data]),
-        [none(), none(), data.clone(), gone.clone()]
-    );
-    assert_eq!(
-        events_per_write(&[Watch::Child]),
-        [children.clone(), children.clone(), none(), gone.clone()]
-    );
-
-    let all = [children.clone(), children, data.clone(), gone.clone()];
+    let all = EventsPerWrite {
+        create_child: one(ChildrenChanged, "/w"),
+        delete_child: one(ChildrenChanged, "/w"),
+        set_data: one(DataChanged, "/w"),
+        delete: one(Deleted, "/w"),
+    };
     assert_eq!(events_per_write(&[Watch::Data, Watch::Child]), all);
     assert_eq!(events_per_write(&[Watch::Persistent]), all);
     assert_eq!(events_per_write(&[Watch::Persistent, Watch::Data, Watch::Child]), all);
 
-    let below = |kind| one(kind, "/w/c");
-    assert_eq!(
-        events_per_write(&[Watch::PersistentRecursive]),
-        [below(Created), below(Deleted), data, gone]
-    );
+    let without_children = EventsPerWrite {
+        create_child: Vec::new(),
+        delete_child: Vec::new(),
+        ..all.clone()
+    };
+    assert_eq!(events_per_write(&[Watch::Data]), without_children);
+
+    let without_data = EventsPerWrite {
+        set_data: Vec::new(),
+        ..all.clone()
+    };
+    assert_eq!(events_per_write(&[Watch::Child]), without_data);
+
+    let naming_the_child = EventsPerWrite {
+        create_child: one(Created, "/w/c"),
+        delete_child: one(Deleted, "/w/c"),
+        ..all
+    };
+    assert_eq!(events_per_write(&[Watch::PersistentRecursive]), naming_the_child);
 }
 
 #[test]
@@ -108,7 +126,9 @@ fn a_delete_consumes_data_and_child_watches_and_notifies_once() {
     server.watches.add(WatcherId(4), "/w", Watch::Child);
     server.watches.add(WATCHER, "/", Watch::Child);
 
-    assert_eq!(events_of(&mut server, &delete("/w", ANY_VERSION)).len(), 3);
+    let events = events_of(&mut server, &delete("/w", ANY_VERSION));
+
+    assert_eq!(events.len(), 3, "one for each watcher of /w, and one for the root");
     assert!(server.watches.is_empty());
 }
 
@@ -261,26 +281,33 @@ fn reports_cover_the_data_table() {
         watches: 2,
     };
     assert_eq!(watches.totals(), expected);
-    assert_eq!(watches.len(), 4);
+    assert_eq!(
+        watches.len(),
+        4,
+        "two pairs in the data table, and two in the child table"
+    );
 }
 
 /// A naive model of ZooKeeper's watch manager: the set of modes per path and watcher.
-type Table = BTreeMap<String, BTreeMap<u32, BTreeSet<u8>>>;
+type Table = BTreeMap<String, BTreeMap<u32, BTreeSet<NaiveMode>>>;
 
-const NAIVE_STANDARD: u8 = 0;
-const NAIVE_PERSISTENT: u8 = 1;
-const NAIVE_RECURSIVE: u8 = 2;
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum NaiveMode {
+    OneShot,
+    Persistent,
+    Recursive,
+}
 
 /// Adds the watchers that an event at `path` notifies, and consumes the one-shot watches on that path.
 fn naive_trigger(table: &mut Table, path: &str, notified: &mut BTreeSet<u32>) {
     let mut at = String::from(path);
     loop {
         for (&watcher, modes) in table.entry(at.clone()).or_default() {
-            if at == path || modes.contains(&NAIVE_RECURSIVE) {
+            if at == path || modes.contains(&NaiveMode::Recursive) {
                 notified.insert(watcher);
             }
             if at == path {
-                modes.remove(&NAIVE_STANDARD);
+                modes.remove(&NaiveMode::OneShot);
             }
         }
 
@@ -315,13 +342,13 @@ impl NaiveWatches {
             watchers.entry(watcher).or_default().insert(mode);
         };
         match watch {
-            Watch::Data => add(&mut self.data, NAIVE_STANDARD),
-            Watch::Child => add(&mut self.child, NAIVE_STANDARD),
+            Watch::Data => add(&mut self.data, NaiveMode::OneShot),
+            Watch::Child => add(&mut self.child, NaiveMode::OneShot),
             Watch::Persistent => {
-                add(&mut self.data, NAIVE_PERSISTENT);
-                add(&mut self.child, NAIVE_PERSISTENT);
+                add(&mut self.data, NaiveMode::Persistent);
+                add(&mut self.child, NaiveMode::Persistent);
             }
-            Watch::PersistentRecursive => add(&mut self.data, NAIVE_RECURSIVE),
+            Watch::PersistentRecursive => add(&mut self.data, NaiveMode::Recursive),
         }
     }
 

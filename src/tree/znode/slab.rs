@@ -83,6 +83,7 @@ impl Slab {
 
         let slot = self.slot_mut(id);
         assert!(slot.is_free(), "slot {id} is in use");
+        // In a free slot, `parent` is the next free slot.
         usage.first_free = slot.parent;
         *slot = node;
 
@@ -109,7 +110,8 @@ impl Slab {
 
         usage.first_free = id;
         usage.count -= 1;
-        // A chunk that was never full stays, or one node that comes and goes would allocate it each time.
+        // Free an empty chunk only if all of its slots were used. Otherwise a single node that is created and deleted
+        // repeatedly would allocate the chunk each time.
         if usage.count == 0 && usage.used == CHUNK_NODES {
             self.chunks[chunk] = None;
             usage = ChunkUsage::UNUSED;
@@ -205,7 +207,9 @@ mod tests {
         slab.remove(ids[7]);
         assert!(slab.get(ids[5]).is_none());
         assert!(slab.get(NONE).is_none());
-        assert_eq!(fill(&mut slab, 3), [ids[7], ids[5], slab.id_bound() - 1]);
+        let reused = fill(&mut slab, 3);
+        let never_used = slab.id_bound() - 1;
+        assert_eq!(reused, [ids[7], ids[5], never_used]);
         assert_eq!(slab.len() as usize, CHUNK_NODES + 3);
     }
 

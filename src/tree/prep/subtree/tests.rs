@@ -24,13 +24,20 @@ fn with_nodes(paths: &[&str]) -> Server {
     server
 }
 
-/// Runs a multi, and returns the index and the code of the operation that failed.
-fn first_failure(server: &mut Server, requests: &[Request<'_>]) -> Option<(usize, i32)> {
+/// The operation of a multi that has failed.
+#[derive(PartialEq, Debug)]
+struct Failure {
+    index: usize,
+    code: i32,
+}
+
+/// Runs a multi, and returns its first operation that failed.
+fn first_failure(server: &mut Server, requests: &[Request<'_>]) -> Option<Failure> {
     let txn = server.prepare(&Request::Multi(requests.into()));
     server.apply(txn.clone());
     let TxnOp::Multi(ops) = txn.op else { panic!("{txn:?}") };
     ops.iter().enumerate().find_map(|(index, op)| match op {
-        TxnOp::Error(code) => Some((index, *code)),
+        TxnOp::Error(code) => Some(Failure { index, code: *code }),
         _ => None,
     })
 }
@@ -43,7 +50,13 @@ fn all_subtrees_of_a_multi_share_the_limit_on_bytes() {
     let deletes_len: usize = paths.iter().map(|path| DELETE_BYTES + path.len()).sum();
 
     server.settings.request_len_max = deletes_len - 1;
-    assert_eq!(first_failure(&mut server, &both), Some((1, Code::NotEmpty.to_i32())));
+    assert_eq!(
+        first_failure(&mut server, &both),
+        Some(Failure {
+            index: 1,
+            code: Code::NotEmpty.to_i32()
+        })
+    );
 
     server.settings.request_len_max = deletes_len;
     assert_eq!(first_failure(&mut server, &both), None);
@@ -56,7 +69,10 @@ fn the_parent_and_every_node_must_allow_it() {
         server.ok(&set_acl(locked, &[READ_ONLY], ANY_VERSION));
         assert_eq!(
             first_failure(&mut server, &[remove("/a/b", AMPLE_LIMIT)]),
-            Some((0, Code::NoAuth.to_i32()))
+            Some(Failure {
+                index: 0,
+                code: Code::NoAuth.to_i32()
+            })
         );
         assert!(server.exists("/a/b/d"));
     }
@@ -69,7 +85,10 @@ fn built_in_nodes_and_those_that_would_crash_zookeeper_stay() {
     for path in ["", "/", "/zookeeper", "/zookeeper/", "/zookeeper/quota", "/zookeeper/f"] {
         assert_eq!(
             first_failure(&mut server, &[remove(path, AMPLE_LIMIT)]),
-            Some((0, Code::BadArguments.to_i32())),
+            Some(Failure {
+                index: 0,
+                code: Code::BadArguments.to_i32()
+            }),
             "{path}"
         );
     }
@@ -152,6 +171,6 @@ proptest! {
         let deleted = if fails_later || size > limit as usize { 0 } else { size };
         assert_eq!(server.tree.node_count(), serial.tree.node_count() - deleted);
         assert_eq!(server.exists("/a"), deleted < size);
-        assert!(slices > deleted);
+        assert!(slices > deleted, "a slice of one step deletes at most one node");
     }
 }

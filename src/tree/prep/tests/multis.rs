@@ -34,7 +34,12 @@ fn inside_a_multi_the_flags_decide_the_kind() {
     assert_eq!(kinds.collect::<Vec<_>>(), expected);
     assert_eq!(server.tree.container_count(), 3);
     assert_eq!(server.tree.ttl_count(), 1);
+}
 
+#[test]
+fn flags_that_do_not_fit_the_opcode_fail_a_multi() {
+    let mut server = Server::new();
+    let ttl_ms = 5;
     for bad in [
         create_with("/x", UNKNOWN_MODE),
         create_with("/x", mode::TTL),
@@ -43,7 +48,7 @@ fn inside_a_multi_the_flags_decide_the_kind() {
         server.fails(&multi([create("/y"), bad]), Code::MarshallingError);
     }
 
-    let ttl_with_unknown_mode = multi([create("/y"), create_as(CreateKind::Ttl, "/x", UNKNOWN_MODE, 5)]);
+    let ttl_with_unknown_mode = multi([create("/y"), create_as(CreateKind::Ttl, "/x", UNKNOWN_MODE, ttl_ms)]);
     assert_eq!(
         multi_codes(&server.run(&ttl_with_unknown_mode)),
         wire_codes([Code::Ok, Code::BadArguments]),
@@ -71,10 +76,11 @@ fn a_multi_sees_its_own_effects_and_takes_one_zxid() {
     assert!(!server.exists("/a/s-0000000000"));
 
     let stat = server.stat("/a");
-    assert_eq!(stat.cversion, 3);
-    assert_eq!(stat.czxid, 1);
-    assert_eq!(stat.mzxid, 1);
-    assert_eq!(stat.pzxid, 1);
+    let multi_zxid = server.zxid.to_wire();
+    assert_eq!(stat.cversion, 3, "two creates and one delete");
+    assert_eq!(stat.czxid, multi_zxid);
+    assert_eq!(stat.mzxid, multi_zxid);
+    assert_eq!(stat.pzxid, multi_zxid);
     assert_eq!(server.ok(&Request::Multi(Vec::new())), OpResult::Multi(Vec::new()));
     server.tree.check();
 }

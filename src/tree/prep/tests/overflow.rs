@@ -38,6 +38,7 @@ fn pipelined_sequential_creates_wrap_past_the_maximum() {
     };
     assert_eq!(results[0].header_code(), Code::NodeExists.to_i32());
 
+    // Separate requests wrap in the same way while they are in flight together.
     let mut server = with_counter(i32::MAX - 1);
     let txns: Vec<Txn> = (0..5)
         .map(|_| server.prepare(&create_with("/q/s", mode::SEQUENTIAL)))
@@ -61,7 +62,8 @@ fn other_changes_of_the_parent_keep_the_number() {
     let txns: Vec<Txn> = requests.iter().map(|request| server.prepare(request)).collect();
     let mut results: Vec<OpResult<'_>> = txns.into_iter().map(|txn| server.apply(txn)).collect();
 
-    assert_eq!(suffixes(results.split_off(4)), ["-2147483648"]);
+    let last_result = results.split_off(requests.len() - 1);
+    assert_eq!(suffixes(last_result), ["-2147483648"]);
     server.tree.check();
 }
 

@@ -8,6 +8,7 @@ fn set_quota(server: &mut Server, covered: &str, limits: &str) {
     for name in covered[1..].split('/') {
         path.push('/');
         path.push_str(name);
+        // The result is ignored, because an earlier quota may have created the node.
         server.run(&create(&path));
     }
 
@@ -45,6 +46,7 @@ fn quota_usage_is_updated_without_transactions() {
         "only the deepest quota is updated"
     );
 
+    // Without the inner quota, the outer one is credited with a node that it never counted, as in ZooKeeper.
     server.ok(&delete("/zookeeper/quota/a/b/zookeeper_limits", ANY_VERSION));
     server.ok(&delete("/a/b/c", ANY_VERSION));
     assert_eq!(server.text(stats), "count=1,bytes=-1");
@@ -56,7 +58,10 @@ fn hard_limits_refuse_only_when_enforced() {
     let mut server = Server::new();
     server.ok(&create_data("/a", None));
     set_quota(&mut server, "/a", "count=1,bytes=-1=;byteHardLimit=10;countHardLimit=3");
+    // Eleven bytes exceed the hard limit, which is not enforced yet.
     server.ok(&create_data("/a/1", Some(b"1234567890A")));
+
+    // A write of the same length passes the quota check, and fails only at the later check of its version.
     server.settings.enforce_quota = true;
     server.fails(&set("/a/1", "12345678901", WRONG_VERSION), Code::BadVersion);
     server.fails(&set("/a/1", "123456789012", WRONG_VERSION), Code::QuotaExceeded);
