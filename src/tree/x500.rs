@@ -5,8 +5,8 @@
 //!
 //! The result matches `javax.security.auth.x500.X500Principal`, except where Java miscounts escapes: it treats a `+`
 //! after an escaped backslash, or after a quoted value with escaped quotes, as part of the value.
-//! Each parsing function consumes its part of the text, and returns `None` if that part is invalid.
 //!
+//! Each parsing function consumes its part of the text, and returns `None` if that part is invalid.
 //!
 //! Names are not interpreted. Identities and entries are compared byte for byte.
 

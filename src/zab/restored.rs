@@ -33,6 +33,7 @@ pub const EPOCH_GAP: u32 = 1 << 16;
 
 /// Epochs that a leader skips when empty members replace a lost majority. The lost members must have held fewer
 /// elections than this without that leader.
+///
 /// A jump of more than half of [`EPOCH_GAP`] is taken for a restore. This gap is an eighth, so three such skips are
 /// safe. After four, data that is older than all of them and has no decided id can be mistaken for data from before a
 /// restore.

@@ -1,4 +1,5 @@
 //! Rejects writes that would grow the tree beyond its memory limit.
+//!
 //! Invariant: the tree's memory plus the pending growth is at least the memory after all prepared transactions. It can
 //! be more, because a new ACL list counts once for each pending use, and a list that will be freed counts until its
 //! last user is gone from the tree.

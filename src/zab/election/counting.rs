@@ -19,6 +19,7 @@ use crate::vote::{CountedVote, Notification, PeerState, VERSION_WITHOUT_EPOCH, V
 
 impl Election {
     /// Returns whether `new` is better than `old`. A vote for a server that may not lead is never adopted.
+    ///
     /// A server that votes only in the proposed configuration cannot lead, so its first vote names no leader. Any vote
     /// for a server that may lead beats that one, even with an older history.
     fn beats(&self, new: &Vote, old: &Vote) -> bool {

@@ -1,4 +1,5 @@
 //! Decides whether a looking server may count itself when it checks that a leader has a quorum.
+//!
 //! A ZooKeeper server never counts itself. It therefore never joins a leader that is the only server it reaches, or a
 //! successor that needs it for a quorum after it has missed the handover. Counting itself is safe, because the leader
 //! still needs the promises of a quorum.

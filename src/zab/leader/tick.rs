@@ -157,6 +157,7 @@ impl Leader {
 
     /// Disconnects learners that have lacked a committed transaction for syncLimit, because they serve stale data.
     /// Their clients move to other members, and they rejoin after catching up.
+    ///
     /// If all learners are slow, as on one shared busy disk, commits are just as slow, so none of them falls behind. No
     /// learner is disconnected unless the remaining members are a quorum.
     fn drop_laggards(&mut self, history: &History, now: Millis, out: &mut Outbox) {

@@ -130,6 +130,7 @@ impl Founding {
 
     /// Returns whether this member may yield. It may not if the others might then need the vote of an empty member,
     /// which has forgotten what it acknowledged.
+    ///
     /// An empty voter prevents a yield only if `is_heard` accepts it. A voter sends no notification when it receives
     /// data, so one that has been silent may no longer be empty.
     pub fn permits_yield(
