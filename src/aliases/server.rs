@@ -149,7 +149,9 @@ pub mod serve {
     }
     pub mod connection {
         pub use ::server::executor::connections as tasks;
-        pub use ::server::frontend::connection::budget::{Progress, Stall as Standstill, Stall};
+        pub use ::server::frontend::connection::budget::Progress;
+        pub type Stall = Option<(std::time::Instant, Progress)>;
+        pub type Standstill = Stall;
         pub use ::server::frontend::connection::*;
         pub use ::server::frontend::pipeline::{RequestContext, RequestContext as Question};
     }

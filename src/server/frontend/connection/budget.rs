@@ -67,7 +67,7 @@ pub(crate) struct MemoryUse {
     /// The connection's memory usage in bytes, as last computed.
     used_bytes: usize,
     /// Since when a large transfer has made no progress. It is updated only while memory is short.
-    stall: Option<Stall>,
+    stall: Option<StalledTransfer>,
 }
 
 /// A client's transfer progress at one point in time, used to detect stalls.
@@ -81,7 +81,7 @@ pub struct Progress {
 
 /// A period in which a client's large transfer has made no progress.
 #[derive(Clone, Copy)]
-struct Stall {
+struct StalledTransfer {
     since: Instant,
     /// The progress that has not changed since then.
     progress: Progress,
@@ -250,7 +250,7 @@ impl MemoryBudget {
         self.warn_of_largest(conns, now);
         for conn in conns.iter_mut() {
             conn.memory.stall = stall_of(conn, now);
-            if let Some(Stall { since, .. }) = conn.memory.stall
+            if let Some(StalledTransfer { since, .. }) = conn.memory.stall
                 && now.instant.saturating_duration_since(since) >= STALL_MAX
             {
                 self.evict(conn, "it has stalled in the middle of a request or reply", metrics);
@@ -350,7 +350,7 @@ fn used_bytes_of(conn: &Conn) -> usize {
 }
 
 /// Returns since when a connection has made no progress, or `None` if it has no large transfer in progress.
-fn stall_of(conn: &Conn, now: Now) -> Option<Stall> {
+fn stall_of(conn: &Conn, now: Now) -> Option<StalledTransfer> {
     let progress = Progress {
         arrived_bytes: conn.memory.arrived_bytes,
         unread_bytes: conn.link().pending_bytes(),
@@ -362,7 +362,7 @@ fn stall_of(conn: &Conn, now: Now) -> Option<Stall> {
     }
     match conn.memory.stall {
         Some(stall) if stall.progress == progress => Some(stall),
-        _ => Some(Stall {
+        _ => Some(StalledTransfer {
             since: now.instant,
             progress,
         }),
