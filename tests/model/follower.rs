@@ -1,8 +1,8 @@
 //! Model of a member that becomes a follower: each disk write from LEADERINFO on is a step, and it may crash after any.
 //!
-//! The leaders are given: each initial state fixes the history of every epoch. Any of them may contact the member at
-//! any time. The real `sync::decide` chooses between DIFF, TRUNC and SNAP, and a leader may also send a snapshot
-//! instead.
+//! The model does not include elections: each initial state fixes the log of every epoch's leader. Any of these leaders
+//! may contact the member at any time. The product's `sync::decide` chooses between DIFF, TRUNC and SNAP, and a leader
+//! may also send a snapshot instead.
 
 mod leaders;
 mod tests;
@@ -47,7 +47,7 @@ enum Bug {
 struct State {
     leaders: Leaders,
     disk: Disk,
-    /// `None` while the member votes.
+    /// The connection to a leader, or `None` while the member is in an election.
     term: Option<Term>,
     /// The highest epoch for which ACKEPOCH was sent. Only the properties read it.
     promised: u8,
@@ -62,7 +62,8 @@ struct Acked {
     len: usize,
 }
 
-/// What survives a crash. A received snapshot does not, until the register names its generation.
+/// The state that survives a crash. A snapshot from the leader is written to a new *generation* of files, and becomes
+/// part of this state only when the member adopts that generation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct Disk {
     accepted_epoch: u8,
@@ -79,7 +80,8 @@ struct Term {
     stage: Stage,
     /// The history, including the entries that are not durable.
     log: Vec<Zxid>,
-    /// The durable length of a generation that is not adopted yet.
+    /// The number of durable entries in the generation that a leader's snapshot has begun. It is `None` if the member
+    /// has received no snapshot, or has already adopted it.
     next_generation: Option<usize>,
 }
 
@@ -114,7 +116,8 @@ enum Step {
     SaveEpoch,
     /// Acknowledges NEWLEADER or, after UPTODATE, the durable proposals.
     Ack,
-    /// A crash. A term that ends otherwise is equivalent to a crash after the pending writes.
+    /// The member crashes. No other step ends a term, because any other end is equivalent to a crash after the pending
+    /// writes.
     Crash,
 }
 
@@ -208,7 +211,8 @@ impl Follower {
             log: state.disk.log.clone(),
             next_generation: None,
         });
-        // A leader discards the ACKs of an earlier connection. Only what it has committed must stay.
+        // A leader discards the ACKs that it got on an earlier connection. The member must therefore keep only the
+        // first `base` entries, which the leader has committed.
         if state.acked.epoch == epoch {
             state.acked.len = state.acked.len.min(base);
         }

@@ -22,7 +22,8 @@ use state::{Data, Ensemble, Histories, Member, Origin, Role};
 const ONE_HISTORY: &str = "all leaders of an ensemble commit the same history";
 const CURRENT_SYNC: &str = "a sync covers every committed write";
 
-/// The epochs that `recover` skips. They do not count towards `epoch_max`.
+/// The number of epochs that `recover` skips. Skipped epochs do not count towards `epoch_max`, so epochs are compared
+/// with that bound modulo this number.
 const EPOCH_GAP: u8 = 16;
 
 /// The bounds of a search.
@@ -108,14 +109,14 @@ enum Step {
     },
 }
 
-/// Where a restarted member finds the committed list.
+/// Where a restarted member finds the committed list. This depends on whether the member stored the list at once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ListSource {
     /// The list was stored when it took effect.
     CurrentList,
-    /// That save was postponed, and the member replays its whole log.
+    /// The member postponed storing the list, and replays its whole log to find it.
     Log,
-    /// That save was postponed, and a snapshot hides all lists except the last.
+    /// The member postponed storing the list, and a snapshot hides all lists of the log except the last.
     Snapshot,
 }
 
@@ -336,7 +337,8 @@ impl Members {
 
     /// Makes a member lose all of its state.
     fn wipe(&self, state: &mut Ensemble, id: u8) -> Option<()> {
-        // A wiped member forgets its promise, which is safe only if no other member still has an older epoch.
+        // A wiped member forgets its promise. That is safe only if no other member still has an older epoch, so the
+        // model allows a wipe only then.
         let promised = state.member(id).accepted_epoch;
         if state.members.iter().any(|member| member.accepted_epoch < promised) {
             return None;

@@ -3,8 +3,9 @@
 //! The client starts behind a proxy, and may reconnect without it. It issues its writes as soon as it is connected, and
 //! never repeats one. A member may read them at any later time, also after the connection was abandoned.
 //!
-//! A link delivers its packets in order, until an election drops the rest. The log is a single sequence, of which an
-//! election keeps at least the committed part. `members` checks that assumption.
+//! A link delivers its packets in order, until an election drops the undelivered ones. The model has a single log for
+//! the whole ensemble, and assumes that an election keeps at least its committed part. The model in `members` checks
+//! that assumption.
 
 mod following;
 mod leading;
@@ -179,7 +180,8 @@ impl Model for Sessions {
             Step::Elect { kept, is_zookeeper } => self.elect(&mut next, kept, is_zookeeper),
             Step::Join { member } => self.join(&mut next, member),
         }
-        // Only a later move reads this. Forgetting it merges states that behave alike.
+        // Only a later move reads `proxy_seen`. After the last move, resetting the field merges states that behave
+        // alike, which shrinks the search.
         if next.moves() == self.moves_max {
             next.proxy_seen = 0;
         }

@@ -10,8 +10,8 @@
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
 //! - [`contents`] and [`housekeeping`]: whole trees match the model, and servers delete and repair what is due.
 //!
-//! Invariant: events arrive in true time order. A rule is checked at the moment at which it applies, unless it depends
-//! on what happens later. [`Checks::finish`] checks those.
+//! Invariant: events arrive in the order of the simulation's true time, whatever the nodes' clocks show. Most rules are
+//! checked at the moment at which they apply. The rules that depend on later events are checked by [`Checks::finish`].
 
 pub mod alarms;
 pub mod clients;
@@ -131,8 +131,8 @@ impl Checks {
     /// If it reveals a violation.
     pub fn on_event(&mut self, now: Micros, node: NodeId, event: CheckEvent) -> Result<(), String> {
         self.check_deadlines(now)?;
-        // A member of an earlier ensemble reports on another history. Its only relevant report is that it serves, which
-        // is a violation.
+        // A foreign member holds the data of an ensemble that has been replaced, so its reports about that history are
+        // ignored. Only a report that it serves is checked, because that is a violation.
         if self.quorums.is_foreign(node) && !matches!(event, CheckEvent::Serving { .. }) {
             return Ok(());
         }
@@ -166,7 +166,7 @@ impl Checks {
             CheckEvent::OnDisk(disk) => self.on_disk(now, node, disk)?,
             CheckEvent::AdoptsEpoch(adoption) => self.on_adoption(now, node, &adoption)?,
             CheckEvent::Promised(promise) => self.on_promise(now, node, promise)?,
-            // A member does not know of damage to its files until it reads them.
+            // A member learns of damage only when it reads its files, so its vote may differ from its damaged disk.
             CheckEvent::Votes { .. } if contains(self.rules.plan.damaged_disks(now), node) => {}
             CheckEvent::Votes { last } => self.promises.on_vote(node, last)?,
             CheckEvent::Acknowledged(zxid) => {
@@ -226,8 +226,8 @@ impl Checks {
         }
     }
 
-    /// Replaces the planned fault at `index`, which was aimed at the leader, with the `fault` that hits that member
-    /// now.
+    /// Updates the fault plan when a fault that targets "the leader" begins. The planned fault at `index` is replaced
+    /// with `fault`, which names the member that is actually hit.
     pub fn on_aimed(&mut self, now: Micros, index: usize, fault: Fault) {
         let planned = &mut self.rules.plan.faults[index];
         planned.fault = fault;
@@ -315,7 +315,7 @@ impl Checks {
             self.quorums.check_founding(member, adoption.epoch, self.facts(now))?;
             self.begin_new_ensemble(now)?;
         }
-        // The leader adopts its epoch before any other member does.
+        // The leader adopts its epoch before any other member does, so the first adoption of an epoch is the leader's.
         if !self.promises.has_begun(adoption.epoch) {
             self.progress.count(now, member, Activity::Promise, 1)?;
             self.quorums.check_elected(member, adoption, &self.history)?;

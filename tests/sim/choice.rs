@@ -1,7 +1,7 @@
 //! Kinds of random choices that fault plans, workloads and the simulated hardware share.
 //!
-//! Invariant: each function takes a fixed sequence of numbers from the generator. Changing that changes every
-//! fingerprint.
+//! Invariant: each function takes a fixed sequence of numbers from the generator. Changing that sequence changes the
+//! run of every seed, and therefore every fingerprint.
 
 use support::random::Random;
 

@@ -4,8 +4,9 @@
 //! Any number of operations are in flight, and each has its own latency, so they complete out of order. A change takes
 //! effect at the start or at the end of its operation. A sync takes effect only at its end.
 //!
-//! Invariant: an operation completes even if its future is dropped. A write to a log segment also outlives its process,
-//! as one through io_uring does. Only a power failure cancels it.
+//! Invariant: an operation completes even if its future is dropped. A write to a log segment can also take effect after
+//! its process has died, as a write through io_uring can. Such a write is an *orphan*, and only a power failure cancels
+//! it.
 
 mod calls;
 
@@ -39,7 +40,8 @@ const SPIKE_FACTOR: u64 = 50;
 
 /// The maximum latency of any operation. A kernel gives up on a disk that hangs for longer.
 pub const LATENCY_MAX: Micros = 3 * SECOND;
-/// The longest time for which a write outlives its process. It is longer than a restart.
+/// The longest time for which a write outlives its process. It is longer than a restart, so the next process can start
+/// while the write is still in flight.
 const ORPHAN_MAX: Micros = SECOND;
 
 /// A node's disk. Clones refer to the same disk.
@@ -47,7 +49,8 @@ const ORPHAN_MAX: Micros = SECOND;
 pub struct SimDisk {
     mem: MemDisk,
     queue: Rc<RefCell<Queue>>,
-    /// The target of a fault: the next call of this kind fails.
+    /// The kind of call that an injected fault targets, or `None` without such a fault. The next call of this kind
+    /// fails.
     failing: Rc<Cell<Option<Calls>>>,
     /// Whether the targeted call has failed since the last [`SimDisk::take_has_failed`].
     has_failed: Rc<Cell<bool>>,
@@ -75,7 +78,8 @@ struct Queue {
 struct Operation {
     /// Applies its final effect, and passes the result to the task that waits for it.
     complete: Box<dyn FnOnce()>,
-    /// The write to a segment, if it has not taken effect yet.
+    /// The write to a log segment that is applied when the operation completes. It is `None` if the operation is no
+    /// such write, or if the write took effect at the start.
     segment_write: Option<Box<dyn FnOnce()>>,
     /// Whether its process has died.
     is_orphan: bool,
@@ -290,7 +294,7 @@ impl Queue {
         } else {
             1
         };
-        // A disk that is always slow hides the smaller faults and spikes.
+        // The factors are not multiplied: a fault or a spike has no effect unless it exceeds the disk's base slowness.
         let slowness = self.base_slowness.max(self.slowness * spike);
         (latency * slowness).min(LATENCY_MAX)
     }

@@ -1,7 +1,7 @@
-//! Reads a server's files as `storage/DESIGN.md` describes them, to tell what a power failure would leave.
+//! Reads a server's files as `storage/DESIGN.md` describes them, to determine what a power failure would leave.
 //!
-//! It shares no code with the server. It reads only the end of the log, and each snapshot once. [`integrity`] looks for
-//! damage.
+//! This module shares no code with the server. It reads only the end of the log, and verifies each snapshot only once.
+//! The search for damage is in [`integrity`].
 
 pub mod integrity;
 mod layout;
@@ -48,9 +48,9 @@ pub struct OnDisk {
     pub registered: Stored,
     /// The durable epochs that remain if the register's newest slot is damaged.
     pub fallback: Epochs,
-    /// The version of the durable member list, or 0.
+    /// The version of the durable member list, or 0 if no list is stored.
     pub members_version: Zxid,
-    /// The newest durable snapshot.
+    /// The zxid of the newest durable snapshot, or 0 if there is none.
     pub snapshot: Zxid,
     /// A snapshot whose name is durable, but whose contents are not intact.
     pub broken_snapshot: Option<Zxid>,
@@ -94,7 +94,8 @@ impl FileReader {
         }
     }
 
-    /// Makes the next reading start at the beginning of the segment, because recovery may replace its last batch.
+    /// Makes the next read start at the beginning of the segment, because recovery may replace the segment's last
+    /// batch.
     pub fn rewind(&mut self) {
         self.cursor = None;
     }

@@ -254,7 +254,8 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             Message::Accept(ballot, value) => self.on_accept(from, ballot, value, out),
             Message::Accepted(ballot) => self.on_accepted(from, ballot, out),
             Message::Refuse { promised, .. } => {
-                // The injected bug reuses a ballot. It must still outbid a rival in the same round.
+                // With `Bug::ReuseBallot`, the proposer keeps its round until it has seen a higher one. A refusal must
+                // therefore count as a higher round, or the proposer could never outbid a rival in the same round.
                 let round = if self.bug == Bug::ReuseBallot {
                     promised.round + 1
                 } else {

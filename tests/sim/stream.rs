@@ -46,9 +46,9 @@ pub enum CloseCause {
     Refused,
 }
 
-/// The window size: the most bytes that a receiver buffers without reading, and the most that can be unacknowledged. It
-/// is small to match the small values here, so that a history sent from disk needs several windows and is acknowledged
-/// while it is still being sent.
+/// The window size: the most bytes that a receiver buffers without reading, and the most that can be unacknowledged.
+/// The window is small because the simulated znodes are small. A history that a leader sends from disk then needs
+/// several windows, and is acknowledged while it is still being sent.
 pub const WINDOW: usize = 4 * 1024;
 /// A connection attempt to this port gets no answer, like one to an address that no machine has.
 pub const UNANSWERED_PORT: u16 = 0;
@@ -65,7 +65,7 @@ const RESEND: RandomDuration = RandomDuration {
 };
 /// The percentage of stalls in which the sender's kernel gives up. Otherwise its timeout is longer than the run.
 const GIVE_UP_PERCENT: usize = 40;
-/// The time after which that kernel gives up.
+/// The time after which the sender's kernel gives up on a stalled flow.
 const GIVE_UP: RandomDuration = RandomDuration {
     min: 3 * SECOND,
     spread: 17 * SECOND,

@@ -116,7 +116,8 @@ impl Drop for Trace {
                 lines: std::mem::take(&mut self.lines),
                 ..*self
             };
-            // Dropping an earlier trace now would run this method again.
+            // Dropping the earlier trace during this panic would run this method again, so that trace is leaked
+            // instead.
             std::mem::forget(UNWOUND.replace(Some(kept)));
         }
     }

@@ -197,7 +197,7 @@ struct Machine<N: Node> {
     pause_faults: u32,
     /// The number of active faults that keep the disk full.
     full_disk_faults: u32,
-    /// The active faults that the process models.
+    /// The active faults that the process itself has to simulate (see [`Node::on_fault`]).
     faults: Vec<Fault>,
     /// What the operator does at the next boot.
     remedy: Option<Remedy>,

@@ -1,7 +1,7 @@
 //! The member lists that one member knows, in a form that can be hashed.
 //!
-//! The real [`Electorate`] makes every change and counts every quorum. Its results are cached, because a search asks
-//! the same few questions millions of times.
+//! The product's [`Electorate`] performs every change of the lists and decides every quorum. Its results are cached,
+//! because a search makes the same few calls millions of times.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub const MEMBERS: u8 = 3;
 /// A set of members, with one bit for each.
 pub type MemberSet = u8;
 
-/// The voters of a transaction that changes no list.
+/// The value of `voters` in a transaction that does not change the member list. It is the empty set.
 pub const ORDINARY_WRITE: MemberSet = 0;
 
 /// Returns whether `member` is in `set`.

@@ -39,7 +39,7 @@ fn has_one_history(_: &Members, state: &Ensemble) -> bool {
 
 fn syncs_are_current(model: &Members, state: &Ensemble) -> bool {
     active_leaders(state).all(|(id, leader)| {
-        // A confirmation does not depend on how many entries a follower has.
+        // Any follower can confirm its leader, however few entries the follower has.
         let entries_min = 0;
         let followers = state.holders(id, entries_min);
         let answers = model.has(Bug::UnconfirmedSync) || model.is_quorum(leader.lists, followers);

@@ -1,7 +1,7 @@
 //! The state of the ensemble, and the effect of each step on it.
 //!
-//! A step reads the other members' states instead of receiving messages. A member takes part in a step or not, which
-//! covers lost messages and partitions.
+//! The model has no messages: a step reads the other members' states directly. Any member may be left out of a step,
+//! which covers lost messages and partitions.
 
 use super::lists::{Change, List, Lists, MEMBERS, MemberSet, Position, set_of};
 use super::log::{Entry, Log};
@@ -34,11 +34,13 @@ pub enum Data {
     Wiped,
 }
 
-/// The ensemble id of a member's data. It has no meaning while the member is wiped.
+/// The ensemble to which a member's data belongs, which stands for the ensemble id. It has no meaning while the member
+/// is wiped.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Origin {
     Original,
-    /// `recover` has run on the member, which has not led since.
+    /// `recover` has run on the member, and the member has not been elected since. Its next election founds the
+    /// recovered ensemble.
     Seed,
     Recovered,
 }
@@ -58,7 +60,8 @@ pub struct Member {
     pub accepted_epoch: u8,
     pub current_epoch: u8,
     pub log: Log,
-    /// The committed list as of the last save that could not be postponed.
+    /// The committed list that is certainly on disk. The member may postpone storing a list, so `lists` can have a
+    /// newer one.
     pub stored_list: List,
     pub data: Data,
     pub origin: Origin,

@@ -7,7 +7,7 @@ use super::{Bug, Sessions};
 #[derive(Clone, Copy, PartialEq)]
 enum Clients {
     Active,
-    /// They have waited through an election.
+    /// The clients have waited through an election, and the member is applying the new leader's history.
     Suspended,
 }
 
@@ -55,7 +55,8 @@ impl Sessions {
             return;
         }
 
-        // Writes that the member has discarded may still be queued at that leader. The revalidation waits for them.
+        // The member may have stopped waiting for forwarded writes that are still queued at a ZooKeeper leader. The
+        // member therefore sends the revalidation only after a sync, so that it cannot overtake those writes.
         let may_have_queued_writes = if self.has(Bug::ForgetsDiscards) {
             is_overtaking
         } else {
@@ -84,7 +85,8 @@ impl Sessions {
         }
     }
 
-    /// Gives the session to `conn`. A client may send at once, and the proxy syncs first.
+    /// Gives the session to `conn` after the leader has revalidated it. A client may then send writes at once. The
+    /// proxy first sends a sync, to learn which of its writes have taken effect.
     fn on_revalidated(&self, state: &mut State, member: u8, conn: u8) {
         let waiting = state
             .conns
@@ -189,7 +191,8 @@ fn resend(state: &mut State, member: u8, conn: u8) {
 /// Applies the first `len` transactions, and matches them with the forwarded writes.
 fn apply(state: &mut State, member: u8, len: u8, clients: Clients) {
     for index in state.follower(member).applied..len {
-        // A transaction answers the oldest forwarded write, or else may show that the session is in use elsewhere.
+        // If a transaction is the member's oldest forwarded write, it answers that write. Any other transaction may
+        // show that the session is in use elsewhere, and the member then closes its connection.
         let oldest = state.follower(member).forwarded.first().copied();
         match state.leader.log[usize::from(index)] {
             Txn::Write { conn, write, .. } if oldest == Some((conn, write)) => {

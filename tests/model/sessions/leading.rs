@@ -77,7 +77,8 @@ impl Sessions {
     /// Returns whether the reply to a revalidation takes effect only after the next commit.
     fn delays_revalidation(&self, state: &State) -> bool {
         if state.leader.is_zookeeper {
-            // The member syncs before it acts on the reply.
+            // With a ZooKeeper leader, the member sends a sync before it acts on the reply. The model represents that
+            // sync by delaying the reply until the pending proposals are committed.
             return state.has_uncommitted() && !self.has(Bug::OpensWithoutSync);
         }
         let uncommitted = &state.leader.log[state.committed().len()..];
@@ -97,7 +98,8 @@ impl Sessions {
         for member in 0..FOLLOWERS {
             if state.serves(member) {
                 let replies = &mut state.follower(member).replies;
-                // The new COMMIT includes one that is still last in the queue. Merging them saves states.
+                // A COMMIT is cumulative, so the new one can replace a COMMIT that is still last in the queue. That
+                // reduces the number of states.
                 replies.pop_if(|last| matches!(last, Reply::Commit { .. }));
                 replies.push(Reply::Commit { len });
             }

@@ -21,7 +21,8 @@ pub(super) fn of(model: &Sessions) -> Vec<Property<Sessions>> {
             has_write_after_move,
         ));
     } else {
-        // Only clients reuse their xids. The proxy assigns its own.
+        // This invariant applies only without a proxy. A client reuses its xids on each connection, so a reply can be
+        // mistaken for another. The proxy assigns its own xids.
         properties.push(Property::always(OWN_REPLY, replies_are_unambiguous));
     }
     properties
@@ -62,7 +63,8 @@ fn replies_are_unambiguous(_: &Sessions, state: &State) -> bool {
         .any(|follower| may_confuse_replies(follower, &state.leader.log))
 }
 
-/// Returns whether `follower` waits for a write, but has yet to apply one that an earlier connection sent elsewhere.
+/// Returns whether `follower` could mistake another transaction for the reply to one of its forwarded writes. That is
+/// possible while it has yet to apply a write that an earlier connection of the session sent through another member.
 fn may_confuse_replies(follower: &Follower, log: &[Txn]) -> bool {
     let unapplied = &log[usize::from(follower.applied)..];
     unapplied.iter().any(|txn| {

@@ -14,7 +14,8 @@ pub struct Write {
 /// A transaction of the session. `conn` is an index into [`State::conns`], and takes the place of the cxid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Txn {
-    /// `is_late` is for the properties: the client had already resumed its session on the other member.
+    /// A write that succeeds. `is_late` records that the client had already resumed its session on the other member
+    /// when the leader accepted the write. Only the properties read it.
     Write {
         conn: u8,
         write: Write,
@@ -38,7 +39,8 @@ pub enum Request {
         conn: u8,
         write: Write,
     },
-    /// With `after_sync`, the member sends it only when the leader has handled all earlier requests.
+    /// Asks the leader to give the session to `conn`. If `after_sync` is set, the member sends this packet only after
+    /// the leader has handled all earlier requests.
     Revalidate {
         conn: u8,
         after_sync: bool,
@@ -84,7 +86,8 @@ impl Stage {
 pub struct Conn {
     pub member: u8,
     pub reconnects: u8,
-    /// For a proxy's move, the number of transactions that the proxy had seen.
+    /// For a connection that the proxy has opened to move the session, the number of transactions that the proxy had
+    /// seen by then. It is `None` for any other connection.
     pub moved_after: Option<u8>,
     pub stage: Stage,
 }
@@ -169,12 +172,14 @@ impl State {
         self.conns.iter().map(|conn| conn.reconnects).max().unwrap_or(0)
     }
 
-    /// Returns whether `conn` is the newest connection with the client's first writes. The proxy reads no other.
+    /// Returns whether the proxy still reads from `conn`. The proxy's connections are those from before the client's
+    /// first reconnect, and the proxy reads only the newest of them.
     pub fn is_read_by_proxy(&self, conn: u8) -> bool {
         self.conns.iter().rposition(|conn| conn.reconnects == 0) == Some(conn.into())
     }
 
-    /// Returns whether a client's fence among the first `len` transactions refuses the move of `conn`.
+    /// Returns whether `conn` is a move that the client has superseded by resuming the session itself. That is so if
+    /// the first `len` transactions contain a client's fence that the proxy had not seen.
     pub fn is_superseded(&self, conn: u8, len: usize) -> bool {
         let Some(seen) = self.conns[usize::from(conn)].moved_after else {
             return false;

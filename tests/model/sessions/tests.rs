@@ -72,7 +72,8 @@ fn two_moves_are_safe_under_any_leaders() {
     assert_safe(MIXED_MOVES, 784_584);
 }
 
-/// The exception in docs/reference/proxy.md.
+/// Confirms the limitation that docs/reference/proxy.md describes. A ZooKeeper leader refuses no move, so a proxy can
+/// take a session back after its client has resumed it elsewhere.
 #[test]
 fn a_zookeeper_leader_lets_a_proxy_take_a_session_back() {
     let model = Sessions {

@@ -7,8 +7,8 @@ use super::rules::Rules;
 use crate::network::{NodeId, contains};
 use crate::schedule::Micros;
 
-/// Parts of the errors with which a member reports a mistake of another member. All run the same code, so that is
-/// always a bug.
+/// Substrings of the errors with which a member reports a mistake of another member. All members run the same code, so
+/// such an error always reveals a bug.
 const MISTAKES: [&str; 6] = [
     "protocol violation, the peer sent",
     "disconnecting a member that sent",
@@ -25,7 +25,7 @@ const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rej
 /// Checks an error that `node` has logged.
 ///
 /// # Errors
-/// If nothing explains it.
+/// If the error reports a mistake of another member, or a disk problem that no injected fault explains.
 pub fn check(node: NodeId, text: &str, rules: &Rules) -> Result<(), String> {
     let mentions = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
     let may_disk_fail = rules.may_fill_disk || contains(rules.plan.failed_disks(Micros::MAX), node);
@@ -57,7 +57,8 @@ mod tests {
         }
     }
 
-    /// A message that is reworded would otherwise switch its check off.
+    /// The checks match log messages by their text. Without this test, rewording a message in the product would
+    /// silently disable its check.
     #[test]
     fn the_product_has_every_message() {
         let mut sources = String::new();

@@ -8,7 +8,8 @@
 //! - [`expiry`] checks when sessions end, and [`closures`] when servers close connections.
 //! - [`overdue`] checks that servers answer handshakes, and close the connections that they must not keep.
 //!
-//! Invariant: only a session's latest connection is followed. A client reads nothing more from the earlier ones.
+//! Invariant: the checks follow only the latest connection of each session. A client that has resumed its session reads
+//! nothing more from the earlier connections.
 
 pub mod admission;
 pub mod closures;
@@ -63,7 +64,7 @@ pub struct Route {
     pub conn: StreamId,
     /// The client.
     pub client: NodeId,
-    /// The server, or `None` for a proxy.
+    /// The server, or `None` if the client is connected to a proxy.
     pub server: Option<NodeId>,
     /// When the client began to connect.
     pub dialed_at: Micros,
@@ -84,7 +85,8 @@ impl Route {
 pub struct SessionRecord {
     /// The password, once a client has received it.
     password: Option<[u8; 16]>,
-    /// The server that has opened it, unless a proxy has hidden that.
+    /// The server that opened the session. It is `None` if the client connected through a proxy, which hides the
+    /// server, or if no client has been granted the session yet.
     opened_by: Option<NodeId>,
     /// Its latest connection.
     conn: Option<StreamId>,
@@ -270,7 +272,8 @@ impl Clients {
         };
         for (session, _) in facts.history.committed_state().sessions() {
             let record = &self.sessions[session];
-            // A session that no client knows may be a proxy's own.
+            // A session whose password no client has received may belong to a proxy. The checks do not see that
+            // session's traffic, so they cannot know when it is due to expire.
             if record.password.is_some() || !facts.rules.has_proxies {
                 let checked = record.lifetime.check_overdue(healthy_since, facts);
                 checked.map_err(|problem| format!("expiry: session {session:#x} {problem}"))?;
@@ -297,7 +300,8 @@ impl Clients {
         self.admissions.forget_handshakes();
     }
 
-    /// Forgets the global sessions, because a new ensemble has replaced theirs. A member may still have its local ones.
+    /// Forgets the global sessions, because a newly founded ensemble has replaced the one that stored them. Local
+    /// sessions are kept, because they exist only in a member's memory, and that member may still have them.
     pub fn forget_sessions(&mut self) {
         self.streams
             .retain(|_, stream| !matches!(stream.phase, Phase::Served(_)));

@@ -1,4 +1,5 @@
-//! Compares a member's whole tree with the model. The digests leave out ACLs, sessions and quotas.
+//! Compares a member's whole tree with the model. Comparing digests is not enough, because a digest does not cover
+//! ACLs, sessions or quotas.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -11,7 +11,7 @@ use crate::model::{Path, Zxid};
 use crate::network::NodeId;
 use crate::stream::StreamId;
 
-/// A report. Its subject is the node that reports it.
+/// A report from a server or a proxy to the checks. Each variant describes the node that sends the report.
 #[derive(Clone, Debug, Hash)]
 pub enum CheckEvent {
     /// A leader proposes a transaction.
@@ -51,7 +51,7 @@ pub enum CheckEvent {
     Idle,
     /// A standalone server has restarted with a log that ends at this zxid. It will use the later zxids again.
     ReusesZxids(Zxid),
-    /// `recover` or `restore` has made the history that ends with this transaction the ensemble's.
+    /// `recover` or `restore` has replaced the ensemble's history with the one that ends at this transaction.
     Rewound(Zxid),
     /// The durable files of a server have changed.
     OnDisk(OnDisk),
@@ -64,7 +64,7 @@ pub enum CheckEvent {
     Promised(Promise),
     /// A learner sends ACK. A zxid with the counter 0 acknowledges the epoch's initial history.
     Acknowledged(Zxid),
-    /// A learner answers a confirmation round.
+    /// A learner answers a confirmation round, in which the leader asks whether a quorum still follows it.
     Confirms,
     /// A member has an epoch's initial history, and starts to store the epoch.
     AdoptsEpoch(Adoption),
@@ -145,16 +145,16 @@ pub struct Adoption {
 pub enum Chore {
     /// The scrubber replaces damaged files that a restart would read.
     Repair,
-    /// It removes old snapshots, and the state that a leader's snapshot has replaced.
+    /// The server removes old snapshots, and the state that a leader's snapshot has replaced.
     Purge,
-    /// It writes a snapshot.
+    /// The server writes a snapshot.
     Snapshot,
 }
 
 /// What a proxy does for a client.
 #[derive(Clone, Copy, Debug, Hash)]
 pub enum ProxyEvent {
-    /// It passes an auth packet to this server, and has not done so before.
+    /// The proxy forwards the client's first auth packet, which goes to this server.
     AuthForwarded(NodeId),
     /// It resumes the session on this server, after another one has served it.
     Moves(NodeId),
@@ -184,10 +184,11 @@ pub struct Txn {
 /// The effect of a transaction.
 #[derive(Debug, Default)]
 pub enum Change {
-    /// It has no effect, because it is a failed write or a fence. A scenario reports everything but a reconfig as this.
+    /// The transaction has no effect, because it is a failed write or a fence. Scripted scenarios also use this variant
+    /// for every transaction except a reconfig.
     #[default]
     Nothing,
-    /// It carries out a client's write. There are no edits if that only checks.
+    /// The transaction carries out a client's write. The list is empty if the write consists only of checks.
     Edits(Vec<Edit>),
     /// It deletes a container or a TTL znode.
     Reap(Path),

@@ -19,16 +19,17 @@ use crate::model::{CONFIG, Zxid};
 use crate::network::NodeId;
 use crate::schedule::Micros;
 
-/// The server may count up to this many bytes less than the model. The model ignores the changing length of a quota's
-/// usage.
+/// The number of bytes by which the model's data may exceed the data limit. The model ignores that the length of a
+/// quota's usage text changes, so the server may count up to this many bytes less than the model.
 const DATA_LIMIT_SLACK_BYTES: u64 = 32;
 
 /// The history of an ensemble.
 #[derive(Debug)]
 pub struct History {
-    /// The entry with the zxid 0 has the empty state.
+    /// Every proposed transaction by zxid, committed or not. The entry with the zxid 0 is the root, and has the empty
+    /// state.
     entries: BTreeMap<Zxid, Entry>,
-    /// In ascending order, starting with 0.
+    /// The zxids of the committed transactions, in ascending order and starting with 0.
     committed: Vec<Zxid>,
     /// The last transaction that each running member has applied.
     applied: BTreeMap<NodeId, Zxid>,
@@ -151,11 +152,13 @@ impl History {
 
     /// Returns whether the history that ends with `tip` includes `zxid`.
     pub fn includes(&self, tip: Zxid, zxid: Zxid) -> bool {
-        // A log that a restore has begun may end at a zxid that is no transaction.
+        // A log that a restore has created may end at a zxid that is not a transaction. Start from the last transaction
+        // up to that zxid.
         let mut upto_tip = self.entries.range(..=tip);
         let (last_txn, _) = upto_tip.next_back().expect("no zxid is below the first");
 
-        // An epoch's transactions have no gap, so it suffices to find how far the history follows the epoch of `zxid`.
+        // The transactions of one epoch have no gaps. A history therefore includes `zxid` if its last transaction of
+        // that epoch is `zxid` or a later one.
         let epoch = epoch_of(zxid);
         let mut ancestors = self.lineage(*last_txn).map(Entry::zxid);
         let Some(end_of_epoch) = ancestors.find(|ancestor| epoch_of(*ancestor) <= epoch) else {

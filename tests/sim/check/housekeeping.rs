@@ -20,10 +20,12 @@ use crate::schedule::{MILLI, Micros, SECOND};
 const REAP_TIME: Micros = SECOND;
 /// The time that a server may need to write a snapshot, or to remove files.
 const FILE_TIME: Micros = SECOND;
-/// The time for the current snapshot and the next one, if sliced work is slow.
+/// The time that a server may need to finish the snapshot in progress and write the next one, in a run that slows down
+/// sliced work.
 const SLOW_SNAPSHOT_TIME: Micros = 5 * SECOND;
-/// A server postpones a snapshot until its log has half the size of the tree. One transaction for each this many bytes
-/// of the tree is enough to reach that size.
+/// Converts the size of the tree into the number of transactions for which a snapshot may be postponed. A server
+/// postpones a snapshot until its log has half the size of the tree. The log has reached that size after one
+/// transaction per this many bytes of the tree.
 const TREE_BYTES_PER_TRANSACTION: u64 = 64;
 /// Counting the transactions after a snapshot is slow, so it happens only at zxids that are multiples of this.
 const COUNT_INTERVAL: Zxid = 32;
@@ -37,14 +39,16 @@ pub struct Chores {
     due: BTreeMap<(NodeId, Chore), Micros>,
     /// The largest size that the tree has had.
     tree_bytes_max: u64,
-    /// The servers that have healed their only damage.
+    /// The servers that have logged that they repaired their files, in a run that damages only one file. These servers
+    /// must not find damage at a later start.
     healed: NodeSet,
 }
 
 impl Chores {
     /// Records whether a server's files need some work.
     pub fn set(&mut self, member: NodeId, chore: Chore, is_needed: bool, now: Micros, rules: &Rules) {
-        // Work that has failed is repeated only after a pause that outlasts a run, or after the next snapshot.
+        // A server retries failed work only after the next snapshot, or after a pause that is longer than a run. Work
+        // therefore has no deadline on a disk that may be full or has failed.
         let may_have_to_wait = rules.may_fill_disk || contains(rules.plan.failed_disks(now), member);
         if is_needed && !may_have_to_wait {
             self.due.entry((member, chore)).or_insert(now);
@@ -102,7 +106,8 @@ impl Chores {
         Ok(())
     }
 
-    /// Records a truncation, which may remove the snapshot that has healed a server's files.
+    /// Records a truncation of a member's log. The truncation may remove the snapshot that repaired the member's files,
+    /// so the member no longer counts as healed.
     pub fn on_truncation(&mut self, member: NodeId) {
         self.healed &= !only(member);
     }
@@ -110,7 +115,7 @@ impl Chores {
     /// Checks a server that finds damage at its start.
     ///
     /// # Errors
-    /// If it has claimed to have healed that.
+    /// If the server has logged earlier that it repaired the only damaged file.
     pub fn on_damage(&self, member: NodeId) -> Result<(), String> {
         if contains(self.healed, member) {
             return Err(format!(
@@ -252,7 +257,7 @@ pub fn check_scrubbed(member: NodeId, facts: Facts<'_>) -> Result<(), String> {
         |planned: &PlannedFault| matches!(planned.fault, Fault::Damage { .. }) && planned.begin >= from;
     let is_damaged_since = rules.plan.faults.iter().any(is_recent_damage);
     let was_serving = matches!(roles.at(member, from), Role::Serving { .. });
-    // The fault that stopped the member is no excuse.
+    // The fault that stopped the member does not excuse the missing repair, so the period ends just before that fault.
     let before_stop = stopped_at - 1;
     if was_serving && !is_damaged_since && rules.plan.is_undisturbed(rules.all_servers(), from, before_stop) {
         return Err(format!(

@@ -1,4 +1,4 @@
-//! Member lists and their quorums. It shares no code with the server.
+//! Member lists and their quorums. This module shares no code with the server, so that it cannot share a bug either.
 
 use std::collections::BTreeMap;
 

@@ -12,9 +12,10 @@ use crate::faults::{Fault, PlannedFault};
 use crate::network::{NodeId, NodeSet, contains, only, set_of};
 use crate::schedule::{MILLI, Micros, SECOND};
 
-/// The time in which an ensemble must adapt to faults that stay. Several winners may have to be tried in turn.
+/// The time in which an ensemble must adapt to lasting faults. The members may have to elect several candidates in turn
+/// before one of them can lead.
 const SETTLING_TIME: Micros = 7500 * MILLI;
-/// The time for which it must then serve without a change.
+/// The time for which the ensemble must then serve without a change of leader.
 const STEADY_TIME: Micros = 3 * SECOND;
 /// The period of steady service in a run with lasting faults. The faults end with it.
 pub const STEADY: Range<Micros> = BEGUN_BY + SETTLING_TIME..BEGUN_BY + SETTLING_TIME + STEADY_TIME;
@@ -30,11 +31,11 @@ pub enum Activity {
     LogLine,
 }
 
-/// How often one process may perform an activity per second.
+/// The maximum number of times per second that one process may perform an activity.
 struct RateLimit {
-    /// In any second.
+    /// The maximum for any second of a run.
     burst_max: u32,
-    /// In each second of [`STEADY`].
+    /// The stricter maximum for each second of [`STEADY`].
     steady_max: u32,
 }
 
@@ -69,7 +70,8 @@ struct SecondCount {
 #[derive(Debug, Default)]
 pub struct Progress {
     counts: BTreeMap<(NodeId, Activity), SecondCount>,
-    /// The first excess during [`STEADY`], which matters only if faults last.
+    /// The description of the first activity that exceeded its `steady_max` during [`STEADY`]. It is reported only in a
+    /// run with lasting faults.
     steady_violation: Option<String>,
     /// Whether the end of [`STEADY`] has been checked.
     has_checked_steady: bool,
@@ -177,8 +179,9 @@ fn steady_quorum(facts: Facts<'_>) -> Option<(NodeId, NodeSet)> {
     is_quorum.then_some((leader, serving))
 }
 
-/// Returns whether links are cut while a member votes but cannot follow. The winner may then keep relying on that
-/// member, as `docs/reference/ensembles.md` says.
+/// Returns whether the run has a combination of faults in which the ensemble may not make progress: links are cut while
+/// some member can vote but cannot follow. The winner of the election may then keep relying on that member.
+/// `docs/reference/ensembles.md` documents this limitation.
 fn hits_known_limitation(rules: &Rules) -> bool {
     let only_votes = |planned: &PlannedFault| match planned.fault {
         Fault::Crash { .. } => planned.end < STEADY.end,
@@ -198,8 +201,8 @@ fn reached_by(member: NodeId, rules: &Rules) -> NodeSet {
     set_of((0..rules.servers).filter(is_reached))
 }
 
-/// Returns whether a quorum can reach `member`. Members with a newer history do not count, because a leader cannot
-/// fetch transactions from them.
+/// Returns whether `member` could lead: a quorum of healthy members with data can reach it. Members with a newer
+/// history do not count, because a leader cannot fetch transactions from them.
 fn can_lead(member: NodeId, facts: Facts<'_>, quorums: &Quorums) -> bool {
     let rules = facts.rules;
     let rank = |member| {
@@ -211,8 +214,9 @@ fn can_lead(member: NodeId, facts: Facts<'_>, quorums: &Quorums) -> bool {
     rules.members.has_quorum(supporters)
 }
 
-/// Returns the members that have joined the ensemble, and have a transaction. An empty member follows only a leader
-/// that a quorum confirms, and the faults may keep it from reaching a quorum.
+/// Returns the members that have joined the ensemble and have a transaction on disk. Only these are required to serve.
+/// An empty member follows only a leader that a quorum confirms, and the faults may keep the member from reaching a
+/// quorum.
 fn with_data(rules: &Rules, quorums: &Quorums) -> NodeSet {
     let has_data = |member: &NodeId| {
         let stored = quorums.stored(*member);

@@ -1,5 +1,5 @@
-//! Checks the durability rules of `src/zab/DESIGN.md` for each member: what it reports to its leader is on its disk at
-//! that moment, and it still has that after a crash.
+//! Checks the durability rules of `src/zab/DESIGN.md` for each member. Whatever a member reports to its leader must be
+//! on the member's disk at that moment, and must still be there after a crash.
 //!
 //! Data loss always starts with a member forgetting something, long before a client could miss a transaction. The
 //! messages on the quorum port are therefore compared with the [files](crate::files), and with what the member recovers
@@ -10,8 +10,9 @@
 //! - The promised epoch and the adopted epoch never decrease.
 //! - A member that has adopted an epoch has that epoch's initial history, unless the leader of a later epoch truncated
 //!   it.
-//! - A member keeps every transaction that it acknowledged and that is committed. A leader may truncate one that was
-//!   uncommitted when the member connected, even if it commits it with other members in the meantime.
+//! - A member keeps every committed transaction that it has acknowledged. The exception is a transaction that was
+//!   uncommitted when the member connected: the leader may truncate that one from the member's log, even if the leader
+//!   commits it with other members in the meantime.
 
 use std::collections::BTreeMap;
 
@@ -179,7 +180,9 @@ impl Promises {
         }
 
         let durable = promises.disk.durable;
-        // Two special values of `last` claim no history: a negative one, and the start of the next epoch.
+        // Two special values of `last` in ACKEPOCH do not describe the learner's log, and are not compared with its
+        // disk. With a negative value the learner abstains, and with the start of the next epoch it asks for a
+        // snapshot.
         let abstains = (last as i64).is_negative();
         let asks_for_snapshot = last == start_of_epoch(epoch + 1);
         let claims_more = last > durable.last && !abstains && !asks_for_snapshot;
@@ -188,6 +191,8 @@ impl Promises {
                 "durability: n{member} promises epoch {epoch} at {last:#x}, but its disk has {durable:x?}"
             ));
         }
+        // The epochs are stored in two slots, and a restart falls back to one if the other is damaged. Both slots must
+        // therefore have the promise before it is sent.
         if promises.disk.fallback.accepted < epoch {
             return Err(format!(
                 "durability: n{member} promises epoch {epoch}, which only one slot has"
@@ -195,7 +200,8 @@ impl Promises {
         }
 
         promises.promised = epoch;
-        // A deposed leader does not know what its successor has committed.
+        // If a later epoch has begun, this promise goes to a deposed leader. That leader does not know what its
+        // successor has committed, and may truncate such transactions. `kept` is then 0, which allows any truncation.
         let is_deposed = self.initial_history_ends.keys().any(|begun| *begun > epoch);
         promises.kept = if is_deposed {
             0
@@ -242,9 +248,11 @@ impl Promises {
         promises.last_at_adoption.get_or_insert(adoption.last);
     }
 
-    /// Records that a member logs the list at `zxid`, while it regards the version `committed` as committed. The member
-    /// must store the preceding list before the new one is durable, unless it does not know that the preceding list is
-    /// committed.
+    /// Records that a member logs the member list at `zxid`, while the member regards the list with the version
+    /// `committed` as committed.
+    ///
+    /// The member must store the preceding list before the new transaction is durable. If the member does not know that
+    /// the preceding list is committed, only the version `committed` is required.
     pub fn on_logs_members(&mut self, member: NodeId, zxid: Zxid, committed: Zxid, history: &History) {
         let change = history.get(zxid).and_then(|entry| entry.members.as_ref());
         let previous = change.and_then(|change| change.previous.as_ref());
@@ -294,7 +302,7 @@ impl Promises {
         promises.adopted = recovered.epochs.current;
         promises.generations = recovered.epochs.generation;
         promises.logged_members = None;
-        // The member votes with everything that it recovered, so it must keep that too.
+        // The member votes with its whole recovered log, so that log counts as acknowledged from now on.
         promises.acknowledged = promises.acknowledged.max(recovered.last);
         Ok(())
     }

@@ -6,7 +6,8 @@
 //! | begins to serve | that epoch and its initial history on disk |
 //! | commits a transaction | that transaction on disk, and keeps it there |
 //!
-//! A wiped or damaged disk still counts for what it had, because a leader cannot know of that loss.
+//! A wiped or damaged disk still counts towards a quorum for the data that it had before, because a leader cannot know
+//! of that loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -31,11 +32,13 @@ const GRACE_FACTOR: Micros = 6;
 pub struct Quorums {
     /// The member list before the first change.
     initial_list: Rc<MemberList>,
-    /// Whether the first leader's list may still replace `initial_list`. A server that is to join has a longer list
-    /// than the others.
+    /// Whether `initial_list` may still be replaced with the list of an elected leader. In a run with reconfigs, the
+    /// servers start with different lists: a server that will join later has a longer one than the others. The initial
+    /// list is therefore fixed only when the first leader serves.
     may_initial_list_change: bool,
     members: Vec<MemberDisk>,
-    /// For each epoch and leader, the intact members that have promised it, each with its history.
+    /// For each epoch and leader, the members that have promised that epoch to that leader, each with what its disk had
+    /// at that moment.
     promises: BTreeMap<(u32, NodeId), Vec<(NodeId, Stored)>>,
     /// The members that hold committed transactions of an earlier ensemble.
     foreign: NodeSet,
@@ -46,7 +49,7 @@ pub struct Quorums {
 #[derive(Clone, Copy, Debug, Default)]
 struct MemberDisk {
     stored: Stored,
-    /// What it had before it was last wiped or damaged.
+    /// What the disk had before it was last wiped or damaged. This data still counts towards quorums.
     lost: Stored,
     /// Whether its files may be damaged at any time.
     may_be_damaged: bool,
@@ -58,7 +61,8 @@ struct MemberDisk {
 struct ListsInEffect<'a> {
     /// The newest list in the leader's history.
     list: &'a MemberList,
-    /// The list before it, while the change is not yet on a quorum of both lists.
+    /// The preceding list, or `None` if there is none or the change may be committed. The change may be committed once
+    /// it is on the disks of a quorum of both lists.
     earlier: Option<&'a MemberList>,
 }
 
@@ -130,7 +134,8 @@ impl Quorums {
         self.members[member].has_lost_data = true;
     }
 
-    /// Records that a member has read its data. A power failure can undo damage.
+    /// Records that a member has read its data at its start. The member may have found damage earlier, because a power
+    /// failure can undo damage.
     pub fn on_recovered(&mut self, member: NodeId) {
         let member_disk = &mut self.members[member];
         if member_disk.stored.epochs.current != 0 {
@@ -168,7 +173,9 @@ impl Quorums {
 
         let committed = history.last_upto(start_of_epoch(epoch));
         let list = self.lists_at(last, history).list;
-        // A later leader commits its history when it begins to serve, even if it has no transaction of its own.
+        // A leader that is already deposed may lack committed transactions. It is deposed if a later epoch has
+        // committed a transaction, or if a quorum has adopted a later epoch. The second case matters because a later
+        // leader commits its history when it begins to serve, even if it has no transaction of its own.
         let in_later_epoch = self.select(|member| member.stored.epochs.current > epoch);
         let is_deposed = history.last() > committed || list.has_quorum(in_later_epoch);
         if !is_deposed && !history.includes(last, committed) {
@@ -193,11 +200,13 @@ impl Quorums {
 
         let intact_not_ahead = not_ahead & intact;
         let has_quorum = match earlier {
-            // The change is not committed. A voter that only the new list has may be ahead of the leader, because such
-            // a voter cannot be elected until it knows that the list is committed.
+            // The change of the list is not committed, so the leader needs a quorum of both lists. In the new list, a
+            // voter counts even if its history is ahead of the leader's. A voter that only the new list has cannot be
+            // elected itself until it knows that the list is committed.
             Some(earlier) => earlier.has_quorum(intact_not_ahead) && list.has_quorum(promised & intact),
-            // A joiner that is ahead counts too, unless the voters that may be ahead are a quorum. Without such a
-            // quorum, the joiner's further transactions cannot have been committed.
+            // A *joiner* is a voter that the last change has added. Its promise counts even if its history is ahead of
+            // the leader's, provided that the voters which may be ahead are not a quorum. Without such a quorum, the
+            // joiner's extra transactions cannot have been committed.
             None => {
                 let supporters = (not_ahead | (promised & joiners)) & intact;
                 let possibly_ahead = !intact_not_ahead;
@@ -330,7 +339,8 @@ impl Quorums {
     }
 }
 
-/// A majority that has lost its disks may found a new ensemble, but only if it cannot know of the old one.
+/// The checks for founding a new ensemble. A majority that has lost its disks may found one, but only if those members
+/// cannot learn of the old ensemble.
 impl Quorums {
     /// Returns whether a member holds data of an earlier ensemble, so that its reports are about another history.
     pub fn is_foreign(&self, member: NodeId) -> bool {

@@ -83,7 +83,8 @@ impl Roles {
         self.confirmed_at.insert(member, now);
     }
 
-    /// Returns the leaders from `epoch` on, and the learners that have confirmed one since `time`.
+    /// Returns the members that count as confirming a leader: the leaders of `epoch` and of later epochs, and the
+    /// learners that have sent an ACK or a confirmation since `time`.
     pub fn confirming_since(&self, time: Micros, epoch: u32) -> NodeSet {
         let mut confirming = set_of(self.leaders.range(epoch..).map(|(_, leader)| *leader));
         for (learner, confirmed_at) in &self.confirmed_at {

@@ -24,7 +24,7 @@ pub struct Rules {
     pub is_scripted: bool,
     /// Whether there are proxies.
     pub has_proxies: bool,
-    /// Whether no client may notice a fault.
+    /// Whether the proxies must hide every fault, so that no client loses its connection or waits for long.
     pub is_seamless: bool,
     /// Whether the faults stay until the fault phase ends, and leave a quorum that must serve.
     pub has_lasting_faults: bool,

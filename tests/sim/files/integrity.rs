@@ -1,6 +1,7 @@
 //! Determines whether a server's snapshots and log segments are intact, and whether it keeps too many.
 //!
-//! It misses damage to the header of a batch, and to the trailer of a snapshot. What it reports is certainly damage.
+//! This module does not detect damage to the header of a batch, or to the trailer of a snapshot. It has no false
+//! positives: whatever it reports is damage.
 
 use storage::MemDisk;
 use storage::disk::BLOCK;
@@ -40,8 +41,8 @@ impl FileReader {
         snapshots.into_iter().min().map(str::to_owned)
     }
 
-    /// Returns whether a snapshot of this generation is damaged, or a part of the log that the newest snapshot does not
-    /// cover.
+    /// Returns whether this generation has a damaged snapshot, or damage in the part of the log that the newest
+    /// snapshot does not cover.
     pub fn needs_repair(&self, disk: &MemDisk, generation: u64) -> bool {
         let mut newest = 0;
         let mut segments = Vec::new();

@@ -11,8 +11,8 @@ use super::request::{ANY_VERSION, Action, Create, ListForm, Mode, Op, OpResult, 
 use super::state::{Edit, Stamp, State, Znode};
 use super::{CONFIG, Data, Path, Session, join, split};
 
-/// The predicted error of an operation that may report either `NOT_EMPTY` or `NO_AUTH`. It is no code of the
-/// protocol.
+/// A placeholder in a prediction, for an operation that may report either `NOT_EMPTY` or `NO_AUTH`. It is not an error
+/// code of the protocol.
 const NOT_EMPTY_OR_NO_AUTH: i32 = i32::MIN;
 
 /// The sender of a request, and the limits that apply to it.
@@ -38,8 +38,8 @@ pub struct Prediction {
 }
 
 impl Caller<'_> {
-    /// Predicts the results of a read. The operations on watches only depend on the connection, and always succeed
-    /// here.
+    /// Predicts the results of a read. The results of operations on watches depend on the connection instead of the
+    /// state, so this function predicts success for them.
     pub fn read(self, request: &Request, state: &State) -> Vec<OpResult> {
         match request {
             Request::One(op) => vec![self.read_one(op, state)],
@@ -67,7 +67,8 @@ impl Caller<'_> {
 
     /// Predicts a write to znodes that follows the state `before`.
     ///
-    /// The limits on quotas and ephemerals ignore the writes that are in flight. They refer to `applied` instead.
+    /// `applied` is the state that the leader had applied when it prepared the write. The leader checks quotas and the
+    /// limit on ephemerals against that state, so those checks ignore the writes in flight.
     pub fn write(self, request: &Request, before: &State, applied: &State, stamp: Stamp) -> Prediction {
         let ops = match request {
             Request::One(op) => std::slice::from_ref(op),
@@ -89,7 +90,8 @@ impl Caller<'_> {
         for op in ops {
             let result = write.execute(op);
             if let Err(code) = result {
-                // In a failed multi, every operation has an error code. That of the earlier ones is OK.
+                // In a failed multi, every operation has an error code. The operations before the failed one have `OK`,
+                // and those after it have `RUNTIME_INCONSISTENCY`.
                 results.fill(Err(OK));
                 results.push(Err(code));
                 results.resize(ops.len(), Err(RUNTIME_INCONSISTENCY));
@@ -272,7 +274,8 @@ impl Write<'_> {
     fn create_if_not_exists(&mut self, path: &Path, create: &Create) -> OpResult {
         match self.create(path, create) {
             Ok(_) | Err(NODE_EXISTS) => {}
-            // Among several operations, an existing znode needs no permission to create it.
+            // In a multi with several operations, this operation succeeds on an existing znode even if the client lacks
+            // the permission to create that znode.
             Err(NO_AUTH) if self.is_batched && self.state.get(path).is_some() => {}
             Err(code) => return Err(code),
         }

@@ -12,11 +12,11 @@ pub const QUOTA_LIMITS: &str = "zookeeper_limits";
 /// The name of the znode with a quota's usage.
 pub const QUOTA_USAGE: &str = "zookeeper_stats";
 
-/// What a znode counts towards the data limit, apart from its name and data.
+/// The bytes that a znode counts towards the data limit, in addition to its name and data.
 const ZNODE_BYTES: u64 = 128;
-/// What an ACL counts, apart from its entries.
+/// The bytes that an ACL counts towards the data limit, in addition to its entries.
 const ACL_BYTES: u64 = 80;
-/// What an entry of an ACL counts, apart from its scheme and id.
+/// The bytes that an entry of an ACL counts towards the data limit, in addition to its scheme and id.
 const ACL_ENTRY_BYTES: usize = 40;
 
 /// The settings that restrict requests. `None` means no limit.
@@ -39,7 +39,8 @@ pub struct Limits {
 pub struct Memory {
     /// The bytes of all znodes.
     pub bytes: u64,
-    /// The bytes of those that may not use the reserve.
+    /// The bytes of the znodes that are neither ephemerals nor containers. These may not use the reserve above the
+    /// limit.
     ordinary_bytes: u64,
 }
 

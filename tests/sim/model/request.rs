@@ -123,7 +123,7 @@ pub enum WatchSelector {
 /// The extensions that a connection has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// None, because its first request did not read the feature flags.
+    /// No extensions. A connection has this dialect unless its first request reads the feature flags.
     #[default]
     ZooKeeper,
     /// Filtered lists, and Keeper's multiRead.

@@ -126,7 +126,8 @@ impl Default for State {
             };
             let mut znode = Znode::new(path, Data::of(b""), acl, Mode::Persistent, Stamp::default());
             znode.children = children.iter().copied().map(Path::from).collect();
-            // As in ZooKeeper, the built-in children were never created, so they count as deletions.
+            // As in ZooKeeper, no transaction has created the built-in children. A znode's `cversion` is twice its
+            // number of creates minus its number of children, so it starts below zero here.
             znode.stat.num_children = children.len() as i32;
             znode.stat.cversion = -znode.stat.num_children;
             state.memory.resize(Mode::Persistent, 0, znode.bytes);
@@ -206,7 +207,7 @@ impl State {
             }
             Edit::Delete { .. } => (EventKind::Deleted, self.delete(path, stamp)?),
             Edit::SetData { data, .. } => (EventKind::DataChanged, self.set_data(path, data, stamp)?),
-            // It causes no event, and changes no usage.
+            // Setting an ACL causes no event, and does not change the usage of a quota.
             Edit::SetAcl { acl, .. } => return self.set_acl(path, acl),
         };
 

@@ -40,8 +40,8 @@ pub struct Setup {
     pub bug: Bug,
     /// How long a member keeps proposing even after it has learned a value, to test that the decision never changes.
     pub contention_time: Micros,
-    /// The number of members that propose during that time. They are the last ones, which have the least weight. The
-    /// others start afterwards.
+    /// The number of members that propose during `contention_time`. They are the members with the highest ids, which
+    /// have no vote if only three members vote. The other members start to propose afterwards.
     pub early_proposers: usize,
 }
 
@@ -74,8 +74,8 @@ pub struct Process {
     is_writing: bool,
     /// The newest record with its version, if its write has not started yet.
     unwritten: Option<(u64, Record)>,
-    /// The offset of on-disk versions. The protocol's versions restart at zero with each boot, and those on disk
-    /// continue.
+    /// The version that was on disk at boot, which is added to the protocol's versions. The protocol's versions restart
+    /// at zero with each boot, but the versions on disk must keep increasing.
     version_base: u64,
     actions: Vec<Action>,
     /// The number of attempts since the last decision.
@@ -220,7 +220,7 @@ impl Node for Process {
         process.open(context);
         process.run_tasks(context);
 
-        // Eager members start proposing at once and compete. The others wait.
+        // The early proposers start at once and compete. The other members wait until the contention time is over.
         let proposes_early = context.id() >= setup.members - setup.early_proposers;
         let delay = if proposes_early { 0 } else { setup.contention_time };
         let jitter_max = MILLI << context.random().below(8);

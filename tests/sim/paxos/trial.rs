@@ -108,8 +108,8 @@ fn repeated_crashes(random: &mut Random, node: NodeId, span: Micros) -> Vec<Plan
     }
 }
 
-/// Returns a rule in which only the first three members vote. The others only propose, and without a local acceptor
-/// they are much less likely to hide a bug by luck.
+/// Returns a rule in which only the first three members vote. The other members only propose. Their own acceptors do
+/// not count, which makes it much less likely that a bug stays hidden by luck.
 fn three_voters(members: usize) -> QuorumRule {
     let weight = |member| if member < 3 { 1 } else { 0 };
     let group = (0..members as Member).map(|member| (member, weight(member)));

@@ -57,7 +57,7 @@ fn a_connection_that_leaks_watches_is_named_and_then_closed() {
             }
             watches += 1;
         }
-        // The limit of 1 MiB holds at most 2100 such paths.
+        // Each path has at least 500 bytes, so the limit of 1 MiB holds at most 2100 of them.
         assert!((1000..2100).contains(&watches), "{watches} watches were set");
         ensemble.assert_logged(leader, "the watches are near their memory limit");
         ensemble.assert_logged(leader, &format!("session=0x{:x}", leaking.id()));
@@ -136,7 +136,8 @@ fn a_session_has_a_limited_number_of_ephemerals() {
     });
 }
 
-/// Regression: the server closed the connection, and the client could only report that.
+/// Regression: the server closed the connection instead of returning an error, so the client could not report the
+/// cause.
 #[test]
 fn a_list_that_exceeds_the_memory_of_connections_fails_with_its_cause() {
     for_seeds(2, |seed| {

@@ -167,7 +167,8 @@ fn data_that_outgrows_its_volume_is_kept_and_a_larger_volume_resumes_writes() {
     });
 }
 
-/// The follower's log ends before the leader's begins, and its volume has no room for a second copy of both.
+/// The follower needs a snapshot, because its log ends before the leader's log begins. Its volume has no room for a
+/// second copy of both the snapshot and the log.
 #[test]
 fn a_follower_on_a_tight_volume_receives_a_snapshot() {
     for_seeds(3, |seed| {
@@ -218,8 +219,8 @@ fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
     });
 }
 
-/// Regression: the log took all space that the other program's file had left. No snapshot fitted then, even after that
-/// file was removed.
+/// Regression: the log took all the space that another program's file had left free. No snapshot fitted on the volume
+/// then, even after that file was removed.
 #[test]
 fn a_volume_recovers_when_another_programs_file_is_gone() {
     for_seeds(SEEDS, |seed| {
@@ -270,8 +271,8 @@ fn a_follower_whose_disk_stays_full_survives_the_loss_of_its_leader() {
     });
 }
 
-/// Regression: the follower applied the leader's log far ahead of its own. Its snapshot waited for a log that filled
-/// the volume.
+/// Regression: the follower applied the leader's transactions far ahead of its own log. The follower's snapshot then
+/// waited for that log to catch up, and the log filled the volume.
 #[test]
 fn a_follower_catches_up_with_more_log_than_its_volume_holds() {
     for_seeds(3, |seed| {
@@ -290,7 +291,8 @@ fn a_follower_catches_up_with_more_log_than_its_volume_holds() {
     });
 }
 
-/// Regression: without a fence, the leader's reply to the resume overtook the commits that waited for room on the link.
+/// Regression: a leader with a full disk logs no fence for a resume. Its reply to the resume then overtook the commits
+/// that waited for room on the link.
 #[test]
 fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk_is_full() {
     for_seeds(SEEDS, |seed| {
@@ -316,8 +318,8 @@ fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk
     });
 }
 
-/// Regression: the follower had not seen the resume in the earlier epoch, and the leader relied on the follower's
-/// answer.
+/// Regression: the leader relied on the follower to refuse the proxy's move. The follower had not seen the client's
+/// resume, which had happened in the earlier epoch.
 #[test]
 fn a_proxy_cannot_take_back_a_session_that_was_resumed_while_the_disks_were_full() {
     for_seeds(SEEDS, |seed| {

@@ -120,7 +120,7 @@ fn without_a_quorum_a_member_answers_no_ping_and_then_closes() {
         session.send(opcode::PING, &[]);
         assert_eq!(session.receive_reply(), Err(Received::Closed));
         let took = ensemble.now() - killed_at;
-        // A client waits for two thirds of its session timeout.
+        // A client gives up after two thirds of its session timeout, which is 8 s here.
         assert!(took < 8 * SECOND, "the client would have given up by itself");
 
         ensemble.restart(&[other]);
@@ -139,7 +139,7 @@ fn reads_no_old_data_at_a_replaced_leader(outage: Outage) {
         session.create("/value", b"old", PERSISTENT).expect("it is new");
 
         // The leader's clock runs at a tenth of its speed, so the leader is the last to notice the outage. The
-        // guarantee must not depend on who times out first.
+        // guarantee must not depend on which member times out first.
         ensemble.inject(Fault::Drift {
             node: leader,
             ppm: -900_000,

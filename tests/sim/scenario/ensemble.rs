@@ -61,8 +61,8 @@ pub struct Settings<'a> {
     pub layout: Option<&'static str>,
     /// The number of observers, whose nodes follow those of the voters.
     pub observers: usize,
-    /// The number of servers after the observers that are not members at first. Every server then restarts with its
-    /// first list.
+    /// The number of servers after the observers that are not members at first. If there are any, every server restarts
+    /// with the member list of its original configuration, even after a reconfig.
     pub joiners: usize,
     /// `jute.maxbuffer`, if it is to be larger than a few KiB.
     pub request_len_max: Option<usize>,
@@ -205,7 +205,8 @@ impl SimEnsemble {
         self.run.borrow_mut().world.setup_mut().deployment.segment_kib = segment_kib;
     }
 
-    /// Sets the time for a unit of work, and how often slices are halved, for the servers that start from now on.
+    /// Sets the simulated time that a unit of work takes, and how many times the size of a slice is halved. This
+    /// applies to the servers that start from now on.
     pub fn set_pace(&self, unit_cost: Micros, slice_halvings: u32) {
         let mut run = self.run.borrow_mut();
         let setup = run.world.setup_mut();

@@ -53,7 +53,8 @@ fn a_successor_that_misses_the_handover_is_elected() {
     survives_a_lost_handover(SUCCESSOR);
 }
 
-/// Regression: a successor waits one second for its voters, and had to store the new epoch within the same second.
+/// Regression: a successor waits one second for its voters. The successor also had to store the new epoch within that
+/// same second, so a slow disk cost it its term.
 #[test]
 fn a_successor_with_a_slow_disk_keeps_its_term() {
     for_seeds(SEEDS, |seed| {
@@ -74,12 +75,12 @@ fn a_successor_with_a_slow_disk_keeps_its_term() {
     });
 }
 
-/// Regression: the voter elected itself again after its log had ended, and ordered a fence. The check `shutdown`
-/// reports that.
+/// Regression: during its shutdown, the only voter elected itself again after its log had ended, and ordered a fence.
+/// The check `shutdown` reports that.
 #[test]
 fn a_single_voter_that_has_stopped_resumes_no_session() {
     for_seeds(SEEDS, |seed| {
-        // The resume arrives at each half millisecond of the shutdown.
+        // Each step delays the resume by another half millisecond, so that it arrives in every phase of the shutdown.
         for step in 0..12 {
             let settings = Settings {
                 observers: 1,

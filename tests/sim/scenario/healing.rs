@@ -1,4 +1,4 @@
-//! A member with damaged data fetches the state from the others, and never votes without what it had.
+//! A member with damaged data fetches the state from the other members, and does not vote until it has that state.
 
 use storage::disk::BLOCK;
 
@@ -40,7 +40,7 @@ fn assert_all_have_znode(ensemble: &SimEnsemble) {
     }
 }
 
-/// Regression: the lost data looked like an empty log, with which the damaged member voted.
+/// Regression: the damaged member's lost data looked like an empty log, and the member voted with that log.
 fn forms_no_quorum_with_a_member_that_is_behind(damage: fn(&SimEnsemble, NodeId)) {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = stopped_with_one_behind(seed, &["readonlymode.enabled=true"]);
@@ -76,7 +76,8 @@ fn a_member_without_segments_forms_no_quorum_with_one_that_is_behind() {
     forms_no_quorum_with_a_member_that_is_behind(delete_log);
 }
 
-/// The empty member may have been wiped, so the intact one may lack a committed write.
+/// The member without data may have been wiped after it acknowledged a write. The only intact member may therefore lack
+/// a committed write, and must not be elected.
 #[test]
 fn a_damaged_member_and_one_that_has_never_joined_form_no_quorum() {
     for_seeds(2, |seed| {
@@ -100,7 +101,7 @@ fn a_healed_member_counts_in_the_next_election_and_needs_no_further_snapshot() {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
         ensemble.create(0, "/kept", b"value");
 
-        // Member 0 does not win an election against a member with the same history.
+        // Member 0 has the lowest id, so it does not win an election against a member with the same history.
         ensemble.terminate(0);
         damage_log(&ensemble, 0);
         ensemble.restart(&[0]);
@@ -149,7 +150,8 @@ fn a_damaged_member_exits_if_the_others_are_no_quorum() {
     });
 }
 
-/// Its data could be an import that exists nowhere else. Random runs therefore do not damage such a member.
+/// The data of a member that has never joined could be an import that exists nowhere else, so the member must not
+/// replace it. For that reason, random runs do not damage such a member.
 #[test]
 fn a_damaged_member_exits_if_it_has_never_joined_its_ensemble() {
     for_seeds(SEEDS, |seed| {

@@ -88,7 +88,8 @@ fn a_stalled_leader_that_is_cut_off_closes_its_connections() {
     });
 }
 
-/// Regression: one tick of the replica restarted the count, while the other members had long given up on it.
+/// Regression: a single tick of the replica reset the measured length of its stall, although the other members had long
+/// given up on this member.
 #[test]
 fn stalls_of_the_replica_add_up_only_in_close_succession() {
     for_seeds(SEEDS, |seed| {
@@ -96,7 +97,8 @@ fn stalls_of_the_replica_add_up_only_in_close_succession() {
         let leader = ensemble.wait_for_agreement();
         let mut session = ensemble.session_with(leader, &short_handshake());
 
-        // One stall is too short to close the connection. The third follows the second so soon that both add up.
+        // A single stall is too short to close the connection. The third stall follows the second so soon that their
+        // times add up, which closes the connection.
         for (running_time, is_kept) in [(SECOND, true), (SECOND, true), (100 * MILLI, false)] {
             ensemble.run_for(running_time);
             let stall = ensemble.stall(leader, "replica");
@@ -108,7 +110,8 @@ fn stalls_of_the_replica_add_up_only_in_close_succession() {
     });
 }
 
-/// Regression: the replica executed such handshakes after its stall, and took sessions from their new connections.
+/// Regression: after its stall, the replica executed the handshakes that had been refused during the stall. That took
+/// sessions away from their new connections.
 #[test]
 fn a_stalled_member_does_not_queue_the_handshakes_that_it_refuses() {
     for_seeds(SEEDS, |seed| {
@@ -125,7 +128,8 @@ fn a_stalled_member_does_not_queue_the_handshakes_that_it_refuses() {
     });
 }
 
-/// Regression: the other executor kept answering, so the client held its locks after its session had expired.
+/// Regression: the frontend's executor kept answering while the replica was stalled, so the client held its locks after
+/// its session had expired.
 #[test]
 fn a_member_whose_replica_is_stalled_closes_its_connections() {
     for_seeds(SEEDS, |seed| {
@@ -164,7 +168,8 @@ fn a_follower_whose_link_executor_is_stalled_stops_serving() {
     });
 }
 
-/// No election precedes a handover, so nothing else connects the observer to the election port of its new leader.
+/// The observer needs a connection to the election port of its new leader. An election would open that connection, but
+/// a handover has no election.
 #[test]
 fn a_stalled_successor_keeps_its_followers_and_observers() {
     for_seeds(SEEDS, |seed| {
@@ -182,7 +187,8 @@ fn a_stalled_successor_keeps_its_followers_and_observers() {
     });
 }
 
-/// A follower reports its active sessions only in reply to a ping, so the leader hears of none while it is stalled.
+/// Checks that a leader does not expire active sessions after a stall of its `role`. A follower reports its active
+/// sessions only in reply to a ping, so the leader receives no reports while it is stalled.
 fn keeps_active_sessions(settings: Settings<'_>, role: &'static str) {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, settings);
@@ -211,7 +217,8 @@ fn a_leader_whose_link_executor_is_stalled_does_not_expire_active_sessions() {
     keeps_active_sessions(separate_link(), "link");
 }
 
-/// A leader without Ringkeeper learners ticks less often than this `suspectAfterMs`, which must not count as a stall.
+/// A leader without Ringkeeper learners ticks less often than the `suspectAfterMs` of this test. The leader must not
+/// mistake the time between its ticks for a stall, because a stall postpones the expiry of sessions.
 #[test]
 fn sessions_expire_with_a_short_suspicion_time() {
     for_seeds(SEEDS, |seed| {

@@ -260,7 +260,7 @@ fn is_removed(session: &mut Session) -> bool {
     }
 }
 
-/// Each watcher's events used to be encoded separately, in the turn that applied the removal.
+/// Regression: the events were encoded separately for each watcher, all in the turn that applied the removal.
 #[test]
 fn every_recursive_watcher_gets_all_events_of_a_large_removal() {
     for_seeds(1, |seed| {
@@ -358,7 +358,8 @@ fn a_session_expires_during_a_large_removal_of_its_ephemerals() {
             owner.create(path, b"", EPHEMERAL).expect("it is new");
         }
 
-        // Both fall silent together, so the owner expires one tick after the probe.
+        // Both sessions fall silent together. The owner's timeout is one tick longer, so the owner expires one tick
+        // after the probe. The close of the probe's connection therefore tells the script when to begin the removal.
         owner.send(opcode::PING, &[]);
         probe.call(opcode::PING, &[]).expect("it serves");
         assert_eq!(probe.receive_reply(), Err(Received::Closed));
@@ -444,8 +445,8 @@ fn a_removal_without_a_limit_continues_after_an_election() {
     });
 }
 
-/// Regression: the read was taken for a short one, so the next write did not wait for it. When that write was applied,
-/// the rest of the read ran without a pause. The check `long turn` reports that.
+/// Regression: the server classified the read as short while its znode was missing, so the next write did not wait for
+/// the read. When that write was applied, the rest of the read ran without a pause. The check `long turn` reports that.
 #[test]
 fn a_queued_multi_read_is_sliced_although_its_znode_was_missing_when_it_arrived() {
     for_seeds(SEEDS, |seed| {

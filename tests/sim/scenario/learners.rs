@@ -75,7 +75,7 @@ fn is_writing_snapshot(ensemble: &SimEnsemble, node: NodeId) -> bool {
     names.any(|name| name.starts_with("snapshot") && name.ends_with(".tmp"))
 }
 
-/// The server used to stop when a snapshot became due while it was sending the tree to a learner.
+/// Regression: the leader stopped when a snapshot became due while it was sending the tree to a learner.
 #[test]
 fn a_learner_that_does_not_read_does_not_block_the_leader() {
     for_seeds(2, |seed| {
@@ -114,7 +114,7 @@ fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
     });
 }
 
-/// The follower used to reload its old state only after it had filled a log segment at the throttled rate.
+/// Regression: the follower reloaded its old state only after it had filled a log segment at the throttled rate.
 #[test]
 fn a_follower_whose_leader_dies_during_a_snapshot_serves_again_within_two_seconds() {
     for_seeds(2, |seed| {
@@ -132,7 +132,8 @@ fn a_follower_whose_leader_dies_during_a_snapshot_serves_again_within_two_second
     });
 }
 
-/// The leader used to wait for 30 s, and so did the healing of damaged files.
+/// Regression: after a transfer had interrupted its snapshot, the leader waited for 30 s before it tried again. The
+/// repair of damaged files waited just as long.
 #[test]
 fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
     for_seeds(2, |seed| {
@@ -151,7 +152,7 @@ fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
                 break;
             }
         }
-        // Only a second attempt can have this write.
+        // The snapshot in progress began before this write, so only a second snapshot can contain the write.
         session.set("/n1", b"", ANY_VERSION).expect("it serves");
         let last_zxid = ensemble.tree(leader, |tree| tree.last_zxid().to_u64());
 

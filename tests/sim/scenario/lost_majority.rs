@@ -39,8 +39,8 @@ fn assert_none_serves(ensemble: &SimEnsemble, time: Micros) {
     assert_eq!(ensemble.status(), before);
 }
 
-/// Two of three members used to restart with empty disks and elect a leader, and the third discarded its data to join
-/// them.
+/// Regression: two of three members restarted with empty disks and elected a leader. The third member discarded its
+/// data to join them.
 #[test]
 fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
     for_seeds(SEEDS, |seed| {
@@ -94,7 +94,7 @@ fn without_autocreate_an_ensemble_starts_only_with_an_initialize_file() {
     });
 }
 
-/// Two empty members used to elect a leader at once if the member with data was slow to answer.
+/// Regression: two empty members elected a leader at once if the member with data was slow to answer.
 #[test]
 fn empty_members_wait_for_a_slow_member_that_has_data() {
     for_seeds(SEEDS, |seed| {
@@ -110,8 +110,8 @@ fn empty_members_wait_for_a_slow_member_that_has_data() {
     });
 }
 
-/// The survivor used to continue in an epoch that the lost members had used. A client that had seen a later zxid was
-/// then refused without an answer.
+/// Regression: the survivor continued in an epoch that the lost members had already used. A client that had seen a
+/// later zxid was then refused without an answer.
 #[test]
 fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost_sessions() {
     for_seeds(SEEDS, |seed| {

@@ -1,7 +1,7 @@
 //! Members that restart with their first zoo.cfg use the member list that is stored with their data.
 //!
-//! They used to take the configured list as the committed one. A minority could then elect a second leader, and a
-//! majority could fail to elect any.
+//! The list in zoo.cfg may be stale. If members took it as the committed list, a minority could elect a second leader,
+//! and a majority could fail to elect any.
 
 use support::wire::{Writer, code, opcode};
 
@@ -53,7 +53,7 @@ fn role_changes(ensemble: &SimEnsemble) -> usize {
     ensemble.status().iter().map(|status| status.role_changes).sum()
 }
 
-/// Starts three members, and adds two more. Each of those lists the first three and itself.
+/// Starts three members, and adds two more. The configuration of each new member lists the first three and itself.
 fn start_grown_to_five(seed: Seed) -> SimEnsemble {
     let settings = Settings {
         joiners: 2,
@@ -81,7 +81,7 @@ fn assert_no_leader(ensemble: &mut SimEnsemble, members: &[NodeId]) {
     assert_eq!(role_changes(ensemble), before, "a minority has served");
 }
 
-/// The leader used to accept both changes, and to compute the second list without the first change.
+/// Regression: the leader accepted both changes, and computed the second list without the first change.
 #[test]
 fn of_two_changes_that_arrive_together_the_second_is_refused() {
     const RECONFIG_IN_PROGRESS: i32 = -14;
@@ -158,7 +158,8 @@ fn a_majority_with_stale_files_serves_within_five_seconds() {
     });
 }
 
-/// Regression: the member exited, and advised the operator to configure the list that it had only logged.
+/// Regression: the member exited at its start, and advised the operator to configure a list that was logged but never
+/// committed.
 #[test]
 fn a_proposal_to_move_all_members_does_not_prevent_a_start() {
     for_seeds(SEEDS, |seed| {
@@ -183,8 +184,8 @@ fn a_proposal_to_move_all_members_does_not_prevent_a_start() {
     });
 }
 
-/// Regression: the operator's edit replaced the list that had removed the member. The member then adopted an older list
-/// from a member that had missed the removal, and the two elected a second leader.
+/// Regression: an operator's edit replaced the member list that had removed this member. The member then adopted an
+/// older list from another member, which had missed the removal, and the two elected a second leader.
 #[test]
 fn a_member_with_an_edited_list_adopts_none_that_is_older_than_the_one_it_replaced() {
     for_seeds(SEEDS, |seed| {
@@ -288,7 +289,8 @@ fn stopped_with_joiners_ahead(seed: Seed, joiners: &[NodeId]) -> SimEnsemble {
     ensemble
 }
 
-/// Regression: the old voter refused the joiner's promise, which it needed, and the joiner could not be elected.
+/// Regression: no leader could be elected. The old voter needed the joiner's promise, but refused it because the joiner
+/// was ahead. The joiner could not be elected either.
 #[test]
 fn a_joiner_that_is_ahead_of_the_only_voter_does_not_prevent_an_election() {
     for_seeds(SEEDS, |seed| {
@@ -298,7 +300,8 @@ fn a_joiner_that_is_ahead_of_the_only_voter_does_not_prevent_an_election() {
     });
 }
 
-/// The old voter cannot rule out that the joiners have committed the write.
+/// The joiners are a quorum of the new list, so the old voter cannot rule out that they have committed the write. The
+/// old voter must not lead, because it would truncate that write.
 #[test]
 fn joiners_that_are_ahead_and_form_a_quorum_are_not_truncated() {
     for_seeds(2, |seed| {

@@ -32,7 +32,7 @@ pub struct Observer {
     pub servers: Vec<Status>,
     /// The number of transactions that leaders have proposed.
     pub proposals: usize,
-    /// `None` once the script has let the history fork.
+    /// The checks of the run, or `None` once the script has switched them off in order to lose data on purpose.
     pub checker: Option<EnsembleChecker>,
 }
 

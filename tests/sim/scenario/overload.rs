@@ -10,7 +10,8 @@ use sim::model::acl;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
 
-/// The least `zk_max_turn_work` that proves that a test has caused enough work.
+/// The lowest value of `zk_max_turn_work` that a test must reach. With less, the test has not caused enough work to
+/// prove anything.
 const LARGE_TURN_UNITS_MIN: i64 = 1024;
 
 fn start(seed: Seed, layout: Option<&'static str>) -> (SimEnsemble, NodeId) {
@@ -76,8 +77,8 @@ fn receive_zxids(session: &mut Session, count: usize) -> Vec<i64> {
     replies.map(|reply| reply.zxid).collect()
 }
 
-/// The leader closed all expired sessions in one turn. Its followers left, the next leader renewed the timeouts, and
-/// the same happened again.
+/// Regression: the leader closed all expired sessions in one turn, which took so long that its followers left. The next
+/// leader renewed the timeouts, and the same happened again.
 #[test]
 fn sessions_that_expire_together_are_closed_in_slices() {
     const SESSIONS: usize = 50;
@@ -103,8 +104,8 @@ fn sessions_that_expire_together_are_closed_in_slices() {
     });
 }
 
-/// When a follower died, its clients restored their watches at the leader, which handled all of them before it sent its
-/// next heartbeat.
+/// Regression: when a follower died, its clients restored their watches at the leader. The leader handled all of those
+/// requests before it sent its next heartbeat.
 #[test]
 fn clients_that_restore_their_watches_together_take_turns_with_the_heartbeats() {
     const CLIENTS: usize = 30;
@@ -134,8 +135,8 @@ fn clients_that_restore_their_watches_together_take_turns_with_the_heartbeats() 
     });
 }
 
-/// Regression: only a complete request kept a session alive. A busy server needs several rounds to read a large one,
-/// and the client's pings wait behind it.
+/// Regression: only a complete request kept a session alive. A busy server needs several rounds to read a large
+/// request, and the client's pings are queued after that request.
 #[test]
 fn a_session_stays_alive_while_a_large_request_arrives_but_not_while_it_trickles() {
     const PART_LEN: usize = 16 << 10;
@@ -206,7 +207,7 @@ fn monitoring_lists_many_ephemerals_and_watches_in_slices() {
     }
 }
 
-/// After the timeout of its status query, `cons` returned an empty list that looked valid.
+/// Regression: when its status query timed out, `cons` returned an empty list that looked valid.
 #[test]
 fn a_list_that_lacks_a_stalled_threads_data_is_marked_as_incomplete() {
     for_seeds(2, |seed| {
@@ -227,12 +228,14 @@ fn a_list_that_lacks_a_stalled_threads_data_is_marked_as_incomplete() {
     });
 }
 
-/// At `globalOutstandingLimit`, a connection that had just been answered took the free places again.
+/// Regression: at `globalOutstandingLimit`, a connection that had just been answered took the free capacity again,
+/// ahead of the connections that were waiting.
 #[test]
 fn clients_that_pipeline_beyond_the_limit_advance_together() {
     const CLIENTS: usize = 8;
     const WRITES: usize = 200;
-    /// The queue gives equal turns, not equal shares: a turn takes the places that are free, from 1 to this many.
+    /// The most writes that a client gets in one turn. Waiting clients get equally many turns, but not equally many
+    /// writes: each turn uses whatever capacity is free, from 1 write to this many.
     const TURN_WRITES_MAX: i64 = 26;
     for_seeds(4, |seed| {
         let settings = Settings {
@@ -269,7 +272,8 @@ fn clients_that_pipeline_beyond_the_limit_advance_together() {
     });
 }
 
-/// The auth packet is pipelined between two writes, so the events wait for the first and must precede the second.
+/// The auth packet is pipelined between two writes. The withheld events must therefore follow the reply to the first
+/// write, and precede the reply to the second.
 #[test]
 fn withheld_events_are_sent_in_slices_when_the_client_authenticates() {
     const BATCHES: usize = 10;

@@ -7,7 +7,7 @@ use sim::faults::Fault;
 use sim::network::{NodeId, set_of};
 use sim::schedule::{MILLI, SECOND};
 
-/// The tie-breaker. It has the highest id, so it wins every tie.
+/// The distant member that serves as the tie-breaker. It has the highest id, so it wins every tied election.
 const FAR: NodeId = 2;
 const HANDOVER_METRIC: &str = "zk_priority_handover_count";
 
@@ -89,7 +89,7 @@ fn a_near_member_leads_within_15_s_of_a_kill_and_clients_stay_connected() {
     });
 }
 
-/// Regression: the handover after the first election doubled the wait for every successor.
+/// Regression: a handover to one member doubled the wait before the next handover to any member.
 #[test]
 fn a_handover_to_one_member_does_not_delay_that_to_another() {
     for_seeds(2, |seed| {

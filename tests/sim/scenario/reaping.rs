@@ -93,7 +93,8 @@ fn never_used_containers_are_deleted_if_configured() {
     });
 }
 
-/// Regression: the leader deleted whatever had a path that its sweep had found, which lost acknowledged writes.
+/// Regression: the leader deleted every path that its sweep had found, even if the znode had been written or replaced
+/// since. That lost acknowledged writes.
 #[test]
 fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
     for stalls_log in [false, true] {

@@ -18,7 +18,7 @@ static VALUE: [u8; 3000] = [7; 3000];
 /// A znode in the closed segment, and one in the open segment.
 const IN_CLOSED_SEGMENT: &str = "/node05";
 const IN_OPEN_SEGMENT: &str = "/node28";
-/// Purging is off, so that a restart meets the damaged files.
+/// Disables purging, so that the damaged files still exist at a restart.
 const NO_PURGING: &str = "autopurge.purgeInterval=0";
 const FREQUENT_SCRUBBING: [&str; 2] = [NO_PURGING, "ringkeeper.scrub.pauseMs=100"];
 /// Enough time to find damage, and to write the snapshot that replaces it.
@@ -141,7 +141,8 @@ fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one(
     });
 }
 
-/// The purge at startup kept the newest three snapshots, and removed the one that the server had just started from.
+/// Regression: the purge at startup kept the newest three snapshots, although they were damaged. It removed the intact
+/// one that the server had just started from.
 #[test]
 fn a_purge_never_leaves_only_damaged_snapshots() {
     for_seeds(SEEDS, |seed| {
@@ -194,7 +195,8 @@ fn a_member_heals_without_a_leader_and_then_leads_a_follower_past_the_damage() {
     });
 }
 
-/// A snapshot without the uncommitted transaction would make recovery start in the damaged segment.
+/// A snapshot replaces the damaged segment only if it covers the segment's last transaction. A snapshot from before
+/// that transaction is committed would still make recovery start in the damaged segment.
 #[test]
 fn healing_waits_until_the_damaged_segment_is_committed() {
     for_seeds(SEEDS, |seed| {
@@ -224,7 +226,8 @@ fn healing_waits_until_the_damaged_segment_is_committed() {
         ensemble.run_for(HEALING_TIME);
 
         ensemble.kill(&[0, 1, 2]);
-        // A member that found damage at its start could not form a quorum with only one other.
+        // This proves that the former leader has healed: a member that finds damage at its start cannot form a quorum
+        // with only one other member.
         ensemble.restart(&[leader, first]);
         assert_has_all_znodes(&ensemble, leader);
     });

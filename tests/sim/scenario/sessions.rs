@@ -165,7 +165,8 @@ fn a_renegotiated_timeout_outlasts_an_election() {
     });
 }
 
-/// A report from before the resume reaches the leader after it.
+/// The follower's report of the session, with the old timeout, reaches the leader after the resume has changed the
+/// timeout.
 #[test]
 fn a_followers_report_does_not_restore_an_earlier_timeout() {
     for_seeds(SEEDS, |seed| {
@@ -185,7 +186,8 @@ fn a_followers_report_does_not_restore_an_earlier_timeout() {
     });
 }
 
-/// Regression: the leader did not know the session, and the client gave it up with its ephemerals.
+/// Regression: the deposed leader did not know the session and reported it as expired. The client then gave up the
+/// session and its ephemerals.
 #[test]
 fn a_deposed_leader_does_not_report_a_session_of_its_successor_as_expired() {
     for_seeds(SEEDS, |seed| {
@@ -287,7 +289,7 @@ fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write(
         for_seeds(SEEDS, |seed| {
             let mut server = SimEnsemble::start(seed, 1, Settings::with(&[force_sync]));
             if force_sync == "forceSync=no" {
-                // The checks require a sync before each commit.
+                // The checks require a sync before each commit, so they must be switched off for `forceSync=no`.
                 server.allow_data_loss();
             }
             let mut session = server.session(0);
@@ -322,7 +324,7 @@ fn a_disk_that_fails_during_a_stop_ends_it_at_once() {
         let mut server = SimEnsemble::start(seed, 1, Settings::default());
         let mut session = server.session(0);
 
-        // The sync takes 3 to 750 ms, so it is still running when the signal arrives.
+        // A sync on the slowed disk takes 3 to 750 ms, so it is still running when the signal arrives.
         server.inject(Fault::SlowDisk { node: 0, times: 50 });
         server.inject(Fault::FailingSync { node: 0, skip: 0 });
         let before = server.proposals();

@@ -30,9 +30,9 @@ fn a_successor_with_a_stale_address_is_replaced() {
     });
 }
 
-/// Regression: the votes and pings of a leader that received nothing kept its voters waiting until `initLimit`. The
-/// fault begins at each step of the election and of the new term. The remaining members are a bare quorum, so all of
-/// them must leave.
+/// Regression: a leader that could send but not receive kept its voters waiting until `initLimit`, because its votes
+/// and pings still arrived. The test begins the fault at each step of the election and of the new term. The remaining
+/// members are only just a quorum, so all of them must leave that leader.
 #[test]
 fn a_leader_that_can_send_but_not_receive_is_replaced() {
     const DEAF_WINNER: usize = 3;
@@ -42,7 +42,8 @@ fn a_leader_that_can_send_but_not_receive_is_replaced() {
             assert_eq!(ensemble.wait_for_agreement(), 4);
             ensemble.run_for(SECOND);
 
-            // The leader hears member 1 earlier than the others, so that only that member may have completed a step.
+            // The winner hears node 0 earlier than the other voters, so that the fault can begin when only that node
+            // has completed a step.
             for (from, delay_ms) in [(0, 10), (1, 40), (2, 40)] {
                 ensemble.slow_link(from, DEAF_WINNER, delay_ms * MILLI);
             }
@@ -87,7 +88,8 @@ fn the_only_member_that_a_quorum_reaches_leads_within_seconds() {
     });
 }
 
-/// Regression: each winner doubled the timeout, so the first ones were candidates again before the last had yielded.
+/// Regression: each unreachable winner doubled the timeout. The first winners were therefore candidates again before
+/// the last one had yielded.
 #[test]
 fn several_unreachable_winners_yield_in_turn() {
     for_seeds(SEEDS, |seed| {
@@ -107,7 +109,7 @@ fn several_unreachable_winners_yield_in_turn() {
     });
 }
 
-/// Regression: the winner yielded only if the others were a quorum without its vote.
+/// Regression: an unreachable winner yielded only if the other members were a quorum without its vote.
 #[test]
 fn a_winner_that_its_only_voter_cannot_reach_votes_for_that_voter() {
     for_seeds(SEEDS, |seed| {
@@ -122,7 +124,8 @@ fn a_winner_that_its_only_voter_cannot_reach_votes_for_that_voter() {
     });
 }
 
-/// The winner has a write that the other member lacks, so no leader is possible until its address is known.
+/// The winner has a write that the other member lacks. No leader is possible until the other member learns the winner's
+/// address.
 #[test]
 fn an_unreachable_winner_never_yields_to_a_shorter_history() {
     for_seeds(2, |seed| {
@@ -185,7 +188,8 @@ fn the_leader_warns_about_a_voter_that_could_not_take_over() {
     });
 }
 
-/// Regression: the first member passed on the vote of the last, which heard no quorum, and no leader was ever elected.
+/// Regression: the hub passed on the vote for the last member, although that member could not hear a quorum. No leader
+/// was ever elected.
 #[test]
 fn the_hub_of_a_star_leads() {
     for_seeds(SEEDS, |seed| {
@@ -242,7 +246,8 @@ fn a_member_that_reaches_only_the_leader_follows_it() {
     });
 }
 
-/// Regression: the member yielded, and then mistook the leader for a candidate that lacked the member's latest writes.
+/// Regression: the member gave up its candidacy, and then mistook the leader for a candidate that lacked the member's
+/// latest writes.
 #[test]
 fn a_member_in_a_minority_follows_a_leader_that_it_reaches() {
     for_seeds(SEEDS, |seed| {

@@ -13,8 +13,9 @@ use sim::run::{Trial, first_failure};
 
 /// Returns a seed that finds the injected bug of `trial`, and the violation.
 ///
-/// The search starts with `known_seed`, which found it before. A change to the server or the simulator alters the runs,
-/// so it goes on with `seeds`, and prints the one to record instead.
+/// The search starts with `known_seed`, which has found the bug before. A change to the server or the simulator can
+/// alter that run, so the search continues with `seeds`. If another seed finds the bug, this function prints that seed,
+/// which should become the known one.
 fn find_bug(trial: &impl Trial, known_seed: u64, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
     let others = seeds.into_iter().filter(|&seed| seed != known_seed);
     let candidates = std::iter::once(known_seed).chain(others);

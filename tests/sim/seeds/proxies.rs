@@ -71,8 +71,8 @@ fn a_move_without_a_sync_is_found() {
     assert_is_found(ProxyBug::SkipsSync, Profile::Disks, known_seed, &checks);
 }
 
-/// Without the sync, these seeds failed while a learner could complete the handshake before it had the session's
-/// writes.
+/// Regression: a learner could complete the handshake before it had the session's writes. These seeds revealed that
+/// with a proxy that skips its sync, which would otherwise hide the problem.
 #[test]
 fn a_move_to_a_learner_waits_for_the_writes_of_its_session() {
     let trial = ProxyTrial::new(Profile::Failovers, Some(ProxyBug::SkipsSync));

@@ -1,5 +1,6 @@
-//! Seeds that failed in long runs. A change to the server or the simulator can alter a run, so each fault of the
-//! product also has a scenario or a unit test, unless its comment says otherwise.
+//! Seeds that failed in long runs. A change to the server or the simulator can alter a run, so that the seed no longer
+//! tests its bug. Each bug of the product therefore also has a scenario or a unit test, unless its comment says
+//! otherwise.
 
 use sim::ensemble::disaster::DisasterTrial;
 use sim::ensemble::keeper::KeeperTrial;
@@ -82,14 +83,15 @@ fn a_member_that_has_stopped_begins_no_term() {
     assert_passes(&ensemble(Profile::Crashes), [320_761]);
 }
 
-/// The voter kept electing the second best candidate at once, and each new round restarted the others' final wait.
+/// The voter kept electing the second best candidate at once. Each new round restarted the final wait of the other
+/// members' election.
 #[test]
 fn a_voter_that_cannot_hear_the_best_candidate_causes_no_storm() {
     assert_passes(&ensemble(Profile::Members), [325_358]);
 }
 
-/// The reply was lost, and another consumer had claimed the item's name before the first one looked at it.
-/// This fault still needs a scenario or a unit test.
+/// The reply to a consumer was lost. Before that consumer looked at the item again, another consumer had claimed the
+/// item's name. This bug still needs a scenario or a unit test.
 #[test]
 fn a_consumer_knows_that_it_has_completed_an_item_whose_name_is_claimed_again() {
     let trial = RecipeTrial {
@@ -100,8 +102,8 @@ fn a_consumer_knows_that_it_has_completed_an_item_whose_name_is_claimed_again() 
     assert_passes(&trial, [166_762]);
 }
 
-/// The member suggested a list that was only proposed. With that list, it elected itself without a quorum of the list
-/// in effect.
+/// The member suggested a member list that was only proposed. With that list, the member elected itself without a
+/// quorum of the list in effect.
 #[test]
 fn a_member_at_other_addresses_suggests_the_committed_list() {
     assert_passes(&ProxyTrial::new(Profile::Members, None), [195_751]);

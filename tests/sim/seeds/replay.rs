@@ -43,7 +43,7 @@ fn two_processes_have_the_same_runs() {
     }
 }
 
-/// The replay of a run that panicked printed only the end of its trace, and no result.
+/// Regression: the replay of a run that panicked printed only the end of its trace, and no result.
 #[test]
 fn the_suggested_command_prints_the_whole_trace_of_a_panic() {
     let report = failing_output("--bug TrustsStaleList --seed 16 --seeds 200 --jobs 1");

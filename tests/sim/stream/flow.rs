@@ -148,7 +148,8 @@ impl Flow {
 
     /// Removes the next piece, which is randomly one chunk, part of one, or all chunks that are due.
     ///
-    /// If the piece `is_unacked`, it counts against the window. Otherwise its acknowledgement frees the whole window.
+    /// `is_unacked` is true if the acknowledgement of the piece is lost, so that the piece counts against the window.
+    /// Otherwise the acknowledgement frees the whole window.
     pub(super) fn take(&mut self, now: Micros, is_unacked: bool, random: &mut Random) -> Piece {
         let Some(front) = self.chunks.front_mut() else {
             return Piece::Nothing;

@@ -207,7 +207,8 @@ impl<N: Node> Context<'_, N> {
         self.fault_times.get(next).map(|at| at - self.world_time)
     }
 
-    /// Returns the time since the last planned fault began. Only faults that are not planned may use this.
+    /// Returns the time since the last planned fault began. Only code that injects additional, unplanned faults may use
+    /// this.
     pub fn time_since_last_fault(&self) -> Option<Micros> {
         let begun = self.fault_times.partition_point(|at| *at <= self.world_time);
         self.fault_times[..begun].last().map(|at| self.world_time - at)

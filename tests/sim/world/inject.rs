@@ -10,7 +10,8 @@ use crate::faults::Fault;
 use crate::schedule::Micros;
 use crate::trace::Detail;
 
-/// How often a fault that waits for a leader looks for one. It is less than a packet's latency.
+/// The interval at which a fault that targets the leader checks whether there is a leader yet. It is less than a
+/// packet's latency.
 const LEADER_POLL: Micros = 40;
 
 impl<N: Node> Machine<N> {
@@ -27,7 +28,8 @@ impl<N: Node> Machine<N> {
         let result = change(self.disk.mem());
         self.are_files_changed = self.process.is_some();
         if self.process.is_none() {
-            // Otherwise a power failure would restore the files, like a change that was never synced.
+            // Copying the files makes the change durable. Otherwise a power failure would undo the change, like a write
+            // that was never synced.
             self.replace_disk(self.disk.mem().copy());
         }
         result

@@ -40,7 +40,7 @@ struct Unanswered {
     closed_at: Micros,
 }
 
-/// A limit on the connections of one server.
+/// A limit on the connections of one server: `maxCnxns` for all clients together, or `maxClientCnxns` for one client.
 struct ConnectionLimit {
     max: u64,
     server: Option<NodeId>,
@@ -122,7 +122,9 @@ impl Admissions {
         Ok(())
     }
 
-    /// Returns whether a fault, an election, a limit or a lag allows a server to close a connection without a session.
+    /// Returns whether the server had a reason to close a connection at the time `at` without answering its handshake.
+    /// The reasons are a fault, an election, a limit on sessions or connections, and a server that is behind the
+    /// client. A proxy may always close such a connection.
     fn may_turn_away(&self, route: Route, handshake: &Handshake, at: Micros, facts: Facts<'_>) -> bool {
         let Facts { rules, history, .. } = facts;
         if route.server.is_none() {
@@ -152,7 +154,8 @@ impl Admissions {
     /// Returns whether the server may have counted more connections than a limit allows, between the times `from` and
     /// `at`.
     fn may_have_too_many_connections(&self, route: Route, from: Micros, at: Micros, facts: Facts<'_>) -> bool {
-        // A fault can hide the end of a connection from its server.
+        // A fault can hide the end of a connection from the server, which then keeps counting the connection. A
+        // connection has therefore certainly left only if it ended before `from`, while no fault was in effect.
         let has_left =
             |ended_at: Micros| ended_at < from && facts.rules.plan.is_undisturbed(NodeSet::MAX, ended_at, ended_at);
 
@@ -202,8 +205,8 @@ fn is_contested(attempt: &Attempt, at: Micros, facts: Facts<'_>) -> bool {
     later_fences.filter(|entry| entry.proposal.at <= at).count() > 1
 }
 
-/// Returns a time shortly before the client dialed, if the ensemble was healthy from then until shortly after the time
-/// `at`.
+/// Returns the start of the period around a connection attempt, or `None` unless the ensemble was healthy throughout
+/// that period. The period begins shortly before the client dialed, and ends shortly after the time `at`.
 fn healthy_since(route: Route, at: Micros, facts: Facts<'_>) -> Option<Micros> {
     let Facts { now, rules, roles, .. } = facts;
     let margin = CLOSE_TIME + rules.round_trips(2);
@@ -249,6 +252,8 @@ fn check_session_limit(
     let Some(from) = healthy_since(route, at, facts) else {
         return Ok(());
     };
+    // Local sessions have no transaction, so the history does not count them. Count those that the same server
+    // certainly had throughout this handshake.
     let is_local = |other: &&Summary| {
         let is_open = other.served.start < route.dialed_at && at < other.served.end;
         is_open && other.route.server == route.server && !sessions[&other.session].lifetime.was_opened()

@@ -1,7 +1,8 @@
 //! Checks that a server closes a connection only for a reason.
 //!
-//! A follower also keeps its connections through an election, except in the cases that `docs/reference/ensembles.md`
-//! lists. Whether one applies is known only after the election.
+//! An election is not always such a reason: a follower keeps its connections through an election, except in the cases
+//! that `docs/reference/ensembles.md` lists. Whether one of those cases applies is known only after the election, so
+//! these checks run at the end.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,14 +26,15 @@ pub struct Summary {
     pub route: Route,
     /// Its session.
     pub session: Session,
-    /// The period in which the server certainly had it.
+    /// The period in which the server certainly had the connection open.
     pub served: Range<Micros>,
-    /// When the client lost it, unless the client had caused that.
+    /// When the server or the network ended the connection. It is `None` if the client ended the connection, or if the
+    /// close was expected and needs no other reason.
     pub lost_at: Option<Micros>,
     /// When the oldest request without a reply was sent.
     pub waiting_since: Option<Micros>,
-    /// When the client sent its last unanswered handshake. That handshake can still take the session from this
-    /// connection.
+    /// When the client sent the newest handshake for this session that has no known outcome. A server may still execute
+    /// that handshake, which takes the session away from this connection.
     pub contested_at: Option<Micros>,
 }
 
@@ -70,7 +72,9 @@ pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, fa
 }
 
 impl Summary {
-    /// Returns whether an earlier handshake may have reached the leader at about the time `at`.
+    /// Returns whether an unanswered handshake for the same session may have reached the leader as late as the time
+    /// `at`, and so have closed this connection. In a healthy ensemble a handshake arrives promptly. A fault, an
+    /// election or a proxy can delay it for longer.
     fn may_be_overtaken(&self, at: Micros, facts: Facts<'_>) -> bool {
         let Facts { rules, roles, .. } = facts;
         let Some(sent_at) = self.contested_at else {
@@ -82,8 +86,9 @@ impl Summary {
         at <= due || !is_prompt || self.route.server.is_none()
     }
 
-    /// Returns whether the leader has refused a write of an earlier connection, while this one waited for a reply. The
-    /// connection's member cannot distinguish that refusal from the reply to a request with the same xid.
+    /// Returns whether the leader refused a write from an earlier connection of the session, while this connection was
+    /// open and had a request without a reply. The member cannot distinguish that refusal from the reply to a waiting
+    /// request with the same xid, so the member may close the connection.
     fn may_be_hit_by_late_write(&self, at: Micros, facts: Facts<'_>) -> bool {
         let history = facts.history;
         let is_late_write = |entry: &Entry| entry.txn.is_late_write && entry.txn.stamp.session == self.session;
@@ -118,7 +123,8 @@ impl Summary {
         facts: Facts<'_>,
     ) -> bool {
         let Facts { rules, roles, .. } = facts;
-        // Any other sequence than learner, idle and serving again allows the close.
+        // The connection must survive only if the member was a learner, then idle, and then served again. Any other
+        // sequence of roles allows the close.
         let around = roles_around(roles.of(member), period.start, period.end);
         let Some(&[(_, before), (idle_at, Role::Idle), (resumed_at, after)]) = around else {
             return true;
@@ -130,7 +136,8 @@ impl Summary {
             return true;
         };
 
-        // The member counts from the oldest unanswered request, or from the loss of its leader if that was earlier.
+        // The member measures the wait from the oldest unanswered request, or from the loss of its leader if that was
+        // earlier.
         let waiting_since = match self.waiting_since {
             Some(sent_at) => sent_at.min(idle_at),
             None => idle_at,
@@ -141,8 +148,9 @@ impl Summary {
     }
 }
 
-/// Returns a member's roles from the last one in which it served by the time `from`, to the first one in which it
-/// serves at or after the time `to`.
+/// Returns the part of a member's role `changes` that surrounds the period from `from` to `to`. The part begins with
+/// the last serving role that started by `from`, and ends with the first serving role that is held at or after `to`.
+/// Returns `None` if either role does not exist.
 fn roles_around(changes: &[(Micros, Role)], from: Micros, to: Micros) -> Option<&[(Micros, Role)]> {
     let serves = |role: &Role| role.epoch().is_some();
     let first = changes

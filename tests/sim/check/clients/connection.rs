@@ -30,13 +30,14 @@ use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The longest time for which a healthy ensemble may let a connection wait, apart from the network's latency.
 const WAIT_MAX: Micros = SECOND;
-/// The longest time for which a proxy may let it wait while it hides a fault.
+/// The longest time for which a proxy may let a connection wait while the proxy hides a fault from the client.
 const SEAMLESS_WAIT_MAX: Micros = 2 * SECOND;
 /// The time for which a member waits for another member's reply to an operator's request.
 const CONTROL_TIMEOUT: Micros = 3 * SECOND;
 /// The most time between a proxy's decision to move a session and its handshake, apart from the network's latency.
 const DIAL_TIME: Micros = 50 * MILLI;
-/// The length from which a path counts towards the limit on watches. Only a visitor that leaks watches has such paths.
+/// The shortest watched path that the checks count towards the limit on watch memory. Only the simulated client that
+/// leaks watches on purpose (a *visitor*) uses paths this long.
 const COUNTED_PATH_LEN_MIN: usize = 1000;
 
 /// A connection that has a session.
@@ -46,24 +47,27 @@ pub struct Connection {
     is_read_only: bool,
     dialect: Dialect,
     rights: Rights,
-    /// The requests without a reply, oldest first. Auth packets are answered out of turn, and only counted.
+    /// The requests without a reply, oldest first. Auth packets are not in this queue, because their replies may
+    /// overtake others. They are only counted, in `sent_auths` and `answered_auths`.
     pending: VecDeque<Pending>,
     sent_auths: usize,
     answered_auths: usize,
-    /// The zxid of the last reply, or else of the handshake.
+    /// The zxid of the last reply. Before the first reply, it is the zxid that the client had seen at the handshake.
     reply_zxid: Zxid,
     watcher: Watcher,
-    /// From the grant of the session until the client sent the newest request that has a reply.
+    /// The period in which the server certainly had the connection open. It lasts from the grant of the session until
+    /// the client sent the newest request that has a reply.
     served: Range<Micros>,
     /// When the last frame of any kind arrived.
     received_at: Micros,
-    /// When the client sent something after which the server must close the connection.
+    /// When the close of the connection became due, or `None` if it is not due. For example, the client has sent a
+    /// close request, or a committed transaction has ended the session.
     closing_since: Option<Micros>,
     /// When the client sent the newest write that the server has executed.
     last_write_sent_at: Micros,
     /// When the last reply arrived.
     replied_at: Micros,
-    /// The length of the long paths that the client has asked to watch.
+    /// The total length of the long paths (see [`COUNTED_PATH_LEN_MIN`]) that the client has asked to watch.
     requested_watch_bytes: usize,
     /// The length of the long paths whose watches the server has confirmed.
     confirmed_watch_bytes: usize,
@@ -132,7 +136,8 @@ impl Connection {
     /// Handles what `proxy` does for the connection.
     ///
     /// # Errors
-    /// If it moves the session of a client that may be dead. That would renew the session.
+    /// If the proxy moves the session of a client that has been silent for so long that it may be dead. A move renews
+    /// the session, so it would keep a dead client's session alive.
     pub fn on_proxy_event(
         &mut self,
         proxy: NodeId,
@@ -149,7 +154,8 @@ impl Connection {
         // A proxy may move a session only within two thirds of a timeout after the last reply.
         let move_deadline = self.replied_at + timeout * 2 / 3 + DIAL_TIME + rules.round_trips(1);
         let is_silent = self.pending.is_empty() && self.answered_auths == self.sent_auths;
-        // The handshake may have waited for a member that was not listening yet, or for a lost packet.
+        // A fault can delay the proxy's handshake long after the proxy decided to move: the member may not have been
+        // listening yet, or a packet may have been lost. The deadline therefore applies only without such a fault.
         let is_prompt = rules.plan.is_undisturbed(set_of([proxy, member]), self.replied_at, now);
         if is_silent && now > move_deadline && is_prompt && !rules.has_clock_drift() {
             return Err(format!(
@@ -182,7 +188,7 @@ impl Connection {
         }
     }
 
-    /// Records a request. Returns the session that it asks to close as an operator.
+    /// Records a request. If it is an operator's request to close a session, returns that session.
     ///
     /// # Errors
     /// If the model does not know the request.
@@ -198,7 +204,7 @@ impl Connection {
         // The limit on the length of requests does not apply to Keeper's multiRead.
         let may_be_long = self.dialect != Dialect::ZooKeeper && matches!(request, Request::MultiRead(_));
         if frame.len() > facts.rules.service.request_len_max && !may_be_long {
-            // The server must neither execute nor answer it.
+            // The server must neither execute nor answer an oversized request, and must close the connection.
             self.expect_close(facts.now);
             return Ok(None);
         }
@@ -333,7 +339,7 @@ impl Connection {
     /// If the connection is still open.
     pub fn check_eviction(&self, record: &SessionRecord, facts: Facts<'_>) -> Result<(), String> {
         // A local session ends as soon as its member reads the request to close it. The session's own timeout then no
-        // longer limits how long the connection stays.
+        // longer limits how long the member keeps the connection, so the longest possible timeout is used.
         let is_close = |pending: &Pending| *pending.request == Request::Close;
         let has_ended = !record.lifetime.was_opened() && self.pending.iter().any(is_close);
         let timeout = if has_ended {
@@ -445,7 +451,8 @@ impl Connection {
             return Err("sessions: the session has ended".to_owned());
         }
 
-        // An earlier leader might still execute the connection's unanswered requests.
+        // A member that has lost its leader may keep a connection only if it next serves in the directly following
+        // epoch. Otherwise an earlier leader might still execute the connection's unanswered requests.
         let granted_at = self.served.start;
         if let Some(member) = self.route.server
             && facts.roles.has_broken_succession(member, granted_at, pending.sent_at)
@@ -491,8 +498,8 @@ impl Connection {
             return Ok(());
         };
 
-        // The server checks the limit after each turn, in which it may set many watches. It may therefore exceed the
-        // limit by half.
+        // The server checks the limit only after each turn, and may set many watches in one turn. This check therefore
+        // allows the connection to exceed the limit by half.
         if self.confirmed_watch_bytes > limit * 3 / 2 {
             return Err(format!(
                 "watch limit: the connection watches paths of {} bytes",
@@ -521,7 +528,8 @@ impl Connection {
         if *pending.request == Request::Close {
             record.lifetime.on_closed();
         }
-        // A sync that a read-only server has refused says nothing about earlier writes.
+        // The reply to a sync normally proves that no earlier write can still take effect. A read-only server refuses
+        // the sync, which proves nothing, so that reply is not recorded.
         let is_refused_sync = self.is_read_only && pending.request.is_sync();
         if !is_refused_sync {
             record.requests.on_answered(pending.index, zxid, is_applied);
@@ -544,7 +552,7 @@ fn session_closed_by(request: &Request) -> Option<Session> {
     }
 }
 
-/// Returns the length of the path that a request watches, if that is long.
+/// Returns the length of the path if `request` is an `exists` that watches a long path, and otherwise 0.
 fn long_watched_len(request: &Request) -> usize {
     match request {
         Request::One(Op {

@@ -1,10 +1,12 @@
 //! Checks the time within which a session may and must expire.
 //!
-//! A session may expire a timeout after the last contact that its leader has learned of. A leader knows of the contacts
-//! that it has handled, and gives every session its full timeout when it begins to serve. It learns of any other
-//! contact from the client's member within a heartbeat, unless a fault delays that.
+//! A *contact* is a request of the session that a server has answered. A session may expire one timeout after the last
+//! contact that the leader has learned of. The leader knows the contacts that it has handled itself, and gives every
+//! session its full timeout when it begins to serve. The client's member reports any other contact to the leader within
+//! a heartbeat, unless a fault delays the report.
 //!
-//! A session must expire within a tick after its timeout, which begins again with each fault and each new leader.
+//! A session must expire within one tick after its timeout has elapsed. For this upper bound, the timeout starts again
+//! after each fault and with each new leader.
 //!
 //! A client may request another timeout when it resumes its session. A leader knows the new timeout once it has learned
 //! of a contact after the resume.
@@ -26,12 +28,12 @@ const TURN_TIME: Micros = 10 * MILLI;
 const REPORTS_PER_TIMEOUT: Micros = 64;
 /// The longest time for which a failing member can answer requests without reporting them to the leader.
 const UNREPORTED_MAX: Micros = SECOND;
-/// A server's clock is off by at most a timeout divided by this.
+/// Without injected drift, a server's clock gains or loses at most 1/`CLOCK_ERROR_DIVISOR` of a timeout.
 const CLOCK_ERROR_DIVISOR: Micros = 1000;
-/// In a run in which clocks drift, a server's clock is off by at most a timeout divided by this.
+/// In a run in which clocks drift, a server's clock gains or loses at most 1/`DRIFT_ERROR_DIVISOR` of a timeout.
 const DRIFT_ERROR_DIVISOR: Micros = 8;
 
-/// The times of one session.
+/// The timeouts and contacts of one session, from which the checks derive when the session may and must expire.
 #[derive(Debug, Default)]
 pub struct Lifetime {
     /// The timeout of its latest connection.
@@ -51,11 +53,13 @@ pub struct Lifetime {
     closing_at: Option<Micros>,
     /// The committed transaction that has closed it.
     close_zxid: Option<Zxid>,
-    /// Whether it is local, and was closed or has been silent for so long that it must have expired.
+    /// Whether the session is local and has ended, which no transaction records. Either its client has closed it, or
+    /// the client has been silent for so long that the session must have expired.
     has_ended_locally: bool,
-    /// Whether a proxy may renew it, which a move does.
+    /// Whether the client has used a proxy. A proxy renews the session whenever it moves the session to another member.
     is_proxied: bool,
-    /// Whether its client or an operator has asked to close it, or its client has seen a lost write.
+    /// Whether the session may end before its timeout. This is the case once its client or an operator has asked to
+    /// close it, or its client has tried to resume it after seeing a write that was never committed.
     may_end_early: bool,
 }
 
@@ -186,7 +190,8 @@ impl Lifetime {
         let timeout = self
             .timeouts_since(facts.roles.last_change(), has_reached_leader)
             .longest;
-        // A proxy moves a session only within two thirds of a timeout after its client's last request.
+        // A proxy renews a session when it moves the session, which it may do up to two thirds of a timeout after the
+        // client's last request. The session can therefore live that much longer.
         let renewal = if self.is_proxied { timeout * 2 / 3 } else { 0 };
         let lifetime = renewal + timeout + self.clock_error(facts) + rules.timing.tick;
         let delay = report_time(facts) + PROCESSING_TIME + rules.round_trips(1);
@@ -254,7 +259,8 @@ impl Lifetime {
 
     /// Returns whether a server may have had no contact for a whole timeout at the time `at`.
     fn may_have_timed_out_at(&self, at: Micros, facts: Facts<'_>) -> bool {
-        // A frontend may answer a request while the replica expires the session.
+        // A frontend may answer a request while the replica is already expiring the session. A contact therefore
+        // prevents the expiry only after the replica has had the time to process it.
         let is_processed = |contact: &&Contact| contact.answered_at + PROCESSING_TIME <= at;
         let last_processed = self.contacts.iter().rfind(is_processed);
         let Some(last) = last_processed.or(self.contacts.first()) else {
@@ -288,11 +294,11 @@ impl Lifetime {
         Ok(())
     }
 
-    /// Returns the last contact that has reached the leader by the time `at`, whatever the faults were.
+    /// Returns the last contact that must have been reported to the leader by the time `at`, even if there were faults.
     ///
-    /// A member that cannot report stops serving within [`UNREPORTED_MAX`]. A member that answers a request has
-    /// therefore reported all contacts that are older by that time. The report then needs about the same time to reach
-    /// the leader.
+    /// A member that cannot report contacts stops serving within [`UNREPORTED_MAX`]. If a member answers a request,
+    /// that member must therefore have reported every contact that is at least [`UNREPORTED_MAX`] older than the
+    /// request. The report is allowed about the same time again to reach the leader.
     fn last_reported(&self, at: Micros, facts: Facts<'_>) -> Option<&Contact> {
         let report_delay = UNREPORTED_MAX + self.longest_timeout() / 20;
         let implies_report =
@@ -363,7 +369,8 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
         return true;
     }
 
-    // A leader that has stalled waits for the reports of its learners before it expires a session.
+    // A stall of the leader's replica or link does not excuse an early expiry. After a stall, the leader waits for the
+    // reports of its learners before it expires a session.
     let is_harmless = |fault: &Fault| {
         member != leader && matches!(fault, Fault::Stall { node, role: "replica" | "link" } if *node == leader)
     };

@@ -1,5 +1,5 @@
-//! Checks the answer to a handshake: a session is granted exactly to the client that has its password, while it is
-//! open.
+//! Checks the answer to a handshake. A server must grant an existing session if, and only if, the session is open and
+//! the client has its password.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +16,12 @@ use crate::model::{Session, Zxid};
 use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 
-/// A handshake that a proxy answers within this time is taken to have reached only one member.
+/// If a proxy answers a handshake within this time, the checks assume that it sent the handshake to only one member.
 const PROMPT_ANSWER_TIME: Micros = 100 * MILLI;
 
-/// The shortest session timeout that a server grants.
+/// The shortest session timeout that a server grants, in ticks.
 const TIMEOUT_TICKS_MIN: Micros = 2;
-/// The longest session timeout that a server grants.
+/// The longest session timeout that a server grants, in ticks.
 const TIMEOUT_TICKS_MAX: Micros = 20;
 
 /// A handshake that has no answer yet.
@@ -126,7 +126,8 @@ impl Attempt {
             .on_granted(route, timeout, is_contested, self.sent_at, facts);
 
         let is_read_only = response.read_only == Some(true);
-        // A new session may begin in a history that lacks what its client has seen.
+        // The client may have seen a zxid that the committed history lacks, and still get a new session. The connection
+        // then starts from the last committed zxid that is not later than the client's.
         let seen = if is_read_only {
             self.handshake.seen
         } else {
@@ -214,7 +215,8 @@ impl Attempt {
             let is_leaderless = matches!(roles.current(member), Role::Idle | Role::Loading);
             is_leaderless && roles.last_change_of(member) <= self.sent_at
         };
-        // A read-only member takes a session that it does not know for a local one.
+        // A read-only member that does not find a session in its tree assumes that the session is local, and may report
+        // it as expired. The member must not do so for a session that its tree has.
         let may_be_read_only = rules.service.has_read_only_mode && self.handshake.accepts_read_only == Some(true);
         if let Some(member) = route.server
             && may_be_read_only
@@ -250,7 +252,8 @@ impl Attempt {
     }
 }
 
-/// Checks that a resumed session which no transaction has opened is still on its server, and may be local.
+/// Checks the resume of a local session, which is one that no transaction has opened. Only the server that created the
+/// session may resume it, and only while that server may have local sessions.
 fn check_resumed_if_local(
     record: &SessionRecord,
     response: &ConnectResponse<'_>,

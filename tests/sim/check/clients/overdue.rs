@@ -1,7 +1,7 @@
 //! Checks that a server neither ignores a handshake or a request, nor keeps a connection that it must close.
 //!
-//! A client gives such a connection up by itself, so no other check would notice. The checks apply only to direct
-//! connections on which no fault can hide a close.
+//! A client eventually gives up such a connection and reconnects, so no other check would notice the problem. These
+//! checks apply only to connections that bypass the proxies, and on which no fault can hide a close from the client.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +68,7 @@ impl Abandoned {
             .retain(|_, connection| connection.route.client != client);
     }
 
-    /// Checks that a session has only one connection for long.
+    /// Checks that servers close a session's earlier connections soon after the session has moved to a new connection.
     ///
     /// # Errors
     /// If an earlier one is still open.
@@ -92,7 +92,8 @@ impl Abandoned {
 /// # Errors
 /// If the server should have closed it.
 pub fn check_silent(route: Route, facts: Facts<'_>) -> Result<(), String> {
-    // A server looks for silent connections once in each timeout, so it may find one only after two timeouts.
+    // A server looks for silent connections only once per handshake timeout. A connection that is not quite due at one
+    // scan stays until the next, so the close may take two timeouts.
     let wait_max = 2 * facts.rules.timing.handshake_timeout + CLOSE_TIME;
     if is_late_while_healthy(route, route.dialed_at, wait_max, facts) {
         return Err(format!(
@@ -149,7 +150,8 @@ pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts:
     Ok(())
 }
 
-/// Checks that a member without a leader leaves a client the time to find another member.
+/// Checks that a member without a leader closes a connection early enough for the client to find another member before
+/// the session expires.
 ///
 /// # Errors
 /// If it keeps the connection of a session with this `timeout` for too long.
@@ -165,7 +167,7 @@ pub fn check_leaderless(route: Route, timeout: Micros, facts: Facts<'_>) -> Resu
         return Ok(());
     }
 
-    // A clock can be slow by a tenth, so the member gets an eighth more.
+    // The member's clock can be slow by a tenth. Allowing an eighth more time covers that.
     let keep_time = timeout / LEADERLESS_TIMEOUT_DIVISOR;
     let keep_time_on_slow_clock = keep_time + keep_time / 8;
     let wait_max = keep_time_on_slow_clock + CLOSE_TIME + rules.round_trips(2);
@@ -185,7 +187,8 @@ pub fn is_direct_and_undisturbed(route: Route, facts: Facts<'_>) -> bool {
     route.server.is_some() && rules.plan.is_undisturbed(route.nodes(), route.dialed_at, now)
 }
 
-/// Returns whether the ensemble has been healthy for longer than `wait_max` after the time `since`.
+/// Returns whether an undisturbed direct connection has waited for more than `wait_max` plus three round trips. The
+/// wait is measured from the time `since`, or from when the ensemble became healthy if that was later.
 fn is_late_while_healthy(route: Route, since: Micros, wait_max: Micros, facts: Facts<'_>) -> bool {
     let Some(healthy_since) = facts.healthy_since() else {
         return false;

@@ -23,7 +23,7 @@ const RECONFIG_IN_PROGRESS: i32 = -14;
 const RECONFIG_ERRORS: [i32; 3] = [BAD_ARGUMENTS, NEW_CONFIG_NO_QUORUM, RECONFIG_IN_PROGRESS];
 /// The error of a write whose session is closing.
 const SESSION_EXPIRED: i32 = -112;
-/// The most that one member counts towards the data limit, in the member list.
+/// The most bytes that one member's line in the member list adds to the data that counts towards the data limit.
 const MEMBER_BYTES: u64 = 80;
 
 /// A reply with its circumstances.
@@ -65,7 +65,8 @@ impl Reply<'_> {
 
         // These errors need no transaction.
         let is_refused = match self.results {
-            // A server that cannot prepare its next segment for any reason rejects writes.
+            // A server rejects writes if it cannot prepare its next log segment, whether the disk is full or has
+            // failed.
             [Err(SYSTEM_ERROR)] => facts.rules.may_fill_disk || facts.rules.plan.failed_disks(facts.now) != 0,
             [Err(SESSION_EXPIRED)] => record.lifetime.may_have_expired(facts),
             _ => false,
@@ -91,7 +92,8 @@ impl Reply<'_> {
             return Ok(());
         }
 
-        // A member of an earlier ensemble has a state that is no longer known.
+        // A member of an earlier ensemble answers from a state that the history no longer has, so there is nothing to
+        // compare the reply with.
         let Some(entry) = facts.history.get(self.zxid) else {
             return Ok(());
         };
@@ -129,7 +131,7 @@ impl Reply<'_> {
             return self.check_flags(facts);
         }
         match request {
-            // The watcher checks these.
+            // The replies to these requests depend on the connection's watches, so `Watcher` checks them.
             Request::One(Op {
                 action: Action::CheckWatches(_) | Action::RemoveWatches(_),
                 ..
@@ -161,7 +163,7 @@ impl Reply<'_> {
     fn check_success(self, entry: &Entry, facts: Facts<'_>) -> Result<bool, String> {
         let is_closed =
             matches!(entry.txn.change, Change::CloseSession { .. }) && entry.txn.stamp.session == self.session;
-        // The end of a local session is no transaction.
+        // A local session ends without a transaction, so the reply to its close has no entry to match.
         let may_be_local = facts.rules.service.has_local_sessions && entry.state.session(self.session).is_none();
         if *self.pending.request == Request::Close && !is_closed && may_be_local {
             return Ok(false);
@@ -232,7 +234,8 @@ impl Reply<'_> {
         Err(first_problem.expect("there is at least one prediction"))
     }
 
-    /// Returns whether the reply reports the data limit, and the write may exceed that.
+    /// Returns whether the reply rejects the write because of the data limit, and the leader may be right to do so. The
+    /// model cannot know the leader's exact count, so this function uses an upper bound.
     fn is_at_data_limit(self, prediction: &Prediction, entry: &Entry, facts: Facts<'_>) -> bool {
         let Facts { rules, history, .. } = facts;
         let (Some(limit_bytes), Some(edits)) = (rules.service.limits.data_bytes, &prediction.edits) else {
@@ -276,7 +279,8 @@ impl Reply<'_> {
     fn compare(self, predicted: &[OpResult]) -> Result<(), String> {
         let may_lack_stat = self.route.server.is_none() && matches!(*self.pending.request, Request::Multi(_));
         let is_match = |found: &OpResult, predicted: &OpResult| match (found, predicted) {
-            // A proxy that has recovered the reply to a multi does not know which creates return their stat.
+            // When a proxy rebuilds a lost reply to a multi, the proxy does not know which creates asked for a stat. A
+            // create without a stat is therefore compared only by its path.
             (Ok(found), Ok(predicted)) if may_lack_stat && found.path.is_some() && found.stat.is_none() => {
                 found.path == predicted.path
             }
@@ -327,7 +331,7 @@ fn is_ordinary_create(edit: &Edit) -> bool {
     matches!(mode, Mode::Persistent | Mode::Ttl { .. })
 }
 
-/// Returns the list that an edit stores, unless it is the open one.
+/// Returns the ACL that an edit stores, or `None` if the edit stores no ACL or the open one.
 fn special_acl(edit: &Edit) -> Option<&Acl> {
     match edit {
         Edit::Create { acl, .. } | Edit::SetAcl { acl, .. } if *acl != Acl::open() => Some(acl),

@@ -1,8 +1,9 @@
 //! Checks setWatches, with which a client restores its watches on a new connection.
 //!
-//! The server restores each watch at some zxid up to that of the reply. If the znode has changed since the zxid that
-//! the client names, the server reports that change instead. The events before the reply must fit one such zxid for
-//! each watch.
+//! The server restores each watch in the state at some zxid, which is at most the zxid of the reply. The checks cannot
+//! see which zxid that is. If the znode has changed since the last zxid that the client has seen, the server sends an
+//! event for that change instead of setting the watch. For each watch, there must be at least one zxid that explains
+//! the events before the reply.
 //!
 //! The event of a znode that the connection may not read is *withheld* until the connection gains an identity with that
 //! permission.
@@ -18,7 +19,7 @@ use crate::model::{Path, Zxid};
 
 /// One setWatches request with its reply.
 pub struct Restoration<'a> {
-    /// The zxid that the client names.
+    /// The last zxid that the client has seen, as named in the request. The server reports the changes after it.
     after: Zxid,
     /// The zxid of the reply.
     upto: Zxid,
@@ -142,7 +143,8 @@ impl<'a> Restoration<'a> {
             return None;
         }
 
-        // The outcomes differ from each other, so one is certain only if no other fits.
+        // The outcomes are distinct, and any of those that fit the events may have happened. An outcome is therefore
+        // certain only if it is the only one that fits.
         let presence_of = |wanted: Outcome| {
             if !silent.contains(&&wanted) {
                 Presence::Absent
@@ -160,7 +162,8 @@ impl<'a> Restoration<'a> {
             if !silent.is_empty() {
                 watch = watch.max(Presence::Uncertain);
             }
-            // Like a client, it forgets all one-shot watches of a znode whose deletion any of them reports.
+            // When any watch reports the deletion of a znode, a proxy forgets all one-shot watches of that znode, as a
+            // client does.
             let is_deletion = |event: &Event| event.kind == EventKind::Deleted && event.path == *path;
             if events.iter().any(is_deletion) {
                 watch = watch.min(Presence::Uncertain);
@@ -170,7 +173,7 @@ impl<'a> Restoration<'a> {
         Some(Remainder { watch, withheld_event })
     }
 
-    /// Returns how often persistent watches may report an event.
+    /// Returns the maximum number of times that the persistent `watches` may report `event` before the reply.
     fn count_persistent(&self, event: &Event, watches: &WatchSet) -> usize {
         if watches.firing(event.kind, &event.path) == Presence::Absent {
             return 0;
@@ -263,8 +266,9 @@ impl Withheld {
         readability(&event.path, rights, seen, Zxid::MAX, history).any(|is_readable| is_readable)
     }
 
-    /// Checks that the events which `rights` allow have arrived, before a reply that follows the auth packet. The
-    /// server has received that packet in a state from `seen` to `zxid`.
+    /// Checks, at a reply that follows an auth packet, that every withheld event which the new `rights` allow has
+    /// arrived. The server processed the auth packet in some state from `seen` to `zxid`. An event is therefore
+    /// required only if its znode is readable or missing in all of those states.
     ///
     /// # Errors
     /// If such an event is still missing.

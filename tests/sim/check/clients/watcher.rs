@@ -4,9 +4,10 @@
 //! A connection receives no event of a znode that it may not read, but that event still ends a one-shot watch. A proxy
 //! restores such a watch when it moves the session, so the watch becomes *uncertain*: it may fire, but need not.
 //!
-//! A move without history leaves a *gap*, for which setWatches reports less. It reports each changed one-shot watch
-//! once, without a zxid, in any order and with the type of the net change. It misses a znode that was created and
-//! deleted.
+//! A proxy that moves a session without the history of the missed events restores the watches with a plain setWatches.
+//! The transactions that this request covers are a *gap*, for which the client gets fewer events. The server reports
+//! each changed one-shot watch once, without a zxid, in any order and with the type of the net change. The server does
+//! not report a znode that was both created and deleted within the gap.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -58,7 +59,7 @@ pub struct Watcher {
     seen: Zxid,
     /// The events up to `seen` that may still arrive.
     queued: VecDeque<Trigger>,
-    /// The rights that the server certainly applies.
+    /// The rights that the server certainly applies, because it has answered a request that was sent with them.
     confirmed_rights: Rights,
     /// The initial rights and those after each auth packet, with the zxid after which the server may apply them.
     rights_history: Vec<(Zxid, Rights)>,
@@ -73,7 +74,7 @@ pub struct Watcher {
 #[derive(Clone, Copy)]
 struct Gap {
     after: Zxid,
-    /// `Zxid::MAX` until the member has answered.
+    /// The last zxid of the gap. It is `Zxid::MAX` until the member has answered the setWatches.
     upto: Zxid,
 }
 
@@ -149,7 +150,8 @@ impl Watcher {
     pub fn on_proxy_event(&mut self, event: ProxyEvent, history: &History) {
         match event {
             ProxyEvent::AuthForwarded(member) => {
-                // The first entry has the rights before any auth packet.
+                // Entry 0 has the rights before any auth packet, so entry 1 belongs to the first packet. Those rights
+                // cannot apply to transactions that the member had applied before the proxy forwarded the packet.
                 if let Some((after, _)) = self.rights_history.get_mut(1) {
                     *after = history.applied_by(member).max(*after);
                 }
@@ -244,8 +246,8 @@ impl Watcher {
                 };
                 self.watches.weaken(path, selector.kinds(), remaining);
             }
-            // A filtered list sets its watch even if it may not read a child. A proxy sees only the error, and may
-            // forget the watch.
+            // Keeper's filtered list request sets its watch even if it fails because the client may not read a child. A
+            // proxy sees only the error, and may forget the watch.
             Action::GetChildren { watch: true, .. } if result.is_err() => {
                 let znode = history.entry(zxid).state.get(path);
                 if znode.is_some_and(|znode| pending.rights.allow(&znode.acl, acl::READ)) {
@@ -309,7 +311,8 @@ impl Watcher {
     /// Drops the first `count` queued events, which an event of the transaction `zxid` has overtaken. Those that a
     /// proxy may still deliver stay queued.
     fn skip_before(&mut self, zxid: Zxid, count: usize, history: &History) -> Result<(), String> {
-        // A move in the middle of a transaction restores an uncertain watch, whose event then comes late.
+        // If a proxy moves the session between two events of one transaction, the proxy restores the uncertain watches.
+        // Their events may then arrive after later events of that transaction.
         let may_come_late = |trigger: &&Trigger| {
             trigger.zxid == zxid && self.watches.firing(trigger.kind, &trigger.path) == Presence::Uncertain
         };
@@ -334,7 +337,8 @@ impl Watcher {
 
         let kinds = event.kind.one_shots();
         let mut changes = self.queued.iter().chain(history.triggers(self.seen, Zxid::MAX));
-        // The proxy keeps a watch that an unreadable event has ended.
+        // A change that the connection may not read ends a watch on the server without an event. The proxy does not
+        // learn of that and restores the watch, so a later setWatches may report the change.
         let is_missed = |trigger: &Trigger| {
             let precedes_rewatch = self.gaps.iter().any(|gap| trigger.zxid <= gap.upto);
             self.gap_of(trigger).is_some()
@@ -346,7 +350,8 @@ impl Watcher {
             Presence::Certain => changes.any(|trigger| trigger.path == event.path && is_missed(trigger)),
         };
 
-        // A deletion is reported once for each list of setWatches that has the path.
+        // A deletion is reported once for each watch list of setWatches that has the path. After a deletion or a
+        // withheld event, another watch on the path may therefore still be present.
         let may_be_other_watch = was_withheld || event.kind == EventKind::Deleted;
         let remaining = if may_be_other_watch {
             Presence::Uncertain

@@ -1,7 +1,8 @@
 //! Checks that the transactions of a session carry out its requests: in order, each at most once, and nothing else.
 //!
-//! A reply names its transaction. A transaction without a reply is matched with the first request that could have
-//! caused it, so no xid is needed, which clients restart and proxies replace.
+//! The zxid of a reply identifies the transaction of its request. A transaction without a reply is matched with the
+//! first request that could have caused it. The matching does not use xids, because clients restart their xids and
+//! proxies replace them.
 //!
 //! Invariant: a write takes effect after all earlier replies of its session, and before the reply to a later write or
 //! sync.
@@ -84,7 +85,8 @@ impl RequestLog {
             return Ok(end);
         }
 
-        // So the cause has no reply. It must follow the last write or sync that has one.
+        // No reply names this transaction, so its cause is an unanswered request. That request must come after the last
+        // answered write or sync, because no earlier write may take effect after such a reply.
         let last_barrier = (next..end).rfind(|index| log[*index].is_barrier());
         let start = last_barrier.map_or(next, |barrier| barrier + 1);
         let is_cause = |index: &usize| log[*index].may_have_caused(session, entry, facts);
@@ -152,8 +154,8 @@ impl<'a> WriteRequest<'a> {
         match (self.request, &entry.txn.change) {
             (Request::Close, Change::CloseSession { is_requested: true }) => Ok(None),
             (Request::Reconfig { joining, leaving }, Change::Members(list)) => {
-                // The history lacks the initial list. The first reconfig is therefore applied to its own result, which
-                // must not change.
+                // The history does not contain the initial member list. The first reconfig request is therefore applied
+                // to the list that it produced, and must leave that list unchanged.
                 let last_change = facts.history.entry(entry.prev).members.as_ref();
                 let before = last_change.map_or(list, |change| &change.list);
                 let expected = before.reconfigured(joining.as_deref(), leaving.as_deref());
@@ -198,7 +200,8 @@ pub fn check_all(sessions: &BTreeMap<Session, SessionRecord>, facts: Facts<'_>) 
         let session = entry.txn.stamp.session;
         let is_requested = match entry.txn.change {
             Change::Edits(_) | Change::Members(_) => true,
-            // A leader logs a late close of a session that has ended, as ZooKeeper does.
+            // A leader also logs a close request for a session that has already ended, as ZooKeeper does. Such a
+            // transaction has no effect, and is not matched with a request.
             Change::CloseSession { is_requested } => {
                 is_requested && history.entry(entry.prev).state.session(session).is_some()
             }
