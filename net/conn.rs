@@ -46,7 +46,7 @@ const SLICES_MAX: usize = 16;
 /// Maximum bytes per send and per iteration of `flush`: about 20 us of copying, after which other tasks can run.
 const SEND_BYTES_MAX: usize = 128 * 1024;
 
-/// How often `finish` checks whether another task's `flush` has completed.
+/// The pause between two checks by `finish` whether another task's `flush` has completed.
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Socket options. TCP_NODELAY is always set, and SO_LINGER stays off, as in ZooKeeper.
@@ -76,7 +76,8 @@ pub struct Connection {
     /// Set after the TLS handshake.
     tls: OnceCell<Box<TlsStream>>,
     peer: SocketAddr,
-    /// The last receive filled its buffer, so the next one first yields to other connections.
+    /// Whether the last receive filled its buffer. If so, more data is probably waiting, and the next receive first
+    /// yields so that this connection cannot starve the others.
     last_receive_was_full: Cell<bool>,
     is_flushing: Cell<bool>,
     is_closed: Cell<bool>,
@@ -351,8 +352,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits until the socket is writable. The runtime waits for that only as part of a write, so this tries to
-    /// write the first slice.
+    /// Waits until the socket is writable. The runtime can wait for that only as part of a write, so this function
+    /// tries to write the first slice, and so may send some bytes.
     fn poll_until_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut outbox = self.outgoing()?;
         let mut slices = [IoSlice::new(&[]); 1];

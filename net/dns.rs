@@ -2,9 +2,12 @@
 //!
 //! Every connection between members looks its host up again, because the addresses of members can change. If the lookup
 //! fails or takes longer than [`LOOKUP_TIMEOUT`], the last known answer is used, so an election does not depend on DNS.
-//! The members' hosts are also looked up in the background, because a member may never have dialled its next leader.
+//! The members' hosts are also looked up in the background, so that an answer is known even for a new leader that this
+//! member has never dialled.
 //!
 //! The proxy opens many connections, so it uses [`Resolver::cached`], where only the first use of a name waits for DNS.
+//!
+//! A *host check* verifies a peer's identity by comparing its address with a host name.
 //!
 //! Invariant: a host check never uses a remembered answer after the resolver has reported that the name does not exist.
 
@@ -20,7 +23,7 @@ use runtime::timeout;
 
 /// The age from which a cached result is looked up again.
 const REFRESH_AFTER: Duration = Duration::from_secs(2);
-/// How often a caller checks whether the first lookup of a cached name has finished.
+/// The pause between two checks whether the first lookup of a cached name has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long to wait for the resolver if an earlier answer is known. A working resolver needs a few milliseconds.
@@ -31,8 +34,8 @@ const CHECK_AGE_MAX: Duration = Duration::from_secs(600);
 /// How long a host check waits to replace an old answer. It is less than the timeout of the handshake that needs it.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The maximum number of remembered lookups of each kind. Unknown peers can name hosts too. At the limit, all but the
-/// members' hosts are forgotten.
+/// The maximum number of remembered lookups of each kind, forward and reverse. The limit is needed because unknown
+/// peers can cause lookups too. At the limit, all but the members' hosts are forgotten.
 const REMEMBERED_MAX: usize = 1024;
 
 type Answer<T> = Result<T, LookupError>;
@@ -49,7 +52,7 @@ pub enum LookupError {
 }
 
 impl From<io::Error> for LookupError {
-    /// The resolver reports most causes only as text.
+    /// Classifies a resolver's error by its message, because the resolver reports most causes only as text.
     fn from(error: io::Error) -> LookupError {
         let detail = error.to_string().replace("failed to lookup address information: ", "");
         // The first letter is left out to match both "Temporary" and "temporary".
@@ -170,7 +173,8 @@ impl Resolver {
     pub async fn confirmed_name(&self, address: IpAddr) -> Option<String> {
         let text = address.to_string();
         let name = self.known.names.get(&self.pool, &text, Purpose::Check).await.ok()?;
-        // The resolver parses a name that looks like an address, instead of confirming it.
+        // Reject a reverse record whose name is itself an IP address. The forward check would only parse that name,
+        // without asking DNS, so the owner of the record could confirm it alone.
         if literal(&name).is_some() {
             return None;
         }
@@ -191,8 +195,8 @@ impl Resolver {
 /// What an answer is needed for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// To dial or listen. A withdrawn address is still worth a try: Kubernetes withdraws those of pods that are not
-    /// ready.
+    /// To dial or listen. The last known address is used even if the name has been withdrawn from DNS since, because
+    /// Kubernetes withdraws the names of pods that are not ready.
     Connect,
     /// To check the identity of a peer.
     Check,
@@ -212,7 +216,7 @@ struct Remembered<T> {
     answer: Option<T>,
     /// Whether the resolver has since reported that the name does not exist.
     is_withdrawn: bool,
-    /// Since when lookups have been running without any result.
+    /// When the oldest lookup without a result began, or `None` if no lookup has begun since the last result.
     running_since: Option<Instant>,
     /// When the last lookup began.
     requested_at: Option<Instant>,
@@ -222,7 +226,7 @@ struct Remembered<T> {
     error: Option<LookupError>,
     /// The address that last accepted a connection.
     preferred: Option<IpAddr>,
-    /// Whether it is, or was, the host of a member.
+    /// Whether the name is, or was, the host of a member. Such a name is kept when the table is full.
     is_member: bool,
 }
 

@@ -6,8 +6,9 @@
 //!
 //! Invariant: output must be sent in the order in which it was produced, or the peer cannot decrypt it.
 //!
-//! Invariant: rustls keeps offsets into the received bytes until it reports them as used, and panics if a call omits
-//! them. Encrypting therefore also takes the received bytes, and after an error rustls is only asked for its alert.
+//! Invariant: every call to rustls includes the received bytes that rustls has read but not yet reported as used.
+//! rustls keeps offsets into those bytes, and panics if a call omits them. This is why encrypting also takes the
+//! received bytes. After an error, rustls is only asked for its alert, which needs no input.
 
 use std::{fmt, sync::Arc};
 
@@ -131,8 +132,8 @@ impl Session {
                 return (used, Ok(Decrypted::End));
             }
 
-            // Pass one new record at a time, to track how far rustls has read. For an incomplete record, it checks only
-            // the header.
+            // Pass rustls one new record at a time, so that `held_bytes` is exactly what rustls has read. An incomplete
+            // record is passed too but not counted, because rustls checks only its header.
             let record = record_len(&received[used + self.held_bytes..]);
             self.held_bytes += record.unwrap_or(0);
             let end = if record.is_some() {
@@ -213,8 +214,8 @@ impl Session {
         self.write(received, outgoing, room, Write::Bytes(plain))
     }
 
-    /// Appends a `close_notify` alert. Nothing is decrypted afterwards, because a bad record could no longer be
-    /// answered with an alert.
+    /// Appends a `close_notify` alert. The session decrypts nothing afterwards, because it could no longer answer a bad
+    /// record with an alert.
     ///
     /// # Errors
     /// Same as [`encrypt`](Session::encrypt).

@@ -17,8 +17,8 @@ use bytes::{Bytes, BytesMut};
 /// Size of a block.
 const BLOCK_BYTES: usize = 256 * 1024;
 
-/// A block with less free space than this is replaced, unless the caller wants no more than is left. A short receive
-/// costs as many system calls as a long one.
+/// A block with less free space than this is replaced, unless the caller wants no more than is left. Using up the
+/// remainder is not worthwhile, because a short receive costs as many system calls as a long one.
 const ROOM_MIN_BYTES: usize = 16 * 1024;
 
 /// Maximum bytes per receive: about 20 us of copying, after which other tasks can run.

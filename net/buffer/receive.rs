@@ -199,8 +199,8 @@ impl ReceiveBuffer {
             Ok(Split::Partial { total_len }) => total_len,
             Ok(Split::Frame { .. }) | Err(_) => usize::MAX,
         };
-        // The block gains at least one byte, because `space` is never empty. It at most doubles, so that a large length
-        // prefix alone allocates little.
+        // The block gains at least one byte, because `space` must never return an empty slice. The block at most
+        // doubles, so that a large length prefix alone allocates little.
         let old_len = self.block.len();
         let new_len_min = old_len + 1;
         let new_len_max = old_len * 2;

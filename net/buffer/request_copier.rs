@@ -17,8 +17,9 @@ pub const SHARED_COPY_MAX_BYTES: usize = 16 * 1024;
 #[derive(Debug, Default)]
 pub struct RequestCopier {
     copy: Bytes,
-    /// Distance in bytes from the start of `copy` to the end of the received data. Positions are measured from that
-    /// end.
+    /// The distance in bytes from the start of `copy` to the end of the received data. A frame's offset in `copy` is
+    /// computed from this, because a frame knows only how many received bytes follow it. It is 0 while there is no
+    /// copy.
     distance_to_end: usize,
 }
 

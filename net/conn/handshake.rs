@@ -100,7 +100,8 @@ async fn receive_more(connection: &Connection, inbox: &mut ReceiveBuffer, held_l
         if held_len + inbox.bytes().len() > HELD_MAX_BYTES {
             return Err(io::Error::other("the TLS handshake exceeds the size limit"));
         }
-        // Held bytes may begin a record that the new ones complete, so only the next step can tell.
+        // If the last step left bytes unconsumed, the new bytes may complete a record that began there. `inbox` alone
+        // cannot show that, so the next step has to run.
         if held_len > 0 || record_len(inbox.bytes()).is_some() {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! What a task needs to drive several connections by polling them, without a future for each operation.
+//! Methods that let one task drive several connections by polling them, without a future for each operation.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -27,7 +27,8 @@ impl Connection {
     /// Closes the connection so that dropping it sends a reset. Bytes that the kernel has not sent by then are
     /// discarded.
     pub fn reset_on_drop(&self) {
-        // An orderly shutdown remains if the option cannot be set.
+        // If the option cannot be set, the connection stays marked as open, so dropping it shuts it down in the
+        // ordinary way.
         if self.stream.reset_on_drop().is_ok() {
             self.is_closed.set(true);
         }

@@ -184,7 +184,7 @@ fn format_address(address: &ElectionAddress) -> String {
 }
 
 /// Appends an initial message. `has_many` means that multi-address is enabled, so there may be several addresses. The
-/// message must be sent in one piece, because Java reads only once.
+/// caller must send the message in one write, because a Java server reads only once.
 ///
 /// # Panics
 /// If there is no address or the addresses are too long. Configuration checks rule that out.
@@ -210,7 +210,8 @@ pub fn encode_initial(message: &InitialMessage, has_many: bool, out: &mut Vec<u8
 /// A server's state and vote, as raw wire integers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification<'a> {
-    /// 0 to 3: looking, following, leading, observing. Java drops other values of voters.
+    /// The sender's state, from 0 to 3: looking, following, leading, observing. Java drops a voter's notification if it
+    /// has any other value.
     pub state: i32,
     /// The sid of the proposed leader, or `i64::MIN` from servers that do not vote.
     pub leader: i64,

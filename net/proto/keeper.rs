@@ -1,7 +1,8 @@
-//! ClickHouse Keeper's extensions of the client protocol, with the feature flags 0 to 4.
+//! ClickHouse Keeper's extensions of the client protocol, which Keeper announces with its feature flags 0 to 4.
 //!
-//! Keeper's multiRead has the same request as ZooKeeper's, but another reply. The extensions therefore belong to a
-//! connection, which has them only if its first request reads the flags.
+//! Keeper's multiRead has the same request as ZooKeeper's, but a different reply, so the server must know which of the
+//! two a client expects. The extensions are therefore enabled per connection, and only if the connection's first
+//! request reads the feature flags.
 
 mod handshake;
 mod reads;

@@ -33,8 +33,11 @@ pub struct Header {
     /// The client's address, and the address that it connected to. `None` if the sender names no client, as in its own
     /// health checks.
     pub addresses: Option<(SocketAddr, SocketAddr)>,
-    /// Ringkeeper's field: the subject of the client's verified certificate, or an empty text if it has none. If the
-    /// field is present, the sender terminates TLS, so a certificate presented after the header is the sender's own.
+    /// Ringkeeper's own field: the subject of the client's verified certificate, or an empty string if the client has
+    /// no certificate. `None` if the header lacks the field.
+    ///
+    /// If the field is present, the sender of the header has terminated the client's TLS. A certificate that is
+    /// presented after the header is then the sender's own, not the client's.
     pub subject: Option<String>,
 }
 
@@ -55,7 +58,7 @@ pub enum HeaderError {
 
 impl Header {
     /// Decodes the header at the start of `received`, and returns it with its length. Returns `None` if more bytes are
-    /// needed, which is never the case with 65,551 or more.
+    /// needed. A header has at most 65,551 bytes: the 16 fixed ones, plus what its 16-bit length allows.
     ///
     /// # Errors
     /// As soon as the bytes cannot be the start of a header.

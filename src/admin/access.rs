@@ -1,8 +1,10 @@
 //! Authorization on the admin port: whether a caller may use a route.
 //!
-//! Invariant: a caller that the client port would reject cannot read or change data here. The exception is an
-//! administrator, whose credentials are named in this server's configuration or root ACL. Kerberos is not supported
-//! over HTTP, so a server that requires it could not be backed up otherwise.
+//! Invariant: a caller that the client port would reject cannot read or change data here.
+//!
+//! The exception is an *administrator*: a super user of this server's configuration, or a caller to whose password the
+//! root's ACL grants all permissions. The exception exists because HTTP callers cannot use Kerberos, so a server that
+//! requires Kerberos could not be backed up otherwise.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -83,7 +85,8 @@ impl Denied {
     pub(super) fn status(&self, access: Access) -> StatusCode {
         match self {
             Denied::NoRootPermission | Denied::NotLoopback | Denied::CrossSite => StatusCode::FORBIDDEN,
-            // On root routes, an administrator's password overrides this check, so those return 401.
+            // On root routes, an administrator's password overrides the check of the host name. Those routes therefore
+            // fall through to 401, which asks for credentials.
             Denied::UnknownHost if access != Access::Root => StatusCode::FORBIDDEN,
             Denied::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::UNAUTHORIZED,
@@ -123,7 +126,8 @@ pub(super) async fn authorize(
     if caller.has("super") {
         return Ok(());
     }
-    // A password that the root's ACL names makes the caller an administrator, who needs no admission.
+    // `admission` is the result of the checks from which an administrator is exempt. A caller who failed them but sent
+    // a password may still be an administrator, which only the root's ACL can decide.
     let may_be_overridden = admission.is_err() && caller.has("digest");
     if access != Access::Root && !may_be_overridden {
         return admission;
@@ -175,8 +179,9 @@ fn check_origin(config: &Config, attempt: &AccessRequest<'_>, access: Access) ->
 
 /// Runs the checks from which an administrator is exempt: the host name, and the rules of the client port.
 fn admit(config: &Config, attempt: &AccessRequest<'_>, access: Access) -> Result<(), Denied> {
-    // A rebinding site cannot complete a TLS handshake under its own name, and knows no password that the server
-    // verifies.
+    // The host name is checked against DNS rebinding. The check is unnecessary with TLS, because a rebinding site
+    // cannot complete a handshake under its own name. It is also unnecessary with a `sasl` identity, because such a
+    // site knows no password of the login file. A `digest` identity proves nothing, since any password gives one.
     let rules_out_rebinding = attempt.peer.is_tls || attempt.caller.has("sasl");
     if !rules_out_rebinding && !has_safe_host(attempt.headers, config, access) {
         return Err(Denied::UnknownHost);
@@ -193,7 +198,8 @@ fn is_cross_site(headers: &HeaderMap) -> bool {
     site.is_some_and(|site| site != "same-origin" && site != "none")
 }
 
-/// Checks the `Host` header, which browsers always send.
+/// Returns whether the `Host` header rules out DNS rebinding. A request without the header passes, because browsers
+/// always send it.
 fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
     let Some(host) = headers.get(HOST) else {
         return true;

@@ -24,7 +24,8 @@ use crate::{AdminResponse, AdminState, HTML, HttpPort, commands, log, not_respon
 pub(super) struct Connection {
     port: HttpPort,
     peer: Peer,
-    /// The last `/log` or `rebalance` request that was logged as a success. Their callers repeat them every second.
+    /// The last `/log` or `rebalance` request that was logged as a success. Callers repeat these requests every second,
+    /// so an identical success on the same connection is not logged again.
     last_logged: Mutex<Option<Entry>>,
     /// Delays the server's restart until this connection has sent its response to a restore.
     pending_reply: Mutex<Option<PendingReply>>,

@@ -96,7 +96,7 @@ pub struct AdminState {
     pub last_snapshot: Mutex<Option<Instant>>,
     /// When a restore was last requested.
     pub last_restore: Mutex<Option<Instant>>,
-    /// Orders the response to a restore and the restart.
+    /// Delays the restart after a restore until the response has been sent.
     pub restore_gate: RestoreGate,
     /// The metric history for the web page.
     pub record: PageHistory,
@@ -297,7 +297,8 @@ async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::T
         return;
     };
 
-    // A load balancer's callers must not get the rights of its address.
+    // A connection with a PROXY protocol header comes through a load balancer. It gets only the routes of the metrics
+    // port, so that the load balancer's callers do not gain the rights of the load balancer's address.
     let port = if has_proxy_header { HttpPort::Metrics } else { port };
     let peer = Peer {
         address,

@@ -66,7 +66,8 @@ async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, Admin
     if let Some(time) = synced_at {
         response = response.with_header("synced_at", time.to_string());
     }
-    // The caller is ahead of this member. A newer epoch shows it that the data was restored.
+    // If the caller is ahead of this member, add the member's epoch. A newer epoch lets the caller detect that the data
+    // was restored, even if no write has followed the restore.
     if after > upto {
         let report = query_status(admin, FourLetterCommand::Mntr).await;
         if let Some(ensemble) = report.ok_or_else(not_responding)?.replica.ensemble {

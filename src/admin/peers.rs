@@ -29,8 +29,8 @@ const SRVR_LEN_MAX: u64 = 4096;
 /// Maximum response length. The output of `mntr` is about 16 KB, plus some lines for each top-level znode.
 const MNTR_LEN_MAX: u64 = 4 << 20;
 
-/// Returns the member list in the tree or, if this member has not had a leader that would store it there, the
-/// configured one.
+/// Returns the member list that is stored in the tree. If the tree has none yet, because this member has never had a
+/// leader, returns the list from the configuration.
 pub(super) fn ensemble(config: &Config, report: &StatusReport) -> Option<EnsembleConfig> {
     let text = match &config.membership {
         Some(membership) if report.membership.is_empty() => membership.text().into(),

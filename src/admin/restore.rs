@@ -42,7 +42,8 @@ const UPLOAD_NAME: &str = "received";
 pub struct RestoreGate {
     /// Held by the restore that is in progress.
     running: Arc<tokio::sync::Mutex<()>>,
-    /// True once all executors have ended. Each receiver is a response that has not been sent.
+    /// Becomes true once all executors have ended. Each restore request holds a receiver until its response has been
+    /// sent, so the restart waits until no receiver is left.
     stopped: watch::Sender<bool>,
 }
 
@@ -156,7 +157,8 @@ async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zx
         if saved.is_ok() {
             entry.succeeded();
         }
-        // A failed sync can leave the new state in place. The next start would then discard every write from now on.
+        // Stop also if saving failed but left the new state in place, as a failed sync can. The next start would load
+        // that state, and so discard every write that the server acknowledged from now on.
         if saved.is_ok() || is_restore_pending(&config) {
             stop.set(StopReason::Restored);
         }

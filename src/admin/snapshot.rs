@@ -131,7 +131,8 @@ impl SnapshotDownload {
     /// Converts the next chunk. Returns its bytes, and `file` unless it is complete.
     fn next_piece(&mut self, mut file: ConvertedFile) -> Result<(Vec<u8>, Option<ConvertedFile>), BodyError> {
         let written = self.reader.next_chunk()?.map(|chunk| file.write(chunk));
-        // A failed confirmation takes precedence over an error in converting the chunk.
+        // The disk may have lost a page while the chunk was being converted. `confirm` detects that, and its error
+        // takes precedence over an error from the conversion.
         self.reader.confirm()?;
 
         let Some(written) = written else {

@@ -30,8 +30,8 @@ pub(super) struct Peer {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Certificate {
     None,
-    /// The client port would reject this certificate, so it gives no identity. Otherwise the members' CA could issue a
-    /// certificate for any client name.
+    /// The certificate is valid for the admin port, but gives no identity, because the client port would reject it or
+    /// its subject cannot be read. If it gave one, the members' CA could issue a certificate for any client name.
     AdminPortOnly,
     /// Its subject is an `x509` identity.
     Identity(String),

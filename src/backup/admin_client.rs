@@ -2,7 +2,8 @@
 //!
 //! A response that is read into memory is limited to [`BODY_LEN_MAX`] bytes.
 //!
-//! The public signatures belong to the offered API, so their errors are text. `admin_request` has a typed error.
+//! The public functions return their errors as text, because their signatures are part of the stable Rust API that
+//! COMPATIBILITY.md lists. `admin_request` has functions with a typed error.
 
 pub(crate) mod error;
 
@@ -253,7 +254,8 @@ impl AdminClient {
         })
     }
 
-    /// Connects, and checks that the right server responds. Another server receives no credentials and no command.
+    /// Connects to `location`, and checks that the response to `/live` has the expected server's marker. That request
+    /// carries no credentials, so a different server at this address receives neither credentials nor a command.
     async fn open_verified(&mut self, location: &Location) -> Result<Connection, ConnectionError> {
         let address = &location.address;
         let stream = TcpStream::connect((&*address.host, address.port))

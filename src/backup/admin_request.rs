@@ -1,7 +1,7 @@
 //! Requests to an admin port whose whole response is read into memory.
 //!
-//! The offered API fixes the errors of [`AdminClient::get`] and [`AdminClient::post`] as text, which names the server
-//! only in some cases. The functions here return a typed error that always names it.
+//! [`AdminClient::get`] and [`AdminClient::post`] are part of the stable Rust API, so their errors must stay text,
+//! which names the server only in some cases. The functions here return a typed error that always names the server.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Lists the files of a backup: those in the manifest, whether or not they exist, and those on disk.
 //!
-//! Invariant: reading needs no lock. The manifest is read before the directories, so a running backup can only have
-//! added files since. Pruning is the exception, which [`read_consistently`] handles.
+//! Invariant: reading needs no lock. The manifest is read before the directories, and a running backup records a file
+//! only after writing it, so every file that the manifest lists is found. The exception is pruning, which removes
+//! files. [`read_consistently`] handles that by starting over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -24,7 +25,8 @@ pub struct Catalog {
     pub dir: PathBuf,
     /// The timelines, oldest first.
     pub timelines: Vec<TimelineFiles>,
-    /// Set if the manifest is missing or damaged. Then the files are listed as if there had never been one.
+    /// Why the manifest cannot be used, if it is missing or damaged. The files are then listed as if there had never
+    /// been a manifest.
     pub manifest_problem: Option<String>,
 }
 
@@ -137,7 +139,7 @@ impl Catalog {
 fn tolerate_manifest_error(dir: &Path, error: ManifestError) -> Result<String, DamagedFile> {
     match error {
         ManifestError::Damaged(_) => Ok(error.to_string()),
-        // An unreadable sector must not prevent a restore by zxid.
+        // Tolerate a read error, such as a bad sector. A restore by zxid needs no manifest, and must still be possible.
         ManifestError::Io(error) if error.kind() != io::ErrorKind::PermissionDenied => {
             Ok(format!("the manifest cannot be read: {error}"))
         }

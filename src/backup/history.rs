@@ -4,8 +4,9 @@
 //! and creation time through every restore, and no other history has the same pair. If any znode survives from an
 //! earlier timeline, the oldest znode of the new timeline is such a survivor, so only that one is looked up.
 //!
-//! Invariant: without such evidence, the timeline starts a new history. This only stops pruning and adds warnings. It
-//! never causes a server to be rejected.
+//! Invariant: if no earlier timeline has that znode, the new timeline starts a new history, unless the previous
+//! timeline ended empty. A new history only keeps the earlier timelines from being pruned, and adds warnings. It never
+//! causes a server to be rejected.
 
 use std::path::Path;
 
@@ -57,8 +58,8 @@ fn find_parent<'t>(listing: &TimelineFiles, earlier: &'t [TimelineFiles]) -> Opt
         .rfind(|candidate| snapshot_contains(candidate, oldest) || log_contains(candidate, oldest))
 }
 
-/// Returns whether the timeline's first snapshot at or after `wanted` has a znode with that creation. Every znode that
-/// outlived the timeline is in that snapshot.
+/// Returns whether the timeline's first snapshot at or after the zxid of `wanted` has a znode with that creation. One
+/// snapshot is enough, because a znode that outlived the timeline is in every snapshot after its creation.
 fn snapshot_contains(listing: &TimelineFiles, wanted: Creation) -> bool {
     let mut snapshots = listing.snapshots.iter();
     let Some(snapshot) = snapshots.find(|snapshot| snapshot.zxid.to_wire() >= wanted.zxid) else {

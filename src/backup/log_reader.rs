@@ -227,12 +227,14 @@ impl<'l> LogReader<'l> {
     }
 }
 
-/// Returns whether transactions are missing between `last` and `next`. Across epochs, zxids cannot show that.
+/// Returns whether transactions are missing between `last` and `next`. If the two are in different epochs, it returns
+/// false, because zxids do not reveal how many transactions an epoch had.
 fn has_gap(last: Zxid, next: Zxid) -> bool {
     next.epoch() == last.epoch() && next.to_u64() > last.to_u64().saturating_add(1)
 }
 
-/// Returns the error for a missing log that no manifest lists. It names the file that would start after `last`.
+/// Returns the error for a gap between `last` and `next`, whose log file no manifest lists. The error names the file
+/// that would start after `last`.
 pub fn missing(listing: &TimelineFiles, last: Zxid, next: Zxid) -> DamagedFile {
     let name = format!("{LOG}.{:x}", last.to_u64().saturating_add(1));
     let problem = format!("the log with the transactions between {last} and {next} is missing");

@@ -40,7 +40,8 @@ pub(super) struct Manifest(pub BTreeMap<String, TimelineRecord>);
 pub(super) struct TimelineRecord {
     /// The zxid of the newest state.
     pub last_zxid: u64,
-    /// The timeline contains every write that was acknowledged before this time, in ms since 1970.
+    /// The timeline contains every write that was acknowledged before this time, in ms since 1970. `None` if no server
+    /// has confirmed such a time.
     pub complete_until_ms: Option<i64>,
     /// Set if the record was rebuilt after the manifest was lost, and no server has confirmed since that the timeline
     /// is complete.

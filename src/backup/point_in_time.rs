@@ -206,12 +206,12 @@ fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles
     }
 }
 
-/// Returns the first of `timelines` that has this state. The timeline of a restored server spans the zxids that the
-/// restore has discarded, but lacks them.
+/// Returns the first of `timelines` that really contains the state `zxid`. Spanning the zxid is not enough: the
+/// timeline of a restored server spans the zxids that the restore has discarded, but lacks their transactions.
 fn choose_timeline<'t>(timelines: &[&'t TimelineFiles], zxid: Zxid) -> Option<&'t TimelineFiles> {
     let mut matching = timelines.iter().filter(|listing| may_contain(listing, zxid));
     let listing = matching.next()?;
-    // A wiped server reuses zxids.
+    // A wiped server reuses zxids, so another timeline may have a different state with the same zxid. Warn about that.
     if let Some(other) = matching.find(|other| zxid < other.recorded_end()) {
         let used = listing.dir.display();
         let other = other.dir.display();

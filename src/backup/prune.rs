@@ -19,7 +19,8 @@ pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     let Some(newest) = catalog.timelines.last() else {
         return Ok(Vec::new());
     };
-    // The history of a timeline is unknown until it is recorded.
+    // Do not prune while the newest timeline has no record. Its history is unknown until then, and it might come from a
+    // server that lost its data.
     if newest.record.is_none() && catalog.timelines.len() > 1 {
         return Ok(Vec::new());
     }
@@ -64,8 +65,8 @@ struct Expired<'c> {
 impl<'c> Expired<'c> {
     /// Selects the expired parts of `timelines`, of which `newest` is the last.
     fn find(timelines: &'c [TimelineFiles], newest: &TimelineFiles, horizon_ms: i64) -> Expired<'c> {
-        // A timeline expires only when the next one began before the horizon. Until then, its last state is the latest
-        // known one.
+        // A timeline expires only if the next one began before the horizon. Otherwise the older timeline's last state
+        // is still the latest known state at the horizon.
         let begun_count = timelines.partition_point(|listing| listing.begun_ms <= horizon_ms);
         let (older, kept) = timelines.split_at(begun_count.saturating_sub(1));
         // If the histories differ or zxids went backwards, the newer timeline may come from a server that lost its
@@ -118,14 +119,16 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Returns the files that precede the newest intact snapshot taken before the horizon. Snapshots are listed first,
-/// because a snapshot without its log would look like damage.
+/// Returns the files that precede the newest intact snapshot taken before the horizon, in the order in which to delete
+/// them. Snapshots come first, so that an interrupted prune never leaves a snapshot without its log, which would look
+/// like damage.
 fn expired_files(listing: &TimelineFiles, horizon_ms: i64) -> Vec<PathBuf> {
     let is_base = |&index: &usize| {
         let snapshot = &listing.snapshots[index];
         snapshot.taken_ms() <= horizon_ms && snapshot.check().is_ok()
     };
-    // The first snapshot is the fallback, so it needs no check.
+    // `base` is the snapshot that becomes the first. The current first snapshot needs no check, because choosing it
+    // removes no other snapshot.
     let base = (1..listing.snapshots.len()).rfind(is_base).unwrap_or(0);
     let Some(base_snapshot) = listing.snapshots.get(base) else {
         return Vec::new();
@@ -135,7 +138,8 @@ fn expired_files(listing: &TimelineFiles, horizon_ms: i64) -> Vec<PathBuf> {
     for snapshot in &listing.snapshots[..base] {
         files.push(snapshot.path.clone());
     }
-    // All transactions of a log precede the first transaction of the next log.
+    // A log has expired if the next log starts at or before the base snapshot, because all transactions of a log
+    // precede the first transaction of the next one.
     for pair in listing.logs.windows(2) {
         if pair[1].zxid <= base_snapshot.zxid {
             files.push(pair[0].path.clone());

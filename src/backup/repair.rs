@@ -25,8 +25,8 @@ use crate::{history, private};
 pub struct BackupEnd {
     /// The last timeline, if it can be continued.
     pub timeline: Option<Timeline>,
-    /// The name of the last timeline, if it has no intact snapshot. It is set aside only after a new timeline exists,
-    /// because a restore would otherwise treat the previous timeline as the newest.
+    /// The name of the last timeline, if it has no intact snapshot. That timeline is set aside only after a new one
+    /// exists, because a restore would otherwise treat the previous timeline as the newest.
     pub unusable: Option<String>,
     /// Whether the last snapshot was damaged, so that a new one is needed.
     pub needs_snapshot: bool,
@@ -72,7 +72,8 @@ fn update_records(timelines: &mut [TimelineFiles], unrecorded: &[bool]) -> io::R
 /// Writes the manifest of a repaired catalog, and marks its timelines as recorded.
 fn write_manifest(root: &Path, catalog: &Catalog) -> io::Result<()> {
     let mut manifest = catalog.manifest();
-    // Only the newest timeline can still fetch lost transactions again.
+    // Only the newest timeline can still fetch lost transactions again. Each older one therefore ends where its files
+    // end.
     for record in manifest.0.values_mut().rev().skip(1) {
         record.end_at_last_file();
     }
@@ -86,8 +87,8 @@ fn write_manifest(root: &Path, catalog: &Catalog) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies a damaged manifest to `damaged/`. It is not moved, because without any manifest, a crash could make the
-/// backup look as if it never had one.
+/// Copies a damaged manifest to `damaged/`. The file is copied instead of moved, because a crash after a move could
+/// make the backup look as if it had never had a manifest.
 fn copy_manifest_aside(root: &Path, path: &Path) -> io::Result<()> {
     if path.exists() {
         let copied = fs::copy(path, path_in_damaged_dir(root, path)?);
@@ -123,7 +124,7 @@ pub fn check_last_state(listing: &TimelineFiles) -> Result<(), DamagedFile> {
 fn repair_snapshots(root: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<bool> {
     let mut damaged = Vec::new();
     let intact = newest_intact_snapshot(listing, &mut damaged);
-    // A file that cannot be opened may be intact.
+    // Fail instead of setting aside a file that merely cannot be opened, because its contents may be intact.
     for damage in &damaged {
         check_access(&damage.path)?;
     }
@@ -174,7 +175,8 @@ fn repair_log(root: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedF
             });
             found.push(truncate_log_at(root, listing, index, intact_len, damage)?);
         }
-        // The log was set aside by an earlier run.
+        // No file is damaged, but the log ends before the recorded zxid, because an earlier run has set the rest aside.
+        // There is nothing more to repair.
         Err(_) => {}
         // Without a record, a torn write is indistinguishable from a truncated file. Keep a copy, because opening the
         // timeline removes the incomplete entry.

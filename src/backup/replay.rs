@@ -33,8 +33,9 @@ pub struct Replay<'l> {
     pub compared: u64,
     /// The time of the last transaction, in ms since 1970.
     pub last_time: Option<i64>,
-    /// While set, the tree may hold parts of the transactions up to this one. ZooKeeper keeps applying writes
-    /// during a snapshot.
+    /// While this is set, the tree may already hold parts of the transactions up to this zxid, so digests are not
+    /// compared. Such a *fuzzy* tree comes from a snapshot of ZooKeeper, which keeps applying writes while it writes
+    /// one.
     pub fuzzy_until: Option<Zxid>,
     listing: &'l TimelineFiles,
     reader: LogReader<'l>,
@@ -63,8 +64,9 @@ impl<'l> Replay<'l> {
         let fuzzy_until = recorded
             .filter(|recorded| !is_exact(recorded))
             .map(|recorded| recorded.zxid);
-        // Only Ringkeeper provides a log, and its snapshots are exact. A ZooKeeper snapshot can contain part of one
-        // more transaction.
+        // The recorded digest is for this very zxid, but does not match the tree. That is acceptable in a ZooKeeper
+        // snapshot, which can contain part of one more transaction. But a timeline with a log comes from Ringkeeper,
+        // whose snapshots are exact, so there the mismatch is damage.
         if fuzzy_until == Some(*zxid) && !listing.logs.is_empty() {
             let problem = "its tree does not have the digest that the server recorded";
             return Err(DamagedFile::new(path, problem));
@@ -100,7 +102,8 @@ impl<'l> Replay<'l> {
             };
             match next {
                 None => return Ok(false),
-                // An epoch ended before `upto`.
+                // The log skips `upto`, because that zxid's epoch ended before it. Keep the transaction for the next
+                // call.
                 Some(txn) if txn.zxid > upto => {
                     self.peeked = Some(txn);
                     break;

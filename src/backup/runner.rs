@@ -33,7 +33,8 @@ use crate::source::{LogChunk, LogResponse, SourceError, SourceServer};
 use crate::store::BackupStore;
 use crate::timeline::{Timeline, TimelineEntry, entries, snapshots};
 
-/// How many times to poll a server that lags behind the backup and cannot confirm that it is up to date.
+/// The maximum number of times to poll again a server that lags behind the backup and cannot confirm that it is up to
+/// date.
 const CATCH_UP_POLLS_MAX: u32 = 30;
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pruning reads whole files, so the next prune waits this many times as long as the last one took.
@@ -84,7 +85,7 @@ pub struct BackupRunner {
     /// Members of one ensemble. The one that worked last is first.
     sources: Vec<SourceServer>,
     store: BackupStore,
-    /// `None` if the directory has to be checked before it is written to.
+    /// Where the last round has left the backup. `None` if the directory has to be checked before it is written to.
     backup_end: Option<BackupEnd>,
     /// Whether the first source is known to continue the timeline. Valid only while its connection stays open.
     is_source_verified: bool,
@@ -310,8 +311,9 @@ impl BackupRunner {
             Err(error) => return Err(error.into()),
         };
 
-        // A restored server continues at a higher zxid. Accepting a lower one would make an empty or unrelated tree the
-        // newest state.
+        // Reject a server whose last zxid is below the backup's. Accepting it could make an empty or unrelated tree the
+        // newest state. A restored server is not affected: it continues at a higher zxid, and until its first write a
+        // member is recognized by its epoch.
         let epoch = source.epoch();
         let reject_older = |server: Zxid| match backup_last {
             Some(backup) if server < backup && !is_just_restored(server, epoch) && !self.allows_older => {
@@ -407,7 +409,8 @@ async fn add_snapshot(
         result => return result,
     };
 
-    // The connection may still carry the rest of the snapshot, and a new one may lead to a different server.
+    // Disconnect, because the connection may still carry the rest of the snapshot. The new connection may lead to a
+    // different server, so check again that the server continues the timeline.
     source.disconnect();
     if can_continue(source, timeline).await? {
         catch_up(source, timeline, store).await?;
@@ -441,7 +444,8 @@ async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<
 
     match (timeline.last(), first) {
         (Some(last), first) => Ok(first.as_ref() == Some(last) && chunk.last >= timeline.end()),
-        // Every history that starts with transaction 1 continues the empty tree.
+        // The timeline has no transaction to compare, but the server has a later one. That is safe only if the snapshot
+        // is the empty tree, which every history that starts with transaction 1 continues.
         (None, Some(first)) => Ok(after == Zxid::ZERO && first.zxid.to_u64() == 1),
         // There is no transaction to compare, so the server must be unchanged since the only snapshot.
         (None, None) => Ok(chunk.last == after && snapshots(&timeline.root().join(VERSION_DIR))?.len() == 1),

@@ -109,7 +109,8 @@ pub struct LogChunk {
 /// The response to a request for the log.
 pub(super) struct LogResponse {
     pub chunk: LogChunk,
-    /// If the server can confirm it, a time (ms since 1970) before which no write after `chunk.last` was acknowledged.
+    /// A time (ms since 1970) such that every write acknowledged before it is at or below `chunk.last`. `None` if the
+    /// server has not confirmed this by a sync with its leader.
     pub synced_at_ms: Option<i64>,
 }
 

@@ -94,8 +94,8 @@ fn replay_to(
 
 /// Returns a warning if an unrelated history precedes that of `listing`.
 fn unrelated_history_warning(catalog: &Catalog, listing: &TimelineFiles) -> Option<String> {
-    // Consider only timelines from before this history began. Restoring the lost data returns to their history, which
-    // ends the warning.
+    // Consider only the timelines from before this history began. If the operator restores the lost data, later
+    // timelines belong to the earlier history again, and the warning ends.
     let mut timelines = catalog.timelines.iter();
     let unrelated = timelines.rfind(|earlier| earlier.name.as_str() < listing.history())?;
     Some(format!(

@@ -24,10 +24,10 @@ pub enum ExpectedLen {
     Unknown,
 }
 
-/// Returns whether the bytes from `end` to `len` can be the start of a single entry.
+/// Returns whether the bytes from `end` to `len` can be the start of a single entry whose write was interrupted.
 ///
-/// A damaged length field looks the same, except that complete entries follow it. If the expected length of the file is
-/// unknown, the bytes are searched for such entries.
+/// An entry with a damaged length field also appears to extend beyond the file, but complete entries follow it. If the
+/// expected length of the file is unknown, the bytes are therefore searched for such entries.
 pub fn is_torn_write(path: &Path, end: u64, len: u64, expected_len: ExpectedLen) -> io::Result<bool> {
     if len - end > TORN_LEN_MAX {
         return Ok(false);

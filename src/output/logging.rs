@@ -163,7 +163,8 @@ impl MakeWriter<'_> for LineWriters {
     }
 
     fn make_writer_for(&self, metadata: &Metadata<'_>) -> LineWriter {
-        // In JSON the message comes before the target, and could contain the same text.
+        // In JSON, search for the module path together with its key. The message comes before the target, and could
+        // contain the same path.
         let key = if self.0 == Format::Json { "\"target\":\"" } else { "" };
         let module = metadata.target();
         let rename = targets::public_name(module).map(|public| TargetRename {
@@ -236,7 +237,8 @@ fn filter(level: &str) -> Result<EnvFilter, InitError> {
         }
     }
 
-    // Of two directives for one module the later one wins, so the more specific one must be expanded last.
+    // Sort the directives by the length of their target, so that the more specific ones come last. If two directives
+    // expand to the same module, the later one wins.
     let mut parts: Vec<&str> = level.split(',').collect();
     parts.sort_by_key(|part| part.rfind('='));
     let directives: Vec<String> = parts.into_iter().flat_map(targets::expand).collect();

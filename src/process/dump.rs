@@ -44,7 +44,7 @@ struct State {
 struct Executor {
     thread: i32,
     roles: String,
-    /// The executor's response to the current request.
+    /// The executor's response to the current request, or `None` if it has not responded yet.
     answer: Option<String>,
 }
 

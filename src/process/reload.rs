@@ -181,7 +181,8 @@ impl Reloader {
         self.log_changes(&loaded);
 
         self.config = apply_reloadable(&self.config, &loaded.config);
-        // Update only the reloadable settings, so that every reload warns again about those that need a restart.
+        // Record the new values only of the reloadable settings. The other settings keep their values from startup, so
+        // every reload warns again about changes that need a restart.
         for setting in self.effective.iter_mut().filter(|setting| is_reloaded(&setting.key)) {
             if let Some(new) = loaded.effective.iter().find(|new| new.key == setting.key) {
                 *setting = new.clone();

@@ -96,8 +96,8 @@ impl Stop {
         self.set_if(reason, Option::is_none)
     }
 
-    /// Reports that the log or a whole executor has failed. This replaces a signal, because the orderly shutdown would
-    /// wait for them in vain.
+    /// Reports that the log or a whole executor has failed. The failure replaces a signal as the reason to stop,
+    /// because the graceful shutdown after a signal would wait in vain for the failed part.
     pub fn abort(&self, cause: String) {
         self.set_if(StopReason::Fatal(cause), |earlier| {
             matches!(earlier, None | Some(StopReason::Signal(_)))

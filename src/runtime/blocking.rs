@@ -146,7 +146,7 @@ impl ThreadPool {
 
         state.calls += 1;
         state.queue.push_back(Box::new(call));
-        // Unlock first, or the woken thread would wait again, for the lock.
+        // Unlock before notifying. Otherwise the woken thread would immediately block on the lock.
         drop(state);
         self.shared.queued.notify_one();
         Ok(())
@@ -164,7 +164,7 @@ impl ThreadPool {
         match builder.spawn(move || shared.run_worker()) {
             Ok(_) => state.threads += 1,
             Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(error)),
-            // The call waits for one of the existing threads.
+            // The new thread could not be started, but the pool has others. The call waits for one of them.
             Err(_) => {}
         }
         Ok(())

@@ -54,10 +54,10 @@ pub trait SimulatedStream: Send {
     fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>>;
     /// Writes a prefix of `slices`. If there is no room, wakes `waker` when there is.
     fn poll_write(&self, waker: Option<&Waker>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>>;
-    /// Ends the stream after the bytes that were written. Unless `keeps_reading` is set, it also ends the other
-    /// direction.
+    /// Ends the outgoing stream after the bytes that were written. Unless `keeps_reading` is set, the incoming stream
+    /// ends too.
     fn shutdown(&self, keeps_reading: bool);
-    /// Makes dropping it send a reset.
+    /// Makes the connection send a reset when it is dropped.
     fn reset_on_drop(&self);
     /// Returns whether the other side has closed or reset the connection.
     fn has_peer_closed(&self) -> bool;

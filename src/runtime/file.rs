@@ -44,8 +44,8 @@ pub struct File {
     file: Arc<fs::File>,
     /// A second descriptor of the same open file, because glommio syncs only files that it owns.
     duplicate: RefCell<Option<OwnedFd>>,
-    /// glommio's handle, which takes over `duplicate`. It is created only once an io_uring worker exists, because
-    /// glommio may need that worker to close the handle.
+    /// glommio's handle to the file, which takes over `duplicate`. The handle is created only once an io_uring worker
+    /// exists, because glommio may need that worker to close the handle.
     for_glommio: OnceCell<BufferedFile>,
 }
 
@@ -132,8 +132,8 @@ impl File {
         }
     }
 
-    /// Like [`write_at`](File::write_at), but never through io_uring, which updates the file's times on the calling
-    /// thread.
+    /// Like [`write_at`](File::write_at), but always on a file thread. A write through io_uring would update the file's
+    /// timestamps on the executor's thread.
     ///
     /// # Panics
     /// If `range` is out of bounds.

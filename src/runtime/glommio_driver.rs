@@ -27,7 +27,7 @@ const PREEMPT: Duration = Duration::from_secs(3600);
 /// The number of entries in each of glommio's rings.
 const RING_DEPTH: usize = 1024;
 
-/// The periods of the pulses. The slow one ends a stall that begins just as the fast one is due.
+/// The periods of the two [`pulse`] tasks. The slow pulse ends a stall that begins just as the fast pulse is due.
 const PULSES: [Duration; 2] = [Duration::from_millis(25), Duration::from_secs(1)];
 
 /// Returns a builder for an executor of the layout plan.
@@ -37,7 +37,8 @@ pub(crate) fn builder(planned: &tuning::Executor) -> io::Result<LocalExecutorBui
             .map_err(|error| io::Error::other(format!("it cannot read /sys/devices/system: {}", into_io_error(error))))
     };
     let placement = match &planned.pin {
-        // glommio reads the CPUs again for this placement, and panics if that fails.
+        // For a fixed placement, glommio reads the list of online CPUs itself, and panics if that fails. Reading the
+        // list here first turns that failure into an error.
         Pin::To(cpu) => online().map(|_| Placement::Fixed(*cpu))?,
         Pin::Anywhere => Placement::Unbound,
         Pin::Among(cpus) => Placement::Fenced(online()?.filter(|location| cpus.contains(&location.cpu))),
@@ -56,7 +57,8 @@ pub(crate) fn builder(planned: &tuning::Executor) -> io::Result<LocalExecutorBui
 
 /// Creates an executor on this thread.
 pub(crate) fn make(builder: LocalExecutorBuilder) -> io::Result<LocalExecutor> {
-    // glommio would remember a failed probe for the rest of the process, even a temporary one.
+    // Probe io_uring before glommio does. glommio would remember a failed probe for the rest of the process, even if
+    // the failure was temporary.
     uring::probe()?;
     if let Some(limit) = getrlimit(Resource::Memlock).current
         && limit < LOCKED_MEMORY_MIN_BYTES
@@ -70,7 +72,8 @@ pub(crate) fn make(builder: LocalExecutorBuilder) -> io::Result<LocalExecutor> {
     builder.make().map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// Runs a future on an executor. One with few sockets cannot reach the limit on completions, and needs no [`pulse`].
+/// Runs a future on an executor. If the executor `has_many_sockets`, the [`pulse`] tasks run too. An executor with few
+/// sockets cannot reach glommio's limit on completions, so it needs no pulse.
 pub(crate) fn run<T>(executor: &LocalExecutor, has_many_sockets: bool, future: impl Future<Output = T>) -> T {
     executor.run(async {
         let _pulses = if has_many_sockets {

@@ -61,7 +61,8 @@ pub struct Listener {
 }
 
 enum ListenerKind {
-    /// glommio's own listener keeps the descriptors that it accepts. On older kernels it also spins while it is idle.
+    /// A plain descriptor that glommio polls. glommio's own listener is not used, because it keeps the descriptors that
+    /// it accepts, and on older kernels it also spins while it is idle.
     Glommio(PollableFd<OwnedFd>),
     EventLoop(Registration),
     Simulated(Box<dyn SimulatedListener>),
@@ -346,8 +347,9 @@ impl Listener {
 }
 
 impl Drop for Listener {
-    /// Stops listening at once. Closing alone would not, because a ring keeps the socket open until it has cancelled
-    /// its request. If the shutdown fails, listening ends with that later close.
+    /// Stops listening at once by shutting the socket down. Closing the descriptor is not enough, because io_uring
+    /// keeps the socket open until the poll request for it has been cancelled. If the shutdown fails, listening ends
+    /// with that later close.
     fn drop(&mut self) {
         match &self.kind {
             ListenerKind::Glommio(socket) => _ = net::shutdown(socket.get_ref(), Shutdown::Read),

@@ -3,11 +3,11 @@
 //! Events are edge-triggered: the kernel reports new data, not data that is still unread.
 //!
 //! Invariant: a socket is marked as not readable only when a read has just found it empty. Events are processed on the
-//! same thread, so anything that arrives after that read is reported later. The mark may be wrong in the other
-//! direction, which costs one read.
+//! same thread, so anything that arrives after that read is reported later. An empty socket may still be marked as
+//! readable, which only costs one useless read.
 //!
-//! TCP urgent data is the exception: a read stops at it, and the rest is read when more data arrives. None of our
-//! protocols uses it, and it delays only the connection that sent it.
+//! TCP urgent data is the exception: a read stops at the urgent byte, and the rest is read only when more data arrives.
+//! None of our protocols uses urgent data, and it delays only the connection that sent it.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -21,7 +21,8 @@ use rustix::io::Errno;
 /// The events after which nothing more arrives on a socket.
 const ENDED: EventFlags = EventFlags::RDHUP.union(EventFlags::HUP).union(EventFlags::ERR);
 
-/// At most one task reads from a source at a time, and at most one writes.
+/// A watched file descriptor with its readiness. At most one task reads from a source at a time, and at most one
+/// writes.
 pub(crate) struct Source {
     fd: OwnedFd,
     /// The events to watch for. io_uring uses the same bits as epoll.
@@ -48,7 +49,8 @@ impl Source {
         Rc::new(Source {
             fd,
             interest,
-            // The first event reports the state at the time of registration.
+            // A new source can start as not readable, because its first event reports any data that arrived before the
+            // registration.
             is_readable: Cell::new(false),
             has_ended: Cell::new(false),
             reader: RefCell::default(),

@@ -74,5 +74,6 @@ impl<T> Future for Task<T> {
     }
 }
 
-// The output is stored in the task's own allocation, not in the handle.
+// A task handle can be moved whatever `T` is, because the output is stored in the task's own allocation, not in the
+// handle.
 impl<T> Unpin for Task<T> {}

@@ -11,10 +11,11 @@ const PANIC_EXIT: i32 = 101;
 /// The kernel's limit for the name of a thread.
 const NAME_LEN_MAX: usize = 15;
 
-/// Starts a thread that runs the future from `main` on the executor from `create`. The returned future completes with
-/// the result of either, once that executor has ended. A simulated machine provides its own executor instead.
+/// Starts a thread that creates an executor with `create`, and runs the future from `main` on it. Joining the returned
+/// thread waits until the executor has ended, and gives the error of `create` or the result of the future. A simulated
+/// machine provides its own executor instead of calling `create`.
 ///
-/// A panic on the thread exits the process, because other threads would wait for it forever.
+/// A panic on the thread exits the process, because other threads would wait for that thread forever.
 ///
 /// # Errors
 /// The operating system refuses to start a thread.

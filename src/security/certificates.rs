@@ -49,7 +49,7 @@ pub struct Certificates {
 struct LoadedTls {
     contents: Arc<StoreContents>,
     server: Arc<ServerConfig>,
-    /// For clients that support only the slow key exchange groups.
+    /// The server configuration for clients that support only the slow key exchange groups.
     slow_server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     /// Verifies chains that were presented on another port.
@@ -61,7 +61,8 @@ impl LoadedTls {
         let contents = &stores.contents;
         let rules = &stores.rules;
         let server = |is_slow| settings::server(contents, rules, is_slow).map(Arc::new);
-        // Host names are verified by the caller, which accepts more names than the one it dialled.
+        // The client configuration does not verify host names. The code that connects does so, because it accepts more
+        // names than the one that it dialled.
         let checks_names = false;
         let client = Arc::new(settings::client(contents, rules, checks_names)?);
         let needs_certificate = true;

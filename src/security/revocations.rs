@@ -197,7 +197,8 @@ impl CheckRequest {
 struct CachedList {
     /// The last list fetched, and when.
     list: Mutex<Option<(Instant, Arc<RevocationList>)>>,
-    /// The time and reason of the last failure. Locked during a fetch, so that only one runs at a time.
+    /// The time and reason of the last fetch if it failed, or else `None`. The lock is held during a fetch, so that
+    /// only one fetch of this list runs at a time.
     failure: tokio::sync::Mutex<Option<(Instant, SourceError)>>,
 }
 
@@ -292,7 +293,8 @@ impl RevocationChecker {
         Err(last_error)
     }
 
-    /// Returns the list at `address`. A stale but valid list is used if a newer one does not arrive in time.
+    /// Returns the list at `address`, and fetches it unless the cached copy is younger than [`REFRESH_INTERVAL`]. If
+    /// the fetch fails or takes too long, an older cached copy is used as long as it is still valid.
     async fn list(&self, address: &str, issuer: &CertificateDer<'static>) -> Result<Arc<RevocationList>, SourceError> {
         let cached = self.cache_entry(address, issuer);
         if let Some(list) = cached.get_if_newer_than(REFRESH_INTERVAL) {

@@ -15,9 +15,9 @@ pub struct NodeQuery {
     pub path: Box<str>,
     /// The caller's identities.
     pub identities: Vec<Identity>,
-    /// List only children that sort after this name.
+    /// List only children that sort after this name. An empty string starts at the first child.
     pub after: Box<str>,
-    /// List only children whose name contains this string.
+    /// List only children whose name contains this string. An empty string matches every child.
     pub part: Box<str>,
 }
 
@@ -52,14 +52,15 @@ pub struct ChildPreview {
 /// The request channels that serve backups.
 #[derive(Clone, Default)]
 pub struct BackupChannels {
-    /// Returns encoded transactions from the log. A large range is returned only in part. `None` if its start has been
-    /// purged.
+    /// Requests a range of the log. The reply holds the encoded transactions, or only the first ones if the range is
+    /// large. The reply is `None` if the start of the range has been purged.
     pub log: RequestChannel<LogRange, Option<Vec<(Zxid, Bytes)>>>,
-    /// The path of a newly written snapshot. `None` if writing it failed.
+    /// Requests a new snapshot. The reply is the path of the snapshot, or `None` if writing it failed.
     pub snapshots: RequestChannel<(), Option<PathBuf>>,
-    /// The last applied zxid after a sync with the leader. There is no reply if this member has no leader.
+    /// Requests a sync with the leader. The reply is the last zxid that this member has applied after the sync. There
+    /// is no reply if this member has no leader.
     pub barriers: RequestChannel<(), Zxid>,
-    /// How far a backup has read, so that the log after that is kept.
+    /// Reports how far a backup has read, so that the server keeps the transactions that the backup still needs.
     pub positions: RequestChannel<BackupPosition, ()>,
 }
 

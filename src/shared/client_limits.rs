@@ -14,7 +14,8 @@ pub struct ClientLimits {
     /// Copies of the limits on sessions and ephemerals, so that a request can read them without the lock.
     sessions_max: AtomicU64,
     ephemerals_max: AtomicU64,
-    /// The memory of the watches of all frontends. Each reports its share in steps.
+    /// The total memory that the watches of all frontends use. Each frontend updates its share in coarse steps, so the
+    /// total is approximate.
     watch_bytes: AtomicU64,
     /// The number of local sessions at the last tick.
     local_sessions: AtomicUsize,
@@ -58,7 +59,8 @@ impl ClientLimits {
 
     /// Updates one frontend's share of the memory of watches from `before` to `after`, and returns the total.
     pub fn change_watch_bytes(&self, before: u64, after: u64) -> u64 {
-        // A decrease wraps around twice, which gives the right result because the total is never negative.
+        // If the share shrinks, the subtraction wraps around, and so does the addition to the total. The two cancel
+        // out, because the true total is never negative.
         let change = after.wrapping_sub(before);
         self.watch_bytes.fetch_add(change, Relaxed).wrapping_add(change)
     }

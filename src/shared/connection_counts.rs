@@ -131,14 +131,16 @@ impl ConnectionCounts {
         if is_full { None } else { Some(guard) }
     }
 
-    /// Returns the bytes held by the connections of all frontends. Each frontend's share is accurate to one step.
+    /// Returns the bytes held by the connections of all frontends. The total is approximate, because each frontend
+    /// updates its share in coarse steps.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes.load(Ordering::Relaxed)
     }
 
     /// Updates one frontend's share of the held bytes from `before` to `after`.
     pub fn change_held(&self, before: usize, after: usize) {
-        // A decrease wraps around twice, which gives the right result because the total is never negative.
+        // If the share shrinks, the subtraction wraps around, and so does the addition to the total. The two cancel
+        // out, because the true total is never negative.
         self.held_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 

@@ -1,8 +1,13 @@
-//! The limit that `ringkeeper.dataMemoryMb` sets, whether it is enforced, and whether the data has reached it.
+//! The limit on the tree's memory that `ringkeeper.dataMemoryMb` sets, whether it is enforced, and whether the data has
+//! reached it.
 //!
-//! An upgrade or a migration must not start to reject writes. `auto` is therefore suspended if the first tree that a
-//! server serves is above it, and until that tree has shrunk. Data that was ever under `auto` never suspends it, so
-//! neither a restart nor a smaller container lets a leak continue.
+//! With the value `auto`, the server derives the limit from the size of its memory or its volume. An upgrade or a
+//! migration must not make the server reject writes because of a limit that nobody chose. The automatic limit is
+//! therefore *suspended* (not enforced) if the first tree that the server serves already exceeds it. The suspension
+//! ends when the tree shrinks below [`WARN_PERCENT`] of the limit.
+//!
+//! Once the data has been under the automatic limit, that limit is not suspended again. Otherwise a restart or a
+//! smaller container would let a client that leaks znodes continue.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
@@ -19,11 +24,12 @@ const WITH_RESERVE_PERCENT: u64 = 110;
 
 /// With less room than this, hardly any create fits.
 const ROOM_MIN_BYTES: u64 = 1024;
-/// After a refused write, the data counts as full until its size changes by this share.
+/// After a refused write, the data counts as full until its size changes by this percentage, up or down.
 const CHANGE_PERCENT: u64 = 1;
 /// The data also stops counting as full when it shrinks by this much.
 const FREED_BYTES: u64 = 64 << 10;
-/// A refusal expires after this time, because the write may simply have been very large.
+/// How long the data counts as full after a refused write. The refusal expires because the write may simply have been
+/// very large.
 const REFUSAL_TTL_MS: i64 = 60_000;
 /// A refusal does not expire while the data is at this share of this server's own limit.
 const NEARLY_FULL_PERCENT: u64 = 95;
@@ -31,7 +37,8 @@ const NEARLY_FULL_PERCENT: u64 = 95;
 /// The value of `setting` for `auto`.
 const AUTO: u64 = u64::MAX;
 
-/// The states of `auto`.
+/// The values of `auto_state`: no served tree has been compared with the automatic limit yet, that limit is suspended,
+/// or it is enforced. The order matters, because `update_auto_state` only raises the value.
 const UNDECIDED: u8 = 0;
 const SUSPENDED: u8 = 1;
 const ENFORCED: u8 = 2;
@@ -66,7 +73,8 @@ impl DataLimit {
     /// Applies the setting. `None` is `auto`, and 0 means no limit.
     pub fn set(&self, bytes: Option<u64>) {
         self.setting.store(bytes.unwrap_or(AUTO), Relaxed);
-        // The data may now grow beyond `auto`.
+        // An explicit setting lets the data grow beyond the automatic limit. If the setting later returns to `auto`,
+        // the server must decide again whether to suspend that limit.
         if bytes.is_some() {
             self.auto_state.store(UNDECIDED, Relaxed);
         }
@@ -102,7 +110,10 @@ impl DataLimit {
         bytes > 0 && tree.memory_bytes() * 100 >= bytes * WARN_PERCENT
     }
 
-    /// Returns the limit that writes must keep. Call it only with a tree that is being served.
+    /// Returns the limit that writes must not exceed, or `None` if there is no limit or it is suspended.
+    ///
+    /// Call this only with a tree that is being served, because the size of `tree` decides whether the automatic limit
+    /// is enforced from now on.
     #[inline]
     pub fn enforced(&self, tree: &Tree) -> Option<u64> {
         if let Some(bytes) = self.explicit_limit() {
@@ -124,7 +135,10 @@ impl DataLimit {
         });
     }
 
-    /// Returns the cause if writes that add data to the served `tree` are refused.
+    /// Returns why writes that add data to the served `tree` are refused, or `None` if they are accepted.
+    ///
+    /// This server's own limit applies only if the server `orders_writes`. Any other member relies on the last refusal
+    /// by the leader, whose limit may differ.
     pub fn refusal(&self, tree: &Tree, orders_writes: bool, now: Millis) -> Option<WriteRefusal> {
         let data_bytes = tree.memory_bytes();
         let is_at_own_limit = orders_writes && self.lacks_room(tree, data_bytes);
@@ -143,7 +157,7 @@ impl DataLimit {
         limit.is_some_and(|limit| data_bytes + ROOM_MIN_BYTES > limit)
     }
 
-    /// Returns whether the leader has refused a write, and would still do so.
+    /// Returns whether the leader has refused a write, and nothing suggests that it would accept that write now.
     fn was_refused(&self, data_bytes: u64, now: Millis) -> bool {
         let refusal = self.last_refusal();
         refusal.is_some_and(|refusal| self.still_applies(refusal, data_bytes, now))
@@ -169,7 +183,8 @@ impl DataLimit {
         is_enforced
     }
 
-    /// Returns whether `tree` cannot have grown under `auto`.
+    /// Returns whether `tree` is larger than the automatic limit would have let it grow: either it exceeds the limit
+    /// plus the reserve, or the data that may not use the reserve exceeds the limit itself.
     fn exceeds_auto(&self, tree: &Tree) -> bool {
         let auto_bytes = self.auto_bytes.load(Relaxed);
         tree.memory_bytes() * 100 > auto_bytes * WITH_RESERVE_PERCENT

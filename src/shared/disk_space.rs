@@ -1,6 +1,6 @@
 //! Connects the log role with the task that frees disk space, which runs on the replica's executor.
 //!
-//! They do not use the log's mailbox, because that is not read while an entry waits for space.
+//! These requests have channels of their own, because the log does not read its mailbox while an entry waits for space.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,11 +12,15 @@ use status::refusal::WriteRefusal;
 /// The requests between the log and the task that frees space, and the thresholds that they share.
 #[derive(Debug, Default)]
 pub struct DiskSpace {
-    /// The log announces that it needs this many bytes for a segment. The reply is whether it may take them.
+    /// The log asks to use this many bytes for a new segment. The task that frees space replies whether the log may do
+    /// so.
     pub segments: RequestChannel<u64, bool>,
-    /// The log is to remove its segments below this zxid at once. The requester must keep the generation from changing.
+    /// Asks the log to remove its segments below this zxid at once. The requester must keep the member from switching
+    /// to another generation of its data directory meanwhile, because the zxid comes from the current generation's
+    /// snapshots.
     pub purges: RequestChannel<u64, UrgentPurge>,
-    /// With more free space than this, the log does not wait for the reply to its announcement.
+    /// The threshold above which free space is ample. If more than this remains free, the log takes space without
+    /// waiting for the reply in `segments`.
     ample_bytes: AtomicU64,
     /// The free space that the log needs in addition to its segments.
     log_floor_bytes: AtomicU64,

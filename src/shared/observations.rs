@@ -23,8 +23,8 @@ impl Observations {
         self.is_damaged.store(is_damaged, Ordering::Relaxed);
     }
 
-    /// Returns how often a member's replica has run its timers. The frontends see from it that the replica is stalled,
-    /// which a stalled replica could not report in a message.
+    /// Returns how many times a member's replica has run its timers. When the count stops rising, the frontends know
+    /// that the replica is stalled. A stalled replica could not report that in a message.
     pub fn replica_ticks(&self) -> u64 {
         self.replica_ticks.load(Ordering::Relaxed)
     }
@@ -34,8 +34,8 @@ impl Observations {
         self.replica_ticks.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns whether a proxy has connected since startup. The frontends keep recent results from then on. One that
-    /// starts late only has fewer to replay.
+    /// Returns whether a proxy has connected since startup. From then on, the frontends keep recent results for
+    /// sessions that a proxy moves here. A frontend that sees the flag late only has fewer results to replay.
     pub fn has_proxy(&self) -> bool {
         self.has_proxy.load(Ordering::Relaxed)
     }

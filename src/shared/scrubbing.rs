@@ -21,7 +21,7 @@ pub struct Scrubbing {
     passes: AtomicU64,
     /// The damaged files found since startup.
     damaged_files: AtomicU64,
-    /// When the last pass ended, in seconds since 1970, or 0.
+    /// When the last pass ended, in seconds since 1970. 0 means that no pass has ended since startup.
     last_pass_s: AtomicI64,
     /// Whether a pass is in progress.
     is_running: AtomicBool,
@@ -77,7 +77,8 @@ impl Scrubbing {
     }
 }
 
-/// One file with a snapshot's name. A later snapshot at the same zxid has the same name, but is another file.
+/// Identifies one snapshot file by its path and its metadata. The path alone is not enough, because a later snapshot at
+/// the same zxid is a different file with the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
     /// The file's path.
@@ -94,7 +95,7 @@ impl SnapshotFile {
         })
     }
 
-    /// Returns whether the file still has its name.
+    /// Returns whether the path still refers to this file, which has been neither removed nor replaced.
     pub async fn is_in_place(&self, disk: &impl Disk) -> bool {
         disk.metadata_async(&self.path)
             .await

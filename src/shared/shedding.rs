@@ -16,10 +16,12 @@ use runtime::request_channel::RequestChannel;
 const REMEMBERED_MS: i64 = 600_000;
 /// The most sessions that are remembered. Rebalancing pauses at this number.
 const REMEMBERED_MAX: usize = 65_536;
-/// How long after its disconnection a session's first attempt to return is refused, in ms. A later attempt suggests
-/// that the client has found no other member.
+/// How long a member refuses a session's first attempt to return after rebalancing has disconnected it, in ms. The
+/// refusal sends the client to another member. A later attempt is accepted, because it suggests that the client has
+/// found no other member.
 const REFUSED_WITHIN_MS: i64 = 3_000;
-/// Sessions with a shorter timeout are never refused, because a Java client may wait 2 s before each attempt.
+/// Sessions with a shorter timeout than this are never refused. A Java client may wait 2 s before each attempt to
+/// connect, so an extra attempt could let such a session expire.
 const REFUSED_TIMEOUT_MIN_MS: i32 = 10_000;
 
 /// A group of connections that an order may close.
@@ -64,7 +66,8 @@ pub struct Shedding {
     /// The channel to each frontend.
     pub orders: Vec<RequestChannel<ShedOrder, ShedOutcome>>,
     is_draining: AtomicBool,
-    /// The members that may take over leadership, until the replica has read them.
+    /// The members that may take over leadership in a requested handover. The list is empty if no handover is
+    /// requested, or if the replica has already taken the request.
     successors: Mutex<Vec<Sid>>,
     recent: Mutex<RecentlyShed>,
 }
@@ -97,7 +100,8 @@ impl Shedding {
         *self.successors.lock().unwrap_or_else(PoisonError::into_inner) = successors;
     }
 
-    /// Returns the successors of a requested handover, once.
+    /// Removes and returns the successors of a requested handover. The list is empty if no handover is requested, or if
+    /// the server is not draining.
     pub fn take_successors(&self) -> Vec<Sid> {
         if !self.is_draining() {
             return Vec::new();
@@ -152,8 +156,10 @@ impl RecentlyShed {
         self.sessions.insert(session, shed);
     }
 
-    /// Returns how many more sessions may be disconnected. The limit is one for each of the ensemble's `connections`,
-    /// which also bounds the harm to clients that return with a new session, and so cannot be recognized.
+    /// Returns how many more sessions rebalancing may disconnect, and forgets those older than [`REMEMBERED_MS`].
+    ///
+    /// Within that period, this member disconnects at most as many sessions as the ensemble has `connections`. This
+    /// also bounds the harm to clients that return with a new session, which the member cannot recognize as returning.
     pub fn allowance(&mut self, connections: usize, now: Millis) -> usize {
         self.sessions.retain(|_, shed| now < shed.at.plus(REMEMBERED_MS));
         connections.min(REMEMBERED_MAX).saturating_sub(self.sessions.len())

@@ -60,7 +60,8 @@ impl Collector {
                 scans
             }
             FourLetterCommand::Wchp => self.on_each_frontend(Scan::Watches(FIRST_SLOT)),
-            // The totals of several frontends cannot simply be added, because they may watch the same paths.
+            // With several frontends, the watches must be scanned to count the distinct paths. The frontends' totals
+            // cannot simply be added, because two frontends may watch the same path.
             FourLetterCommand::Wchs if self.report.frontends.len() > 1 => {
                 self.on_each_frontend(Scan::Watches(FIRST_SLOT))
             }

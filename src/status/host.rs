@@ -65,7 +65,8 @@ pub fn user() -> User {
 
 /// Returns the number of open file descriptors, or -1 if it is unavailable.
 ///
-/// Since Linux 6.2, this is the size of their directory. Older kernels must list it, so an executor must not call this.
+/// Since Linux 6.2, the size of `/proc/self/fd` is that number. On older kernels this function must list the directory,
+/// which takes longer with each descriptor, so an executor must not call it.
 pub fn open_descriptors() -> i64 {
     const DIRECTORY: &str = "/proc/self/fd";
     match fs::metadata(DIRECTORY).map(|directory| directory.len()) {

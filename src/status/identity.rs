@@ -1,8 +1,8 @@
 //! Lets a command find a server's admin port through its client port.
 //!
-//! The client port responds to [`COMMAND`] with an [`Identity`]. The admin address in it may lead the command to
-//! another server: by default, it is 127.0.0.1:8080 on every host. Both ports therefore report the same random instance
-//! id.
+//! The client port responds to [`COMMAND`] with an [`Identity`], which contains the admin address. That address may
+//! lead the command to a different server: by default, it is 127.0.0.1:8080 on every host. Both ports therefore report
+//! the same random instance id, with which the command checks that it has reached the right server.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ pub const COMMAND: &str = "srvr /admin";
 /// The header with the instance id, in the response to `/live`.
 pub const INSTANCE_HEADER: &str = "ringkeeper-instance";
 
-/// Distinguishes this process from all others. It is not secret.
+/// The instance id: a random value that distinguishes this process from all others. It is not secret.
 pub static INSTANCE: LazyLock<String> = LazyLock::new(|| format!("{:016x}", RandomState::new().hash_one(0)));
 
 /// The response to [`COMMAND`], which is sent as JSON.

@@ -123,7 +123,8 @@ fn member_gauges(out: &mut String, member: &LearnerStatus) {
     }
 }
 
-/// Inserts the number of open descriptors before their limit. An executor must not call this.
+/// Inserts the gauge of open descriptors into `gauges`, before the gauge of their limit. An executor must not call
+/// this, because older kernels have to list all descriptors to count them.
 pub(crate) fn insert_open_descriptors(gauges: &mut String) {
     let position = gauges.find("zk_max_file_descriptor_count").unwrap_or(gauges.len());
     let rest = gauges.split_off(position);
@@ -155,7 +156,7 @@ impl QuotaSums {
         let namespace = path.split('/').nth(1).unwrap_or_default();
         let sums = self.0.entry(namespaces::quota_key(namespace)).or_default();
         for (sum, value) in sums.iter_mut().zip(values) {
-            // A negative value is not set.
+            // A negative value means that the limit or usage is not set, so it is left out of the sum.
             if value >= 0 {
                 *sum = Some(sum.unwrap_or(0).saturating_add(value));
             }

@@ -99,17 +99,18 @@ pub struct EnsembleStatus {
     pub leader: Option<Sid>,
     /// This member's configured leader priority.
     pub priority: i32,
-    /// How often this member has given up on another because it was silent or made no progress.
+    /// The number of times that this member has given up on another member because that one was silent or made no
+    /// progress.
     pub suspicions: u64,
-    /// The number of members that it disconnected as leader because they lagged too far to serve.
+    /// The number of members that this member, as leader, has disconnected because they lagged too far to serve.
     pub left_behind: u64,
     /// The number of pending sync requests.
     pub pending_syncs: usize,
-    /// How long it has been the leader, ms.
+    /// How long this member has been the leader, in ms. `None` if it does not lead.
     pub leads_for_ms: Option<i64>,
     /// The leader's view of the other members.
     pub members: Vec<LearnerStatus>,
-    /// How long it has been without a leader, ms.
+    /// How long this member has been without a leader, in ms. `None` if it has one.
     pub leaderless_for_ms: Option<i64>,
     /// Its latest terms, oldest first.
     pub terms: Vec<TermStart>,
@@ -160,11 +161,12 @@ pub struct LearnerStatus {
     pub lag_zxids: u64,
     /// The approximate age of the oldest transaction that it lacks, ms.
     pub lag_ms: i64,
-    /// Time since its last message, ms.
+    /// The time since the member's last message, in ms, or -1 if that is unknown.
     pub seen_ms: i64,
     /// Its leader priority, or -1 while it is draining. Unknown until it serves.
     pub priority: Option<i32>,
-    /// False if the last check has found a voter that cannot connect to its quorum port.
+    /// Whether the voters can connect to this member's quorum port. It is false only if the last check has found a
+    /// voter that cannot.
     pub is_reachable: bool,
 }
 

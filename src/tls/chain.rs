@@ -27,7 +27,8 @@ use crate::signature::is_signed_by;
 
 /// The maximum number of intermediate authorities in one path, as in rustls.
 const INTERMEDIATES_MAX: usize = 6;
-/// Bounds the work that an unauthenticated peer can cause. An ordinary path needs one signature for each certificate.
+/// The maximum number of signatures verified for one chain. It bounds the work that an unauthenticated peer can cause.
+/// An ordinary path needs one signature for each certificate.
 const SIGNATURES_MAX: usize = 32;
 /// The maximum number of characters that an error quotes from a certificate. An unauthenticated peer chooses that text,
 /// and it is logged.
@@ -236,8 +237,8 @@ impl<'c> Search<'c> {
     /// Returns the certificates with the subject `issuer` that may extend the path, roots first.
     fn candidates(&self, issuer: &[String]) -> Vec<Issuer<'c>> {
         let is_unused = |link: &Link<'_>| self.path.iter().all(|used| used.der != link.der);
-        // Skip a root that the peer has sent. Treated as an intermediate authority, it would change the path's
-        // policies.
+        // Skip a copy of a root that the peer has sent with its chain. If that copy were treated as an intermediate
+        // authority, its extensions would change the path's policies.
         let is_root = |link: &Link<'_>| link.is_self_issued && self.roots.has_key(issuer, link);
         let intermediates = self
             .intermediates
@@ -251,8 +252,9 @@ impl<'c> Search<'c> {
         candidates
     }
 
-    /// Completes the path with `root`. Name constraints and policies are evaluated last, when a trusted authority has
-    /// signed everything that they are compared with.
+    /// Completes the path with `root`. Name constraints and policies are evaluated only here, after the root's
+    /// signature has been verified. Every name and policy that they compare has then been signed by a trusted
+    /// authority.
     fn end_at(&mut self, root: Link<'c>) -> Result<(), ChainError> {
         self.check_signature(&root)?;
         self.check_name_constraints(&root)?;
@@ -340,7 +342,8 @@ impl<'c> Search<'c> {
 
         let basic_constraints = issuer.parsed.basic_constraints().ok().flatten();
         let limit = basic_constraints.and_then(|found| found.value.path_len_constraint);
-        // A key rollover adds a certificate to the path, but no authority.
+        // Self-issued certificates do not count towards the limit. They only mark a key rollover, and add no new
+        // authority to the path.
         let authorities_below = below.iter().filter(|link| !link.is_self_issued).count();
         if limit.is_some_and(|limit| authorities_below > limit as usize) {
             return Err(ChainError::PathLength(subject(&issuer.parsed)));
@@ -427,7 +430,8 @@ fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     certificate.is_ca() && may_sign
 }
 
-/// Whether a certificate names its issuer and its owner. No name constraint could apply to one without a name.
+/// Whether a certificate names both its issuer and its owner. A certificate without a name must be refused, because no
+/// name constraint could apply to it.
 fn has_names(certificate: &X509Certificate<'_>) -> bool {
     let listed = certificate.subject_alternative_name().ok().flatten();
     let is_listed = listed.is_some_and(|names| names.critical && !names.value.general_names.is_empty());

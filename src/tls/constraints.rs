@@ -15,7 +15,8 @@ use x509_parser::prelude::{GeneralName, X509Certificate, X509Name};
 
 use crate::{der, name};
 
-/// The maximum number of names times subtrees, for one certificate and one authority.
+/// The maximum number of comparisons (names times subtrees) for one certificate and one authority. A certificate that
+/// needs more is refused.
 const COMPARISONS_MAX: usize = 10_000;
 /// The encoding of a subtree's `minimum` with the default value.
 const MINIMUM_ZERO: [u8; 3] = [0x80, 1, 0];
@@ -170,7 +171,8 @@ fn is_allowed(
 fn permits(base: &GeneralName<'_>, name: &GeneralName<'_>, scope: Scope) -> bool {
     match (name, base) {
         (GeneralName::DirectoryName(own), GeneralName::DirectoryName(base)) if is_below(own, base) => true,
-        // Below an intermediate authority only Java's comparison counts. A root also accepts a match as text.
+        // The comparison by Java's rules above has failed. For the constraints of an intermediate authority, that is
+        // final. For those of a root, the next arm also accepts a match as text.
         (GeneralName::DirectoryName(_), _) if scope != Scope::Root => false,
         _ => is_within(name, base) == Some(true),
     }

@@ -244,7 +244,7 @@ impl RevocationList {
 
 /// Returns the DER of the first revocation list in a PEM file, or `None` if `bytes` is no such file.
 fn decode_pem_list(bytes: &[u8]) -> Option<Vec<u8>> {
-    // DER starts with a sequence of a long length, and is not searched for PEM sections.
+    // Bytes that start like a long DER sequence are a binary list, and are not searched for PEM sections.
     if matches!(bytes, [SEQUENCE, 0x80..=0x84, ..]) {
         return None;
     }
@@ -358,7 +358,8 @@ pub fn is_revoked(response: &[u8], query: &RevocationQuery, now: i64) -> Result<
     };
 
     let seconds = |time: &x509_ocsp::OcspGeneralizedTime| time.0.to_unix_duration().as_secs() as i64;
-    // Without nextUpdate, the responder always has current data, so the response must have just been produced.
+    // A response without nextUpdate claims that newer data is always available. It is therefore accepted only if it was
+    // just produced, within the allowed clock skew.
     let next_update_s = seconds(
         single_response
             .next_update

@@ -120,7 +120,7 @@ fn is_for_key(certificate: &CertificateDer<'_>, public_key: Option<&[u8]>) -> bo
 }
 
 /// Builds the chain from `end_entity` towards its root. The root is omitted unless it is `end_entity` itself, because a
-/// peer that trusts it already has it.
+/// peer that trusts the root already has a copy.
 fn chain(end_entity: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![end_entity.clone()];
     while chain.len() <= all.len()
@@ -302,8 +302,8 @@ pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Resu
         .with_client_cert_verifier(Arc::clone(&verifier))
         .with_cert_resolver(Arc::new(resolver));
 
-    // Neither side signs a resumed handshake. The ticket key lives as long as this configuration, so reloading the
-    // stores forces full handshakes.
+    // Enable session tickets, because a resumed handshake needs no signature from either side. The ticket key lives as
+    // long as this configuration, so reloading the stores forces full handshakes.
     if let Ok(tickets) = aws_lc_rs::Ticketer::new() {
         config.ticketer = tickets;
         config.send_tls13_tickets = 1;
@@ -329,8 +329,8 @@ pub fn client(contents: &StoreContents, rules: &TlsRules, checks_names: bool) ->
 
     // SNI is not needed, because each server has one certificate, and it cannot carry an IP address.
     config.enable_sni = false;
-    // rustls would resume a session without verifying the server's chain again, and gives a client no access to the
-    // saved chain.
+    // Outgoing connections never resume a session. rustls would do so without verifying the server's chain again, and
+    // gives a client no access to the saved chain to verify it itself.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

@@ -127,8 +127,8 @@ fn from_pkcs12(file: &[u8], password: &str) -> Result<Store, StoreError> {
     })
 }
 
-/// Returns the position of a key's certificate, which has the key's id, or else its alias. For a key without an id, the
-/// last resort is the first certificate.
+/// Returns the position of a key's certificate in `certificates`: the one with the key's id, or else the one with the
+/// key's alias. If neither exists and the key has no id, the first certificate is used.
 fn end_entity_index(key: &PrivateKeyBag, certificates: &[CertificateBag]) -> Option<usize> {
     let id = key.local_key_id.as_ref().map(|id| &id.0);
     let has_id = |bag: &CertificateBag| id.is_some() && bag.local_key_id.as_ref() == id;

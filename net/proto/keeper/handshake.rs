@@ -12,8 +12,10 @@ const OFF: u8 = 1;
 const READS: u8 = 2;
 const ALL: u8 = 3;
 
-/// The last byte of both handshakes. A proxy sends the Keeper extensions that its client has, or `None` if the client
-/// can still ask for them. A member sends those that it offers. Without this byte, the connection has none.
+/// The last byte of the handshake messages between a proxy and a member, in both directions.
+///
+/// A proxy sends the Keeper extensions that its client uses, or `None` if the client can still ask for them. A member
+/// sends the extensions that it offers. If the byte is missing, the connection has no extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProxyExtensions(pub Option<Extensions>);
 

@@ -109,7 +109,8 @@ pub fn translate_reply(op: KeeperOp, body: &[u8], record: &[u8]) -> Option<Resul
         return Some(if is_multi { Ok(record.to_vec()) } else { Err(*code) });
     }
 
-    // Deletes may have been added for subtrees, so only the other results match the writes one by one.
+    // The transaction has a delete for each node of a removed subtree, so its results do not match the writes one by
+    // one. The results other than deletes do: there is one for each write that is not an ordinary delete.
     let mut non_deletes = results.iter().filter(|result| **result != MultiResult::Delete);
     let mut translated = Vec::new();
     let writer = &mut Writer::new(&mut translated);

@@ -14,7 +14,8 @@ pub const RESUME_OP: i32 = 0x524b_0001;
 const MAGIC: i32 = 0x524e_474b;
 
 records! {
-    /// Declares that a proxy makes this connection. It is not authenticated, so it can only take rights away.
+    /// Declares that a proxy makes this connection. Any client can send this record, because it is not authenticated.
+    /// It must therefore never give the connection more rights.
     ProxyHello {
         /// The connection checks the member's health, and carries no client's session.
         is_health_check: bool,
@@ -31,9 +32,10 @@ records! {
     ProxyWelcome {
         /// The last zxid that the member has applied.
         zxid: i64,
-        /// The member has the results and changes of all transactions after this zxid. `i64::MAX` if it keeps none.
+        /// The member can replay the results and changes of all transactions after this zxid. `i64::MAX` means that it
+        /// keeps none for a replay.
         replays_after: i64,
-        /// The port on which the member accepts the PROXY protocol from this sender, or 0.
+        /// The port on which the member accepts the PROXY protocol from this sender, or 0 if there is no such port.
         proxy_protocol_port: i32,
     }
 
@@ -57,7 +59,8 @@ records! {
     ResumeRequest<'a> {
         /// Watches to restore. Changes after their `relative_zxid` fire them.
         watches: SetWatches2<'a>,
-        /// None of the listed writes has a zxid up to this one.
+        /// The member searches for the results of the writes in `write_xids` only after this zxid. The proxy guarantees
+        /// that none of those writes was applied at or before it.
         results_after: i64,
         /// The xids of the session's unanswered writes. Those that were not applied get no reply.
         write_xids: Vec<i32>,
@@ -176,7 +179,8 @@ fn fuzz_welcome(bytes: &[u8]) {
 
 /// Encodes a handshake record, the marker and an extension.
 ///
-/// The handshake record must have its optional last byte, or the marker's first byte would be taken for it.
+/// The handshake record must include its optional last byte, `read_only`. Otherwise the receiver would read the
+/// marker's first byte as that flag.
 fn extended<'a>(handshake: &impl Record<'a>, extension: &impl Record<'a>) -> Vec<u8> {
     let mut frame = encode(handshake);
     let mut writer = Writer::new(&mut frame);

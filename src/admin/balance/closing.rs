@@ -1,6 +1,8 @@
 //! Closes connections on all frontends, at a bounded rate.
 //!
-//! Invariant: a step that closes fewer connections than it may does not enlarge a later step.
+//! Each second is divided into *steps*, and each step may close its share of the rate.
+//!
+//! Invariant: a step that closes fewer connections than it may does not pass the remainder on to a later step.
 
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 //! connections are closed last. The drain lasts until it is undone, and the member hands over again if it is elected
 //! meanwhile.
 //!
-//! Invariant: unless it is forced, a drain ends when no other member accepts clients, because their sessions would
-//! expire.
+//! Invariant: unless a drain is forced, it ends when no other member accepts clients. The disconnected clients would
+//! have nowhere to go, and their sessions would expire.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -23,16 +23,18 @@ use super::messages::{DrainRequest, DrainStatus, Rate, describe};
 use super::{Failure, own_id, own_status, plan, poll};
 use crate::AdminState;
 
-/// The time for the proxies to notice that their health connections are closed, before any other connection is.
+/// The pause between closing the proxies' health connections and closing any other connection. It gives the proxies
+/// time to notice the drain.
 const PROXY_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a drain waits for busy connections to become idle, before it closes them too.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(3);
-/// The polls before a drain is refused. Another member may be slow, or in an election, for a moment.
+/// The number of polls in a row that must find no other member accepting clients, before a drain is refused or undone.
+/// One poll is not enough, because another member may be slow, or in an election, for a moment.
 const POLLS_MAX: usize = 3;
 /// The pause between the polls of a draining member, while another member accepts clients.
 const DESTINATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The most handovers in one drain. A successor with a slow disk may be passed over for another draining member each
-/// time.
+/// The maximum number of handovers in one drain. Without a limit, handovers could repeat forever: a successor with a
+/// slow disk may be passed over each time in favour of another draining member.
 const HANDOVERS_MAX: usize = 10;
 /// How often a draining member checks whether it leads.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);

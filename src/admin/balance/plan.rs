@@ -9,7 +9,8 @@ use super::messages::{Availability, MemberLoad};
 const TOLERANCE_PERCENT: u32 = 10;
 /// The least tolerance, in connections. Monitoring, and the members' own queries, cause such differences.
 const TOLERANCE_MIN: u32 = 4;
-/// The most handovers in one drain to members that cannot be asked whether they are draining too.
+/// A member whose client address is unknown cannot be asked whether it is draining too. Such members are offered as
+/// successors only in this many handovers at the start of a drain.
 const BLIND_HANDOVERS_MAX: usize = 3;
 
 /// How the connections are spread over the members that accept clients.
@@ -43,8 +44,8 @@ pub fn spread(members: &[MemberLoad]) -> Spread {
     }
 }
 
-/// Returns how many connections member `id` should close: those above the mean, if it clearly has more than another
-/// member.
+/// Returns how many connections member `id` should close. This is the number above the mean if the member exceeds the
+/// emptiest one by more than the tolerance and no member blocks rebalancing. Otherwise it is 0.
 pub fn excess(members: &[MemberLoad], id: u64) -> usize {
     let Some(own) = accepting(members).find(|member| member.id == id) else {
         return 0;
@@ -65,16 +66,18 @@ pub(super) fn total(members: &[MemberLoad]) -> usize {
     accepting(members).map(|member| member.connections as usize).sum()
 }
 
-/// Returns whether another member still accepts clients after member `id` is drained. `successor_refuses` is set if it
-/// leads with `leaderServes=no`, so that its successor stops accepting them.
+/// Returns whether another member still accepts clients after member `id` is drained.
+///
+/// `successor_refuses` is set if member `id` leads with `leaderServes=no`. The member that takes over then stops
+/// accepting clients too, so two other members are needed.
 pub(super) fn has_destination(members: &[MemberLoad], id: u64, successor_refuses: bool) -> bool {
     let others = accepting(members).filter(|member| member.id != id).count();
     let needed = if successor_refuses { 2 } else { 1 };
     others >= needed
 }
 
-/// Returns whether member `id` is draining and has a leader, so that sessions can expire, while no member takes
-/// clients.
+/// Returns whether the clients of the draining member `id` have nowhere to go, because no member can be accepting
+/// clients. A member is in the state `Draining` only while it has a leader, which is also when sessions can expire.
 pub(super) fn is_stranded(members: &[MemberLoad], id: u64) -> bool {
     use Availability::{Accepting, Draining, Lagging, QueryFailed, Unknown};
     let is_draining = members.iter().any(|member| member.id == id && member.state == Draining);
@@ -86,7 +89,8 @@ pub(super) fn is_stranded(members: &[MemberLoad], id: u64) -> bool {
 pub(super) fn successors(members: &[MemberLoad], attempts: usize) -> Vec<u64> {
     let is_unknown = |member: &&MemberLoad| member.state == Availability::Unknown && attempts < BLIND_HANDOVERS_MAX;
     let mut unknown: Vec<&MemberLoad> = members.iter().filter(is_unknown).collect();
-    // The previous choice may have been draining, and may have handed leadership back.
+    // Among the members of unknown state, start with a different one at each attempt. The previous choice may have been
+    // draining, and may have handed leadership back.
     let first_choice = attempts.checked_rem(unknown.len()).unwrap_or(0);
     unknown.rotate_left(first_choice);
     accepting(members).chain(unknown).map(|member| member.id).collect()

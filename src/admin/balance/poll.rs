@@ -18,7 +18,8 @@ use crate::{AdminState, peers};
 
 /// The time between the two queries. The leader also reports a member as lagging after this long.
 const LAG_MAX: Duration = Duration::from_millis(500);
-/// The time between the second queries of two members. `srvr` would count a simultaneous query as a client.
+/// The delay per member by which the second rounds of queries are staggered. Members that poll at the same time would
+/// otherwise see each other's `srvr` connections, and count them as clients.
 const STAGGER: Duration = Duration::from_millis(20);
 
 /// The response of each member by id, or `None` if its address is unknown.

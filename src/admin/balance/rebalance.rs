@@ -1,7 +1,11 @@
 //! Rebalancing: a member that has more than its share of connections closes some of them.
 //!
-//! It works in rounds, each of which starts with a new poll of the members. `ringkeeper rebalance` requests them one by
-//! one, so nothing continues after the command has ended. With `ringkeeper.rebalanceRate` the member runs them itself.
+//! Rebalancing works in rounds, each of which starts with a new poll of the members. `ringkeeper rebalance` requests
+//! the rounds one by one, so nothing continues after the command has ended. With `ringkeeper.rebalanceRate` the member
+//! runs the rounds itself.
+//!
+//! A *trial* tests whether disconnected clients go to a member that has too few connections. The module `unlisted`
+//! describes it.
 
 use std::sync::Arc;
 use std::time::Duration;

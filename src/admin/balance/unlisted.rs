@@ -1,11 +1,11 @@
-//! Finds the members that clients do not list, so that rebalancing stops trying to fill them.
+//! Finds the members that are missing from the clients' connect strings, so that rebalancing stops trying to fill them.
 //!
 //! A server cannot see connect strings, and an unlisted member looks like one that has just restarted. Each member that
-//! has too few connections is therefore on *trial*: only a few connections are closed for it, and more for each that it
-//! gains.
+//! has too few connections is therefore on *trial*. The trial has a small *budget* of connections that this member may
+//! close, and the budget grows with each connection that the member on trial gains.
 //!
-//! Invariant: a member counts as unlisted only after those are used up, and only until its connections change or the
-//! trial is repeated.
+//! Invariant: a member counts as unlisted only after the budget is used up, and only until its number of connections
+//! changes or the trial is repeated.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,13 @@ use ids::Millis;
 use super::messages::{Availability, MemberLoad};
 use super::plan::{accepting, tolerance, total};
 
-/// A trial closes enough connections that a listed member would expect this many of them.
+/// The number of clients that should arrive at a member on trial if the clients list it. A trial's budget is at least
+/// this number times the number of accepting members, unless the ensemble has fewer connections.
 const ARRIVALS_EXPECTED: usize = 4;
 /// The trials are forgotten after this long without a round, because the clients may have been changed.
 const REMEMBERED_MS: i64 = 60_000;
-/// The bounds of the pause before a trial is repeated, which doubles. Stale DNS or a load balancer can keep clients
-/// away from a restarted member for a while.
+/// The bounds of the pause before a failed trial is repeated. The pause doubles after each failure. Trials are repeated
+/// because stale DNS or a load balancer can keep clients away from a restarted member for a while.
 const BACKOFF_MIN_MS: i64 = 60_000;
 const BACKOFF_MAX_MS: i64 = 3_600_000;
 
@@ -32,7 +33,7 @@ pub(super) struct Trials {
 
 /// The attempt to fill one member that has too few connections.
 struct Trial {
-    /// The fewest connections that the member has had.
+    /// The fewest connections that the member has had during the trial. Its gains are measured from this number.
     fewest: u32,
     /// Its connections at the last poll, or when it was found to be unlisted.
     latest: u32,
@@ -40,7 +41,7 @@ struct Trial {
     closed: usize,
     /// The connections that the trial may close. It grows when the member gains some.
     closed_max: usize,
-    /// When the trial is repeated, if it has failed.
+    /// The time at which the failed trial is repeated, or `None` if the trial has not failed.
     unlisted_until: Option<Millis>,
     /// The pause after the trial fails.
     backoff_ms: i64,
@@ -88,7 +89,8 @@ impl Trials {
         }
     }
 
-    /// Returns how many more connections may be closed. At 0, the next poll decides a trial.
+    /// Returns how many more connections may be closed: the smallest remaining budget of the running trials, or
+    /// `usize::MAX` if none is running. At 0, the next poll decides whether a trial has failed.
     pub(super) fn allowance(&self) -> usize {
         let open = self.by_member.values().filter(|trial| !trial.is_unlisted());
         open.map(|trial| trial.closed_max.saturating_sub(trial.closed))
@@ -152,7 +154,8 @@ impl Trial {
         self.unlisted_until.is_some()
     }
 
-    /// Returns false if the member has stopped or lost its clients, or if it was unlisted and has gained some.
+    /// Returns whether the trial, or its verdict, is still valid for `member`. It is not if the member no longer takes
+    /// clients, has lost more connections than the tolerance, or was unlisted and has gained more than the tolerance.
     fn still_applies(&self, member: &MemberLoad) -> bool {
         let has_changed = member.connections.abs_diff(self.latest) > tolerance(self.latest);
         let is_being_filled = !self.is_unlisted() && member.connections > self.latest;

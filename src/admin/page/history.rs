@@ -239,7 +239,8 @@ pub async fn poll_server(admin: Arc<AdminState>) {
         let readings = others.await.unwrap_or_default();
 
         match report {
-            // A missing part has default values, which would read as a full disk and no leader.
+            // An incomplete report is treated as no response. Its missing parts have default values, which the page
+            // would display as a full disk and no leader.
             Some(report) if report.is_complete => {
                 let metrics = report.metrics.clone();
                 let mut state = history.state();

@@ -145,7 +145,8 @@ impl PolledMembers {
     /// reading are forgotten. `was_handed_over` is whether the latest change of the leader was a handover, through
     /// which the other members keep their roles.
     pub fn record_round(&mut self, readings: Vec<Reading>, was_handed_over: bool) -> Vec<MemberRow> {
-        // A deposed leader may not know that it was replaced.
+        // Two members may both report that they lead, because a deposed leader may not know that it was replaced. Take
+        // the one with the higher zxid.
         let leaders = readings.iter().filter(|reading| reading.mode() == Some("leader"));
         let leader = leaders.max_by_key(|reading| reading.serving().map(|stats| stats.zxid));
         let lags: Vec<Option<u64>> = readings.iter().map(|reading| reading.lag(leader?)).collect();

@@ -16,7 +16,7 @@ use status::top::{BYTES_PER_REQUEST, SAMPLE_INTERVAL, TopSamples, TopSketch, par
 const WINDOW: Duration = Duration::from_secs(60);
 /// Maximum number of rows per list.
 const ROWS_MAX: usize = 12;
-/// A path is listed only if it accounts for at least 1/N of the total load.
+/// A path is listed only if its load is at least the total load divided by this number.
 const SHARE_MIN_DIVISOR: u64 = 50;
 
 /// The samples of all frontends, one entry per poll.

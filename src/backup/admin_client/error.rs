@@ -109,8 +109,9 @@ impl ConnectionError {
         }
     }
 
-    /// Returns the error of the stream. In TLS 1.3 the client's handshake ends before the server has checked its
-    /// certificate, so a rejection fails the first HTTP request.
+    /// Returns the I/O error of the stream, from either the handshake or an HTTP request. Both matter: in TLS 1.3 the
+    /// client's handshake ends before the server has checked the client's certificate, so a rejection fails the first
+    /// HTTP request.
     fn io_cause(&self) -> Option<&io::Error> {
         match self {
             ConnectionError::Handshake(cause) => Some(cause),

@@ -16,7 +16,8 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 
-/// About 30,000 lines. Enough for a burst at level `trace` while the disk or the reader stalls briefly.
+/// The maximum size of the queued lines in bytes: about 30,000 lines. That is enough for a burst at level `trace` while
+/// the disk or the reader stalls briefly.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// How long an exiting process waits for a stalled reader.

@@ -132,7 +132,8 @@ pub(super) fn expand(directive: &str) -> Vec<String> {
             .collect();
         paths.extend(moved);
     }
-    // A filter selects every path that starts with its text, so this one would select all of `command::servers`.
+    // Remove the public target of the server subcommand; its module path was added above. A filter selects every path
+    // that starts with its text, so `command::server` would select all of `command::servers`.
     paths.retain(|path| path != SERVER_COMMAND);
 
     let mut directives = Vec::new();
@@ -149,8 +150,8 @@ fn follow_move(path: &str, earlier: &str, current: &str) -> Option<String> {
     if let Some(below) = path.strip_prefix(earlier) {
         return Some(format!("{current}{below}"));
     }
-    // A module that is still inside the selected subtree needs no directive, and one would override more specific
-    // directives of the user.
+    // A module that has moved out of the subtree that `path` selects needs a directive of its own. A module that is
+    // still inside must not get one, because that directive would override the user's more specific ones.
     let has_left_subtree = earlier.starts_with(path) && !current.starts_with(path);
     has_left_subtree.then(|| current.to_owned())
 }

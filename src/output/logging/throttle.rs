@@ -21,22 +21,25 @@ use tracing_subscriber::layer::Context;
 
 use super::Format;
 
-/// For lines about one connection or request, which a client in a retry loop repeats without end.
+/// The rate for lines about one connection or request, which a client in a retry loop repeats without end.
 const CLIENTS: Rate = Rate {
     burst: 20,
     pause: Duration::from_secs(10),
 };
-/// For lines that are also the record of elections, and come in larger numbers in a healthy ensemble.
+/// The rate for lines of the replica, the link role and the proxy. It is higher, because these lines are also the
+/// record of elections, and come in larger numbers in a healthy ensemble.
 const ENSEMBLE: Rate = Rate {
     burst: 100,
     pause: Duration::from_secs(1),
 };
-/// For lines that are already limited per address. Such a line is not repeated soon if it is dropped here.
+/// The rate for lines that are already limited per address. It is generous, because the limit per address would not
+/// repeat a dropped line soon.
 const PER_ADDRESS: Rate = Rate {
     burst: 100,
     pause: Duration::from_secs(1),
 };
-/// For the replica's lines about one session. After a partition, they are the only record of which sessions have ended.
+/// The rate for the replica's lines about one session. The burst is large, because after a partition these lines are
+/// the only record of which sessions have ended.
 const SESSIONS: Rate = Rate {
     burst: 10_000,
     pause: Duration::from_millis(100),
@@ -129,7 +132,8 @@ struct Rate {
 
 /// What one log statement has used of its rate.
 struct Budget {
-    /// When the whole burst is available again. Each line moves this by one pause.
+    /// The time at which the whole burst is available again. Each logged line moves this time one pause into the
+    /// future.
     full_at: Instant,
     suppressed: u64,
 }

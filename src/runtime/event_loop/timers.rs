@@ -1,8 +1,8 @@
-//! The event loop's timers: an ordered map of deadlines, behind one timerfd.
+//! The event loop's timers: an ordered map of deadlines, which share one timerfd.
 //!
-//! Invariant: while the loop sleeps, the timerfd expires no later than the earliest deadline. It may expire earlier,
-//! because it is not changed when a timer is cancelled. Most timers are cancelled, so most sleeps need no system call
-//! to set it.
+//! Invariant: while the loop sleeps, the timerfd expires no later than the earliest deadline. The timerfd may expire
+//! earlier, because it is not changed when a timer is cancelled. Most timers are cancelled, so most sleeps need no
+//! system call to set the timerfd.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub(crate) struct Timers {
     waiting: RefCell<BTreeMap<Key, Waker>>,
     serial: Cell<u64>,
     timerfd: Option<OwnedFd>,
-    /// The deadline that the timerfd was last set to.
+    /// The deadline that the timerfd is set to. `None` if it was never set, or if that deadline has passed.
     armed: Cell<Option<Instant>>,
 }
 

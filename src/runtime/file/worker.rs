@@ -2,11 +2,12 @@
 //!
 //! If the kernel cannot start the first worker, it fails the waiting requests with ECANCELED. A limit on processes
 //! causes that, and so can a signal on older kernels. Once there is a worker, requests queue for it, and the kernel
-//! keeps it while it is idle.
+//! keeps the worker even while it is idle.
 //!
-//! A cancelled sync cannot be told from a failed one, which must not be repeated: glommio reports ECANCELED as
-//! ETIMEDOUT, which a disk can return too, and a FUSE file system can return any error. The first sync is therefore a
-//! probe, on a descriptor without data. If the probe is cancelled, the executor uses its file threads from then on.
+//! A failed sync must never be repeated, and a cancelled sync cannot be distinguished from a failed one: glommio
+//! reports ECANCELED as ETIMEDOUT, which a disk can return too, and a FUSE file system can return any error. Before its
+//! first real sync, the executor therefore starts the worker with a *probe*: a sync of a descriptor that has no data to
+//! lose. If the probe is cancelled, the executor uses its file threads from then on.
 
 use std::cell::Cell;
 use std::io;
@@ -20,7 +21,7 @@ use crate::glommio_driver::into_io_error;
 use crate::sys::glommio_fd::adopt;
 
 thread_local! {
-    /// `None` until the first probe or cancellation.
+    /// Whether this executor has a worker. `None` until the first probe or cancellation.
     static HAS_WORKER: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
@@ -49,7 +50,7 @@ pub(super) async fn start() -> bool {
     !is_missing()
 }
 
-/// Returns whether the kernel has cancelled a request.
+/// Returns whether the worker is known to be missing, because the kernel has cancelled a request.
 pub(super) fn is_missing() -> bool {
     HAS_WORKER.get() == Some(false)
 }

@@ -1,8 +1,10 @@
-//! Timers on a glommio executor: the event loop's ordered map of deadlines, behind a few of glommio's timers.
+//! Timers on a glommio executor. They are kept in the event loop's ordered map of deadlines, and share a few of
+//! glommio's own timers.
 //!
-//! glommio's own timers do not scale to one for each connection. Every poll registers a timer again, every iteration
-//! of the executor scans all registrations, and after 2³² of them none can be cancelled. An *alarm* avoids all three:
-//! it is a task that polls one glommio timer once, and is never cancelled.
+//! glommio's timers do not scale to one for each connection, for three reasons: every poll registers a timer again,
+//! every iteration of the executor scans all registrations, and after 2³² registrations no timer can be cancelled. An
+//! *alarm* avoids all three problems: it is a task that polls one glommio timer once, and is never cancelled. When an
+//! alarm goes off, it fires the timers that are due.
 //!
 //! Invariant: while a timer waits, an alarm is set for its deadline or earlier. An alarm is added only if it is earlier
 //! than all others, so timers of the same duration share one.
@@ -18,14 +20,15 @@ use glommio::timer::Timer;
 
 use crate::event_loop::timers::Timers;
 
-/// The longest alarm. glommio truncates ids to 32 bits, so dropping a timer would cancel one that is 2³² timers older.
+/// The maximum duration of an alarm. glommio truncates timer ids to 32 bits, so dropping a timer would cancel one that
+/// was created 2³² timers earlier. The limit keeps an alarm from becoming that old.
 const ALARM_MAX: Duration = Duration::from_secs(3600);
 
-/// The number of alarms that are set exactly to their deadlines.
+/// The maximum number of pending alarms that are set exactly to their deadlines.
 ///
-/// The total must stay below 256, because glommio then switches to a timer wheel, which first steps through the
-/// executor's whole uptime. Each further alarm is therefore at most half as far away as the earliest one. [`ALARM_MAX`]
-/// is below 2⁴² ns, so at most 43 further alarms can follow.
+/// The total number of alarms must stay below 256. At that number glommio switches to a timer wheel, which first steps
+/// through the executor's whole uptime. Each alarm beyond this limit is therefore set at most half as far away as the
+/// earliest one. [`ALARM_MAX`] is below 2⁴² ns, so at most 43 further alarms can follow.
 const EXACT_ALARMS_MAX: usize = 64;
 
 thread_local! {

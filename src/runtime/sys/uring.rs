@@ -118,7 +118,7 @@ impl Ring {
             unreachable!("a watch's key")
         };
         *is_cancelled = true;
-        // `PollRemove` would fail while an event of the poll is being delivered.
+        // Cancel with `AsyncCancel`, because `PollRemove` would fail while an event of the poll is being delivered.
         let request = opcode::AsyncCancel::new(key as u64).build();
         self.queued.push_back(request.user_data(CANCELLATION));
     }
@@ -171,9 +171,10 @@ impl Ring {
 
     /// Submits the queued requests, and delivers the completions that have arrived. If `sleeps`, waits for one first.
     pub fn poll(&mut self, sleeps: bool) {
-        // The kernel may deliver only a few completions per call, so this loops. The loop is bounded, so that tasks can
-        // run during a flood of events. The bound grows with the queued requests: each may be a cancellation, which has
-        // two completions. Otherwise closed sockets would pile up in the queue.
+        // The kernel may deliver only a few completions per call, so this function loops. The loop is bounded, so that
+        // tasks can run during a flood of events. The bound grows by two for each queued request, because the request
+        // may be a cancellation, which produces two completions. With a fixed bound, tasks could close sockets faster
+        // than this loop releases them, and the process would run out of descriptors.
         let cancellation_completions = 2 * self.queued.len();
         let completed_max = COMPLETIONS_MAX as usize + cancellation_completions;
         let mut completed = self.deliver_completions();
@@ -226,7 +227,7 @@ impl Ring {
     /// Calls `io_uring_enter`. Returns false if it was interrupted, or the kernel was short of memory.
     fn enter(&self, submissions: u32, waits: bool) -> bool {
         let mut flags = EnterFlags::GETEVENTS;
-        // Otherwise the kernel reports an idle server's time as iowait. The flag exists since Linux 6.15.
+        // Without this flag, the kernel reports an idle server's time as iowait. The flag exists since Linux 6.15.
         flags.set(EnterFlags::NO_IOWAIT, self.ring.params().is_feature_no_iowait());
         let submitter = self.ring.submitter();
         // SAFETY:
@@ -241,8 +242,8 @@ impl Ring {
         }
     }
 
-    /// Handles the posted completions, and returns their number. Linux 6.1 may post those of file operations at any
-    /// time.
+    /// Handles the posted completions, and returns their number. Linux 6.1 may post the completions of file operations
+    /// at any time, not only during `io_uring_enter`.
     fn deliver_completions(&mut self) -> usize {
         let mut count = 0;
         loop {

@@ -23,11 +23,11 @@ use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 const HTTP_PORT: u16 = 80;
-/// Java's default for `http.maxRedirects`.
+/// The maximum number of redirects in one fetch. This is Java's default for `http.maxRedirects`.
 const REDIRECTS_MAX: usize = 20;
-/// Enough for more than a million revoked certificates.
+/// The maximum size of a revocation list. It is enough for more than a million revoked certificates.
 const LIST_MAX_BYTES: usize = 64 << 20;
-/// An OCSP response contains one or two certificates.
+/// The maximum size of an OCSP response, which normally contains only one or two certificates.
 const RESPONSE_MAX_BYTES: usize = 64 << 10;
 
 /// Reads `file:` addresses, which can hang on a network file system.
