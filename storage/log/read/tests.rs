@@ -111,7 +111,7 @@ fn cursor_at_the_end_continues_after_new_records() {
 fn unsynced_rollover_is_not_read() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
-    const DURABLE_SEQ: u64 = 120;
+    const DURABLE_SEQ: u64 = 100;
     write(&log, 1..=DURABLE_SEQ);
     block_on(log.prepare_next()).unwrap();
     let start_seq = DURABLE_SEQ - 10;
@@ -121,7 +121,9 @@ fn unsynced_rollover_is_not_read() {
         expected(start_seq + 1..=DURABLE_SEQ)
     );
 
-    while log.state.borrow().segments.len() == 1 {
+    let segment_count = || log.state.borrow().segments.len();
+    assert_eq!(segment_count(), 1, "the durable records must fit in the first segment");
+    while segment_count() == 1 {
         let seq = log.last_seq() + 1;
         log.append(seq, &payload(seq)).unwrap();
     }
