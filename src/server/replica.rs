@@ -301,7 +301,8 @@ impl Replica {
         self.with_zab(now, |zab| zab.replace_diverged_tree());
     }
 
-    /// Whether [`announce`](Replica::announce) may have anything to do. Between terms, it may begin the next one.
+    /// Whether [`announce`](Replica::announce) may have anything to do. This is always true between terms, because
+    /// `announce` may then begin the next term.
     pub(crate) fn may_announce(&self) -> bool {
         !self.state.is_serving() || self.has_backlog()
     }
@@ -398,13 +399,13 @@ impl Replica {
         })
     }
 
-    /// Whether held requests wait only for their slice.
+    /// Whether requests are held that could be handled now, and only wait for the next slice of work.
     fn can_resume_held(&self) -> bool {
         !self.clients.held.is_empty() && !self.state.must_hold(&self.db)
     }
 
-    /// Prepares the next slice of a write. Once it is ordered, expired sessions go first, because the next write may be
-    /// as long.
+    /// Prepares the next slice of the unfinished write. Once that write is ordered, expired sessions are closed before
+    /// the learners are read again. Their next write may take just as many slices, and would delay the expiry further.
     fn continue_write(&mut self, now: Now) {
         self.lead(now, |leading| leading.continue_write());
         if !self.state.is_preparing() {
@@ -413,7 +414,7 @@ impl Replica {
         }
     }
 
-    /// Handles one slice of the packets and one of the requests that had to wait.
+    /// Handles one slice of the deferred packets of other members, and one slice of the held requests of local clients.
     fn resume_input(&mut self, now: Now) {
         self.with_zab(now, |zab| zab.resume_deferred());
         if self.can_resume_held() {
@@ -440,7 +441,7 @@ impl Replica {
         self.has_backlog()
     }
 
-    /// Whether work of any kind waits only for its slice.
+    /// Whether any work is left that could be done now, and only waits for the next slice.
     fn has_backlog(&self) -> bool {
         self.db.committed_txns().next().is_some()
             || self.state.is_preparing()
@@ -449,7 +450,7 @@ impl Replica {
             || self.member().is_some_and(|member| member.connections.has_deferred())
     }
 
-    /// Whether expired sessions wait only for their slice.
+    /// Whether there are expired sessions that could be closed now: no handover is in progress, and the log has room.
     #[inline]
     fn can_close_expired(&self) -> bool {
         let has_expired = self.state.sequencer().is_some_and(Sequencer::has_expired);

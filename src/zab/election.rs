@@ -18,20 +18,23 @@
 //! quorum. That is most of an election's duration. Among Ringkeeper members, the election ends as soon as every
 //! reachable voter has voted for the same leader in the same round, or already follows it.
 //!
-//! This is safe, because the wait was never a guarantee: an unreachable server with a longer history may return just
-//! after it, and Zab must handle that. A transaction is committed only when a quorum has it on disk. A new leader needs
-//! ACKEPOCH from a quorum, which includes a member with that transaction, and it gives up if any of them is ahead. An
-//! early decision therefore costs only time, never a commit. The leader that gives up starts a new election, and by
-//! then has received the better vote.
+//! Skipping the wait is safe, because the wait was never a guarantee: an unreachable server with a longer history may
+//! return just after the wait ends, and Zab must handle that. A transaction is committed only when a quorum has it on
+//! disk. A new leader needs ACKEPOCH from a quorum, which includes a member with that transaction, and the leader gives
+//! up if any of them is ahead of it. An early decision therefore costs only time, never a commit. The leader that gives
+//! up starts a new election, and by then has received the better vote.
 //!
-//! It is also live, because unreachability is never permanent. A server is waited for again as soon as it is heard, and
-//! one that returns after the election joins the established leader. Two servers may disagree about which voters are
-//! reachable. One then waits while the other already follows, just like two Java servers that receive the last vote at
-//! different times; the follower's connection retries outlast the wait. The wait is not skipped if the proposed leader
-//! is unreachable, or if any reachable voter runs Java, which lacks this shortcut.
+//! Elections also still terminate, because no server is marked as unreachable permanently. A server is waited for again
+//! as soon as it is heard, and one that returns after the election joins the established leader. Two servers may
+//! disagree about which voters are reachable. One then waits while the other already follows, just like two Java
+//! servers that receive the last vote at different times; the follower's connection retries outlast the wait. The wait
+//! is not skipped if the proposed leader is unreachable, or if any reachable voter runs Java, which lacks this
+//! shortcut.
 //!
-//! A server that cannot hear the best candidate may decide before the others have passed that vote on. It then starts a
-//! new round, which restarts their wait. After `PREMATURE_DECISIONS_MAX` such decisions it waits too, until it serves.
+//! A server that cannot hear the best candidate may decide before the other voters have passed that vote on. Its winner
+//! then does not lead, so the server starts a new round, which restarts the final wait of the other voters. To keep
+//! this from repeating forever, a server that has made `PREMATURE_DECISIONS_MAX` such decisions stops skipping the
+//! wait, until it next serves clients.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -72,8 +75,9 @@ pub struct ElectionSettings {
     pub resend_max_ms: i64,
     /// Whether a newer configuration in a peer's notification is reported to the caller (reconfigEnabled).
     pub takes_newer_config: bool,
-    /// The lowest version that is reported as newer. This matters after an operator has edited the configuration: the
-    /// edited one may have a low version, but the versions below the one that it replaced are still outdated.
+    /// The lowest version of a peer's configuration that is reported to the caller as newer. This matters after an
+    /// operator has edited the configuration file. The edited configuration may have a low version, and without this
+    /// bound, an outdated configuration that a peer still has would replace it.
     pub config_version_min: u64,
 }
 
@@ -171,19 +175,21 @@ pub struct Election {
     current_vote: Vote,
     /// The round in which `current_vote` was chosen.
     current_round: i64,
-    /// How `current_vote` won. `None` if it was designated.
+    /// How `current_vote` won its election. `None` if the leader was *designated*: named by its predecessor, without an
+    /// election.
     outcome: Option<Outcome>,
     /// The election in progress. `None` between elections.
     running: Option<RunningElection>,
     /// Whether this server still waits for voters that may have data. It votes, but joins only a leader that has a
     /// quorum without it.
     awaits_voters: bool,
-    /// How often this server has elected a winner that did not lead, since it last served.
+    /// The number of elections since this server last served in which it chose a winner that did not lead.
     premature_decisions: u32,
-    /// This server's history, set only while it yields. It is then no candidate, but votes for any candidate whose
-    /// history is not behind this one.
+    /// This server's history, set only while the server *yields* (`peer::yielding`). A server that yields is not a
+    /// candidate, but votes for any candidate whose history is not behind this one.
     yields_with: Option<Candidacy>,
-    /// The last notification from each voter between the end of a term and `start`.
+    /// The last notification of each voter that arrived while no election was running, although this server is looking.
+    /// `start` counts them.
     early_notifications: BTreeMap<Sid, Notification>,
     /// Voters that the election does not wait for.
     unreachable: BTreeSet<Sid>,
@@ -193,12 +199,14 @@ pub struct Election {
     epochs: Epochs,
     /// Voters with another ensemble's data. Votes by them and for them are ignored.
     foreign_voters: BTreeSet<Sid>,
-    /// If this server is empty: the voters that last reported a recovery seed, with that seed.
+    /// The voters that last reported a recovery seed, each with that seed. Such a voter is a *survivor* on which
+    /// `ringkeeper recover` was run (`restored`). Only a server without data records them.
     survivors: BTreeMap<Sid, HeldData>,
     /// The version up to which configurations have been reported to the caller, or are too old for that.
     reported_config_version: u64,
     non_voter_replies: ReplyLimit,
-    /// Ringkeeper non-voters that asked during this election. Java observers have to ask again, up to a minute later.
+    /// The Ringkeeper servers that are sent the result when this election ends, mainly non-voters that have asked for
+    /// the leader. Java observers are not included, and have to ask again, up to a minute later.
     result_waiters: BTreeSet<Sid>,
 }
 
@@ -390,7 +398,9 @@ impl Election {
         self.awaits_voters = awaits_voters;
     }
 
-    /// Sets the history with which this server votes for others, although it starts elections as an abstainer.
+    /// Sets the history against which this server compares candidates while it yields, or `None` if it does not yield.
+    /// A server that yields starts each election as an abstainer, but votes for a candidate that is not behind this
+    /// history.
     pub(crate) fn set_yielding(&mut self, history: Option<Candidacy>) {
         self.yields_with = history;
     }
@@ -446,8 +456,9 @@ impl Election {
         self.check_invariants();
     }
 
-    /// Sends the vote for the designated leader to every voter. This replaces the last notification, which is resent to
-    /// a server that reconnects. If it still named the previous leader, that leader would believe that it still leads.
+    /// Sends the vote for the designated leader to every voter. The vote also replaces this server's last notification,
+    /// which is resent to any server that reconnects. If that notification still named the previous leader, a previous
+    /// leader that reconnects would believe that it still leads.
     pub fn announce(&self, out: &mut Vec<ElectionAction>) {
         for sid in self.electorate.voters().iter().filter(|sid| **sid != self.me) {
             self.send(*sid, self.current_vote, self.current_round, out);

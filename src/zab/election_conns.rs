@@ -44,7 +44,8 @@ const DIAL_BACK_TIMEOUT_MS: i64 = 1000;
 const SILENCE_MIN_MS: i64 = 3000;
 /// The upper bound of the timeout that starts at [`SILENCE_MIN_MS`].
 const SILENCE_MAX_MS: i64 = 60_000;
-/// A connection is settled at this age. If a younger one closes, the peer may only have replaced it with another.
+/// The age at which a connection counts as *settled*. If a younger connection closes, the peer may only have replaced
+/// it with another one.
 const SETTLED_AGE_MS: i64 = 1000;
 
 /// A server is considered down after this many consecutive connections were closed without a notification. One such
@@ -274,8 +275,9 @@ impl ElectionConnManager {
             out.push(ElectionConnAction::Introduce { conn });
             peer.attach(conn, now, out);
         } else {
-            // This dial is a knock. Only the dial-back proves that the server is alive (see `on_closed`). An
-            // introduction makes the server drop its connection to us, so none is sent if that connection exists.
+            // This server has the smaller id, so the dial is only a knock. An accepted knock does not prove that the
+            // peer is alive; only its dial-back does (see `on_closed`). An introduction makes the peer drop its
+            // connection to this server, so none is sent if that connection already exists.
             if peer.link.is_none() {
                 out.push(ElectionConnAction::Introduce { conn });
                 peer.not_before = now.plus(DIAL_BACK_TIMEOUT_MS);
@@ -293,7 +295,8 @@ impl ElectionConnManager {
         };
         peer.is_dialling = false;
         if peer.has_knocked {
-            // The server is alive, and the failed dial may have gone to an outdated address.
+            // The peer knocked during the failed dial, so it is alive, and the dial may have gone to an outdated
+            // address. Dial again at once, starting with the address that the peer has advertised.
             peer.has_knocked = false;
             self.dial(sid, DialCause::Knock, out);
         } else {

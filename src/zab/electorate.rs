@@ -70,9 +70,10 @@ impl Electorate {
 
     /// Takes the configuration from NEWLEADER, which takes effect with the leader's history.
     ///
-    /// If this member's log has a newer proposal, that proposal is part of the leader's history, because the leader did
-    /// not truncate it. It is kept, and shows that `config` is committed. This member may not know `config` yet, if it
-    /// was only inside a snapshot.
+    /// If this member's log has a newer proposed configuration, that proposal is part of the leader's history, because
+    /// the leader did not truncate it. The proposal is kept. It also proves that `config` is committed, because a
+    /// leader proposes a configuration only after the previous one is committed. `config` is then adopted, as this
+    /// member may not know it yet if it arrived only inside a snapshot.
     pub fn on_new_leader(&mut self, config: Arc<EnsembleConfig>) {
         let proposed_version = self.proposed.as_ref().map(|proposed| proposed.version());
         if proposed_version.is_some_and(|proposed| config.version() < proposed) {

@@ -38,8 +38,8 @@ const RETRY_FIRST_MS: i64 = 10;
 /// waiting longer for a dead leader would delay the next election. Unanswered attempts run until the deadline.
 const TRIES_MAX: u32 = 8;
 
-/// For how many suspect timeouts a Ringkeeper leader may be silent until this member serves. The leader may be busy
-/// with other learners during that time.
+/// How long a Ringkeeper leader may be silent before this member serves, as a multiple of `suspect_ms`. The limit is
+/// longer than for a serving member, because the leader may be busy with other learners.
 const SYNC_TIMEOUT_FACTOR: i64 = 4;
 
 // The reasons for ending a term that follow from an operator's request.
@@ -92,7 +92,8 @@ pub struct Learner {
     /// The epoch from LEADERINFO, and 0 before that.
     epoch: Epoch,
     leader_is_ringkeeper: bool,
-    /// This member has no data and is not a founder. It abstains if its leader's ensemble already exists.
+    /// Whether this member has no data and is not a founder, which an operator has allowed to start empty. Such a
+    /// member abstains if its leader's ensemble already exists.
     is_new: bool,
     /// Whether its promise must not count toward the quorum.
     abstains: bool,
@@ -356,7 +357,7 @@ impl Learner {
     fn on_history_packet(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
         match packet {
             Packet::Proposal { zxid, entry } => {
-                // Nothing follows here, so it does not matter whether the proposal was logged.
+                // The result is ignored: unlike INFORM, a PROPOSAL has no commit that depends on it.
                 self.on_proposal(history, zxid, entry, out);
             }
             Packet::Commit { zxid } => self.on_commit(history, zxid, out),
@@ -461,7 +462,8 @@ impl Learner {
         } else if self.takes_packets() {
             self.check_silence(now, out);
         } else {
-            // The leader's packets wait for the local disk.
+            // This member is not reading the leader's packets while it waits for its own disk, so the leader does not
+            // count as silent.
             self.heard_at = now;
         }
     }

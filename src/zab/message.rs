@@ -51,10 +51,10 @@ pub enum Packet {
     },
     /// ACKEPOCH: the learner promises to ignore leaders of older epochs.
     AckEpoch {
-        /// Its last logged zxid. An abstaining learner sends -1, and its promise is not counted.
+        /// The learner's last logged zxid. An empty learner that abstains sends -1, and its promise is not counted.
         last: Zxid,
-        /// The last epoch whose history it adopted. `None` if it had already promised this epoch, in which case the
-        /// promise is not counted again.
+        /// The last epoch whose history the learner adopted. `None` means that the promise must not be counted: the
+        /// learner had already promised this epoch, abstains, or requests a snapshot with zxid 0.
         current_epoch: Option<Epoch>,
     },
     /// DIFF: the learner keeps its log, and the missing transactions follow.

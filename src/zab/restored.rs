@@ -34,9 +34,9 @@ pub const EPOCH_GAP: u32 = 1 << 16;
 /// Epochs that a leader skips when empty members replace a lost majority. The lost members must have held fewer
 /// elections than this without that leader.
 ///
-/// A jump of more than half of [`EPOCH_GAP`] is taken for a restore. This gap is an eighth, so three such skips are
-/// safe. After four, data that is older than all of them and has no decided id can be mistaken for data from before a
-/// restore.
+/// A difference of more than half of [`EPOCH_GAP`] between two epochs is interpreted as a restore. This gap is an
+/// eighth of it, so three such skips stay below that threshold. After four skips, a member whose data is older than all
+/// of them, and has no decided id, can be mistaken for a member with data from before a restore.
 pub const RECOVERY_EPOCH_GAP: u32 = EPOCH_GAP / 8;
 
 /// Epochs that `ringkeeper recover` skips. It exceeds half of [`EPOCH_GAP`], so that data from before the recovery is
@@ -53,7 +53,7 @@ const BELOW_MARK_MASK: u64 = (1 << MARK_SHIFT) - 1;
 const RANDOM_BITS: u32 = 20;
 const RANDOM_MASK: u64 = (1 << RANDOM_BITS) - 1;
 
-/// The zxid with which a member votes that was just restored.
+/// The zxid in the vote of a member that was just restored. It is the lowest that beats the 0 of an empty member.
 const CANDIDACY_ZXID: Zxid = Zxid::from_u64(1);
 
 /// The vote of a member that was just restored. It beats only empty members, so members with old data never elect it.
@@ -148,7 +148,8 @@ impl Epochs {
             // The votes of observers and of new successors have a negative epoch.
             Err(_) => false,
         };
-        // Empty members and other restored members vote with no more than our own candidacy.
+        // An empty member, or another member that was just restored, votes with at most `CANDIDACY`. Such a vote has a
+        // low epoch too, but does not come from old data.
         let has_history = vote.epoch > 0 || vote.zxid > CANDIDACY_ZXID.to_wire();
         is_old && has_history
     }

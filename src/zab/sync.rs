@@ -124,8 +124,8 @@ fn decide_between(learner: Zxid, floor: Zxid, next: Option<Zxid>, is_ringkeeper:
     match next {
         // The leader's log continues in the learner's epoch, so the two logs agree up to `floor`.
         Some(next) if next.epoch() == learner.epoch() => SyncPlan::Trunc { last: floor },
-        // All proposals of an epoch come from one leader. A member with one of them has all earlier ones, so both have
-        // `floor`.
+        // The learner's last zxid and `floor` are in the same epoch. All proposals of an epoch come from one leader,
+        // and a member that has one of them has all earlier ones. The learner therefore has `floor` too.
         Some(_) if is_ringkeeper && floor.epoch() == learner.epoch() && floor.counter() > 0 => {
             SyncPlan::Trunc { last: floor }
         }

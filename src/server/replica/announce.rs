@@ -74,7 +74,7 @@ impl Announcer {
 
     /// Announces one slice of the committed transactions, and completes the requests that wait for them.
     pub fn announce_slice(&mut self, requests: &mut Requests<'_>) {
-        // They are applied to this tree in the same turn.
+        // Prefetch the znodes that these transactions change, because they are applied to this tree in the same turn.
         let due = requests.db.committed_txns().take(ANNOUNCE_TURN_MAX);
         let due = due.map(|next| (&next.txn, &next.hashes));
         requests.db.tree().borrow().prefetch_txns(due);
@@ -121,7 +121,8 @@ impl Announcer {
 
     /// Completes the stage times of a transaction, and returns the inputs to its latency metrics.
     fn complete_stages(&mut self, committed: &mut Committed, now: Now) -> CommitTiming {
-        // A quorum may have committed it before our own disk has it.
+        // A quorum may have committed the transaction before this server's own disk has synced it. In that case the
+        // metrics use a sync that ends now and took no time.
         let pending_sync = CompletedSync {
             at: now.instant,
             took: Duration::ZERO,

@@ -41,8 +41,9 @@ impl Clients {
         }
     }
 
-    /// Closes the local connection of `session`, and stops waiting for the results of its requests. Later transactions
-    /// of the session may have the same cxids.
+    /// Closes the local connection of `session`, and stops waiting for the results of the requests that it has
+    /// forwarded. Results are matched by session and cxid, and the client may reuse its cxids on another connection. A
+    /// request that kept waiting could therefore be answered with the result of a different one.
     pub fn abandon(&mut self, session: SessionId) {
         self.sessions.evict(session);
         for reply_to in self.forwarded.discard(session) {

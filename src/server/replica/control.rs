@@ -69,7 +69,8 @@ impl Controls {
             return reply_to_client(frontends, call, refused(&Refusal::TooLarge));
         }
 
-        // Starting from the clock keeps a reply to an earlier process from matching a request of this one.
+        // The number is at least the wall clock in ms. A counter that started at 0 would repeat after a restart, and a
+        // late reply to the previous process could then match a request of this one.
         self.last_number = now.wall.to_i64().max(self.last_number + 1);
         let envelope = ControlEnvelope {
             from,
@@ -176,7 +177,8 @@ impl Controls {
             }
             (_, None) => Err(Refusal::Standalone),
             (ControlRequest::Status { member, .. }, _) => Ok(*member),
-            // Any member can confirm that the leader stays, which also works under a ZooKeeper leader.
+            // If the requested successor already leads, nothing has to change, so this member answers by itself. That
+            // also works under a ZooKeeper leader, which cannot handle control requests.
             (ControlRequest::TransferLeader { successor, .. }, Some(member)) => {
                 let leader = leader_id(member)?;
                 Ok(if leader == *successor { own } else { leader })
@@ -238,7 +240,8 @@ fn reply_to_client(frontends: &Frontends, call: Box<ControlCall>, reply: Control
     frontends.post(frontend, ToFrontend::Controlled(call, Box::new(reply)));
 }
 
-/// Checks the permission for a change. The client's member may have an outdated ACL, or `skipACL=yes`.
+/// Checks that the caller may make the requested change. Every member on the request's way repeats this check, because
+/// the client's member may have an outdated ACL, or `skipACL=yes`.
 fn check_permission(requests: &Requests<'_>, message: &ControlMessage) -> Result<(), Refusal> {
     let ControlMessage::Request { request, caller } = message else {
         return Ok(());
@@ -253,7 +256,8 @@ fn check_permission(requests: &Requests<'_>, message: &ControlMessage) -> Result
     })
 }
 
-/// Logs the user of a change that another member has sent, because the reply may never reach that member.
+/// Writes an audit record for a change that another member has sent here. The client's member may never receive the
+/// reply, so the member that executes the change records the user too.
 fn log_execution(requests: &Requests<'_>, envelope: &ControlEnvelope) {
     if let ControlMessage::Request { request, caller } = &envelope.message
         && envelope.from != own_id(requests)

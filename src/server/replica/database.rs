@@ -30,7 +30,8 @@ pub const OUTSTANDING_KEPT_MAX: usize = 4096;
 /// The replica's data. The fields that come from [`ReplicaParts`] are described there.
 pub struct Database {
     tree: Rc<RefCell<Tree>>,
-    /// `None` if the frontend on this executor applies the announced transactions to `tree`.
+    /// The buffer for the effects of applying a transaction to `tree`. It is `None` if the replica does not apply
+    /// transactions itself, because the frontend on this executor does.
     effects: Option<Effects>,
     settings: PrepSettings,
     shared: Arc<Shared>,
@@ -165,7 +166,8 @@ impl Database {
         self.is_accepting = false;
     }
 
-    /// Whether the log can take a write that the server could also retry later.
+    /// Whether the server accepts writes and the log has room now. Writes that the server issues itself, such as the
+    /// close of an expired session, are postponed until this is true.
     pub fn has_room(&self) -> bool {
         self.is_accepting && self.log.room() == LogRoom::Free
     }
@@ -188,7 +190,8 @@ impl Database {
     }
 
     /// Whether the unsynced entries take more than half of the disk space left for the log. A learner then stops
-    /// reading proposals, because a snapshot can free space only once the log has all entries that are in the tree.
+    /// reading proposals. A snapshot can free space only once the log has every transaction that is in the tree, so the
+    /// backlog must remain small enough to fit on the disk.
     pub fn is_log_backlog_too_large(&self) -> bool {
         if !self.is_behind() {
             return false;
@@ -305,8 +308,8 @@ impl Database {
         }
     }
 
-    /// Stops announcing after `last`, and tells the log to remove the later entries. Returns whether it also loads
-    /// another tree.
+    /// Stops announcing transactions after `last`, and tells the log to remove the later entries. Returns true if the
+    /// tree already contains some of those entries, in which case the log role also loads an earlier tree from disk.
     pub fn begin_truncation(&mut self, last: Zxid) -> bool {
         if last < self.committed {
             self.committed = last.max(self.announced);

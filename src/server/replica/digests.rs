@@ -140,16 +140,17 @@ pub fn send(member: &mut Member, link: LinkId, packet: &PeerPacket) {
     }
 }
 
-/// The differences that the frontends have reported. A frontend on another executor has its own tree, which can be the
-/// only wrong one.
+/// The differences from the leader's digest that the frontends have reported. A frontend on another executor has its
+/// own tree, which can be wrong even if the replica's tree is right.
 ///
-/// Invariant: they describe the current trees. A report that was under way when the trees were replaced is ignored, so
-/// a member never gives up a new tree for the fault of an old one.
+/// Invariant: the stored differences describe the current trees. A report that was under way when the trees were
+/// replaced is ignored, so a member never gives up a new tree for the fault of an old one.
 #[derive(Debug, Default)]
 pub struct FrontendDigests {
     /// The last difference of each frontend that has reported one, by its index.
     differences: BTreeMap<u16, u64>,
-    /// How often the frontends have been told to discard or replace their trees.
+    /// The number of times that the frontends have been told to discard or replace their trees. A report carries the
+    /// frontend's own count, so a report about an earlier tree can be recognised.
     tree_replacements: u64,
 }
 
@@ -180,7 +181,8 @@ impl FrontendDigests {
 
 /// Returns the members whose trees differ from a quorum's, or `None` if no quorum has the same tree.
 fn outliers(reports: &BTreeMap<Sid, DigestCheck>, quorum: &QuorumVerifier) -> Option<Vec<Sid>> {
-    // A member that has not applied the transaction with which the difference began only seems to agree.
+    // `since` is the latest zxid at which any member's difference took its current value. A member that has not applied
+    // that transaction yet only seems to agree with the others, so its report is ignored.
     let since = reports.values().map(|check| check.since).max()?;
     let difference = |sid: Sid| {
         let check = reports.get(&sid)?;

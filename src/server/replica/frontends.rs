@@ -88,7 +88,7 @@ impl Frontends {
         self.post(origin.frontend, ToFrontend::Disconnect(origin.conn));
     }
 
-    /// Closes a connection that no longer owns its session, and releases one of its requests.
+    /// Closes a connection that no longer owns its session, and drops its request `reply_to` without a reply.
     pub fn reject_former_owner(&self, reply_to: ReplyTo) {
         self.disconnect(reply_to.origin);
         self.drop_request(reply_to);

@@ -288,8 +288,9 @@ impl Leading<'_> {
         }
     }
 
-    /// Returns whether an admitted session is open or local. A session that this server does not track is
-    /// local to some server.
+    /// Returns the state in which `prep` must treat a session whose request has been admitted: `Local` or `Open`. If
+    /// local sessions are enabled, a session that the leader's tracker does not know is a local session of this or
+    /// another server.
     #[inline]
     fn admitted_state(&self, session: SessionId) -> SessionState {
         if self.sessions.locals().are_enabled() && self.session_state(session) == SessionState::Unknown {
@@ -435,7 +436,8 @@ impl Leading<'_> {
             return;
         };
 
-        // The request does not show which nodes a recursive delete reaches.
+        // The request does not show which nodes a recursive delete reaches. It may reach a quota node, so a multi that
+        // contains one is treated as a misuse.
         let is_recursive = |op: &Request<'_>| matches!(op, Request::RemoveRecursive { .. });
         let is_misuse = misuses_quota_node(&self.db.tree().borrow(), request).is_some()
             || matches!(request, Request::Multi(ops) if ops.iter().any(is_recursive));

@@ -40,7 +40,9 @@ impl Learning<'_> {
             {
                 self.clients.frontends.reject_former_owner(reply_to);
             }
-            // ZooKeeper would never answer. The eviction keeps the connection's later writes from overtaking this one.
+            // This leader cannot prepare ClickHouse Keeper's writes, and a ZooKeeper leader would never answer one. The
+            // write is dropped and the connection is closed, so that the connection's later writes cannot take effect
+            // without this one.
             ToReplica::Write(write) if write.extension.is_some() && self.member.leader_lacks_extensions() => {
                 self.clients.sessions.evict(write.session);
                 self.clients.frontends.drop_request(write.reply_to);

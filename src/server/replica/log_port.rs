@@ -18,9 +18,11 @@ use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Entries, ToLog};
 use crate::monitor;
 
-/// The size of the blocks that a leader's entries share. The history frees them in order, so none stays half used.
+/// The size of the memory blocks that a leader's log entries share. Zab's history drops entries in the order in which
+/// they were encoded, so a few old entries cannot keep a block allocated for long.
 const BLOCK_BYTES: usize = 32 * 1024;
-/// A longer entry gets an allocation of its own, so that little of a block is wasted.
+/// The longest entry that is stored in a shared block. A longer entry gets its own allocation, so that at most an
+/// eighth of a block stays unused when the next entry does not fit.
 const SHARED_ENTRY_MAX_BYTES: usize = BLOCK_BYTES / 8;
 
 /// A log on the replica's executor. The trait hides its disk, so that the replica needs no type parameter.

@@ -1,18 +1,20 @@
 //! A member between two terms, and what happens to its clients meanwhile.
 //!
-//! After a handover, their requests are simply held. After the loss of the leader, a learner *suspends* them:
+//! During a handover, the clients' requests are simply held. A learner that has lost its leader *suspends* its clients:
 //!
 //! 1. The frontends stop reading, so clients get no replies, not even to pings.
-//! 2. It catches up with the next leader, but applies nothing until a quorum has adopted that leader's history.
-//! 3. It applies that history. Watches fire as usual, and forwarded writes that the history contains get their replies.
-//! 4. It claims its sessions and forwards the remaining requests again (`zab_handler/terms.rs`). The frontends
-//!    continue.
+//! 2. The member catches up with the next leader, but applies nothing until a quorum has adopted that leader's history.
+//! 3. The member applies that history. Watches fire as usual, and forwarded writes that the history contains get their
+//!    replies.
+//! 4. The member claims its clients' sessions at the new leader, and forwards the remaining requests again
+//!    (`zab_handler/terms.rs`). The frontends continue.
 //!
 //! When these steps cannot give every client its true answers and events, the connections are closed instead.
 //!
 //! Invariant: a write takes effect at most once. The history of earlier epochs is final once a leader is active, so a
-//! write that is missing from it will never commit. A fence keeps a connection that its client has abandoned from
-//! writing. A ZooKeeper leader logs no fence, so no connection outlives such a leader.
+//! write that is missing from it will never commit. A connection that its client has abandoned cannot repeat its
+//! writes, because the *fence* that the leader logs when a session is resumed (`requests/resume.rs`) closes that
+//! connection. A ZooKeeper leader logs no fence, so a member closes all client connections when it loses such a leader.
 //!
 //! With `readonlymode.enabled`, a member that finds no leader serves its last state to clients that allow this. After a
 //! restart that is the whole log, as in ZooKeeper. The mode ends as soon as a leader is elected, whether or not that
@@ -28,10 +30,12 @@ use super::clients::Clients;
 use super::database::Database;
 use crate::mailbox::messages::{ToFrontend, ToReplica};
 
-/// A client waits for at most its session timeout divided by this. Clients give up after two thirds of the timeout, and
-/// one third may have passed since their last reply.
+/// A suspended client waits for at most its session timeout divided by this number. A client gives up after two thirds
+/// of the timeout without a reply, and one third may already have passed when the suspension begins. Waiting for a
+/// quarter stays within the remaining third.
 const WAITS_PER_TIMEOUT: i64 = 4;
-/// The most transactions that are held back while catching up, in bytes of log entries.
+/// The maximum size of the log entries that a member may receive, but not apply, while its clients are suspended. Above
+/// this size it closes their connections, and applies the transactions.
 pub(super) const WITHHELD_MAX_BYTES: u64 = 64 << 20;
 
 /// The state of a member that neither leads nor follows.
@@ -121,8 +125,9 @@ impl Looking {
         self.suspension.is_some()
     }
 
-    /// Whether `txn`, which matches no forwarded request, was written through another member since the leader was lost.
-    /// This detects a move under a new leader that runs ZooKeeper.
+    /// Whether `txn`, which matches no forwarded request, shows that its session has written through another member
+    /// since the leader was lost. This detects that a client has moved even if the new leader runs ZooKeeper, which
+    /// logs no fence.
     pub fn shows_move(&self, txn: &Txn) -> bool {
         let Some(suspension) = &self.suspension else {
             return false;
@@ -206,7 +211,7 @@ impl Waiting<'_> {
     fn deadlines(&self, now: Millis) -> Vec<Deadline> {
         let mut deadlines = Vec::new();
         for (session, timeout_ms) in self.clients.sessions.timeouts() {
-            // A request that was already unanswered counts towards the wait.
+            // If the session has an unanswered request, its client has been waiting since that request was forwarded.
             let since = self.clients.forwarded.waiting_since(session).unwrap_or(now);
             let at = since.plus(i64::from(timeout_ms) / WAITS_PER_TIMEOUT);
             deadlines.push(Deadline { at, session });
@@ -321,7 +326,9 @@ impl Waiting<'_> {
         self.clients.disconnect_all();
     }
 
-    /// Ends the suspension unless the new leader directly follows the one under which the clients were served.
+    /// Ends the suspension unless the new leader's epoch directly follows the epoch in which the clients were served.
+    /// In the same epoch, the leader may still execute the unanswered requests, so repeating them could execute them
+    /// twice. After a skipped epoch, there may have been another leader in between.
     fn check_epoch(&mut self) {
         let epochs_since_serving = self.accepted.to_u32().checked_sub(self.looking.served_epoch.to_u32());
         match epochs_since_serving {

@@ -2,8 +2,9 @@
 //!
 //! Handlers give the peer its inputs here. The resulting actions are queued, and `zab_handler.rs` executes them.
 //!
-//! Invariant: actions are executed in order, except that those which an action causes come before the remaining ones.
-//! An input that can end the term is its handler's last, because the state changes only when the actions are executed.
+//! Invariant: actions are executed in order, except that those which an action causes come before the remaining ones. A
+//! handler must do nothing more after it has passed an input that can end the term. The `ReplicaState` changes only
+//! when the actions are executed, so the handler would still act in the old term.
 
 pub(super) mod connections;
 mod reconfig;
@@ -40,8 +41,8 @@ use crate::mailbox::Outlet;
 use connections::QuorumConnections;
 pub(super) use reconfig::SaveUrgency;
 
-/// The most that the protocol's clock advances between two readings. If this process was paused for longer, it was not
-/// listening, so that time must not count as silence of its peers.
+/// The most that the protocol's clock advances between two readings. A longer gap means that this process was paused
+/// and was not reading its connections, so that time must not count as silence of its peers.
 const CLOCK_STEP_MAX_MS: i64 = 100;
 /// The zxid counter at which a leader starts a new epoch, long before the counter overflows.
 pub const ROLL_OVER_AT: u32 = 0xf000_0000;
@@ -54,7 +55,8 @@ pub struct MemberParts {
     pub config: Arc<EnsembleConfig>,
     /// The newest list that the data shows to be committed. It applies if it is newer than `config`.
     pub committed: Option<Arc<EnsembleConfig>>,
-    /// The newest version of the member list in the data that an edited configuration file has replaced, or 0.
+    /// The version of the newest member list in the data that the operator has overridden by editing the configuration
+    /// file, or 0 if there is none. A list up to this version is ignored when the tree is reloaded.
     pub superseded_config: u64,
     /// Whether recovery found the data damaged, so that the member must fetch the state from a leader.
     pub is_damaged: bool,
@@ -93,10 +95,11 @@ pub struct MemberParts {
 /// A member of an ensemble.
 pub struct Member {
     peer: Peer,
-    /// The actions that are not executed yet. The first `new_actions` were added since the last one was taken.
+    /// The actions that are not executed yet. The first `new_actions` of them were queued since the last action was
+    /// taken. They were caused by that action, and so come before the older ones.
     actions: VecDeque<Action>,
     new_actions: usize,
-    /// Empty between inputs. It is a field only to reuse its memory.
+    /// The buffer in which the peer returns its actions. It is empty between inputs, and is kept to reuse its memory.
     outbox: Outbox,
     /// The state that the peer's executed actions have reported.
     serving_state: ServingState,
@@ -204,7 +207,7 @@ impl Member {
         self.leader_priority = priority;
     }
 
-    /// Returns the priority that this member has as a successor.
+    /// Returns the priority that this member reports to its leader, which uses it to choose a successor.
     pub(super) fn reported_priority(&self) -> Priority {
         let priority = self.peer.priority_to_report(self.priority(), self.clock);
         if self.shared.shedding.is_draining() {
@@ -386,7 +389,8 @@ impl Member {
         let Some(handler) = self.learner_with_id(sid) else {
             return LearnerStatus::down(sid, is_observer);
         };
-        // An observer sends no ACKs, so use the last zxid sent to it.
+        // An observer sends no ACKs, so use the last zxid sent to it. A follower has what it has acknowledged, or else
+        // the part of its own log that it kept when it synchronised.
         let last = if is_observer {
             handler.sent
         } else {

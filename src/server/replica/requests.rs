@@ -23,7 +23,8 @@ use super::member::Member;
 use super::state::ReplicaState;
 use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend, ToReplica, Write};
 
-/// A confirmation round that no leader reaches.
+/// The id of a confirmation round that no leader ever confirms. A sync gets this id if it arrives when the Zab peer no
+/// longer leads.
 const UNREACHABLE_ROUND: u64 = u64::MAX;
 
 /// The handler of clients' requests.
@@ -163,7 +164,8 @@ impl Requests<'_> {
     pub fn on_confirmed(&mut self, round: u64) {
         while let Some(sync) = self.clients.syncs.unconfirmed.pop_front_if(|sync| sync.round <= round) {
             match sync.waiter {
-                // A refusal waits for no commit, so that refusals do not pile up while the disks are stalled.
+                // A refusal needs only the confirmation of the leader. It does not wait for earlier proposals to
+                // commit, because refusals would then pile up while the disks are stalled.
                 SyncWaiter::Refusal { .. } => self.complete_sync(sync.waiter),
                 waiter => self.complete_sync_after(sync.upto, waiter),
             }
@@ -211,7 +213,8 @@ impl Requests<'_> {
     fn execute(&mut self, message: ToReplica) {
         let sessions = &self.clients.sessions;
         match message {
-            // The client's connection is being closed.
+            // This member serves no clients, and the connection that sent the request is being closed. Drop the
+            // request.
             _ if !self.state.is_serving() && !self.state.is_read_only() => {}
             ToReplica::Open {
                 reply_to,
@@ -343,7 +346,9 @@ impl Requests<'_> {
         let Committed { txn, reply_to, .. } = committed;
         let session = txn.session;
         match self.clients.forwarded.take_match(session, txn.cxid) {
-            // The refusal may be for a late write of the client's previous connection, which had the same cxid.
+            // The leader reports that the session has moved. That error may belong to a late write of the client's
+            // previous connection, which had the same cxid. The outcome of this request is then unknown, so the
+            // connection is closed without a reply.
             Match::Oldest(request) if is_refused_as_moved(&txn.op) => {
                 Probe::ForwardedWriteRejectedAsMoved.reach();
                 self.clients.abandon(session);
@@ -355,7 +360,8 @@ impl Requests<'_> {
             Match::None if txn.is_fence() => self.on_fence(txn),
             Match::None if self.state.shows_move(txn) => self.clients.abandon(session),
             Match::None => {}
-            // A client that moves may start its xids again, and a ZooKeeper leader logs no fence.
+            // The transaction may belong to another connection of the session: a client that moves may restart its
+            // xids, and a ZooKeeper leader logs no fence that would have closed this connection.
             Match::OutOfOrder => {
                 tracing::warn!(%session, "a transaction overtook a forwarded request; closing the client's connection");
                 self.clients.abandon(session);
@@ -365,7 +371,8 @@ impl Requests<'_> {
 
     /// Answers a sync once everything up to `upto` has been announced.
     fn complete_sync_after(&mut self, upto: Zxid, waiter: SyncWaiter) {
-        // At the start of an epoch, `upto` is not a transaction, so it cannot be compared with the announced zxid.
+        // At the start of an epoch, `upto` is not the zxid of a transaction, so the announced zxid would not reach it
+        // until the next write. Check instead that no transaction up to `upto` is still outstanding.
         let is_announced = self.db.outstanding().front().is_none_or(|next| next.txn.zxid > upto);
         if is_announced {
             return self.complete_sync(waiter);

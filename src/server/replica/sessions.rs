@@ -123,9 +123,10 @@ impl Sessions {
         };
         assert!(self.is_owner(session, origin), "a session is granted only to its owner");
 
-        // Clients may reconnect any number of times while the disk is stalled, so drop the handshakes of former owners.
-        // Each owner has about one handshake, so above twice the number of owners, most handshakes are stale. Waiting
-        // for that keeps the cost per handshake constant.
+        // Clients may reconnect any number of times while the disk is stalled, so the handshakes of former owners must
+        // be dropped. Each current owner has about one handshake. When the queue is more than twice as long as the
+        // number of owners, most of its entries are therefore stale. Cleaning up only then keeps the average cost per
+        // handshake constant.
         if self.handshakes.len() > 2 * self.owners.len() {
             self.handshakes
                 .retain(|handshake| self.owners.get(&handshake.session) == Some(&Owner::Here(handshake.origin)));
@@ -181,7 +182,8 @@ impl Sessions {
         self.locals.record_closed(session, now);
     }
 
-    /// Keeps only the local owners of a leader that has handed over. As a learner, it must report their sessions.
+    /// Called on a leader that has handed over. Forgets the owners on other members. This member is about to become a
+    /// learner, so it also starts to report the activity of its own clients' sessions.
     pub fn on_handed_over(&mut self, tracker: &SessionTracker) {
         self.owners.retain(|_, owner| matches!(owner, Owner::Here(_)));
         for &session in self.owners.keys() {
@@ -266,7 +268,7 @@ impl Sessions {
         self.evict(session);
     }
 
-    /// Checks some of the sessions. `tracker` is set if this server orders writes.
+    /// Asserts the invariants for a bounded number of the sessions. `tracker` is set if this server orders writes.
     pub fn check(&self, tracker: Option<&SessionTracker>) {
         assert!(
             tracker.is_none() || self.reported.is_empty(),

@@ -27,13 +27,15 @@ use crate::mailbox::messages::ToLog;
 
 /// The writer pauses for `PAUSE` after this many bytes, which limits it to 25 MB/s on any disk.
 ///
-/// Snapshots bypass the page cache, and every log sync waits for the disk's own cache to be flushed. A znode with more
-/// data than this causes only one pause, so znodes of 1 MB are written at up to 100 MB/s.
+/// The limit protects the latency of the log: snapshots bypass the page cache, and every log sync waits until the disk
+/// has flushed its own cache, including the snapshot's bytes. A znode with more data than this causes only one pause,
+/// so znodes of 1 MB are written at up to 100 MB/s.
 const PAUSE_AFTER_BYTES: usize = 256 * 1024;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// If the log has grown by this much more than the snapshot, the writer does not pause, and its slices are
-/// [`CATCH_UP_FACTOR`] times as large. Otherwise a restart would spend far longer on the log than on the snapshot.
+/// The most by which the log's growth since the start of a snapshot may exceed the bytes of that snapshot written so
+/// far. Beyond it, the writer *catches up*: it does not pause, and its slices are [`CATCH_UP_FACTOR`] times as large.
+/// Otherwise a restart would spend far longer on the log than on the snapshot.
 const LOG_LEAD_MAX_BYTES: u64 = 64 << 20;
 const CATCH_UP_FACTOR: usize = 8;
 /// The writer also catches up while the earlier states of changed znodes, which the tree keeps for the snapshot, take
@@ -118,11 +120,13 @@ pub(crate) struct SpaceNeeds {
     pub is_wanted: Cell<bool>,
     /// The length of the snapshot in progress so far.
     pub written_bytes: Cell<u64>,
-    /// Whether the snapshot in progress waits for the log. The log must then not wait for the snapshot.
+    /// Whether the snapshot in progress waits for the log to become durable. The log must then not wait for the
+    /// snapshot to free space, because each would wait for the other.
     pub awaits_log: Cell<bool>,
     /// When the last attempt failed to write its file, if it did.
     pub failed_at: Cell<Option<Instant>>,
-    /// The length of a leader's snapshot that could not be stored, until the member has caught up.
+    /// The length of a leader's snapshot that this member has received but could not store. It is 0 if there is none,
+    /// and is reset when the member serves again.
     pub incoming_bytes: Cell<u64>,
     /// Ends the delay after a failed snapshot early.
     retry: Notify,

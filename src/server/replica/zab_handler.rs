@@ -3,8 +3,9 @@
 //! `packets.rs` gives it the packets of other members, and `terms.rs` changes the `ReplicaState`. The other files each
 //! own one part of the work. The handler uses only mailboxes, not sockets or files.
 //!
-//! Invariant: all actions are executed before the next event, so that the `ReplicaState` agrees with the peer. After
-//! shutdown has ended the log, a single voter's peer can lead again, but the replica stays `Looking`.
+//! Invariant: all actions are executed before the next event, so that the `ReplicaState` agrees with the peer. The one
+//! exception is shutdown: the peer of an ensemble's only voter can elect itself again after the log has ended, but the
+//! replica then stays `Looking`.
 
 mod election_port;
 mod event_log;
@@ -85,7 +86,8 @@ impl ZabHandler<'_> {
         self.zab.shared.observations.count_replica_tick();
         self.advance_clock();
 
-        // The connections come first, because a heartbeat can keep the peer from suspecting a member.
+        // Handle the connections and heartbeats before the peer's timers, because they can postpone the suspicion of a
+        // member that seems silent.
         self.with_election(ElectionPort::update_looking);
         self.close_unidentified();
         self.with_election(ElectionPort::on_tick);
@@ -156,7 +158,8 @@ impl ZabHandler<'_> {
         let pending_syncs = self.clients.syncs.len();
         let status = self.zab.stats.status(self.member, pending_syncs, self.now.monotonic);
         if command == FourLetterCommand::Mntr {
-            // The timer may not have sampled a learner since it joined, or since a reset: its series would be missing.
+            // Sample the lag now. The timer may not have sampled a learner since it joined, or since the metrics were
+            // reset, and that learner would then be missing from the output.
             stats::record_lag(&status.members, self.metrics);
         }
         status
@@ -292,7 +295,8 @@ impl ZabHandler<'_> {
 
     /// Saves the epochs, and makes the received snapshot the current generation.
     fn adopt_snapshot(&mut self, epochs: Epochs) {
-        // The snapshot may contain a later member list.
+        // The snapshot may contain a later member list. The committed list must be durable first, so that after a
+        // restart this member knows both lists that may be in effect.
         self.member.save_committed_config(self.db.log(), SaveUrgency::Required);
         self.db.replace_on_disk(ToLog::Save { epochs, adopt: true });
     }
@@ -306,6 +310,8 @@ impl ZabHandler<'_> {
     }
 
     fn begin_receiving(&mut self, link: LinkId, last: Zxid) {
+        // Receiving a snapshot replaces the tree without applying the transactions in between, so no watch would fire
+        // for them. Suspended clients are therefore disconnected, and restore their watches when they reconnect.
         self.while_looking(|waiting| {
             Probe::SuspensionEndsForSnapshot.reach_if(waiting.looking.is_suspended());
             waiting.abandon("this member needs the leader's snapshot, so they would miss events");
@@ -336,12 +342,14 @@ impl ZabHandler<'_> {
         self.zab.stop.set(StopReason::DataDirectory(reason));
     }
 
-    /// Appends a proposal to the log, whether it is our own or the leader's. The proposal then awaits its commit.
+    /// Appends a proposal to the log. On a learner, this also queues the transaction until it is committed. A leader
+    /// has already queued the transaction when it prepared it.
     fn append(&mut self, zxid: Zxid, entry: Bytes) {
         if let Some(txn) = self.zab.staged.take() {
             assert_eq!(txn.zxid, zxid, "a packet leads to one entry");
-            // The leader has prepared the transaction, so there are no hashes. The request that it answers is found
-            // when it is announced.
+            // `hashes` caches node hashes from the preparation of a transaction. They are valid only for the tree on
+            // which it was prepared, which is the leader's, so a learner has none. `reply_to` is filled in when the
+            // transaction is announced, by matching it with this member's forwarded requests.
             let hashes = None;
             let reply_to = None;
             self.db.push(Committed::new(txn, hashes, reply_to, self.now.instant));
@@ -352,6 +360,8 @@ impl ZabHandler<'_> {
             );
         }
 
+        // Before a new member list is logged, the committed list must be durable. After a restart, this member then
+        // knows both lists that may be in effect.
         if read_config(&entry).is_some() {
             self.member.save_committed_config(self.db.log(), SaveUrgency::Required);
         }
@@ -459,8 +469,8 @@ impl ZabHandler<'_> {
         });
     }
 
-    /// Frees the tree here and on every frontend, so that its memory can hold the next one. Zab reloads the state from
-    /// disk before it takes part in an election, unless another tree arrives.
+    /// Frees the tree here and on every frontend, so that the next tree can reuse the memory. If no other tree arrives,
+    /// the Zab peer reloads the state from disk before it takes part in an election.
     fn discard_tree(&mut self) {
         assert!(
             !self.state.is_serving() && !self.state.is_read_only(),

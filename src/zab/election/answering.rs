@@ -67,8 +67,9 @@ impl Election {
             let has_same_members = config.is_same_membership(self.electorate.committed());
             out.push(ElectionAction::NewerConfig(Arc::new(config)));
             if !has_same_members {
-                // The election continues under that configuration or, if the caller rejects it, with the next
-                // notification.
+                // The notification is not counted. If the caller adopts the newer configuration, the election restarts
+                // under it. Otherwise the sender's next notification is counted, because this version is not reported
+                // again.
                 return;
             }
         }
@@ -93,8 +94,9 @@ impl Election {
         if self.state != PeerState::Looking || !self.settings.takes_newer_config {
             return None;
         }
-        // Never adopt another ensemble's member list. A member that was just restored compares only the seeds, because
-        // it needs the list of those restored earlier, whose id already differs from its own.
+        // Never adopt another ensemble's member list. A member that was just restored compares only the seeds
+        // (`restored`), not the full ids. It needs the list of the members that were restored earlier, and their id is
+        // already derived from the seed, and so differs from its own.
         let is_just_restored = self.epochs.seed().is_some();
         let is_other_ensemble = if is_just_restored {
             self.epochs.is_unrelated_to(notification)
@@ -123,9 +125,9 @@ impl Election {
 
         self.count_vote(from, notification, now, out);
 
-        // A Ringkeeper member that started looking just after us dropped our vote, because it still had a leader.
-        // Resend it now, where Java waits for the resend timer. This cannot loop, because only the side with the better
-        // vote replies.
+        // A Ringkeeper member that started looking just after this server has dropped our vote, because it still had a
+        // leader when the vote arrived. Resend the vote now, whereas Java waits for the resend timer. This cannot loop,
+        // because only the server with the better vote replies.
         let is_still_looking = self.state == PeerState::Looking;
         let lacks_our_vote = notification.round == self.round && notification.vote < self.proposal;
         if may_reply && is_still_looking && notification.is_ringkeeper && lacks_our_vote {

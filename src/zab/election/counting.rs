@@ -50,8 +50,8 @@ impl Election {
 
         let is_countable = match notification.vote.leader() {
             Some(leader) => self.electorate.is_voter(leader),
-            // A joining member that does not yet know that it is a voter votes for no server. Still adopt its round,
-            // because it would ignore votes from an older one.
+            // A joining member that does not yet know that it is a voter votes for no server. Its notification is still
+            // processed so that this server adopts its round, because the member ignores votes from older rounds.
             None => notification.state == PeerState::Looking,
         };
         if !is_countable {
@@ -79,8 +79,9 @@ impl Election {
             self.add_result_waiter(from);
         }
 
-        // The abstainer may still vote for us: an empty member does if we are a recovered survivor, and a member that
-        // yields does if our history is at least its own. It ignores votes from an older round, so join its round.
+        // The abstainer may still vote for this server. An empty member does so if this server is a recovered survivor,
+        // and a member that yields does so if this server's history is not behind its own. The abstainer ignores votes
+        // from older rounds, so this server joins the abstainer's round.
         let may_yield = notification.holds != HeldData::Nothing && !self.foreign_voters.contains(&from);
         let may_vote_for_us = self.holds.is_recovery_seed() || may_yield;
         if may_vote_for_us && notification.round > self.round {
@@ -142,7 +143,8 @@ impl Election {
         }
         running.established.insert(from, theirs);
 
-        // The votes of our round include our own, which must not decide anything while this server waits for voters.
+        // The tally of our round includes this server's own vote. That vote must not decide anything while this server
+        // has no data and waits for voters that may have some, so the tally is not used then.
         let may_use_round = is_our_round && !self.awaits_voters;
         let Some(running) = &self.running else { return };
         let has_won_our_round = may_use_round && self.has_established_quorum(&theirs, &running.received);
@@ -245,8 +247,9 @@ impl Election {
         is_leader_reachable && self.electorate.voters().iter().all(needs_no_wait)
     }
 
-    /// Makes this server, which has won, send the result to each Ringkeeper voter that is no quorum together with it.
-    /// If such a voter hears only the winner, it cannot count a quorum by itself.
+    /// Called on the winner. Arranges to send the result to each Ringkeeper voter that does not form a quorum with the
+    /// winner alone. If such a voter hears only the winner, it never counts a quorum of votes, and would not learn the
+    /// result by itself.
     fn add_dependent_voters_to_waiters(&mut self) {
         let Some(running) = &self.running else { return };
         for (&voter, vote) in &running.received {

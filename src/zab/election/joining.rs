@@ -6,8 +6,9 @@
 //!
 //! For the same reason, a server may join a leader whose other followers it cannot hear.
 //!
-//! Invariant: only a report of the leader itself has this effect, and only on a server that votes and is known to
-//! belong to the same ensemble. The rules for empty, damaged and foreign servers rely on a quorum of others.
+//! Invariant: a server counts itself only if the leader itself reports that it leads, and only if the server votes and
+//! is known to belong to the leader's ensemble. Empty, damaged and foreign servers never count themselves, because
+//! their safety rules rely on a quorum of other members.
 
 use ids::{Sid, Zxid};
 use probe::Probe;
@@ -17,7 +18,8 @@ use crate::origin::HeldData;
 use crate::vote::{CountedVote, Notification, PeerState, Vote};
 
 impl Election {
-    /// Returns whether `from` reports that it leads, and this server should complete its quorum.
+    /// Returns whether `from` reports that it leads, and this server should join it although it has not seen a quorum
+    /// of other servers follow it.
     pub(super) fn completes_quorum_of(&self, from: Sid, notification: &Notification) -> bool {
         let Some(running) = &self.running else { return false };
         let vote = &notification.vote;
@@ -31,8 +33,9 @@ impl Election {
         } else {
             !would_depose(&running.initial, vote)
         };
-        // The other voters may be about to replace that leader. They have until our vote is first resent to agree on
-        // another. A successor that was just designated is joined without this wait.
+        // The other voters may be about to replace that leader, so this server first gives them time to agree on
+        // another one: until its own vote is resent for the first time. A successor that was just designated is joined
+        // without this wait.
         let has_no_other_winner = running.has_resent && running.decide_at.is_none();
 
         let theirs = CountedVote::new(notification);
@@ -53,7 +56,8 @@ impl Election {
         is_active(leader) && own.is_some_and(|own| !would_depose(&own, leader))
     }
 
-    /// Returns whether the sender has the data of this ensemble, and has not just taken over the address of a member.
+    /// Returns whether the sender runs Ringkeeper and is known to have the data of this ensemble. A server of another
+    /// ensemble may have taken over the address of a member, and must not be joined.
     fn shares_data_with(&self, from: Sid, notification: &Notification) -> bool {
         let is_same_ensemble = match (self.holds, notification.holds) {
             (HeldData::Nothing, _) | (_, HeldData::Nothing) => false,

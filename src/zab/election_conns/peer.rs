@@ -97,7 +97,7 @@ impl RemoteServer {
             self.next_address = self.configured.len();
         }
         let count = self.configured.len() + self.advertised.len();
-        // There is no remainder if the server has no known address.
+        // `checked_rem` returns `None` if the server has no known address.
         let index = self.next_address.checked_rem(count)?;
         self.next_address = index + 1;
         self.configured.iter().chain(&self.advertised).nth(index).cloned()

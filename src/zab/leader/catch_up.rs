@@ -66,7 +66,8 @@ impl Leader {
     pub(super) fn begin_sync(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
         let handler = &self.handlers[&link];
         if self.is_foreign(handler.sid) {
-            // It connected before the id was known. It gets the id when it reconnects.
+            // The learner has another ensemble's data, but was admitted because this ensemble's id was not known yet.
+            // When it reconnects, `admit` sends it the id and rejects it.
             return self.close(link, CloseReason::OtherEnsemble, out);
         }
 

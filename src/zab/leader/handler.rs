@@ -110,13 +110,15 @@ pub struct LearnerHandler {
     pub heard: Millis,
     /// When it is pinged next.
     pub ping_at: Millis,
-    /// It has answered a ping, so it has finished joining and is expected to answer every further one.
+    /// Whether the learner has answered a ping. It has then finished joining, and is expected to answer every further
+    /// ping.
     pub(super) answers_pings: bool,
-    /// When it was sent the first heartbeat since it was last heard, provided that it answers pings.
+    /// When the oldest unanswered heartbeat was sent. `None` if the learner has been heard since the last heartbeat, or
+    /// does not answer pings yet.
     pub(super) unanswered_since: Option<Millis>,
-    /// The last confirmation round that it was sent, or 0.
+    /// The id of the last confirmation round (`rounds`) that was sent to the learner. Ids start at 1, so 0 means none.
     pub(super) round_sent: u64,
-    /// The last confirmation round that it has answered, or 0.
+    /// The id of the last confirmation round that the learner has answered, or 0 if it has answered none.
     pub(super) round_answered: u64,
     /// Since when a sync has waited for this learner to answer a round. Each confirmed round resets it.
     pub(super) round_waiting_since: Option<Millis>,
@@ -124,9 +126,9 @@ pub struct LearnerHandler {
     reading_upto: Option<Zxid>,
     /// The bytes that were queued for it since its link last drained.
     window_bytes_used: usize,
-    /// The window is full.
+    /// Whether `window_bytes_used` has reached the window's size. No more entries are sent until the link drains.
     is_window_full: bool,
-    /// The round of each SYNC that is not confirmed yet.
+    /// The confirmation round that each of the learner's unconfirmed SYNCs waits for, oldest first.
     unconfirmed_syncs: VecDeque<PendingRound>,
     /// For each confirmed, unanswered SYNC, the last proposal at the time of the request.
     confirmed_syncs: VecDeque<Zxid>,

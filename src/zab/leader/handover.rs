@@ -182,7 +182,8 @@ impl Leader {
         let can_lead = |handler: &&LearnerHandler| handler.acked >= self.committed && verifier.weight(handler.sid) > 0;
         let mut candidates = ready_voters.clone().filter(can_lead);
 
-        // Java members were already sent the designated leader, and follow it.
+        // A reconfiguration has designated the next leader. Java members have already been sent its id and will follow
+        // it, so no other member may be named.
         if let Some(designated) = self.designated {
             let is_candidate = candidates.any(|handler| handler.sid == designated);
             return is_candidate.then_some(designated);

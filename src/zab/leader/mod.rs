@@ -84,7 +84,8 @@ pub struct Leader {
     hellos: BTreeSet<Sid>,
     /// The voters whose promises count.
     promised: BTreeSet<Sid>,
-    /// Those in `promised` whose history is newer than `elected_with`.
+    /// The voters in `promised` whose history is newer than `elected_with`. Only a *joiner*, which votes only in the
+    /// proposed configuration, is accepted with such a history (`promises`).
     joiners_ahead: BTreeSet<Sid>,
     /// The voters that have the epoch and its initial history on disk.
     synced: BTreeSet<Sid>,
@@ -93,10 +94,10 @@ pub struct Leader {
     origins: BTreeMap<Sid, DataOrigin>,
     /// This ensemble's identity.
     origin: DataOrigin,
-    /// Whether this member was just restored when it was elected.
+    /// Whether this member had been restored, and had not synchronised with any leader since, when it was elected.
     is_just_restored: bool,
-    /// Links of members with data from before a restore. They get no answer, so that they retry only after their
-    /// timeout.
+    /// The links of members whose data predates the restore of this ensemble. Their hellos get no answer and the links
+    /// stay open, so that these members retry only after their timeout.
     excluded: BTreeMap<Sid, LinkId>,
     /// The id to give the ensemble if it has none.
     new_id: EnsembleId,
@@ -119,7 +120,7 @@ pub struct Leader {
     designated: Option<Sid>,
     /// Why this leader has resigned, if it has.
     resigned: Option<&'static str>,
-    /// The highest epoch above ours that a voter has promised to another leader.
+    /// The highest epoch above this term's that a voter has promised to another leader, or 0 if there is none.
     later_promise: Epoch,
 }
 
@@ -306,7 +307,8 @@ impl Leader {
         self.note_origin(hello);
         self.looking_voters.remove(&hello.sid);
 
-        // Only voters affect the epoch. An observer with a very high epoch must not exhaust the range.
+        // Only the hellos of voters affect the epoch. Otherwise an observer that reports a very high epoch could use up
+        // the range of epochs.
         if !hello.is_observer && self.electorate.is_voter(hello.sid) {
             self.on_voter_hello(hello, out);
         }
@@ -514,7 +516,8 @@ impl Leader {
 
         self.committed = upto;
         self.confirm_before(upto, out);
-        // Flush before entries are evicted, because Java learners need a COMMIT for each.
+        // Send the commits before `history.commit` can evict their entries from the cache. A Java learner needs one
+        // COMMIT per entry, and the zxids for those are read from the cache.
         self.flush(history, out);
         history.commit(upto);
         out.push(Action::Deliver { upto });

@@ -117,7 +117,8 @@ impl Leader {
 
         let decided_id = self.known_origins().find_map(DataOrigin::decided);
         let any_id = self.known_origins().find_map(DataOrigin::id);
-        // Only if the quorum stores ids is every later leader sure to learn of the id from it.
+        // A later leader is certain to learn the id only if a quorum stores it. Without such a quorum, no new id is
+        // created, and an existing one is only tentative.
         let quorum_stores_ids = self.is_quorum_with_ids(&self.promised);
         self.origin = match (decided_id, any_id) {
             (Some(id), _) if quorum_stores_ids => DataOrigin::Decided(id),

@@ -30,7 +30,8 @@ impl Leader {
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.stage = HandlerStage::Promised;
         if abstains && handler.is_ringkeeper {
-            // A Ringkeeper learner sends -1 only if it is empty, so it is synchronised like any other empty learner.
+            // Treat an abstaining Ringkeeper learner as having an empty log. It sends -1 only if it is empty, so it can
+            // be synchronised like any other empty learner. Its promise is still not counted.
             handler.last = Zxid::ZERO;
             handler.current_epoch = Some(Epoch::default());
         } else {

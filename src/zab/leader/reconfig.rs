@@ -116,7 +116,8 @@ impl Leader {
         let designated = self.designate(at);
         let mut missed = Vec::new();
         for (link, handler) in &mut self.handlers {
-            // Ringkeeper learners keep this leader until the handover that follows, so that they keep their clients.
+            // Ringkeeper learners are told that this leader stays, even if another one is designated. They change
+            // leaders in the handover that follows, which lets them keep their client connections.
             let designated = if handler.is_ringkeeper { self.me } else { designated };
             let is_informed = handler.send_activation(*link, at, designated, history, out);
             if !is_informed {

@@ -1,8 +1,9 @@
 //! Confirmation rounds, which make the client request `sync` linearizable.
 //!
-//! A leader may have been replaced without knowing it. It therefore answers a sync only after a quorum has followed it
-//! at some time after the sync arrived. No later epoch can have committed anything by then. Each sync is assigned to a
-//! round that has not been sent yet, and a round is confirmed in one of two ways:
+//! A leader may have been replaced without knowing it. It therefore answers a sync only after a quorum has confirmed,
+//! at some time after the sync arrived, that it still follows this leader. That proves that no later leader had
+//! committed anything when the sync arrived. A *round* is one such request for confirmation, which several syncs can
+//! share. Each sync is assigned to a round that has not been sent yet, and a round is confirmed in one of two ways:
 //!
 //! - A quorum echoes the round's id, or a later one. The id is sent in the zxid field of a PING, which ZooKeeper and
 //!   Ringkeeper learners copy to their reply without interpreting it.
@@ -42,7 +43,8 @@ pub(super) struct PendingRound {
 pub(super) struct Rounds {
     /// The id of the newest round. The first one is 1.
     newest: u64,
-    /// The newest round was sent to a follower, so no further sync may join it.
+    /// Whether the newest round has been sent to a follower. A later sync must then start a new round, because the
+    /// follower may have answered before that sync arrived.
     is_sent: bool,
     /// The unconfirmed rounds, oldest first. Their number is bounded, because a new round begins only after a proposal
     /// or a round's PING, and a commit or a quorum's answer removes the earlier rounds.
@@ -55,7 +57,8 @@ impl Rounds {
         !self.unconfirmed.is_empty()
     }
 
-    /// Returns the round for a sync that arrives when `last` is the last proposal.
+    /// Returns the id of the round for a sync that arrives when `last` is the last proposal. The sync shares the newest
+    /// round if that round has not been sent, and nothing has been proposed since it began.
     fn join(&mut self, last: Zxid) -> u64 {
         let has_same_last = self.unconfirmed.back().is_some_and(|round| round.last == last);
         if self.is_sent || !has_same_last {
@@ -81,8 +84,9 @@ struct Answer {
 }
 
 impl Leader {
-    /// Handles a serving learner's SYNC. It is answered once this leader is confirmed and all current proposals are
-    /// committed. `flush` sends the round.
+    /// Handles a serving learner's SYNC. It is answered once a quorum has confirmed this leader and all current
+    /// proposals are committed. This method only assigns the SYNC to a confirmation round. The next `flush` sends the
+    /// PINGs of that round.
     pub fn on_sync(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
         let last = history.last();
         let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.is_serving) else {
@@ -97,7 +101,8 @@ impl Leader {
         self.confirm_if_alone(out);
     }
 
-    /// Handles a sync of this member's own client, and returns the round that it waits for. `flush` sends the round.
+    /// Handles a sync of this member's own client, and returns the id of the confirmation round that the sync waits
+    /// for. The next `flush` sends the PINGs of that round.
     pub fn on_own_sync(&mut self, history: &History, out: &mut Outbox) -> u64 {
         let round = self.rounds.join(history.last());
         self.confirm_if_alone(out);

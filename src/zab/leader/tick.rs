@@ -12,12 +12,12 @@ use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
 use crate::settings::ZabLimits;
 
-/// Within how many suspect timeouts a successor must have stored its epoch. Storing it takes several disk syncs, so the
-/// limit is generous. By default it is still far below `initLimit`, so that a successor whose disk has stalled is
-/// replaced soon.
+/// The time in which a successor must store its epoch after a handover, as a multiple of `suspect_ms`. Storing the
+/// epoch takes several disk syncs, so the limit is generous. By default it is still far below `initLimit`, so that a
+/// successor whose disk has stalled is replaced soon.
 const SUCCESSOR_DISK_FACTOR: i64 = 8;
 
-/// For how many suspect timeouts a Ringkeeper follower may be silent and still count as in sync.
+/// How long a Ringkeeper follower may be silent and still count as in sync, as a multiple of `suspect_ms`.
 const IN_SYNC_SILENCE_FACTOR: i64 = 2;
 
 /// A learner that has lacked a committed transaction for too long.
@@ -140,7 +140,8 @@ impl Leader {
     fn drop_silent(&mut self, now: Millis, out: &mut Outbox) {
         let mut faulty = Vec::new();
         for (link, handler) in &mut self.handlers {
-            // A learner that was waiting for the disk or its link had nothing to acknowledge.
+            // A learner that has acknowledged everything it was sent is not stuck, even if it is waiting for this
+            // leader to read the log from disk, or for its link to drain.
             handler.restart_ack_timer_if_idle(now);
             if self.rounds.is_waiting() && handler.round_answered < handler.round_sent {
                 handler.round_waiting_since.get_or_insert(now);
@@ -195,8 +196,8 @@ impl Leader {
         }
     }
 
-    /// Resigns if too few followers are in sync. This covers followers that do not finish joining, and therefore runs
-    /// only once per tick.
+    /// Resigns if too few followers are in sync. Unlike `check_lost_followers`, this also detects followers that never
+    /// finish joining. Joining takes time, so the check runs only once per `tickTime`.
     fn check_quorum(&mut self, now: Millis) {
         let is_in_sync = |handler: &LearnerHandler| {
             let limit_ms = self.silence_limit_ms(handler);
@@ -294,8 +295,9 @@ impl LearnerHandler {
     /// Returns whether a Ringkeeper learner is late with its reply to LEADERINFO or NEWLEADER. Such a learner gets no
     /// pings.
     ///
-    /// If the learner still waits for its disk, it needs no pings. If it has replied, this leader can send but not
-    /// receive, and pings would keep the learner from leaving.
+    /// There are two possible causes. If the learner is still waiting for its disk, it does not time out its leader,
+    /// and needs no pings. If the learner has replied, then this leader can send but not receive. Pings would keep the
+    /// learner from noticing that and leaving.
     fn owes_reply(&self, limits: &ZabLimits, now: Millis) -> bool {
         let owes_promise = self.stage == HandlerStage::Promising;
         let owes_ack = self.has_sent_new_leader && !self.has_acked_new_leader;

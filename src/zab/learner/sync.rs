@@ -44,16 +44,18 @@ impl Learner {
 
         let can_count = !self.abstains && current_epoch.is_some();
         let (last, current_epoch) = if self.wants_snapshot && can_count && self.leader_is_ringkeeper {
-            // The quorum may need this promise, so the snapshot must be requested without giving up the epoch. The
-            // leader can neither truncate nor continue a log that ends at the start of a later epoch, and so sends a
-            // snapshot. Overstating the history is safe.
+            // The usual request for a snapshot omits the epoch, and so is not counted as a promise. The quorum may need
+            // this promise, so this member instead reports that its log ends at the start of the next epoch. The leader
+            // can neither truncate nor continue such a log, and sends a snapshot. Overstating the history is safe: it
+            // can make the leader refuse the promise, but cannot hide a committed transaction.
             let next_epoch = Epoch::new(self.epoch.to_u32().saturating_add(1));
             (Zxid::new(next_epoch, 0), current_epoch)
         } else if self.wants_snapshot {
             // Zxid 0 without an epoch is the request for a snapshot.
             (Zxid::ZERO, None)
         } else if self.abstains && history.last() == Zxid::ZERO {
-            // The leader does not count a promise with the zxid -1. Zxid 0 without an epoch would request a snapshot.
+            // An empty member abstains by sending the zxid -1, which the leader does not count. It cannot abstain by
+            // omitting the epoch, because zxid 0 without an epoch is the request for a snapshot.
             (Zxid::from_wire(ABSTAINING), current_epoch)
         } else if self.abstains {
             // The leader does not count a promise without an epoch.
@@ -78,8 +80,10 @@ impl Learner {
             }));
         }
 
-        // Clients kept across a handover may see only committed data. That holds if the leader has nothing new, or has
-        // transactions of its own epoch, which shows that it already has a quorum.
+        // Clients that stayed connected through a handover must see only committed data, but this member applies the
+        // leader's history as it arrives. The clients are therefore kept only for a DIFF that adds nothing, or that
+        // includes transactions of the leader's own epoch. Such transactions show that a quorum has already adopted the
+        // history.
         let keeps_clients = match packet {
             Packet::Diff { last } => last == history.last() || last.epoch() == self.epoch,
             _ => false,

@@ -131,7 +131,9 @@ impl Candidate {
         self.yielding.end_if_due(now)
     }
 
-    /// Adjusts the end of a yield to what a voter is doing. Call this only while this member is looking.
+    /// Adjusts the end of this member's yield after a voter's notification. If the voter is looking, the yield is
+    /// limited to the duration of an election. If the voter has chosen another winner, the yield is extended. Call this
+    /// only while this member is looking.
     pub fn note_progress(
         &mut self,
         notification: &Notification,

@@ -12,7 +12,7 @@ use ids::{Millis, Sid};
 const PAUSE_FIRST_MS: i64 = 1_000;
 /// The longest pause, which is also how long a member may need to notice that the cause is gone.
 const PAUSE_MAX_MS: i64 = 30_000;
-/// A failure that comes this long after the end of the last pause counts as the first.
+/// If a failure comes at least this long after the end of the last pause, the earlier failures are forgotten.
 const FORGET_AFTER_MS: i64 = 600_000;
 
 /// The recent failures to get a usable state from one leader.

@@ -23,7 +23,7 @@ const DOUBLINGS_MAX: u32 = 32;
 pub(super) struct FirstContact {
     /// The leaders whose first packet has not arrived in time.
     unreached: BTreeSet<Sid>,
-    /// How often a leader that was already in `unreached` has timed out again.
+    /// The number of timeouts of leaders that were already in `unreached`. Each of them doubles the timeout.
     repeats: u32,
 }
 

@@ -57,8 +57,8 @@ impl ForeignData {
 /// Returns the member that was restored late, if one of `me` and `other` was. Such a member still has the seed, whereas
 /// the second member already has an id derived from that seed.
 ///
-/// That member cannot vote with those restored earlier. It may have been restored a second time, and so have lost its
-/// promises and acknowledgements like a wiped member.
+/// The member that was restored late cannot vote together with those restored earlier. It may have been restored a
+/// second time, and so have lost its promises and acknowledgements like a wiped member.
 pub(super) fn restored_late(me: Sid, ours: HeldData, other: Sid, theirs: HeldData) -> Option<Sid> {
     let (HeldData::DataOf(ours), HeldData::DataOf(theirs)) = (ours, theirs) else {
         return None;

@@ -5,7 +5,8 @@
 //! answered are a quorum, so time spent alone is not counted. A refused connection does not shorten the period: a
 //! member refuses connections while it restarts and loads its data, and so does a proxy in front of that member.
 //!
-//! A founder votes without waiting, but has forgotten its promises. A leader with data that needed a founder's vote
+//! A *founder* is an empty member that an operator has allowed to start with empty data. It votes without waiting, but
+//! may replace a lost member whose promises it does not know. A leader with data that needed a founder's vote therefore
 //! skips [`RECOVERY_EPOCH_GAP`] epochs, because the lost members may have used the next ones.
 
 use alloc::collections::BTreeMap;
@@ -22,8 +23,9 @@ use crate::outbox::{Action, Outbox, ZabEvent};
 use crate::restored::RECOVERY_EPOCH_GAP;
 use crate::vote::Notification;
 
-/// The grace period in suspect timeouts, which is 3 s by default. At a round trip of 200 ms, that covers the two
-/// connections of a knock and a dial back, with TLS and SASL. `init_ms` is its upper bound.
+/// The grace period as a multiple of `suspect_ms`, which gives 3 s by default. At a round trip of 200 ms, that is
+/// enough for the two connections that an answer may need (a knock and the dial-back, see `election_conns`), with TLS
+/// and SASL. The period never exceeds `init_ms`.
 const GRACE_TIMEOUT_FACTOR: i64 = 6;
 
 /// What a voter last reported about its data.
@@ -119,8 +121,8 @@ impl Founding {
             return false;
         }
 
-        // The election's votes show whether empty members were needed. The hellos do not, because those of members that
-        // abstained may complete the quorum before a founder's hello arrives.
+        // Use the election's votes to decide whether empty members were needed. The hellos cannot show that, because
+        // hellos of members that abstained may complete the leader's quorum before a founder's hello arrives.
         let Some(outcome) = election.outcome() else {
             return false;
         };
@@ -131,8 +133,8 @@ impl Founding {
     /// Returns whether this member may yield. It may not if the others might then need the vote of an empty member,
     /// which has forgotten what it acknowledged.
     ///
-    /// An empty voter prevents a yield only if `is_heard` accepts it. A voter sends no notification when it receives
-    /// data, so one that has been silent may no longer be empty.
+    /// `is_heard` returns whether a voter has been heard recently. Only such a voter is assumed to be still empty: a
+    /// voter sends no notification when it receives data, so a silent one may have data by now.
     pub fn permits_yield(
         &self,
         member: &Member,

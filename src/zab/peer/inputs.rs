@@ -48,7 +48,8 @@ impl Peer {
         self.after_input(now, out);
     }
 
-    /// Records that `link` is not being read because the local log is full, so that the peer is not considered silent.
+    /// Records that the silence on `link` is not the fault of the peer, for example because this member does not read
+    /// the link while its log is full. The peer's timeout starts again.
     pub fn on_read_paused(&mut self, link: LinkId, now: Millis) {
         if let Some(leader) = self.mode.leader_mut() {
             leader.on_read_paused(link, now);
@@ -247,7 +248,8 @@ impl Peer {
     pub fn propose(&mut self, zxid: Zxid, entry: Bytes, now: Millis, out: &mut Outbox) {
         let leader = self.mode.leader_mut().expect("only a leader proposes");
         leader.propose(self.local.history_mut(), zxid, entry, now, out);
-        // The next request of this turn must already see a proposed configuration.
+        // If the entry is a reconfiguration, publish the proposed configuration now. The next request of this turn must
+        // already see it, so that a second reconfiguration is rejected.
         self.sync_electorate(now, out);
     }
 
@@ -258,18 +260,24 @@ impl Peer {
         }
     }
 
-    /// Handles a learner's SYNC, which is answered once a quorum has confirmed this leader and all current proposals
-    /// are committed. `flush` sends the round.
+    /// Handles a learner's SYNC, which is answered once a quorum has confirmed that this member still leads, and all
+    /// current proposals are committed.
+    ///
+    /// The leader obtains that confirmation in a *confirmation round*: it sends its followers a PING with the round's
+    /// id, and waits until a quorum has echoed the id. This method only assigns the SYNC to a round. The next call of
+    /// `flush` sends the PINGs.
     pub fn on_sync(&mut self, link: LinkId, out: &mut Outbox) {
         if let Some(leader) = self.mode.leader_mut() {
             leader.on_sync(self.local.history(), link, out);
         }
     }
 
-    /// Handles a sync of this member's own client. Returns the round that it waits for, or `None` if this member is not
-    /// an active leader. `flush` sends the round.
+    /// Handles a sync of this member's own client. Returns the id of the confirmation round that the sync must wait for
+    /// (see `on_sync`), or `None` if this member is not an active leader. The next call of `flush` sends the round's
+    /// PINGs.
     ///
-    /// `Action::Confirmed` reports the round, before any later proposal is delivered. Round ids are valid for one term.
+    /// `Action::Confirmed` reports when the round is confirmed, which is before any later proposal is delivered. A
+    /// round's id is valid only in the current term.
     pub fn on_own_sync(&mut self, out: &mut Outbox) -> Option<u64> {
         match self.mode.leader_mut() {
             Some(leader) if leader.is_active() => Some(leader.on_own_sync(self.local.history(), out)),
@@ -365,8 +373,9 @@ impl Peer {
         let has_just_resigned =
             matches!(self.mode, PeerMode::Settling(_)) && self.election.state() == PeerState::Leading;
         if has_just_resigned {
-            // Drop the reply, which would report that this member still leads. If its disk stalls, the others would
-            // keep joining it instead of electing another leader.
+            // This member has resigned, but its election state still says that it leads until the next election starts.
+            // Drop the reply that would report this. If this member's disk stalls, that election is delayed, and the
+            // others would keep joining this member instead of electing another leader.
             actions.clear();
         }
         self.run_election_actions(actions, now, out);
@@ -413,8 +422,8 @@ impl Peer {
     fn end_term_if_it_cannot_begin(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
         match &mut self.mode {
             PeerMode::Leading { leader, support } => {
-                // A voter that has missed the handover is no reason to resign. It joins when it receives our reply, and
-                // a successor waits only briefly for its quorum anyway.
+                // A voter that has missed the handover is no reason for the successor to resign. The voter joins when
+                // it receives this member's reply, and a successor waits only briefly for its quorum anyway.
                 let has_missed_handover =
                     self.election.is_designated() && leader.awaits_hellos() && notification.is_ringkeeper;
                 if has_missed_handover || leader.is_active() || !self.member.is_other_voter(from) {

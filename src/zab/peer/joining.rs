@@ -41,7 +41,8 @@ impl LookingVoter {
     /// vote shows that it has stopped.
     fn may_still_look(&self, suspect_ms: i64, now: Millis) -> bool {
         let looked_ms = self.last_heard.to_i64() - self.first_heard.to_i64();
-        // The interval between its votes doubles each time, and the last interval was at most `looked_ms`.
+        // A looking voter resends its vote at an interval that doubles each time. Its last interval was at most
+        // `looked_ms`, so its next vote is due within twice that time. One suspect timeout is added as a margin.
         let next_vote_due = self.last_heard.plus(2 * looked_ms);
         now <= next_vote_due.plus(suspect_ms)
     }
@@ -104,14 +105,16 @@ pub(super) struct JoinCheck<'a> {
 impl JoinCheck<'_> {
     /// Handles a notification. Returns the reason for the log, if the learner must end its term.
     pub fn on_notification(&mut self, from: Sid, notification: &Notification, now: Millis) -> Option<&'static str> {
-        // After LEADERINFO, the leader closes the link when its term ends.
+        // The leader's notifications matter only until LEADERINFO arrives. After that, the leader closes the link when
+        // its term ends, and the learner notices that.
         let awaits_leader_info = self.learner.epoch() == Epoch::default();
         if from == self.learner.leader() && awaits_leader_info {
             return self.on_leaders_report(notification);
         }
 
-        // A member that pauses between fetches joins another voter's election, but only after a suspect timeout.
-        // Otherwise two pausing members would interrupt each other without end.
+        // A member that pauses between fetches of the leader's state (`fetch_backoff`) gets no pings, so it joins an
+        // election that another voter starts. It does so only after pausing for a suspect timeout. Otherwise two
+        // pausing members would interrupt each other without end.
         let is_pausing = self.fetch_backoff.has_waited(self.member.limits().suspect_ms, now);
         let is_looking_voter = notification.state == PeerState::Looking && self.member.electorate().is_voter(from);
         if is_pausing && is_looking_voter {
@@ -133,8 +136,8 @@ impl JoinCheck<'_> {
         let leader = self.learner.leader();
         let is_designated = self.election.is_designated();
         let does_not_lead = if is_designated {
-            // A successor that is looking has missed the handover. A vote with an older history than ours does not show
-            // that, because it was resent from an earlier election.
+            // A successor that reports that it is looking has missed the handover. The exception is a vote with an
+            // older history than this member's: that notification was resent from an earlier election, and is ignored.
             let own_history = Vote::new(leader, self.local.history().last(), self.local.epochs().current);
             notification.state == PeerState::Looking && notification.vote >= own_history
         } else {

@@ -46,7 +46,8 @@ pub(super) struct LocalState {
     is_damaged: bool,
     /// The in-memory state is corrupt, or comes from a snapshot that was not adopted.
     must_reload: bool,
-    /// The last term could not truncate the log. This applies to the next term only.
+    /// Whether the next term as a learner must request a snapshot, because the last term could not truncate the log.
+    /// The request applies to that one term only.
     wants_snapshot: bool,
 }
 
@@ -133,7 +134,8 @@ impl LocalState {
         self.wants_snapshot = wants_snapshot;
     }
 
-    /// Returns whether the term that begins must ask for a snapshot. Only damage makes later terms ask too.
+    /// Returns whether the term that begins must ask for a snapshot, and clears the request that a failed truncation
+    /// has left. A damaged member asks in every term, until it is healed.
     pub fn take_snapshot_request(&mut self) -> bool {
         let wants_snapshot = core::mem::take(&mut self.wants_snapshot);
         wants_snapshot || self.is_damaged

@@ -15,8 +15,8 @@ use ids::{Millis, Sid};
 use super::member::Member;
 use crate::settings::ZabLimits;
 
-/// For how many suspect timeouts a voter must be silent. Late in a long election, votes are repeated less often than
-/// that. A member may then yield briefly, until the voters have answered its new round.
+/// The period in which a member must hear a quorum, as a multiple of `suspect_ms`. Late in a long election, votes are
+/// repeated less often than that. A member may then yield briefly, until the voters have answered its new round.
 const SILENCE_FACTOR: i64 = 4;
 
 /// Which voters a member hears while it has no leader.

@@ -1,7 +1,7 @@
 //! Automatic handovers to a voter with a higher leader priority.
 //!
-//! Invariant: the wait before such a handover outlasts the term and doubles each time for that voter, so a preferred
-//! member that keeps failing cannot cause constant elections.
+//! Invariant: the time for which a voter must keep up before such a handover doubles with each handover to that voter,
+//! and is remembered across terms. A preferred member that keeps failing therefore cannot cause constant elections.
 
 use alloc::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use ids::{Millis, Sid};
 const WAIT_MAX_MS: i64 = 600_000;
 /// After this long without an automatic handover, the wait has its first value again.
 const RESET_AFTER_MS: i64 = 3_600_000;
-/// How long a member waives its priority after it has failed to take over. Stale DNS answers usually expire sooner.
+/// How long a member reports at most the default priority after it has failed to take over. The cause may be a stale
+/// DNS answer, which usually expires sooner.
 const WAIVED_MS: i64 = 60_000;
 
 /// This member's recent automatic handovers.

@@ -101,13 +101,14 @@ impl Support {
 
     /// Returns whether `leader` is not active, and can no longer get a quorum.
     pub fn is_lost(&self, leader: &Leader, member: &Member, election: &Election) -> bool {
-        // As long as no voter looks for a leader, a new election could not succeed either.
+        // If no voter has withdrawn its support, no voter is looking for a leader, so a new election could not succeed
+        // either. Resigning would gain nothing.
         if leader.is_active() || self.stances.values().all(|stance| *stance == Stance::Supports) {
             return false;
         }
 
-        // A connected voter counts whatever its stance is. Notifications use another connection, so one that it sent
-        // before its hello may arrive after it.
+        // A connected voter counts as support whatever its stance is. Notifications travel on another connection than
+        // the hello, so an outdated notification may arrive after the voter has connected.
         let is_connected = |sid: Sid| leader.handlers().any(|(_, handler)| handler.sid == sid);
         let is_expected = |sid: Sid| {
             let supports = self.stances.get(&sid) == Some(&Stance::Supports);

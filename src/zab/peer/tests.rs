@@ -53,7 +53,7 @@ struct Node {
     /// The last round in which it was confirmed as the leader.
     confirmed_round: u64,
     serving: ServingState,
-    /// How often it stopped serving its clients.
+    /// The number of times that the member has stopped serving its clients.
     serving_stops: u32,
     /// Whether its disk completes operations automatically.
     is_disk_running: bool,

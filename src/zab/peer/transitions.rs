@@ -21,7 +21,7 @@ use crate::learner::{Learner, LearnerInit};
 use crate::message::Packet;
 use crate::outbox::{Action, CloseReason, Outbox, ServingState, ZabEvent};
 
-/// For how many suspect timeouts the members try to connect to a successor before they hold an election.
+/// How long the members try to connect to a successor before they hold an election, as a multiple of `suspect_ms`.
 const HANDOVER_TIMEOUT_FACTOR: i64 = 2;
 
 /// Why a term ends while the state in memory is corrupt.
@@ -98,7 +98,8 @@ impl Peer {
 
     /// Closes the term's links, stops serving, and starts to settle.
     pub(super) fn end_term(&mut self, successor: Option<Sid>, out: &mut Outbox) {
-        // If the same input has activated the term, the caller must not begin to serve: it could no longer propose.
+        // One input can both activate the term and end it. Remove the action that would start serving, because the
+        // caller would then try to propose in a term that has ended.
         out.retain(|action| !starts_serving(action));
 
         // Whether client requests that this member has forwarded may never be answered.
@@ -347,7 +348,8 @@ impl Peer {
         self.election
             .on_config(Arc::clone(&committed), proposed.clone(), now, &mut actions);
 
-        // Put this before the other actions, so that the new configuration is visible by the time clients are served.
+        // Insert this action before all others, so that the caller applies the new configuration before an action of
+        // the same input makes it serve clients.
         out.insert(0, Action::Members { committed, proposed });
         self.run_election_actions(actions, now, out);
     }

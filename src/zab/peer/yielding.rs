@@ -1,4 +1,5 @@
-//! Makes a member withdraw its candidacy after it was elected and could not begin its term, because it would win again.
+//! Makes a member withdraw its candidacy after it was elected and could not begin its term. Otherwise it would win the
+//! next election too, and the term would fail in the same way.
 //!
 //! A member that *yields* is no candidate. It votes for any other member whose history is at least its own, whatever
 //! their ids, and otherwise abstains. If the voters cannot reach several winners, these yield one after the other,
@@ -16,10 +17,10 @@ use probe::Probe;
 
 use crate::settings::ZabLimits;
 
-/// For how many suspect timeouts the others may look for a leader during a first yield.
+/// How long the other voters have to elect a leader during a member's first yield, as a multiple of `suspect_ms`.
 const YIELD_TIMEOUT_FACTOR: i64 = 2;
-/// How often that time doubles. The bound is low, because a member that has become reachable waits this long even if no
-/// other member can lead.
+/// The maximum number of times that this time doubles, once with each further yield. The bound is low, because a member
+/// that has become reachable again waits for the whole time even if no other member can lead.
 const DOUBLINGS_MAX: u32 = 2;
 /// After this many terms that did not begin, a member yields whatever the cause was.
 const FAILED_TERMS_MAX: u32 = 3;
@@ -122,8 +123,9 @@ impl Yielding {
 
     /// Counts the current attempt as failed, and ends the yield if its winner has used up its attempts.
     ///
-    /// An attempt shorter than a suspect timeout does not count. The first voter to leave a winner elects it again from
-    /// the replies of the other voters, until those leave too.
+    /// An attempt shorter than a suspect timeout does not count. The first voter to leave a winner is told by the other
+    /// voters that they still follow it, and so joins that winner again until they leave too. Such short attempts would
+    /// otherwise use up the limit.
     fn end_attempt(&mut self, limits: &ZabLimits, now: Millis) {
         let Some(Attempt { winner, since }) = self.attempt.take() else {
             return;

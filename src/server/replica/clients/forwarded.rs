@@ -7,7 +7,8 @@ use ids::{Millis, SessionId, Xid};
 
 use crate::mailbox::messages::{ReplyTo, Write};
 
-/// A request that the leader answers with a transaction. It is kept until then, because the next leader may need it.
+/// A forwarded request that the leader answers with a transaction. This member keeps the request until that transaction
+/// is announced, so that it can send the request to the next leader if the current one is lost.
 #[derive(Debug)]
 pub enum ForwardedOp {
     /// A client's write.

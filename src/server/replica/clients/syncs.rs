@@ -21,18 +21,22 @@ pub enum SyncWaiter {
     Client(ReplyTo),
     /// A backup, which receives the last applied zxid.
     Backup(oneshot::Sender<Zxid>),
-    /// A revalidation that must not overtake the requests in a ZooKeeper leader's queue.
+    /// A revalidation that this learner sends only when the sync is answered, so that it cannot overtake the session's
+    /// requests in a ZooKeeper leader's queue.
     Revalidation(Resumption),
-    /// A ZooKeeper leader's reply to a revalidation, which may have overtaken the session's earlier transactions.
+    /// A ZooKeeper leader's reply to a revalidation. The reply may have overtaken the session's earlier transactions,
+    /// so this learner acts on it only when the sync is answered.
     Revalidated { session: SessionId, is_valid: bool },
-    /// A handshake that the leader has refused. The refusal is final only if the leader has not been replaced.
+    /// A handshake for a session that the leader has refused. The client gets the refusal only when the sync is
+    /// answered, because a leader that has been replaced does not know the sessions that its successor has created.
     Refusal { origin: ClientConn, session: SessionId },
 }
 
 /// A sync that waits until a quorum has confirmed the leader.
 #[derive(Debug)]
 pub struct UnconfirmedSync {
-    /// The confirmation round that the sync waits for.
+    /// The id of the confirmation round that the sync waits for. In such a round, a quorum confirms that it still
+    /// follows this leader (`zab::leader`).
     pub round: u64,
     /// The last proposal when the sync arrived.
     pub upto: Zxid,
@@ -69,7 +73,8 @@ impl Syncs {
         self.len() == 0
     }
 
-    /// Removes the refusals when their term ends, and returns their connections.
+    /// Removes the syncs that wait to refuse a handshake, and returns the connections of those handshakes. Called when
+    /// a term ends.
     pub fn take_refusals(&mut self) -> Vec<ClientConn> {
         let mut origins = Vec::new();
         // Collects the connection of a refusal, and returns whether `waiter` is one.
@@ -86,8 +91,9 @@ impl Syncs {
         origins
     }
 
-    /// Takes all syncs, oldest first. Their rounds ended with their term, and the proposals that they wait for may have
-    /// been discarded.
+    /// Takes all syncs, oldest first, so that the caller can repeat them in a new term. They cannot simply keep
+    /// waiting: their confirmation rounds ended with the old term, and the proposals that they wait for may have been
+    /// discarded.
     pub fn take_all(&mut self) -> impl Iterator<Item = SyncWaiter> + use<> {
         let Syncs {
             forwarded,

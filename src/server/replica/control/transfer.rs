@@ -1,7 +1,7 @@
 //! Moves leadership at an operator's request: checks or chooses the successor, and starts the handover.
 //!
-//! Invariant: a request that the handover could only complete through an election is refused, and changes nothing. So
-//! is one that the priorities would undo.
+//! Invariant: a request is refused, and changes nothing, if leadership could only move through an election, or if the
+//! successor would hand over again to a voter with a higher priority.
 
 use std::cmp::Reverse;
 
@@ -68,7 +68,8 @@ pub fn start(member: &mut Member, successor: i64, now: Now) {
     member.input(|peer, clock, out| peer.hand_over_to(&[Sid::new(successor.cast_unsigned())], clock, out));
 }
 
-/// Returns `wanted` if it can lead. If none is wanted, prefers the highest priority, the least lag, and the highest id.
+/// Returns `wanted` if that member can lead. If `wanted` is [`NO_MEMBER`], chooses among the members that can lead: by
+/// the highest priority, then the least lag, and then the highest id.
 fn choose_successor(member: &Member, wanted: i64, draining: &[i64], unchecked: &[i64]) -> Result<i64, Refusal> {
     let id = |status: &LearnerStatus| wire_id(status.sid);
     let mut candidates = member.members();

@@ -42,8 +42,8 @@ impl Leading<'_> {
         }
     }
 
-    /// Whether the learner on `link` is about to lose this leader, so that its requests are dropped. A Java learner
-    /// cannot be paused, and would keep a handover from finishing.
+    /// Whether the requests of the learner on `link` are dropped, because this leader is handing over and that learner
+    /// runs ZooKeeper. Such a learner cannot be paused, so its requests would keep the handover from finishing.
     pub fn is_leaving(&self, link: LinkId) -> bool {
         self.is_paused && !self.member.as_ref().is_some_and(|member| member.is_ringkeeper(link))
     }
@@ -59,8 +59,9 @@ impl Leading<'_> {
             if !self.sessions.claim(session, link) {
                 self.member().dismiss(link, session);
             } else if is_first_claim && timeout_ms > 0 {
-                // The tree has only a session's first timeout. A later report may be older than a resume under this
-                // leader.
+                // The tree stores only the timeout with which the session was created, so this leader takes the current
+                // timeout from the first report. Later reports are not used for that: they may be older than a resume
+                // under this leader, which has set another timeout.
                 self.renew(session, timeout_ms);
             }
         }
@@ -115,7 +116,8 @@ impl Leading<'_> {
         if !self.sessions.claim(session, link) {
             return Err(Code::SessionMoved);
         }
-        // The learner's next ping reports this too, but the session might expire before then.
+        // The learner's next report of active sessions includes this session too, but the session might expire before
+        // that report arrives.
         self.touch(session);
         Ok(())
     }

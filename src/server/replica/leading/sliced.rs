@@ -15,7 +15,8 @@ use super::{Leading, RequestSource};
 use crate::mailbox::messages::ReplyTo;
 use crate::replica::member::Member;
 
-/// Each slice decodes the request again. A long request gets longer slices, so that this does not dominate.
+/// The number of request bytes that earn a slice one step of work. Each slice decodes the request again, so a long
+/// request gets longer slices. Otherwise decoding would take most of the time.
 const DECODED_BYTES_PER_STEP: usize = 64;
 
 /// A write that needs another slice.
@@ -51,7 +52,8 @@ impl Leading<'_> {
     /// Orders one of Keeper's writes, or keeps it for [`continue_write`](Leading::continue_write) if one slice is not
     /// enough.
     pub(super) fn order_extension(&mut self, op: KeeperOp, body: &Bytes, source: &RequestSource<'_>) {
-        // The request does not show which nodes a recursive delete reaches.
+        // The request does not show which nodes a recursive delete reaches, so it may reach a quota node. The
+        // protection is therefore enabled whenever any member might run ZooKeeper.
         self.sequencer.settings.protects_java_members =
             self.member.as_deref().is_some_and(Member::may_have_java_members);
 

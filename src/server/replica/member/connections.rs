@@ -58,7 +58,8 @@ pub struct QuorumConnection {
     pub is_raw: bool,
     /// The extensions that the peer has announced.
     pub capabilities: Capabilities,
-    /// Which stalls excuse this connection's silence, by the protocol's clock.
+    /// Decides which stalls, of the peer or of this member's link role, excuse silence on this connection. Its times
+    /// are those of the protocol's clock.
     pub stalls: StallFilter,
     decoder: Decoder,
     /// Bytes received but not yet examined.
@@ -223,7 +224,9 @@ impl QuorumConnections {
         ends
     }
 
-    /// Lets the link read more, after bytes have been handled. Returns whether those end in the middle of a packet.
+    /// Acknowledges the handled bytes to the link role, which then reads more from the socket. Bytes of deferred
+    /// packets are not acknowledged yet. Returns true if bytes were acknowledged and the buffer still holds an
+    /// incomplete or deferred packet.
     pub fn acknowledge(&mut self, socket: SocketId) -> bool {
         let Some(connection) = self.by_socket.get_mut(&socket) else {
             return false;
@@ -330,7 +333,7 @@ impl QuorumConnection {
     /// Moves the encoded packets to `send_queue`, so that bytes queued later cannot overtake them.
     fn seal_encoded(&mut self) {
         if !self.encoded.is_empty() {
-            // Growing a new buffer in each turn would copy more than this does.
+            // Copy the bytes, so that `encoded` keeps its capacity. Growing a new buffer in each turn would copy more.
             self.send_queue.push(Bytes::copy_from_slice(&self.encoded));
             self.encoded.clear();
             self.encoded.shrink_to(ENCODED_KEPT_MAX_BYTES);
@@ -340,8 +343,8 @@ impl QuorumConnection {
     /// Adds received bytes.
     pub fn receive(&mut self, bytes: &Bytes) {
         self.unacknowledged_bytes += bytes.len();
-        // Copy them, because they are part of a block that all connections share, and entries can be kept for a long
-        // time.
+        // Copy the bytes, because they are part of a block that all connections share. A log entry that is decoded from
+        // them can be kept for a long time, and would keep that whole block allocated.
         self.incoming.extend_from_slice(bytes);
     }
 

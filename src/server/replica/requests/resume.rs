@@ -12,15 +12,18 @@
 //! connection through the election. A *fence* prevents this. It is a failed transaction of the session, with the error
 //! SESSIONMOVED and a cxid that names the new member. ZooKeeper treats it like any failed write.
 //!
-//! Fences also keep a proxy from taking a session back from its client. The proxy may not know that the client has
-//! given up on their connection, and would send its writes after those of the client's next connection. Its request is
-//! therefore refused if the client has resumed the session since the last zxid on the proxy's connection. A standalone
-//! server orders no fences, so that its zxids are those of ZooKeeper, and a leader with a full disk cannot. They
-//! remember a resume in memory instead. Until the next write, the old and the new connection have seen the same zxid,
-//! so neither can be moved.
+//! Fences also keep a proxy from taking a session back from its client. A proxy *moves* a session when it resumes the
+//! session on another member. The proxy may not know that the client has given up on the proxied connection, and would
+//! then send that connection's writes after those of the client's next connection. A move is therefore refused if the
+//! client has resumed the session since the last zxid on the proxy's connection.
 //!
-//! A snapshot has no fences, so a member knows only those after the one that it has loaded. The leader or the session's
-//! new member must know them far enough back, or the move is refused.
+//! A standalone server orders no fences, so that its zxids are those of ZooKeeper, and a leader with a full disk cannot
+//! order any. Both remember a resume in memory instead. Until the next write, the old and the new connection have seen
+//! the same zxid and cannot be told apart, so a move of either is refused.
+//!
+//! A snapshot contains no fences, so a member knows only the fences that follow the snapshot that it has loaded. A move
+//! is refused unless the leader or the session's new member knows all fences since the last zxid on the proxy's
+//! connection.
 //!
 //! Invariant: a session is resumed only after its fence has committed, and never while it is closing. Every member
 //! applies the fence before it serves under a later leader, and closes its connection unless the fence names it. A
@@ -65,7 +68,8 @@ impl Requests<'_> {
             Probe::ResumeAfterLostWrite.reach();
             return self.expire_after_loss(origin, session, seen);
         }
-        // The proxy may have seen more than its client, which reconnects and is then judged by its own zxid.
+        // The proxy has seen a write that is lost, so the move is refused. The session is not closed, because the
+        // client itself may not have seen that write. When the client reconnects, its own zxid is checked.
         if request.moved_after.is_some_and(is_lost) {
             return self.reject(origin, session);
         }
@@ -91,8 +95,9 @@ impl Requests<'_> {
         self.attach(origin, resumption, is_local);
     }
 
-    /// Declines a move for which this leader lacks the older fences. If there is a learner, which may know them, the
-    /// connection is closed so that the proxy tries another member. Otherwise the session is rejected.
+    /// Declines a move that this leader cannot check, because it does not know the fences far enough back. If it has a
+    /// learner, which may know them, the connection is closed so that the proxy tries another member. Otherwise the
+    /// session is rejected.
     fn decline_move(&self, origin: ClientConn, session: SessionId) {
         let has_learner = self
             .member
@@ -140,8 +145,9 @@ impl Requests<'_> {
         Some(last.txn.zxid)
     }
 
-    /// Advances a move's zxid to the start of the epoch, if this learner knows that the client has not resumed its
-    /// session until then. The leader checks for resumes in the current epoch.
+    /// Returns `resumption` with its `moved_after` advanced to the start of the current epoch, if this learner knows
+    /// all fences since `moved_after`. The caller has already checked that none of them shows a resume by the client.
+    /// The leader then has to check only the current epoch, and can accept the move even if it lacks the older fences.
     fn vouch_for(&self, resumption: Resumption) -> Resumption {
         if self.may_have_forgotten_resume(resumption) {
             return resumption;
@@ -162,7 +168,8 @@ impl Requests<'_> {
         // member. Forwarded after the revalidation, they would be accepted out of order.
         clients.sessions.evict(resumption.session);
 
-        // A proxy can try another member, instead of waiting for these writes.
+        // Under a ZooKeeper leader, the handshake would have to wait for the session's unanswered writes. If a proxy is
+        // moving the session, close its connection instead, so that it tries another member.
         let has_unfenced_writes =
             revalidations.is_unfenced() && clients.forwarded.waiting_since(resumption.session).is_some();
         if has_unfenced_writes && resumption.moved_after.is_some() {
@@ -170,8 +177,10 @@ impl Requests<'_> {
         }
 
         revalidations.push(origin, resumption);
-        // ZooKeeper handles a revalidation ahead of queued requests. It could then accept a write that is older than
-        // those which the session has sent through another member. A sync waits for that queue.
+        // A ZooKeeper leader handles a revalidation ahead of the requests in its queue. The session would then belong
+        // to this member again, and the leader could accept a queued write that is older than the writes that the
+        // client has since sent through another member. A sync passes through that queue, so the revalidation is sent
+        // only after a sync has been answered.
         if revalidations.may_be_queued(resumption.session) {
             self.sync(SyncWaiter::Revalidation(resumption));
         } else {
@@ -211,7 +220,7 @@ impl Requests<'_> {
             resumption,
             is_valid,
         };
-        // Without a fence, the writes of the previous connection must still precede the reply.
+        // The reply must follow the commits of the previous connection's writes, even if no fence was ordered.
         let member = self.member.as_ref().expect("only a member has learners");
         let committed = member.peer().history().committed();
         let last_write = self.last_outstanding(resumption.session).unwrap_or(committed);
@@ -276,7 +285,8 @@ impl Requests<'_> {
 
             self.record_fence(resumption);
         } else if is_by_client {
-            // The previous connection is closed, so it never sees the next zxid.
+            // No fence is logged, so record the resume in the tree's memory, at the next zxid. The previous connection
+            // is closed and never sees that zxid, so `is_superseded` refuses any later move of it.
             let next_zxid = Zxid::from_u64(self.db.prepared().to_u64() + 1);
             self.db.tree().borrow_mut().note_resume(session, next_zxid);
         }
@@ -309,9 +319,12 @@ impl Requests<'_> {
     fn answer_learner(&mut self, reply: Revalidated) {
         let Revalidated { link, resumption, .. } = reply;
         let session = resumption.session;
-        // The session may have moved on while the reply waited. The learner then had no connection to close.
+        // The session may have moved to another member while the reply waited. The learner had no connection to close
+        // at that time, so it is dismissed below, after the reply.
         let has_moved_on = self.clients.sessions.owner(session) != Some(Owner::There(link));
-        // A dismissal can be lost, and the proxy would then write after its client has resumed the session.
+        // If a proxy asked for this move and the client has since resumed the session itself, refuse the move. Relying
+        // on the dismissal is not enough: if it is lost, the proxy could write after the client has resumed the
+        // session.
         let is_outdated = reply.is_valid && has_moved_on && self.is_superseded(resumption);
         let is_valid = reply.is_valid && !is_outdated;
         let member = self.member.as_mut().expect("only a member has learners");
@@ -350,15 +363,18 @@ impl Requests<'_> {
             return self.reject_unknown(origin, session);
         }
 
-        // The next revalidation could take the session back from another member, ahead of this connection's writes. And
-        // if the session has just ended, no later transaction would close the connection.
+        // Close the connection instead of granting the session in two cases. If a later handshake waits for the same
+        // session, its revalidation could take the session back from another member, ahead of this connection's writes.
+        // If the session has just ended, no later transaction would close the connection.
         if !handshake.may_have_session {
             return self.clients.frontends.disconnect(origin);
         }
 
         self.clients.sessions.report(session, handshake.timeout_ms);
         self.clients.sessions.transfer(session, Owner::Here(origin));
-        // The session's fence is committed. A proxy learns the applied zxid in the handshake, which must include it.
+        // The session's fence is committed, but may not be announced yet. The handshake waits for it, because a proxy
+        // learns the applied zxid from the handshake. If that zxid were before the fence, the proxy's next move could
+        // be refused.
         let last = self.db.last_committed_outstanding();
         self.clients.sessions.grant_after(last, session, origin);
     }
@@ -373,15 +389,17 @@ impl Requests<'_> {
         let has_resumed = match self.db.tree().borrow().last_resume(session) {
             None => false,
             Some(LastResume::Fenced(zxid)) => zxid > seen,
-            // A counter of 0 means that `vouch_for` has advanced `seen` on a learner. That learner cannot know of a
-            // resume without a fence, so the resume may be later than the zxid that the proxy has really seen.
+            // A counter of 0 means that a learner has advanced `seen` to the start of the epoch (`vouch_for`). A
+            // learner knows only of fenced resumes, so this unfenced one may be later than the zxid that the proxy has
+            // really seen. The move is therefore refused.
             Some(LastResume::Unfenced(zxid)) => zxid > seen || seen.counter() == 0,
         };
         let fences = self.state.fences_mut();
         has_resumed || fences.is_some_and(|fences| fences.has_resumed(session, seen))
     }
 
-    /// Returns whether a proxy asks to move a session from a zxid before the fences that this member knows.
+    /// Returns whether this member cannot check a proxy's move, because it does not know all fences since the last zxid
+    /// on the proxy's connection.
     fn may_have_forgotten_resume(&self, resumption: Resumption) -> bool {
         let is_forgotten = |seen| !self.db.tree().borrow().knows_resumes_after(seen);
         self.member.is_some() && resumption.moved_after.is_some_and(is_forgotten)

@@ -13,7 +13,8 @@ use crate::replica::frontends::Frontends;
 pub struct Resumption {
     pub session: SessionId,
     pub timeout_ms: i32,
-    /// Set if a proxy moves the session: the last zxid on its connection.
+    /// The last zxid that the proxy has seen on its old connection, if a proxy moves the session. `None` if the client
+    /// itself resumes it.
     pub moved_after: Option<Zxid>,
 }
 
@@ -128,9 +129,11 @@ pub struct Revalidations {
     waiting: HashMap<SessionId, VecDeque<WaitingHandshake>>,
     /// The sessions in `waiting` that were closed before the leader's reply arrived.
     closed: HashSet<SessionId>,
-    /// Under a ZooKeeper leader: the open sessions whose requests it may still have in its queue. Only a sync proves
-    /// that the queue has none, because a transaction with the same cxid can come from another connection. `None` under
-    /// a Ringkeeper leader.
+    /// The open sessions for which a ZooKeeper leader may still have requests in its queue. `None` under a Ringkeeper
+    /// leader.
+    ///
+    /// An open session is removed only after a sync. A transaction with the cxid of its request does not prove that the
+    /// request has left the queue, because another connection may have used the same cxid.
     maybe_queued: Option<HashSet<SessionId>>,
 }
 
@@ -144,7 +147,8 @@ struct WaitingHandshake {
 pub struct AnsweredHandshake {
     pub origin: ClientConn,
     pub timeout_ms: i32,
-    /// Whether no later connection waits for the session, and the session has not ended.
+    /// Whether this connection may be given the session. False if a later connection waits for the same session, or if
+    /// the session has ended.
     pub may_have_session: bool,
 }
 

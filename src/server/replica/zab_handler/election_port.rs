@@ -39,9 +39,10 @@ pub struct ElectionPort {
 
 /// A message that the port has read and handled.
 pub enum Received {
-    /// The initial message of this member.
+    /// The initial message of a connection, with the id of the member that sent it.
     Introduction(Sid),
-    /// A heartbeat for the leader and epoch in `term`, during the stall that began at `stall`.
+    /// A heartbeat that `from` sends while it is stalled. `term` is the leader and the epoch that it names, and `stall`
+    /// is the time at which the stall began.
     Heartbeat {
         from: Sid,
         term: (Sid, Epoch),
@@ -72,7 +73,7 @@ struct ElectionConnection {
     waiting_since: Option<Millis>,
     /// The peer's address, for logs.
     name: Box<str>,
-    /// The member being dialled, until the connection is established.
+    /// The member being dialled. `None` for an incoming connection, and once the connection is established.
     dialled: Option<Sid>,
 }
 

@@ -72,8 +72,9 @@ impl Heartbeats {
         self.ticked_at = now;
         member.link().post(ToLink::Tick(self.prepared.pulse.clone(), now));
 
-        // The learners only seem silent, because the link's executor is not reading. Only a leader postpones
-        // suspicion for this reason: a learner would keep serving clients whose sessions the leader expires.
+        // If this member's link role runs on another executor and has not handled the recent ticks, it is not reading
+        // the sockets either, so the learners only seem silent. Only a leader postpones suspicion for this reason. A
+        // learner that did so would keep serving clients whose sessions the leader is expiring.
         let is_link_stalled = !member.link().is_near() && (timing.after_ms..timing.until_ms).contains(&lag_ms);
         if is_link_stalled && member.leader_link().is_none() {
             for (_, link) in &partners {
@@ -129,8 +130,9 @@ impl Heartbeats {
         }
     }
 
-    /// Postpones session expiry if the replica or the link has been stalled until `now`. A link that is stalled for
-    /// longer than `syncLimit` has no learners left to wait for.
+    /// Postpones session expiry if the replica or the link role has been stalled until `now`. A stall of the link role
+    /// is ignored once it has lasted longer than `syncLimit`, because all learners have left by then, and no reports of
+    /// active sessions are still to come.
     fn observe_stall(&mut self, member: &Member, now: Millis) {
         let Heartbeat { pulse, timing, .. } = &self.prepared;
         let handled_at = pulse.get();

@@ -3,9 +3,10 @@
 //! Invariant: a packet that cannot be handled yet stays buffered, and its connection is not read further. A peer that
 //! sends an invalid packet is disconnected, and the reason is logged.
 //!
-//! The end of a connection is handled after the packets that wait for their slice, because the last one may be a
-//! handover. A blocked connection ends at once and loses its packets, so that a full log cannot hide the loss of the
-//! leader.
+//! Packets can wait for two reasons. They are *deferred* if the connection has used up its slice of work, and the
+//! connection is *blocked* if the protocol or the log cannot take its next packet. When a connection ends, its deferred
+//! packets are handled first, because the last one may be a HANDOVER. A blocked connection ends at once and loses its
+//! packets, so that a full log cannot hide the loss of the leader.
 //!
 //! Any received bytes show that the peer is alive, so a large packet is not mistaken for silence. If the leader's pings
 //! are stuck after such a packet, or after proposals for which the log has no room, this member sends it unsolicited

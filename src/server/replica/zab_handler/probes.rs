@@ -1,8 +1,8 @@
 //! Finds voters that could not take over as leader, because another voter cannot connect to their quorum port.
 //!
-//! That a member follows shows only that its outgoing connections work. The leader therefore runs *rounds* for each
-//! follower: it dials that follower's quorum port, and asks the other followers to do the same. A probe sends no
-//! packet.
+//! A follower connects to its leader, so following proves only that its outgoing connections work. To check the
+//! incoming ones, the leader runs *rounds* of probes for each follower: it dials that follower's quorum port, and asks
+//! the other followers to do the same. A *probe* is one such connection attempt, and sends no packet.
 //!
 //! Invariant: a member has at most one probe and one round for each other member. Members without
 //! [`Capabilities::PROBES`] are neither dialled nor asked.
@@ -21,16 +21,18 @@ use crate::replica::member::Member;
 const PAUSE_MS: i64 = 10_000;
 /// The pause before the first round, and after one that has failed.
 const SHORT_PAUSE_MS: i64 = 1_000;
-/// How long a connection must stay open. A proxy that cannot reach the member accepts it, and then closes it.
+/// How long a connection must stay open for its probe to succeed, in ms. Being accepted is not enough, because a proxy
+/// that cannot reach the member accepts the connection and then closes it.
 const OPEN_MIN_MS: i64 = 200;
-/// For how long a successful round justifies a handover that the leader could also postpone.
+/// The maximum age of a successful round on which the leader bases a handover by priority, in ms. Such a handover can
+/// wait, so the leader runs a new round if the last result is older.
 const RESULT_VALID_MS: i64 = 500;
 
 /// This member's probes and, while it leads, its rounds.
 #[derive(Default)]
 pub(super) struct Probes {
     dials: BTreeMap<SocketId, Dial>,
-    /// By the link of the follower that is probed.
+    /// The state of the rounds for each follower, by that follower's link.
     rounds: BTreeMap<LinkId, Round>,
 }
 

@@ -44,7 +44,8 @@ pub struct IncomingSnapshot {
     body_len: u64,
     /// The completed tree, while the log makes the file durable.
     tree: Option<Tree>,
-    /// When bytes last arrived or were last held back, by the protocol's clock.
+    /// When bytes last arrived, by the protocol's clock. Time in which this member does not read the link also advances
+    /// it.
     heard_at: Millis,
 }
 

@@ -17,7 +17,7 @@ pub(super) struct Redial {
     leader: Option<Sid>,
     /// The connection to that leader, until the leader has replied on it.
     unanswered: Option<SocketId>,
-    /// The number of consecutive connections that it closed without a reply.
+    /// The number of consecutive connections that `leader` has closed without a reply.
     hangups: u32,
     not_before: Millis,
     /// The command that dials `unanswered`, while it waits for `not_before`.

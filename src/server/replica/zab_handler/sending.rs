@@ -67,7 +67,8 @@ struct OutgoingSnapshot {
 struct LogTransfer {
     upto: Zxid,
     as_inform: bool,
-    /// The zxid after which to continue, once the entries already read have been sent.
+    /// The zxid after which the next read of the log starts, once the link has sent the entries already read. `None`
+    /// while a read is in progress.
     next: Option<Zxid>,
 }
 

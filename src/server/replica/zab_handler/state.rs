@@ -20,7 +20,8 @@ use crate::mailbox::messages::DigestDifference;
 use crate::replica::digests::FrontendDigests;
 use crate::replica::member::MemberParts;
 
-/// The data that no handler of requests needs. The fields that come from [`MemberParts`] are described there.
+/// The state of a member's election port, heartbeats, probes, state transfers and statistics. The fields that come from
+/// [`MemberParts`] are described there.
 pub struct ZabState {
     pub(super) election: ElectionPort,
     pub(super) heartbeats: Heartbeats,

@@ -24,7 +24,8 @@ const CHECK_INTERVAL_MS: i64 = 100;
 /// times a second.
 const SYNC_LIMIT_WARNING_INTERVAL_MS: i64 = 10_000;
 
-/// How long the other members may take to join the successor after a handover before it warns, in ms.
+/// After a handover, how long the new leader waits for the other members to join before it logs them as down or behind,
+/// in ms.
 const JOIN_GRACE_MS: i64 = 5_000;
 
 /// The number of terms that are remembered for the web page.
@@ -78,7 +79,8 @@ impl MemberStats {
     pub fn on_serving_state(&mut self, serving_state: ServingState, now: Millis) {
         if matches!(serving_state, ServingState::Idle | ServingState::HandingOver) {
             self.leading_since = None;
-            // A handover does not count if the member was without a leader for another reason already.
+            // The time without a leader is attributed to a handover only if it began with one. A member that already
+            // had no leader for another reason keeps that cause.
             let is_uninterrupted = self.idle_since.is_none() || self.was_handed_over;
             self.was_handed_over = serving_state == ServingState::HandingOver && is_uninterrupted;
             self.states.clear();

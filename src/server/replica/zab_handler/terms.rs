@@ -35,7 +35,8 @@ impl ZabHandler<'_> {
     /// Begins the term once the tree has every transaction that was committed when this member joined the leader. The
     /// tree's zxid decides, because the frontend may not have applied an announced transaction yet.
     pub fn begin_term_if_applied(&mut self) {
-        // A single voter elects itself again after it has resigned, but its log has ended.
+        // The only voter of an ensemble elects itself again after it has resigned for shutdown. It must not begin that
+        // term, because its log has ended.
         if self.zab.has_resigned {
             return;
         }
@@ -62,7 +63,7 @@ impl ZabHandler<'_> {
         };
         self.zab.stats.on_serving(mode, self.member, self.metrics);
         self.serve_as(mode);
-        // The next tick reads the learners whose requests had to wait.
+        // Request a tick now, which resumes reading from the learners that were blocked until the term began.
         self.member.alarm.notify();
         self.with_requests(|requests, _| repeat_unanswered(requests, suspended));
     }
@@ -121,7 +122,8 @@ impl ZabHandler<'_> {
         let ended = self.state.end_term();
         self.while_looking(|waiting| waiting.leave());
 
-        // The next leader may know these sessions.
+        // These handshakes were about to be refused, but the next leader may know their sessions. Close the connections
+        // instead, so that the clients try again.
         for origin in self.clients.syncs.take_refusals() {
             self.clients.frontends.disconnect(origin);
         }
@@ -145,7 +147,8 @@ impl ZabHandler<'_> {
             (ServingState::HandingOver, ended) => self.suspend_or_drop_clients(ended),
             (ServingState::Leading { .. } | ServingState::Learning { .. }, ended) => {
                 assert!(ended.is_none(), "a term ends before the next one begins");
-                // The priority must precede the reply to a PAUSE, which may be the next packet.
+                // Report the priority now instead of at the next tick. The next packet may be a PAUSE, and the leader
+                // must know the priority before it receives the reply and chooses its successor.
                 self.zab.priority.update(self.member);
                 let committed = self.member.peer().history().committed();
                 self.while_looking(|waiting| waiting.join(committed));
@@ -174,8 +177,8 @@ impl ZabHandler<'_> {
         }
     }
 
-    /// Suspends or disconnects the clients. A deposed leader is usually cut off, so another member serves its clients
-    /// better.
+    /// Suspends or disconnects the clients after a term has ended without a handover. A deposed leader disconnects
+    /// them: it is usually cut off from the other members, so the clients are better served elsewhere.
     fn on_leader_lost(&mut self, before: ServingState, ended: Option<ReplicaState>) {
         let was_leader = matches!(before, ServingState::Leading { .. });
         if was_leader && !self.state.is_suspended() {
@@ -194,7 +197,9 @@ impl ZabHandler<'_> {
         let sessions = self.clients.sessions.len();
         let now = self.now.monotonic;
         if let Some(ReplicaState::Learner(_, revalidations)) = ended {
-            // Without fences, any connection may have been abandoned, even one whose write is still in the network.
+            // A ZooKeeper leader logs no fences, so this member cannot know which clients have moved to another member.
+            // A write on an abandoned connection, even one that is still in the network, could be executed under the
+            // next leader. All connections are therefore closed.
             if revalidations.is_unfenced() {
                 tracing::info!(sessions, "closing the clients' connections: the leader ran ZooKeeper");
                 return self.while_looking(|waiting| waiting.drop_clients());
@@ -209,14 +214,16 @@ impl ZabHandler<'_> {
         self.db.begin_epoch(Zxid::new(term.epoch, self.zab.first_counter));
         let now = self.member.clock_read_at().monotonic;
         let mut sequencer = Sequencer::new(self.db, self.zab.tick_ms, now);
-        // A leader tracks its clients itself, with the timeouts of their connections.
+        // As a learner, this member reported its clients' sessions to the leader. It now tracks them itself, with the
+        // timeouts of their current connections instead of those stored in the tree.
         sequencer.renew_all(self.clients.sessions.stop_reporting(), now);
         tracing::info!(sessions = sequencer.tracker().len(), "leading");
         *self.state = ReplicaState::Leader(term, sequencer, Fences::default());
         Mode::Leader
     }
 
-    /// Becomes a learner, and claims the sessions kept on this member before any of their requests.
+    /// Becomes a learner. The new leader does not know which member owns which session, so this member first claims the
+    /// sessions of its connected clients, before it forwards any of their requests.
     fn learn(&mut self, term: Term) -> Mode {
         let last = self.member.peer().history().last();
         self.clients.sessions.touch_all();
@@ -257,8 +264,9 @@ impl ZabHandler<'_> {
 
     /// Returns the ensemble id that proxies get, if the members agree on one.
     fn ensemble_id(&self) -> Option<EnsembleId> {
-        // Only a leader that stores ids makes its members agree on a tentative id. No capability announces that a
-        // leader stores ids, but every build that has `RELAYS_CONTROL` stores them.
+        // A decided id is always reported. A tentative id is reported only under a leader that stores ids, because only
+        // such a leader gives all its members the same id. No capability announces that a leader stores ids, but every
+        // build that has `RELAYS_CONTROL` stores them.
         let leader_stores_ids = match self.member.leader_link() {
             Some(link) => self.member.connections.supports(link, Capabilities::RELAYS_CONTROL),
             None => self.state.leads(),
@@ -269,7 +277,8 @@ impl ZabHandler<'_> {
         } else {
             origin.decided()
         };
-        // The first leader after a restore replaces the seed.
+        // A seed is the provisional id of restored members. It is not reported, because the first leader after the
+        // restore replaces it.
         id.filter(|id| !id.is_seed())
     }
 }

@@ -72,7 +72,8 @@ fn a_suspect_that_responds_is_waited_for_again() {
     assert_eq!(server.elected(), None);
 }
 
-/// Regression: such a server started a round every millisecond, and each restarted the final wait of the others.
+/// Regression: a server that kept electing a winner that did not lead started a new round every millisecond, and each
+/// round restarted the final wait of the others.
 #[test]
 fn repeated_premature_decisions_bring_the_wait_back_until_the_server_serves() {
     let second = vote(2, OWN_LAST);

@@ -284,7 +284,8 @@ fn each_pair_converges_on_one_connection_and_the_latest_notification() {
         wires.run_for(3000);
         wires.assert_connected(seed, 2);
 
-        // Four servers make six pairs. Ten dials for each would mean that they keep replacing their connections.
+        // Four servers make six pairs. Reaching ten dials per pair would mean that the servers keep replacing each
+        // other's connections.
         let dials_limit = 6 * 10;
         assert!(wires.dials < dials_limit, "seed {seed}: {} dials", wires.dials);
     }

@@ -23,7 +23,7 @@ fn snapshots_sent(world: &World, leader: u64) -> usize {
     })
 }
 
-/// The damaged member and the one that lags are a quorum, and neither has the write.
+/// The damaged member and the lagging member would form a quorum, but neither has the committed write.
 #[test]
 fn a_damaged_member_waits_for_a_quorum_without_it() {
     let mut world = started(3);
@@ -48,7 +48,7 @@ fn a_damaged_member_waits_for_a_quorum_without_it() {
     assert_eq!(world.leader(), 2, "it votes again");
 }
 
-/// Regression: the request for a snapshot outlived the healing, and with it the member withheld its promises.
+/// Regression: a member kept requesting a snapshot after it had been healed, and so its promises were not counted.
 #[test]
 fn a_healed_follower_counts_in_the_next_election() {
     let mut world = started(3);

@@ -65,7 +65,8 @@ fn a_commit_between_newleader_and_uptodate_finds_its_proposal() {
     let last = world.propose(6);
     world.settle();
 
-    // Once log and epoch are on disk, the ACK is sent. The queued packets arrive before UPTODATE.
+    // Complete the four appends and the save of the epoch, after which the member acknowledges NEWLEADER. The queued
+    // packets then arrive before UPTODATE.
     let appends_and_epoch_save = 4 + 1;
     for _ in 0..appends_and_epoch_save {
         assert!(world.step_disk(1));

@@ -141,7 +141,8 @@ fn a_handshake_waits_for_the_writes_that_a_zookeeper_leader_has_accepted() {
     assert!(harness.sent_to_frontend()[0].starts_with("SessionGranted"));
 }
 
-/// Regression: the reply was valid, and if the dismissal after it was lost, the proxy wrote under the next leader.
+/// Regression: the client resumed its session while the leader's reply to a proxy's move was waiting. The reply still
+/// accepted the move. If the dismissal that followed it was lost, the proxy wrote under the next leader.
 #[test]
 fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
     let mut harness = leader(LocalSessions::Never);

@@ -143,7 +143,8 @@ fn handshakes_do_not_wait_for_the_next_leader() {
     ));
 }
 
-/// kazoo starts its xids again on each connection. They must not be taken for those of the abandoned one.
+/// kazoo restarts its xids on each connection. The transactions of the new connection must not be mistaken for the
+/// results of the abandoned connection's requests.
 #[test]
 fn the_writes_of_a_moved_session_answer_no_request_here() {
     let mut harness = suspended();

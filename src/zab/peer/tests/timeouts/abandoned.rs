@@ -193,8 +193,8 @@ fn a_leader_that_yields_completes_the_quorum_of_another() {
     assert_eq!(world.leader(), 1);
 }
 
-/// Regression: while the resigned leader waited for its disk, it still reported that it led. Each follower in turn then
-/// saw a quorum, made of that report and of the other follower, and they never held an election.
+/// Regression: while a leader that had resigned waited for its disk, it still reported that it led. Each follower in
+/// turn counted that report and the other follower's as a quorum, and joined again, so no election was ever held.
 #[test]
 fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
     let mut world = started(3);
