@@ -58,8 +58,9 @@ use zxid_floor::ZxidFloor;
 
 /// Maximum length of a reply, in bytes. This is the largest `jute.maxbuffer` used in practice.
 const REPLY_LEN_MAX: usize = 64 << 20;
-/// Safety margin on the session timeout. A member reports active sessions to its leader twice per tick, and may crash
-/// before it does.
+/// How long before the end of the session timeout the client considers a disconnected session lost. The margin is
+/// needed because the leader may not know of the client's latest activity: a member reports active sessions only twice
+/// per tick, and may crash before it does.
 const MARGIN_MS: i64 = 1_000;
 /// The scheme for SASL authentication, which proves knowledge of a password without sending it.
 const SASL: &str = "sasl";
@@ -78,7 +79,8 @@ enum Phase {
     Authenticating {
         server: Address,
         deadline: Millis,
-        /// The server's final token. It is `None` until the client has answered the challenge, and empty for Kerberos.
+        /// The final token that the server must send to prove its identity. It is `None` until the client has answered
+        /// the challenge, and empty for Kerberos.
         expected_token: Option<String>,
         is_read_only: bool,
     },
@@ -128,7 +130,8 @@ pub struct Core {
     oversized: Option<OversizedReply>,
     /// The Kerberos context for the current server, if the client uses Kerberos.
     gss_context: Option<GssContext>,
-    /// Set while the client is connected to a read-only server.
+    /// The schedule for finding a writable server. It is `Some` only while the client is connected to a read-only
+    /// server.
     writable_probe: Option<WritableProbe>,
 }
 
@@ -411,7 +414,8 @@ impl Core {
             out.push(Action::Become(State::Lost));
         }
         self.watches.clear();
-        // A server that was set up again would refuse this zxid in every new session.
+        // The next session starts from zxid 0. If the servers were set up again with empty data, they would otherwise
+        // refuse the client forever. `zxid_floor` keeps the old zxid for use with read-only servers only.
         self.zxid_floor.on_session_lost(self.last_zxid_seen);
         self.last_zxid_seen = 0;
         self.fail_unsent(out);

@@ -16,8 +16,9 @@ pub(crate) const NO_PATH: &str = "";
 const DATA_INCONSISTENCY: i32 = -3;
 const CONNECTION_LOSS: i32 = -4;
 const OPERATION_TIMEOUT: i32 = -7;
-/// The words in the cause of an outage which show that a running server has responded. `ClientError::Unreachable` has
-/// no field for that, because users' patterns on that variant would no longer compile.
+/// A phrase that marks the cause of an outage as a refusal by a running server, as opposed to no response.
+/// [`describe_outage`] looks for it in the text. A separate field in `ClientError::Unreachable` would break users'
+/// patterns on that variant.
 pub(crate) const REFUSES_CLIENTS: &str = " refuses clients because ";
 
 /// Why an operation or a recipe failed. [`is`](ClientError::is) and [`code`](ClientError::code) give ZooKeeper's code.

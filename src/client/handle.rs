@@ -61,13 +61,15 @@ pub struct Client {
     shared: Arc<Shared>,
     chroot: Chroot,
     connect_timeout_ms: Option<i64>,
-    /// The connect timeout starts no earlier than this.
+    /// The earliest time from which the connect timeout is counted. A handle that is created by `retrying` during an
+    /// outage thus waits for its whole limit.
     waits_since: Millis,
-    /// Shared, because futures hold many handles.
+    /// The retry policy. It is in an `Arc` to keep the handle small, because futures hold many handles.
     retry_policy: Arc<RetryPolicy>,
     /// The only session in which this handle sends requests, if it is bound to one.
     bound_session: Option<i64>,
-    /// Dropped with the last handle that keeps the session open.
+    /// Keeps the session open. When the last clone is dropped, the channel closes and the driver closes the session.
+    /// `None` in a handle that does not keep the session open, such as that of a background task.
     _in_use: Option<Arc<oneshot::Sender<()>>>,
 }
 
@@ -324,7 +326,8 @@ impl Client {
             _ => session.try_submit(&request, suffix).map(Ok),
         });
 
-        // Handles without a timeout can fill the queue for a whole outage.
+        // The connect timeout also applies to the wait for room in the queue, because handles without a timeout can
+        // keep the queue full for a whole outage.
         let unreachable = async {
             self.until_unreachable().await;
             Err(Failure::ConnectionLoss)
@@ -383,7 +386,8 @@ pub(crate) fn millis(duration: Duration) -> i64 {
 /// A submitted request whose caller waits for the reply. Dropping it cancels the request.
 struct PendingReply<'c> {
     client: &'c Client,
-    /// An error if the request was not submitted, or has completed.
+    /// The request's id, and the channel for its reply. It is an error if the request could not be submitted. After the
+    /// request has completed or was cancelled, it is a placeholder error, so that `drop` cancels nothing.
     submitted: Result<(RequestId, oneshot::Receiver<Answer>), Failure>,
 }
 

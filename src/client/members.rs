@@ -208,8 +208,9 @@ pub async fn preflight(
 /// Returns the minimum number of voters that the leader requires of `requested`: 2, or 1 with
 /// `standaloneEnabled=false`.
 ///
-/// Servers do not report that setting. If it matters, this proposes a single voter that is not connected. A leader that
-/// allows a single voter then objects to the missing quorum instead of the number.
+/// Servers do not report that setting. If `requested` would leave a single voter, this function finds it out with a
+/// reconfig that cannot succeed: one whose only voter is not connected. A leader that allows a single voter rejects it
+/// for the missing quorum, and any other leader for the number of voters.
 ///
 /// # Errors
 /// If the server does not respond.

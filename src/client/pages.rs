@@ -1,7 +1,8 @@
 //! Reads child lists of any length in sorted pages.
 //!
-//! A server without the extension returns each list as one page. The pages of a list are separate reads, so together
-//! they have every child that existed throughout, and may have those that were created or deleted meanwhile.
+//! Paging is an extension of Ringkeeper, and other servers return each list as one page. The pages of a list are
+//! separate reads. Together they contain every child that existed the whole time, and may or may not contain children
+//! that were created or deleted meanwhile.
 
 use std::borrow::Cow;
 
@@ -13,9 +14,9 @@ use crate::core::Reply;
 use crate::error::ClientError;
 use crate::handle::Client;
 
-/// The length of a page that is read together with hundreds of others.
+/// The size limit of a first page, in bytes. It is small, because hundreds of first pages are requested at once.
 const SHORT_PAGE_BYTES: u32 = 64 << 10;
-/// The length of any other page. The server visits all children for each, so pages must be few.
+/// The size limit of any other page, in bytes. It is large, because the server visits all children for each page.
 const PAGE_BYTES: u32 = 16 << 20;
 
 /// The name after which the first page begins. It sorts before every child.

@@ -39,7 +39,8 @@ pub fn is_reserved(absolute: &str) -> bool {
     ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"].contains(&absolute)
 }
 
-/// Returns a path like the one that a create with `flags` produces. A sequence number may complete an invalid path.
+/// Returns a path like the one that a create with `flags` produces, for validation. For a sequential create it appends
+/// a digit, because a path such as `/a/` is invalid by itself but valid with its sequence number.
 pub(crate) fn as_created(path: &str, flags: i32) -> Cow<'_, str> {
     if SEQUENTIAL_FLAGS.contains(&flags) {
         format!("{path}0").into()

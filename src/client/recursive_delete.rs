@@ -78,9 +78,11 @@ struct Pass<'c> {
     client: &'c Client,
     /// The paths that are listed next.
     unlisted: Vec<String>,
-    /// A stack of paths, each with its children that are not yet listed, in reverse order. A child is above its parent.
+    /// A stack of the znodes that were listed but are not yet in a batch. Each comes with the names of its children
+    /// that the pass has not visited yet, in reverse order. A child is above its parent.
     listed: Vec<(String, Page)>,
-    /// False once a znode had a child that this pass has not seen.
+    /// Whether this pass can delete the whole subtree. It becomes false when a delete fails with `NotEmpty`, because
+    /// the znode has a child that the pass has not seen.
     is_complete: bool,
 }
 

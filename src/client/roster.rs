@@ -18,7 +18,8 @@ use crate::transport;
 /// The four-letter command `srvr` with an argument. The response is a line `serverId=N`, and the text of
 /// `/zookeeper/config`.
 pub const COMMAND: &str = "srvr members";
-/// How often a newer list is followed to further members.
+/// The maximum number of times that the listed members are queried. One of them may report a newer list with further
+/// members, which are queried the next time.
 const ROUNDS_MAX: usize = 3;
 
 /// What the servers that were asked know about their ensemble.
@@ -78,7 +79,9 @@ impl Roster {
 
     /// Chooses an address for each listed member: one that has confirmed its id, its listed one, or a spare one.
     fn assign(&self, listed: &[(Sid, Address)], named: &[Address]) -> Vec<(Sid, Option<Address>)> {
-        // ZooKeeper reports no id. Its members on one host get the other ports that the user has named for that host.
+        // The spare addresses are those that the user has named, that have reported no id, and that are not in the
+        // list. ZooKeeper reports no id, so when several of its members share a host, they get that host's spare
+        // addresses.
         let mut spare: Vec<&Address> = named.iter().filter(|address| self.id_at(address).is_none()).collect();
         spare.retain(|address| listed.iter().all(|(_, other)| other != *address));
 

@@ -16,7 +16,8 @@ use rand::{Rng, RngExt, SeedableRng};
 use crate::balance::{Balancer, Policy};
 use crate::connect_string::Address;
 
-/// The fixed time passed to the balancer. There is no ramp-up here: all servers are equal at the start of each round.
+/// The time that is passed to the balancer. The balancer uses the time only to ramp up a recovered backend. With a
+/// constant time, all servers that are marked up again at the start of a round have the same share.
 const FIXED_TIME: Millis = Millis::new(0);
 
 /// A client's server list, and its progress through the current round of attempts.
@@ -24,7 +25,8 @@ const FIXED_TIME: Millis = Millis::new(0);
 pub struct Servers {
     all: Vec<Address>,
     policy: Policy,
-    /// Servers already tried in this round are marked down.
+    /// Chooses the next server. A *round* is one attempt at every server, and the servers that were already tried in
+    /// the current round are marked down.
     balancer: Balancer,
     /// The key for hash policies, and the seed of `random`.
     seed: u64,

@@ -15,8 +15,8 @@ use zab::config::EnsembleConfig;
 use crate::connect_string::Address;
 use crate::four_letter::send_command;
 
-/// The entry of [`ServerStats::monitored`] that comes from `srvr`. It is not a field, because users' patterns on the
-/// struct would no longer compile.
+/// The key in [`ServerStats::monitored`] for the reason why a server refuses writes, which `srvr` reports. The reason
+/// is stored there because a new field would break users' patterns on the struct.
 const WRITE_REFUSAL_KEY: &str = "writes_refused_reason";
 
 /// The statistics that one server reports.

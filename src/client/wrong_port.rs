@@ -82,7 +82,8 @@ enum Response {
 
 /// What the connections of a diagnosis have found.
 struct Findings {
-    /// The response to [`PROBE`], or [`Response::Tls`] if the port has responded only to TLS and the client has none.
+    /// How the port has responded to [`PROBE`]. It is [`Response::Tls`] if the port has responded only to a TLS
+    /// handshake, and the client has no TLS settings with which to send the probe.
     response: Response,
     /// Whether the probe was sent with TLS.
     speaks_tls: bool,
@@ -171,7 +172,9 @@ fn probe(server: &Address, tls: Option<&Tls>) -> Option<Findings> {
     let response = match hello {
         Response::Tls if speaks_tls => probe_with_tls(server, tls)?,
         Response::Tls => Response::Tls,
-        // A slow handshake must not be taken for a port without TLS. A quorum port may wait for more bytes.
+        // The TLS handshake got no response, but may only be slow, so do not conclude that the port lacks TLS. The
+        // exception is a port that closed the first connection: it may be a quorum port that now waits for more bytes,
+        // so the first result stands.
         Response::Silent if plain != Response::Closed => Response::Silent,
         // The two connections contradict each other.
         _ if plain == Response::Tls => return None,

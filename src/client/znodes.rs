@@ -23,15 +23,18 @@ use crate::path::{is_invalid_in_op, validate};
 
 /// The version that matches any other, on the wire.
 pub(crate) const ANY_VERSION: i32 = -1;
-/// How many connections one read may lose, as it does if its reply is too large for a proxy.
+/// The maximum number of attempts of one read. Without a limit, a read whose reply is too large for a proxy would never
+/// end, because the proxy closes the connection each time.
 const READ_ATTEMPTS_MAX: usize = 20;
 /// After this many lost connections, the read itself is probably the cause, so it pauses before each further attempt.
 const READ_ATTEMPTS_WITHOUT_PAUSE: usize = 3;
-/// The pause between reads, as a fraction of the session timeout. It leaves a lock time to renew its lease.
+/// The pause between attempts of a read is the session timeout divided by this. While the read pauses, the connection
+/// stays up, so that a lock can renew its lease.
 const READ_PAUSE_DIVISOR: i64 = 16;
 /// The longest pause between reads.
 const READ_PAUSE_MAX_MS: i64 = 1_000;
-/// How often parents are created again. A server may delete an empty container just before its child is created.
+/// The maximum number of times that missing parents are created again. One attempt may not be enough, because a server
+/// can delete an empty container just before its child is created.
 pub(crate) const PARENT_RETRIES_MAX: usize = 5;
 
 /// The lifetime and naming of a new znode. The values are those of the wire protocol.
@@ -172,13 +175,14 @@ impl Client {
         Err(ClientError::ConnectionLoss)
     }
 
-    /// Waits for a connection, and leaves it to the session's other requests for a while.
+    /// Waits for a connection, and then pauses, so that the session's other requests can use the connection before the
+    /// read breaks it again.
     async fn pause_read(&self) -> Result<(), ClientError> {
         self.connected().await?;
         let timeout_ms = self.timeout_ms().unwrap_or_default();
         let pause_ms = (timeout_ms / READ_PAUSE_DIVISOR).min(READ_PAUSE_MAX_MS);
         let pause = self.sleep_until(self.now().plus(pause_ms));
-        // A closed client has no driver that would end the pause.
+        // Also stop waiting when the client ends, because it then has no driver to advance the clock and end the pause.
         future::or(self.wait_for_state(State::is_final), pause).await;
         Ok(())
     }
@@ -450,7 +454,8 @@ impl Client {
         if code == Code::NodeExists.to_i32() {
             return Ok(());
         }
-        // Servers check the parent's ACL first, so they also refuse a node that exists.
+        // Servers check the parent's ACL before they check whether the znode exists, so `NoAuth` can also mean that the
+        // znode is already there.
         if code == Code::NoAuth.to_i32() && self.is_present(path).await? {
             return Ok(());
         }

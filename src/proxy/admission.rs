@@ -1,4 +1,4 @@
-//! Counts client connections, in total, per thread and per address. These counts are all that the threads share.
+//! Counts client connections, in total, per thread and per address. All threads share these counts.
 //!
 //! Invariant: a connection is counted for exactly as long as its [`Permit`] exists.
 

@@ -19,12 +19,13 @@ use crate::options::{Flags, Options, OptionsError, Server};
 
 /// The most threads that the proxy starts by default. Each has its own health connections.
 const THREADS_DEFAULT_MAX: usize = 4;
-/// By default, buffers get the available memory divided by this. The rest is for sessions, watches, TLS and the
-/// kernel's socket buffers, which count towards a container's limit too.
+/// The default limit for client buffers is the available memory divided by this. The rest is for sessions, watches, TLS
+/// and the kernel's socket buffers, which count towards a container's limit too.
 const MEMORY_DIVISOR: u64 = 4;
 /// The upper bound of the default memory for buffers.
 const BUFFER_BYTES_DEFAULT_MAX: u64 = 1 << 30;
-/// The size of a socket buffer where memory is scarce. The kernel would let those of a slow reader grow to several MiB.
+/// The size of each kernel socket buffer when memory is scarce. Without this limit, the kernel lets the buffers of a
+/// slow reader grow to several MiB.
 const SOCKET_BUFFER_BYTES: usize = 256 * 1024;
 /// The values of the `is_slow` argument of [`tls::settings::server`].
 const FAST_KEY_EXCHANGES: bool = false;
@@ -154,8 +155,9 @@ impl Config {
         }
     }
 
-    /// Limits the kernel's buffers for a new connection, if memory is scarce. The limit is not set otherwise, because
-    /// small buffers slow down distant peers.
+    /// Limits the kernel's buffers for a new connection if memory is scarce, which means that the limit for client
+    /// buffers is below [`BUFFER_BYTES_DEFAULT_MAX`]. Otherwise the kernel chooses the size, because small buffers slow
+    /// down distant peers.
     pub(crate) fn limit_socket_buffers(&self, connection: &Connection) {
         if (self.buffer_bytes_max as u64) < BUFFER_BYTES_DEFAULT_MAX {
             connection.limit_socket_buffers(SOCKET_BUFFER_BYTES);

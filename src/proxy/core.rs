@@ -3,8 +3,9 @@
 //! A [`Session`] follows one client connection, and a [`Pool`] tracks the members' health and load. A *driver* owns
 //! the sockets. It passes in frames and the time, and carries out the calls to [`Links`] and the pool's [`Action`]s.
 //!
-//! Invariant: every frame that a client receives comes from a member. The proxy never invents a reply, and never pings
-//! or answers a ping on another's behalf. If it cannot keep ZooKeeper's guarantees, it closes the connection.
+//! Invariant: every frame that a client receives comes from a member. The proxy never invents a reply, never pings a
+//! member on a client's behalf, and never answers a client's ping itself. If the proxy cannot keep ZooKeeper's
+//! guarantees, it closes the connection.
 
 mod discovery;
 mod frames;
@@ -42,16 +43,20 @@ pub struct Settings {
     pub check_timeout_ms: i64,
     /// The rate at which sessions move to even out the load. 0 disables such moves.
     pub moves_per_second: u32,
-    /// Forward a write although earlier reads are unanswered. A move at such a moment closes the connection.
+    /// Whether a write is forwarded although earlier reads are unanswered. A move at such a moment can close the
+    /// client's connection, because those reads cannot be repeated once the write has been applied.
     pub pipelines_writes: bool,
-    /// Use only members that drop the proxy's own identities, which ZooKeeper does not.
+    /// Whether to use only members with Ringkeeper's proxy extension. Those members do not give clients the identity of
+    /// the proxy's own TLS certificate, whereas ZooKeeper does.
     pub requires_extension: bool,
     /// The most memory for one session's watches. A session with more keeps them, but cannot move.
     pub watch_bytes_max: usize,
 }
 
 impl Default for Settings {
-    /// A hung member is replaced within the second for which the shortest usual session, of 4 s, can be held.
+    /// Returns the defaults. A client may be kept waiting for a quarter of its session timeout, which is 1 s for the
+    /// shortest usual timeout of 4 s. The check interval and the check timeout together detect a hung member within
+    /// that second.
     fn default() -> Settings {
         Settings {
             policy: Policy::LeastConnections,

@@ -19,8 +19,8 @@ use crate::options::ProxyProtocol;
 
 /// How long a TCP connection may take before the next address, or the next member, is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the TCP connection of a health check may take to the member's last address. It is long, because the pool
-/// detects a silent member by itself, and would take a failed connection for a refusal.
+/// The connect timeout of a health check, for the last IP address of a member. It is long because the pool would treat
+/// a connection that times out as a refusal, and the pool detects a silent member by itself.
 const CHECK_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most DNS lookups at once. Each name has at most one.
 const LOOKUPS_MAX: usize = 64;

@@ -157,7 +157,8 @@ fn reload(worker: &Worker, config: Arc<Config>) {
         worker.pool.borrow().members().any(|member| member.name == name)
     };
     let has_new_list = config.options.server != worker.config().options.server;
-    // A list without any current member may be another ensemble's, whose versions are unrelated.
+    // If the new list has none of the current members, it may describe another ensemble. Forget the known
+    // configuration, because its version could make the new ensemble's configuration look outdated.
     if has_new_list && !config.options.server.iter().any(is_known) {
         worker.membership.replace(Membership::default());
     }
@@ -171,8 +172,9 @@ async fn tick(worker: Rc<Worker>) {
         let interval = Duration::from_millis(worker.config().options.check_interval_ms.unsigned_abs());
         let due = runtime::now() + interval;
         runtime::sleep_until(due).await;
-        // After a pause of the proxy itself, the members' answers must be read before any of them counts as overdue.
-        // So one late tick is skipped, but never two in a row.
+        // A late tick means that the proxy itself was paused, and the members' answers may be waiting unread. Skip that
+        // tick, so that those answers are read before any check counts as overdue. Two ticks in a row are never
+        // skipped, so the checks continue on an overloaded thread.
         let skips = !has_skipped && runtime::since(due) > interval;
         has_skipped = skips;
         if !skips {
@@ -199,8 +201,8 @@ struct MemberList {
 }
 
 impl MemberList {
-    /// Lists `members`. If none has been in step for a while since `in_step_at`, the other `configured` servers follow
-    /// as fallbacks.
+    /// Lists `members`. `in_step_at` is when one of them was last in step. If that was at least [`FALL_BACK_AFTER`]
+    /// ago, the other `configured` servers follow as fallbacks.
     fn new(members: &[Server], configured: &[Server], in_step_at: Instant) -> MemberList {
         let mut servers = members.to_vec();
         for server in configured {

@@ -1,8 +1,9 @@
 //! Collects a long frame in pieces of one size. The pieces of a reply pass to the client's connection, which frees each
 //! one when it has been sent.
 //!
-//! A buffer that grows would leave its smaller predecessors with the allocator, and a copy would double the memory.
-//! Pieces are reused, so the process has no more memory than is counted.
+//! Pieces keep the process's real memory close to what the `memory` module counts. A single growing buffer would leave
+//! its smaller predecessors with the allocator, and copying it to the connection would double the memory. Pieces of one
+//! size can be reused by the allocator instead.
 //!
 //! Invariant: the client gets no part of a reply until all of it has arrived, so the session can move until then.
 
@@ -21,7 +22,7 @@ const PIECE_BYTES: usize = 64 * 1024;
 
 /// A reply that is being received.
 pub struct LongReply {
-    /// All that a session needs to know about a reply.
+    /// The reply's header, which is the only part of a reply that the session needs to see.
     pub header: ReplyHeader,
     /// The bytes after the header.
     pub rest: LongFrame,

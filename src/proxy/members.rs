@@ -23,16 +23,18 @@ pub type Hosts = BTreeMap<Box<str>, Vec<IpAddr>>;
 #[derive(Default)]
 pub struct Membership {
     newest: Option<EnsembleConfig>,
-    /// Whether a configured server has been a member.
+    /// Whether a configured server has ever been recognized as one of the ensemble's members. Until then, the
+    /// configured servers are used unchanged.
     is_recognized: bool,
-    /// Whether a configured server has had the client port that its member's line names.
+    /// Whether a configured server has ever matched a member by both host and client port. That shows that the proxy
+    /// uses the ports in the `server.N` lines, and not separate TLS or PROXY protocol ports.
     has_listed_ports: bool,
 }
 
 /// A member in the ensemble's configuration.
 struct Member {
     address: Address,
-    /// Whether its line names a client port.
+    /// Whether the member's `server.N` line names a client port. If not, the port in `address` is only assumed.
     has_port: bool,
 }
 
@@ -74,7 +76,8 @@ impl Membership {
         let names_several = |server: &mut Server| is_group(&server.address, &members, hosts);
         let groups: Vec<_> = servers.extract_if(.., names_several).collect();
 
-        // Recognize servers by host and port, and then by host alone where the listed port proves nothing.
+        // Match the configured servers with members, first by host and port. Then match by host alone, for members
+        // whose line has no client port, or whose listed port may not be the one that the proxy uses.
         let mut list = take_matches(&mut members, &mut servers, |member, server| {
             member.has_port && member.address.port == server.port && is_same_host(&member.address, server, hosts)
         });

@@ -1,12 +1,13 @@
 //! Bounds the memory in the buffers of one thread's clients.
 //!
-//! A large frame first waits for the others to pass, so that a short burst of them disconnects no client.
+//! A client with a large frame first waits while other large clients hold much memory. A short burst of large frames is
+//! thus spread out over time, and disconnects no client.
 //!
 //! Near the bound, the clients that hold the most are disconnected, whichever client caused the excess. A few slow
 //! clients therefore cannot keep the others out. Small amounts are not counted, so ordinary requests cost nothing here.
 //!
-//! Invariant: an evicted client's memory counts until its task has freed it. While the total is above the bound, such a
-//! task is about to run, and the others receive nothing.
+//! Invariant: an evicted client's memory counts until its task has freed it. If the total exceeds the bound, an evicted
+//! client's task is about to run, and the other clients receive no data until it has.
 
 use std::collections::BTreeSet;
 
@@ -20,14 +21,17 @@ const UNIT_BYTES: usize = 16 * 1024;
 const HELD_EIGHTHS_MAX: usize = 7;
 /// The eighths of the limit from which clients are evicted. Starting early means that the others seldom have to wait.
 const EVICTION_EIGHTHS: usize = 6;
-/// The eighths of the limit above which large frames wait. A request is also copied for the member and for a move.
+/// A large frame waits while other large clients hold at least this many eighths of the limit. The value is low because
+/// a request is also copied twice: into the member's connection, and to repeat it after a move.
 const ADMISSION_EIGHTHS: usize = 2;
-/// Frames and clients with this many bytes are large. A client whose frame waits holds less of it.
+/// A frame of at least this many bytes is large, and so is a client that holds this much. While a large frame waits,
+/// its client has received less than this much of it.
 pub const LARGE_BYTES: usize = 256 * 1024;
 /// The longest time for which a large frame waits. Memory that is still in use after that probably belongs to slow
 /// clients, which eviction removes.
 const WAIT_MAX_MS: i64 = 2_000;
-/// After this long without a large frame, a client waits again.
+/// The gap that separates two bursts of large frames. Once a client has waited for [`WAIT_MAX_MS`], its further frames
+/// pass at once while memory stays scarce. After this long without an attempt, its next large frame has to wait again.
 const BURST_GAP_MS: i64 = 5_000;
 
 /// The clients that hold memory.
@@ -45,7 +49,8 @@ pub struct Memory {
 /// Decides when one client may receive a large frame.
 #[derive(Default)]
 pub struct LargeFrameGate {
-    /// The recent attempts, if none of them has found room.
+    /// The client's current series of attempts that have found no room. `None` if the last attempt found room, or there
+    /// was none.
     wait: Option<Wait>,
 }
 

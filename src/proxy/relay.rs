@@ -1,7 +1,8 @@
 //! The data path of one client: passes frames between its two connections and its [`Session`].
 //!
-//! Each round receives once from each side, gives every complete frame to the session, and sends once to each side. A
-//! side is not read while much of its data waits for the other.
+//! The relay works in *rounds*. Each round receives once from the client and the member, gives every complete frame to
+//! the session, and sends once to each of them. One side is not read while much of its data is still waiting to be sent
+//! to the other.
 //!
 //! Invariant: an idle client has no buffer and no timer.
 //!
@@ -32,7 +33,7 @@ use crate::worker::{Notice, Worker};
 
 /// No more frames are added for a side that has this many bytes waiting to be sent.
 const OUTBOX_FULL_BYTES: usize = 256 * 1024;
-/// A client is not read while its frames must wait and have this many bytes.
+/// The relay stops reading from a client if its next frame must wait and its receive buffer has this many bytes.
 const INBOX_FULL_BYTES: usize = 32 * 1024;
 /// How often the proxy checks whether a client that it does not read has closed its connection.
 const CLOSE_CHECK_INTERVAL_MS: i64 = 1_000;
@@ -56,11 +57,11 @@ pub struct Relay {
     sockets: Sockets,
     from_client: ReceiveBuffer,
     from_member: ReceiveBuffer,
-    /// The request that precedes the bytes in `from_client`.
+    /// A long request that is collected in pieces, if there is one. It precedes the bytes in `from_client`.
     long_request: Option<LongFrame>,
-    /// The incomplete reply that `from_member` continues.
+    /// A long reply that is collected in pieces, if there is one. The next bytes in `from_member` belong to it.
     long_reply: Option<Box<LongReply>>,
-    /// The reply that the client has in part.
+    /// A reply that is too long to hold and is passed on while it arrives, if there is one.
     streamed_reply: Option<Box<StreamedReply>>,
     /// Whether the client's next frame is complete, and must wait.
     is_held_back: bool,
@@ -219,7 +220,8 @@ impl Relay {
         if self.session.close_reason().is_some() {
             return Err(End::SessionClosed);
         }
-        // A session with a deadline is opening or may move, which must not happen after its client has left.
+        // A session has a deadline only while it is opening or may move. Continuing that after the client has left
+        // could take the session away from the client's next connection, so abort instead.
         if self.left_at.is_some() && self.session.deadline().is_some() {
             return Err(End::Abort(None));
         }
@@ -245,7 +247,8 @@ impl Relay {
             return Ok(false);
         };
 
-        // A timer that expires too early is kept, so that a busy client does not replace it in every round.
+        // Replace the timer only if it would expire too late. A timer that expires too early causes just one needless
+        // wake-up, and keeping it spares a busy client a new timer in every round.
         if self.timer.as_ref().is_some_and(|timer| timer.expires_at > next) {
             self.timer = None;
         }

@@ -18,15 +18,18 @@ pub struct Sockets {
     pub member: Link,
     /// The member's name, for the log.
     pub member_name: Option<Rc<str>>,
-    /// Whether the session has dropped its member connection, so that the bytes received from it are void.
+    /// Whether the session has dropped its member connection. The relay must then discard the bytes that it has
+    /// received from that connection, and clear this flag.
     pub was_disconnected: bool,
     /// Whether the client has been sent a frame, so that any new member connection is a move.
     pub is_established: bool,
     /// Whether sending to the client has failed.
     pub is_client_broken: bool,
-    /// While the session handles the header of a long reply, the rest of that reply.
+    /// The body of a long reply, while the session handles only its header. The body is appended to the frame that the
+    /// session sends to the client. Empty at all other times.
     pub reply_rest: Vec<Vec<u8>>,
-    /// Set while the session handles the header of a reply that the client already has.
+    /// Set while the session handles the header of a streamed reply. The client already has that reply, so the frame
+    /// that the session sends is discarded.
     pub is_reply_sent: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Passes a reply on while it arrives. ClickHouse reads any amount of data with one multiRead, so its reply may be too
 //! long to hold.
 //!
-//! Invariant: if the member's connection ends before the reply does, the client's is closed. No other member can
-//! continue it.
+//! Invariant: if the member's connection ends before the reply does, the client's connection is closed, because no
+//! other member can continue a partly sent reply.
 
 use net::buffer::ReceiveBuffer;
 use proto::frame::{self, HEADER_LEN};

@@ -15,7 +15,8 @@ use crate::worker::Worker;
 
 /// How often the clients are compared with the members' capacity.
 const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The share of the capacity after a failure from which the clients are near it.
+/// The number of clients counts as near the limit from this percentage of the capacity that remains after a member's
+/// failure.
 const NEAR_PERCENT: usize = 80;
 /// The offset of the path in a read request, after the xid, the opcode and the path's length.
 const PATH_OFFSET: usize = 12;

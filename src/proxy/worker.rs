@@ -163,8 +163,8 @@ impl Worker {
         }
     }
 
-    /// Logs a warning about a client, unless it was logged recently. A whole fleet may have the same setup, so one
-    /// client stands for all.
+    /// Logs a warning about a client, unless the same text was logged recently for any client. Many clients may have
+    /// the same setup, and one example is enough.
     pub fn warn(&self, client: IpAddr, text: &str) {
         let no_detail = "";
         if self.client_log.borrow_mut().on_failed(text, no_detail, self.now()) {

@@ -98,7 +98,8 @@ impl<T: Send + 'static> Background<T> {
     /// Waits until `check` returns a value, or the task has ended.
     pub async fn when<R>(&self, mut check: impl FnMut(&mut T) -> Option<R>) -> Result<R, ClientError> {
         loop {
-            // Listen and check for the end before reading the state, so that no last update is missed.
+            // Register for changes and check whether the task has ended before reading the state. In the other order,
+            // the task could make its last update and end just after the read, and that update would be missed.
             let changed = self.shared.changed.listen();
             let has_ended = self.finished.is_closed();
             {

@@ -7,11 +7,15 @@
 //! one to leave deletes it together with its own znode, so that the next group does not see it. A `ready` left behind
 //! by a crashed group is ignored.
 //!
-//! A client gives up a session before the server expires it. If a participant's znode still exists in its next session,
-//! it replaces that znode, so that it is not counted twice.
+//! A client gives up its session before the server expires it, so a participant's znode may still exist when the client
+//! has a new session. The participant then replaces that znode, so that it is not counted twice.
 //!
-//! kazoo deletes `ready` as soon as it starts to leave, possibly while other participants are still entering. A
-//! participant therefore watches `ready` before it arrives, and deletes a `ready` that it created for the second time.
+//! kazoo deletes `ready` as soon as it starts to leave, possibly while other participants are still entering. There are
+//! two guards against that:
+//!
+//! - A participant watches `ready` before it arrives, so that it learns of a `ready` that exists only briefly.
+//! - If a participant creates `ready` and finds that the group already had one, it deletes the new one again.
+//!
 //! Both guards need the zxid of the watch event, which ZooKeeper sends only since 3.9. They do not cover a lost
 //! connection, or an earlier group that is still leaving the same path.
 
@@ -175,9 +179,11 @@ impl DoubleBarrier {
         self.client.sync(&arrival.path).await?;
         match self.client.exists(&arrival.path, NO_WATCH).await? {
             Some(stat) => arrival.czxid = arrival.czxid.or(Some(stat.czxid)),
-            // Use a new name, because a group that is leaving may still wait for the old one.
+            // The znode existed and is gone now. Arrive again under a new name, because a group that is leaving may
+            // still wait for the old name to disappear.
             None if arrival.czxid.is_some() => *arrival = self.new_arrival(),
-            // Keep the name, because the previous session's create may still take effect.
+            // The znode was never seen. Keep the name, because the previous session's create may still take effect, and
+            // a second name would then count this participant twice.
             None => {}
         }
         Ok(())
@@ -240,8 +246,9 @@ impl DoubleBarrier {
             Err(_) => return Ok(false),
         };
 
-        // A kazoo participant that has already deleted `ready` would mistake this one for a participant, and wait for
-        // it to leave.
+        // If another `ready` was created between our arrival and our own `ready`, the group was already admitted, and a
+        // kazoo participant has deleted that first one. Delete ours too. The kazoo participant would otherwise mistake
+        // it for a participant's znode, and wait for it to leave.
         let creations = take_creations(events, &ready);
         let was_created_before = creations.iter().any(|zxid| (arrival_zxid..created).contains(zxid));
         if was_created_before {
@@ -298,7 +305,8 @@ impl DoubleBarrier {
     /// Deletes our znode in the order that lets each participant watch only one other, and waits for the rest.
     async fn depart(&self, znode: &Ephemerals) -> Result<(), ClientError> {
         let client = &self.client;
-        // Fix the group at the first read. Later arrivals belong to the next group and wait for us.
+        // The group consists of the participants in the first listing. Later arrivals belong to the next group, so we
+        // do not wait for them.
         let mut group: Option<Vec<String>> = None;
         loop {
             let mut names = self.children().await?;

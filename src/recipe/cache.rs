@@ -26,7 +26,8 @@ use crate::view::{Depth, View, ZnodeChange};
 use batch::{Batch, ZnodeState};
 use reader::{RECHECK_INTERVAL_MS, Reader};
 
-/// How many times in a row the cache reads changes before it publishes a snapshot that is not consistent.
+/// The maximum number of rounds of reads for one update. A round reads the znodes that have changed. If the subtree
+/// changes again during every round, the cache publishes a snapshot that is marked as not consistent.
 pub(crate) const ROUNDS_MAX: usize = 100;
 
 /// A local copy of a subtree. It follows changes, reconnects and new sessions until it is dropped.
@@ -59,7 +60,8 @@ struct Contents {
     /// How many calls of [`Cache::sync`] have asked for a check, and how many of those checks are complete.
     syncs_requested: u64,
     syncs_done: u64,
-    /// The last reported state of each descendant that has changed since.
+    /// For each descendant that has changed since [`Cache::changed`] last returned, the state that the caller last saw.
+    /// `None` means that the znode did not exist then.
     reported: BTreeMap<String, Option<Znode>>,
     /// Whether any other part of the snapshot has changed since the last report.
     has_other_change: bool,
@@ -249,7 +251,8 @@ async fn follow(
         }
 
         let batch = reader.read_changes(&published).await?;
-        // Applying the batch would copy a snapshot that is still in use.
+        // Release the snapshot first. `publish` changes it in place only if no other reference exists, and otherwise
+        // has to copy the whole subtree.
         drop(published);
         if let Some(batch) = batch {
             publish(root, batch, shared)?;
@@ -365,7 +368,8 @@ impl Contents {
 
     /// Returns the next result of [`Cache::changed`], once there is one.
     fn take_report(&mut self) -> Option<Result<Vec<ZnodeChange>, ClientError>> {
-        // Lost connections can have other causes than the size of a reply.
+        // `read_error` may also be a connection loss. That is not reported here, because it can have other causes than
+        // the size of a reply.
         let oversized = self.read_error.clone().filter(|error| error.code() == REPLY_TOO_LARGE);
         let error = oversized.or_else(|| self.snapshot.check_root_access().err());
         let was_reported = replace(&mut self.has_reported_error, error.is_some());

@@ -18,7 +18,7 @@ use crate::paths::{child, or_root, validate};
 use crate::reads::NO_WATCH;
 use crate::view::{Depth, View};
 
-/// How often a read or a write is attempted while other clients change the same settings.
+/// The maximum number of attempts of a read or a write while other clients change the same settings.
 pub const ATTEMPTS_MAX: usize = 100;
 /// The codes which mean that another client has changed a znode since it was read.
 const CONFLICTS: [Code; 3] = [Code::NodeExists, Code::NotEmpty, Code::BadVersion];
@@ -221,14 +221,15 @@ impl<'a> Plan<'a> {
     fn unset(&mut self, unwanted: &[String]) {
         let paths: BTreeSet<String> = unwanted.iter().flat_map(|key| self.paths_of(key)).collect();
         for path in paths {
-            // Parents sort first, so one that is cleared here is deleted with its last child.
+            // A znode with children cannot be deleted, so only clear its value. Parents sort before their children, so
+            // if all children are unwanted too, the loop below deletes this znode with the last one.
             if has_children(&self.view, &path) {
                 self.put(&path, &[]);
                 continue;
             }
 
             self.delete(&path);
-            // An empty znode without children would be read as a setting.
+            // Also delete the ancestors that are now empty and childless, because each would be read as a setting.
             for (end, _) in path.rmatch_indices('/') {
                 let parent = &path[..end];
                 let is_empty = self.view.znodes().get(parent).is_some_and(|node| node.data.is_empty());

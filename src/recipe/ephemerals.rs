@@ -96,8 +96,10 @@ impl NameId {
         }
     }
 
-    /// Returns the name prefix in Curator's or kazoo's format. The kazoo form starts with a letter, so that it sorts
-    /// after Curator's sequence numbers.
+    /// Returns the name prefix. An `ending` that starts with a dash gets Curator's format, and any other gets kazoo's.
+    ///
+    /// Curator compares a kazoo name as text with the digits of its own sequence number. The kazoo form therefore
+    /// starts with a letter, so that it sorts last and an earlier Curator contender does not wait for it.
     fn prefix(&self, ending: &str) -> String {
         if ending.starts_with('-') {
             return format!("_c_{}{ending}", uuid([self.high, self.low]));
@@ -150,7 +152,8 @@ impl Ephemerals {
         let id = NameId::new(client);
         let prefixes: Vec<String> = endings.iter().map(|ending| child(dir, &id.prefix(ending))).collect();
 
-        // The cleanup has to find the paths first, because it may run before the reply arrives.
+        // If this future is cancelled, the reply with the znodes' paths may never arrive. The cleanup therefore
+        // searches for the znodes by their prefixes.
         let leftovers = Ephemerals::for_deletion(client.for_background(), Vec::new(), session);
         let cleanup = Cleanup::new(client, leftovers.remove_found(dir.to_owned(), prefixes.clone()));
         let created = Ephemerals::create_sequential(client, session, dir, &prefixes, data).await?;
@@ -403,7 +406,8 @@ impl Ephemerals {
 
     async fn try_delete(&self) -> Result<(), ClientError> {
         let Some(first) = self.paths.first() else { return Ok(()) };
-        // After the session, a znode of the same name belongs to another client.
+        // Delete only within the session that owns the znodes. After that session has ended, a znode of the same name
+        // may belong to another client.
         let client = self.client.bound_to(self.session);
         let ops = self.paths.iter().map(|path| delete(path.as_str())).collect();
         let outcome = client.multi(ops).await;

@@ -2,8 +2,8 @@
 //!
 //! A background task renews the lease, reports its loss, and deletes the znodes when the guard is dropped.
 //!
-//! Invariant: a lost lock stays lost. Its znodes are kept until the guard is dropped, which blocks other clients for as
-//! long as the session still allows.
+//! Invariant: a lost lock stays lost, even if the lease is renewed later. Its znodes are kept until the guard is
+//! dropped or the session expires, so that other clients stay blocked while the work may still be running.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl LockGuard {
 
         let background = znodes.for_background();
         znodes.client().spawn(async move {
-            // Znodes that cannot be checked are treated as lost.
+            // An error means that the znodes cannot be checked, which counts as a loss too.
             let lost = async {
                 let notice_ms = 0;
                 let _ = background.until_at_risk(notice_ms).await;

@@ -5,8 +5,10 @@
 //!
 //! Invariant: a holder acts only until [`Ephemerals::held_until`].
 //!
-//! With a session timeout T and a round trip r, the remaining lease stays above the smaller of `0.52 T - r` and
-//! `0.6 T - 3 r`.
+//! With a session timeout T and a round-trip time r, the remaining lease of a healthy client stays above the smaller of
+//! `0.52 T - r` and `0.6 T - 3 r`. The first bound arises because a renewal is sent at most one probe interval (T/32)
+//! after the lease falls below 55% of T, and takes one round trip. The second is the smaller one only on a slow link,
+//! where r exceeds 4% of T.
 
 use std::pin::pin;
 
@@ -35,7 +37,8 @@ const ANY_VERSION: i32 = -1;
 impl Ephemerals {
     /// Returns the time until which the znodes cannot expire. It is not in the future once their session has ended.
     pub fn held_until(&self) -> Millis {
-        // The session is checked last, so that the lease cannot be that of a later session.
+        // Read the lease first and check the session afterwards. In the other order, the session could be replaced in
+        // between, and the lease would be that of the new session.
         match self.client().lease_until() {
             Some(until) if self.has_session() => until,
             _ => Millis::default(),
@@ -56,7 +59,8 @@ impl Ephemerals {
                 }
             }
 
-            // On a slow link the lease never gets that long. Half a timeout of probes makes it as long as it can be.
+            // Keep probing until the lease is long enough. On a slow link it may never be, so stop after half a session
+            // timeout, when the lease is as long as it can get.
             for _ in 0..PROBES / 2 {
                 if self.lease_exceeds(START_ABOVE_PERCENT) {
                     break;
@@ -89,7 +93,8 @@ impl Ephemerals {
         let deleted = async {
             loop {
                 let changes = client.change_count();
-                // During an outage a read could fail, and only `expiring` decides.
+                // Read the znodes only while connected. During an outage the read could fail and end the wait early,
+                // although the lease still holds. `expiring` covers that case.
                 let is_connected = matches!(client.state(), State::Connected { .. });
                 if is_connected {
                     // The watches end the wait below when a znode is deleted.

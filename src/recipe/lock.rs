@@ -5,9 +5,9 @@
 //!
 //! Invariant: the order is given by the sequence number in the last ten digits of each name.
 //!
-//! Curator sorts kazoo's names as text, which puts some of them before its own znodes. The contenders can then deadlock
-//! in a cycle that only a Ringkeeper contender can break. It checks for this periodically, and rejoins the queue at the
-//! end.
+//! Curator compares kazoo's names with its own sequence numbers as text, so a Curator contender can wait for a kazoo
+//! contender that joined later. If a Ringkeeper contender is queued between the two, all three wait for each other. The
+//! Ringkeeper contender checks for this cycle periodically, and breaks it by rejoining the queue at the end.
 //!
 //! The lock is not reentrant, and a shared lock cannot be upgraded.
 

@@ -95,7 +95,8 @@ impl ExactlyOnce {
                     outcomes.truncate(ops.len());
                     return Ok(Some(outcomes));
                 }
-                // Another client deleted the old marker, so retry without deleting it.
+                // The failed operation comes after the new marker, so it is the deletion of the old marker, which
+                // another client has deleted. Retry without that operation.
                 Err(MultiError::Refused { op, .. }) if op > ops.len() => {}
                 Err(MultiError::Refused { op, code }) => {
                     self.marker = previous;

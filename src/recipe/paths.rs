@@ -5,7 +5,8 @@ pub(crate) use client::path::validate;
 /// The path of a subtree's root, relative to that root.
 pub(crate) const SUBTREE_ROOT: &str = "";
 
-/// Returns the path of `name` below `parent`. With an empty name, the result is invalid instead of being the root.
+/// Returns the path of `name` below `parent`. An empty name gives a path with a double slash, which fails validation. A
+/// plain join of `/` and an empty name would address the root instead.
 pub(crate) fn child(parent: &str, name: &str) -> String {
     client::path::join(parent, if name.is_empty() { "/" } else { name })
 }

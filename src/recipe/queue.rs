@@ -32,8 +32,9 @@ pub const PRIORITY_MAX: u16 = 999;
 /// The maximum number of items in a queue. At about 40,000 items, the list of names would approach the default
 /// `jute.maxbuffer` of ZooKeeper clients, and no consumer could take any.
 pub const ITEMS_MAX: i32 = 30_000;
-/// How many concurrent producers together stay within [`ITEMS_MAX`]. Each fills at most its share of the free space
-/// before it checks the queue's length again, so near the limit every push checks.
+/// The number of concurrent producers that together stay within [`ITEMS_MAX`]. A producer does not check the queue's
+/// length on every push. After a check, it may fill the free space divided by this number before it checks again, so
+/// near the limit every push checks.
 const PRODUCERS_MAX: usize = 256;
 /// The prefix before the priority in an entry's name.
 const ENTRY: &str = "entry-";
@@ -207,7 +208,8 @@ impl Queue {
         }
     }
 
-    /// Waits for an item. It is claimed through `claimant`, so that an outage does not leave a forgotten claim.
+    /// Waits for an item, and claims it. The claim is made with the handle `claimant`, which waits through an outage if
+    /// there is no deadline. A request that timed out instead could leave a claim that no consumer knows about.
     async fn wait_for_item(
         &mut self,
         claimant: &Client,
@@ -239,7 +241,8 @@ impl Queue {
                     return Ok(None);
                 }
                 is_last_try = true;
-                // A stalled connection or a lagging server reports no change either.
+                // The deadline has passed without a change, but a stalled connection or a lagging server would look the
+                // same. Sync and look once more before reporting that the queue is empty.
                 self.client.sync(&self.path).await?;
             }
         }

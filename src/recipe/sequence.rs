@@ -12,7 +12,8 @@ use tree::code::Code;
 use crate::ephemerals::{DIGITS, sequence_number};
 use crate::reads::NO_WATCH;
 
-/// How far [`advance`] moves a counter at most. Each step costs the server two operations.
+/// The largest distance by which [`advance`] moves a counter. It is limited because each step costs the server a create
+/// and a delete.
 pub const GAP_MAX: i64 = 10_000_000;
 /// The size of one transaction, far below the default `jute.maxbuffer`.
 const BATCH_BYTES: usize = 64 << 10;
@@ -68,7 +69,8 @@ pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool,
         if wanted - next > GAP_MAX {
             return Ok(false);
         }
-        // If the counter has not moved since, the cause was not another client.
+        // A rejection is expected if another client has advanced the counter first. If the counter is still where it
+        // was, the rejection had another cause, and a retry would fail again.
         if let Some((refused_at, code)) = refused
             && refused_at == next
         {

@@ -14,7 +14,7 @@ use crate::reads::NO_WATCH;
 use crate::registration::Registration;
 use crate::view::{Depth, View};
 
-/// How often [`next_turn`] tries to write while other clients keep writing first.
+/// The maximum number of writes that [`next_turn`] attempts while other clients keep writing first.
 const TURN_ATTEMPTS_MAX: usize = 100;
 
 /// The children of a service or of a base path.
@@ -65,7 +65,8 @@ pub async fn next_turn(client: &Client, service: &str) -> Result<u32, ClientErro
             Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
                 return Err(ClientError::refused(code, service));
             }
-            // After a lost reply, one turn may be skipped.
+            // Another client was first, or the reply was lost. In the second case our write may have been applied, so
+            // the retry can skip one turn.
             Err(_) => {}
         }
     }

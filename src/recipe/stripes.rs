@@ -28,7 +28,8 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
                 let index = crc32fast::hash(key.as_bytes()) % count;
                 return Ok(child(root, &index.to_string()));
             }
-            // A chroot usually exists before its first use.
+            // With a chroot, `/` usually exists before its first use, so an empty root is initialized instead of
+            // rejected.
             Some(node) if root == "/" && node.data.is_empty() => {
                 try_set(client, root, wanted.as_bytes(), node.stat.version).await?;
             }

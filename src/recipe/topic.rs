@@ -293,7 +293,8 @@ impl Topic {
                     return Ok(None);
                 }
                 is_last_try = true;
-                // A stalled connection or a lagging server reports no change either.
+                // The deadline has passed without a change, but a stalled connection or a lagging server would look the
+                // same. Sync and look once more before reporting that there is no message.
                 self.client.sync(&self.path).await?;
             }
         }

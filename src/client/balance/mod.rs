@@ -339,8 +339,9 @@ impl Balancer {
             return false;
         }
 
-        // A recovering backend regains its keys gradually, and keeps each key once it has it. Each key has a fixed rank
-        // below 2^32, and returns once `key_rank / 2^32 < share / full_share`. The comparison below has no divisions.
+        // A recovering backend regains its keys gradually, and keeps each key once it has it. For that, each key has a
+        // fixed pseudo-random rank below 2^32. The backend takes the key once `key_rank / 2^32 < share / full_share`,
+        // which is multiplied out below to avoid divisions.
         let key_rank = u64::from(crc32fast::hash(key).rotate_left(16));
         let has_regained_key = key_rank * backend.full_share() < share << 32;
         has_regained_key && (self.policy != Policy::Bounded || self.has_room(backend, now))

@@ -1,9 +1,13 @@
 //! The lease of a session: the time until which no leader can expire it, as far as the client has proof.
 //!
-//! An answer alone is no proof. A follower answers pings and reads by itself, also while it is cut off from the leader.
-//! It reports active sessions only in its replies to the leader's pings, and a forwarded request does not extend a
-//! session. A `sync` reaches a leader, but a deposed leader answers it too. So the proof has three steps, all on one
-//! connection:
+//! An answer alone is no proof, for three reasons:
+//!
+//! - A follower answers pings and reads by itself, also while it is cut off from the leader.
+//! - A follower reports active sessions only in its replies to the leader's pings. A request that it forwards to the
+//!   leader does not extend the session.
+//! - A `sync` reaches a leader, but a deposed leader answers it too.
+//!
+//! The proof therefore has three steps, all on one connection:
 //!
 //! 1. A request is answered: the member has noted the activity.
 //! 2. A `sync` or a write, sent at least one ping interval later, is answered. The link from the leader is ordered, so
@@ -21,16 +25,19 @@ use proto::record::Request;
 
 use super::{Action, Core, Phase};
 
-/// The longest assumed time between two pings of the leader, as a fraction of the session timeout. A leader pings twice
-/// a tick, and the default `minSessionTimeout` is two ticks.
+/// The session timeout divided by this is the longest assumed time between two pings from the leader to a member. A
+/// leader pings twice a tick, and the default `minSessionTimeout` is two ticks, so a timeout spans at least four pings.
 const LEADER_PING_DIVISOR: i64 = 4;
-/// The fraction of the timeout by which the lease ends early: for clock drift, and to stop the work that depends on it.
+/// The lease ends early by the session timeout divided by this. The margin allows for clock drift, and gives a lock
+/// holder time to stop its work.
 const MARGIN_DIVISOR: i64 = 20;
 /// How many answered requests are remembered. They are spread over at least one session timeout.
 const ANSWERS_MAX: i64 = 64;
-/// A lock holder disconnects from a member that has not answered for this fraction of the timeout.
+/// A lock holder leaves its member if a request has been unanswered for the session timeout divided by this, so that
+/// another member can renew the lease in time.
 const PATIENCE_DIVISOR: i64 = 8;
-/// After a disconnect, a lock holder gives each other member this fraction of the timeout for a handshake.
+/// After a disconnect, a lock holder's first attempt at each other member is limited to the session timeout divided by
+/// this.
 const HANDSHAKE_DIVISOR: i64 = 16;
 /// The round trips of a handshake with TLS. A connection attempt always gets enough time for them.
 const HANDSHAKE_ROUND_TRIPS: i64 = 5;
@@ -38,7 +45,8 @@ const HANDSHAKE_ROUND_TRIPS: i64 = 5;
 const PINGS: i64 = 3;
 /// Pings per session timeout of a client that needs a lease.
 const PINGS_FOR_LEASE: i64 = 8;
-/// The type of each result of a failed multi, on the wire.
+/// The first bytes of the reply to a failed multi: the result type -1, which marks an error. The reply's header reports
+/// success, so only these bytes show the failure.
 const FAILED_MULTI: [u8; 4] = (-1i32).to_be_bytes();
 
 /// How far a request travels before it succeeds.
@@ -48,7 +56,8 @@ pub(super) enum Reach {
     Member,
     /// It passes through a leader.
     Leader,
-    /// A quorum commits it. Carries the value of [`Lease::reported`] at the time the request was sent.
+    /// A quorum commits it. The value is [`Lease::reported`] at the time the request was sent. It is only a placeholder
+    /// until [`Lease::on_send`] sets it.
     Quorum(Millis),
 }
 
@@ -62,8 +71,9 @@ impl Reach {
         }
     }
 
-    /// Returns the reach that the answer proves. An error may come from the member alone, or may mean that the session
-    /// has expired.
+    /// Returns how far the request is proven to have travelled, given the error code and the record of its reply. A
+    /// failed request counts only as `Member`, because the error may come from the member alone, or may mean that the
+    /// session has expired.
     pub fn answered(self, code: i32, record: &[u8]) -> Reach {
         if code == 0 && !record.starts_with(&FAILED_MULTI) {
             self
@@ -92,7 +102,8 @@ pub(super) struct Lease {
     timeout_ms: i64,
     /// When requests on this connection were sent and answered, oldest first (step 1).
     answers: VecDeque<RoundTrip>,
-    /// The member has reported activity from this time or later (step 2).
+    /// The latest time of client activity that the member is known to have reported to the leader (step 2). The lease
+    /// is counted from this time once a later write commits.
     reported: Millis,
     /// The end of the lease (step 3).
     until: Millis,
@@ -110,8 +121,9 @@ impl Lease {
         self.answers.clear();
         self.attempts = 0;
 
-        // A handshake proves nothing by itself, so it never extends the lease. It can shorten the lease of a resumed
-        // session: the leader has restarted the timer, and this member may have granted a shorter timeout.
+        // A deposed leader also accepts a handshake, so a handshake never extends the lease before a write has
+        // committed. It can shorten the lease of a resumed session: the leader has restarted the session's timer, and
+        // this member may have granted a shorter timeout.
         let until = if is_same_session {
             self.until.min(lease_end(sent, timeout_ms))
         } else {
@@ -127,7 +139,8 @@ impl Lease {
         self.is_given_up = true;
     }
 
-    /// Records in a write that is being sent which activity its commit will prove.
+    /// Called when a request is sent. For a write, stores the current value of `reported` in `reach`. The commit of the
+    /// write proves only that the leader has received the reports that preceded the write.
     pub fn on_send(&self, reach: &mut Reach) {
         if let Reach::Quorum(reported) = reach {
             *reported = self.reported;
@@ -143,14 +156,16 @@ impl Lease {
 
         // Step 2: an answer through the leader proves that the member has reported older activity.
         if reach != Reach::Member {
-            // The leader has pinged the member at least once between this time and `sent`.
+            // The leader has pinged the member at least once between `leader_pinged` and `sent`. The member's reply to
+            // that ping reported every request that it had answered by `leader_pinged`.
             let leader_pinged = sent.plus(-self.timeout_ms / LEADER_PING_DIVISOR);
             if let Some(latest) = self.answers.iter().rfind(|trip| trip.answered <= leader_pinged) {
                 self.reported = self.reported.max(latest.sent);
             }
         }
 
-        // Step 1: any answer proves that the member has noted the activity.
+        // Step 1: any answer proves that the member has noted the activity. Answers are recorded only at intervals, so
+        // that a busy client's recent answers do not push out the older ones that step 2 needs.
         let spacing_ms = self.timeout_ms / ANSWERS_MAX;
         let is_spaced = self
             .answers

@@ -74,8 +74,8 @@ impl Core {
         self.received = received;
     }
 
-    /// Returns the xid of the next reply, if the member answers its request alone. A request that has gone through the
-    /// leader may have been applied, so it must not be reported as failed.
+    /// Returns the xid of the oldest request in flight, if an oversized reply to it may be reported as a failure. That
+    /// excludes the requests that are known to go through the leader, because they may have been applied.
     fn awaited_read(&self) -> Option<i32> {
         let oldest = self.sent.front()?;
         (oldest.request.reach == Reach::Member).then_some(oldest.xid)

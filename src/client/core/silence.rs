@@ -1,9 +1,11 @@
 //! Decides how long a server may be silent before the client gives up its connection.
 //!
-//! A page of a very long child list can take longer than the usual limit, and pings are answered after it. The limit
-//! for pages therefore doubles each time that one exceeds it, so that repeating the read succeeds in the end.
+//! A server can need longer than the usual limit to build a page of a very long child list, and it answers pings only
+//! after that page. The limit for pages therefore doubles each time that a page exceeds it, so that repeating the read
+//! succeeds in the end.
 
-/// How often the limit for pages can double. With the default timeout, it then reaches seven minutes.
+/// The maximum number of times that the limit for pages doubles. With the default timeout, the limit then reaches seven
+/// minutes.
 const DOUBLINGS_MAX: u32 = 6;
 
 /// The next reply that the client expects.

@@ -1,10 +1,15 @@
 //! Keeps a new session away from read-only servers that are behind what earlier sessions have seen.
 //!
-//! A server refuses a client that has seen a later zxid. A writable server that was set up again would therefore refuse
-//! the old zxid forever, while a read-only server may be far behind and must check it. So the rounds of connection
-//! attempts alternate: one presents the old zxid, and the next presents none and accepts only writable servers.
+//! A server refuses a client that has seen a later zxid than its own. After a session is lost, presenting its last zxid
+//! is therefore both useful and harmful:
+//!
+//! - A read-only server may be far behind, and the zxid keeps the client from reading an older state there.
+//! - A writable server that was set up again with empty data would refuse that zxid forever.
+//!
+//! The client therefore alternates between two kinds of *round*, in each of which it tries every server once. One kind
+//! presents the old zxid and accepts read-only servers. The other presents no zxid, and accepts only writable servers.
 
-/// The highest zxid of the sessions that were lost since the client last had one.
+/// The highest zxid of the sessions that were lost since the client last had one. It is 0 if there is none.
 #[derive(Debug, Default)]
 pub(super) struct ZxidFloor {
     zxid: i64,

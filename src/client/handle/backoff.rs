@@ -75,7 +75,8 @@ impl Backoff {
         let deadline = self.client.retry_policy.limit().map(|limit| since.plus(millis(limit)));
         let is_oversized = error.code() == REPLY_TOO_LARGE;
         if is_oversized {
-            // Each attempt transfers the whole reply, so begin with the longest pause.
+            // Each attempt would transfer the whole oversized reply again, so use the longest pause at once. The
+            // highest retry count selects that pause.
             self.retry_count = u32::MAX;
         }
 
@@ -100,7 +101,7 @@ impl Backoff {
             self.client.sleep_until(end).await;
         };
 
-        // A closed client has no driver that would end the pause.
+        // Also stop waiting when the client ends, because it then has no driver to advance the clock and end the pause.
         future::or(self.client.wait_for_state(State::is_final), pause).await;
         self.client.retrying_since(since).connected().await?;
         Ok(())

@@ -48,7 +48,7 @@ impl Client {
     /// Makes the caller responsible for the client's background tasks.
     pub(crate) fn take_tasks(&self) -> Tasks {
         let (spawner, spawned) = mpsc::unbounded();
-        // The previous sender is dropped after the lock is released, because that may call a waker.
+        // Keep the previous sender until the lock is released, because dropping a sender may call a waker.
         let _previous = self.shared.lock().spawner.replace(spawner);
         Tasks {
             spawned,

@@ -13,8 +13,9 @@ use crate::watches::WatchKind;
 
 /// Added to the mode of an `addWatch`, this gives the watcher type of its `removeWatches`.
 const WATCHER_TYPE_OFFSET: i32 = 4;
-/// The watcher type that selects all watches on a path. It replaces the exact type if the path has no other watch,
-/// because ZooKeeper before 3.9 has no types for persistent watches, and logs an error for them.
+/// The watcher type of a `removeWatches` that removes all watches on a path. It is used instead of the exact type if
+/// the path has no other watch, because ZooKeeper before 3.9 has no types for persistent watches, and logs an error for
+/// them.
 const WATCHER_TYPE_ANY: i32 = 3;
 
 /// The watch events that the session receives after the call to [`Client::events`].

@@ -56,7 +56,8 @@ pub(super) struct Session {
     /// Why the last connection attempt failed.
     pub connect_error: Option<Box<str>>,
     pub refusal: Option<Refusal>,
-    /// What is wrong with a server's port. It explains more than `connect_error`, until the first connection.
+    /// The diagnosis of a wrong port or TLS setting, if there is one. It is reported instead of the less specific
+    /// `connect_error`, and is cleared by the first connection.
     pub wrong_port: Option<Box<str>>,
     /// Whether every server certainly has the wrong port or TLS setting. False after the first connection.
     pub is_misdirected: bool,
@@ -146,7 +147,7 @@ impl Shared {
         }
     }
 
-    /// Locks the session, for anything that wakes no future.
+    /// Locks the session. Use `update` instead for a change that must wake a future or the driver.
     pub fn lock(&self) -> MutexGuard<'_, Session> {
         let mut session = self.session.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(clock) = self.clock {
@@ -208,7 +209,8 @@ impl Shared {
         poll_fn(move |context| {
             loop {
                 if let Some(found) = self.update(&mut check) {
-                    // Dropping a listener passes its notification on.
+                    // Drop the listener now. If it has received a notification, that passes the notification to the
+                    // next waiter.
                     listener = None;
                     return Poll::Ready(found);
                 }
@@ -265,7 +267,8 @@ impl Session {
         Some((id, reply))
     }
 
-    /// Cancels a request. Returns its sender, because dropping that may call a waker.
+    /// Cancels a request, and returns the sender of its reply. The caller must drop the sender only after it has
+    /// released the mutex, because dropping it may call a waker.
     pub fn forget(&mut self, id: RequestId) -> Option<oneshot::Sender<Answer>> {
         self.core.forget(id);
         self.callers.remove(&id)

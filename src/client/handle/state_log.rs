@@ -10,11 +10,12 @@ use crate::core::State;
 const STATES_MAX: usize = 1_000;
 
 pub(super) struct StateLog {
-    /// Never empty.
+    /// The states that are kept, oldest first. There is always at least one.
     states: VecDeque<State>,
     /// The position of the oldest state that is kept.
     first: u64,
-    /// The position of the latest `Lost` that was dropped.
+    /// The position of the latest `Lost` that was dropped from `states`, if any. A reader that has not passed this
+    /// position is given a `Lost` first, so that it does not miss the expiry.
     dropped_loss: Option<u64>,
 }
 

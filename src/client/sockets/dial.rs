@@ -1,9 +1,11 @@
 //! Opens a connection to the first of several servers that responds.
 //!
 //! A frozen server accepts connections and never answers. So if an attempt takes longer than [`STAGGER_MS`], the next
-//! server is tried in parallel. For a new session, the attempts race up to the handshake's response. A session is
-//! resumed on only one server at a time, because a slower handshake would take it away from the winner. Those attempts
-//! race only until they are connected.
+//! server is tried in parallel.
+//!
+//! For a new session, the handshake is sent on every connection, and the first server that responds wins. To resume a
+//! session, the first connection that opens wins, and only that one gets the handshake. Otherwise a slower server could
+//! process its handshake later, and take the session away from the winner.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -165,7 +167,8 @@ impl Dial {
     }
 }
 
-/// Closes the sessions that the losing servers may still open.
+/// Sends `closeSession` to the servers that got the handshake but lost the race, because each of them may still open a
+/// session.
 impl Drop for Dial {
     fn drop(&mut self) {
         for link in &mut self.handshaking {

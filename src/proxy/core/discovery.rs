@@ -1,6 +1,8 @@
-//! Follows a client's discovery of ClickHouse Keeper's extensions, so that the next member can give it the same ones.
+//! Tracks which of ClickHouse Keeper's protocol extensions a client has negotiated, so that the next member can offer
+//! the same ones after a move. The client's request for the extensions is called *discovery*.
 //!
-//! Invariant: every forwarded request means the same to the proxy and to the member.
+//! Invariant: the proxy and the member agree on the extensions, so both interpret each forwarded request in the same
+//! way.
 
 use proto::jute::decode;
 use proto::keeper::{Extensions, FirstRequest, ProxyExtensions};

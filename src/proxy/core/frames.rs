@@ -52,9 +52,13 @@ impl Credentials {
         })
     }
 
-    /// Encodes the handshake. Its `last_zxid_seen` is 0, because a member that lags by microseconds would otherwise
-    /// refuse the session. The sync that follows waits for the member instead. `seen_zxid` is sent as
-    /// [`ProxyMove::seen_zxid`].
+    /// Encodes the handshake with which the proxy opens or resumes this session.
+    ///
+    /// The handshake's `last_zxid_seen` is 0, because a member that lags by microseconds would otherwise refuse the
+    /// session. The sync that follows the handshake waits for the member to catch up instead.
+    ///
+    /// `seen_zxid` is the highest zxid that the client has received. It is sent as [`ProxyMove::seen_zxid`], so that a
+    /// Ringkeeper member can refuse the move if the client has resumed the session itself since then.
     pub fn handshake(&self, hello: ProxyHello, seen_zxid: i64) -> Vec<u8> {
         let mut frame = hello.append_to(ConnectRequest {
             protocol_version: 0,

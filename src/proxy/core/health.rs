@@ -1,8 +1,8 @@
 //! The health check of one member: a session of the proxy's own, which sends one `sync` after another.
 //!
 //! A member answers a `sync` only when it has reached its leader and applied everything that was committed before.
-//! Members that require authentication close such a session. They are checked by resuming it, which also involves the
-//! leader.
+//! Members that require authentication close this session, because it has no credentials. The proxy checks such a
+//! member by resuming the session again and again, because a resume also involves the leader.
 //!
 //! The same session watches the ensemble's configuration.
 
@@ -80,7 +80,8 @@ enum Link {
 /// The health check of one member.
 pub struct HealthCheck {
     pub status: Status,
-    /// The zxid of the last answer, or 0 after the connection was lost.
+    /// The zxid in the member's last reply to a sync. It is 0 before the first reply, and after the connection was
+    /// lost.
     pub zxid: i64,
     link: Link,
     credentials: Credentials,
@@ -93,12 +94,14 @@ pub struct HealthCheck {
     last_started: u64,
     /// The number of the last check that was answered.
     last_answered: u64,
-    /// The number of the last check that a caller waits for.
+    /// The number of the last check that was asked for with [`HealthCheck::request`].
     last_requested: u64,
     started_at: Millis,
-    /// Since when an answer is due. Replacing the connection does not reset it.
+    /// When the wait for the member's answer began, or `None` if no answer is outstanding. Replacing the connection
+    /// does not reset this time.
     waiting_since: Option<Millis>,
-    /// Since when every answer has been prompt.
+    /// The start of the current series of prompt answers. It is `None` before the first answer, and after the
+    /// connection was lost.
     steady_since: Option<Millis>,
 }
 
@@ -157,7 +160,8 @@ impl HealthCheck {
         has_lasted && !self.is_waiting_for(prompt_ms, now)
     }
 
-    /// Returns a number that tells the servers of an ensemble apart, if the address still answers handshakes.
+    /// Returns the id of the server that created the check's session, which shows whether two addresses lead to the
+    /// same server. Returns `None` if the address is silent, or its connection was lost.
     pub fn answering_server(&self) -> Option<u8> {
         if self.status == Status::Silent {
             None
@@ -186,15 +190,18 @@ impl HealthCheck {
         self.server = None;
     }
 
-    /// Ends the connection to a server of another ensemble, because the member's host name may soon lead to another
-    /// address. Returns whether there was such a connection: nothing is done if the server has not answered on it.
+    /// Ends the connection to a server that belongs to another ensemble. The check connects again after a pause,
+    /// because the member's host name may soon lead to another address.
+    ///
+    /// Returns whether the connection was ended. Nothing is done if no server has answered on the current connection.
     pub fn reject(&mut self, now: Millis) -> bool {
         let has_answered = self.link == Link::Open || self.status == Status::InStep;
         if !has_answered {
             return false;
         }
 
-        // The server has answered, so it can still count towards a successor.
+        // Keep the server's id, which `on_closed` clears. `pool/successor.rs` counts these ids to decide whether the
+        // other ensemble has replaced the proxy's own.
         let server = self.server;
         self.on_closed(now);
         self.server = server;
@@ -325,7 +332,8 @@ impl HealthCheck {
     fn connect(&mut self, now: Millis, out: &mut Vec<Output>) {
         self.link = Link::Handshake;
         out.push(Output::Connect);
-        // No client can have taken this session over, so it counts as having seen everything.
+        // A member refuses a proxy's handshake if a client has resumed the session after `seen_zxid`. No client uses
+        // the check's session, so the highest possible zxid is sent, which never causes that refusal.
         let seen_zxid = i64::MAX;
         let hello = ProxyHello { is_health_check: true };
         let handshake = self.credentials.handshake(hello, seen_zxid);

@@ -1,8 +1,11 @@
 //! The members behind the proxy: their health, their sessions, and the choice of a member for a session.
 //!
-//! A silent member counts as *failed* only while another member answers steadily. During an election all members are
-//! silent, and moving sessions would gain nothing. A member has not failed either while it is still answering moves
-//! that are queued before its check. Moving those sessions again would only delay the check of the next member.
+//! A member is *silent* if its health check is overdue, and *steady* if it has recently answered every check promptly.
+//! A silent member counts as *failed*, so that its sessions move, unless one of the following holds:
+//!
+//! - No other member is steady. During an election all members are silent, and moving sessions would gain nothing.
+//! - The member is still answering the requests of sessions that are moving to it, and its check is queued after those
+//!   requests. Moving the sessions again would only delay the next member's check in the same way.
 //!
 //! Invariant: a session is counted on exactly the member to which it has a connection.
 
@@ -30,13 +33,15 @@ use successor::Succession;
 
 /// A member is steady if its answers have been prompt for this many check intervals.
 const STEADY_INTERVALS: i64 = 2;
-/// The credit that one planned move uses up. A rate per second times an interval in ms gives credit in this unit.
+/// The credit that one planned move uses up. Each tick earns the moves per second times the tick's length in ms, so
+/// 1,000 credits correspond to one move.
 const MOVE_COST: u64 = 1000;
 
 /// What the driver must do for the pool. Members are named by their client address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Open a health connection, replacing any earlier one. Only a refusal is a failure: the pool handles delays.
+    /// Open a health connection, replacing any earlier one. The driver reports a refused connection, but does not give
+    /// up on a slow one, because the pool detects a silent member by itself.
     Connect(Rc<str>),
     /// Send a frame, given without its length prefix, on the health connection once that is established.
     Send(Rc<str>, Vec<u8>),
@@ -46,8 +51,8 @@ pub enum Action {
     Wake(SessionKey),
     /// A member has reported the ensemble's configuration, as the text of `/zookeeper/config`.
     Config(Rc<str>, String),
-    /// Forget the configurations reported so far. The pool has changed its ensemble, and the new one's may have a lower
-    /// version.
+    /// Forget the configurations reported so far. The pool has switched to another ensemble, whose configuration may
+    /// have a lower version and would otherwise be ignored as outdated.
     ForgetConfig,
 }
 
@@ -73,22 +78,25 @@ pub(super) enum Verdict {
 /// One member, and the sessions that it serves.
 pub(super) struct Member {
     pub name: Rc<str>,
-    /// 0 for a member that was removed and still has sessions.
+    /// The member's weight in the load balancing. It is 0 for a member that was removed from the list but still has
+    /// sessions.
     weight: u32,
     check: HealthCheck,
     /// Whether the member is silent while another answers, so that its sessions must leave.
     has_failed: bool,
-    /// When the member last answered a step of a move that reached it before its current check.
+    /// When the member last answered a request of a session that is moving to it, if that move was queued before the
+    /// current health check. A recent answer shows that an overdue check is only delayed.
     answered_move_at: Option<Millis>,
     /// No move to this member is planned before this time.
     avoided_until: Millis,
     sessions: BTreeSet<SessionKey>,
-    /// Sessions that wait for a [`Verdict`].
+    /// The sessions whose connection the member has closed, and that wait for a health check to give a [`Verdict`].
     in_doubt: BTreeSet<SessionKey>,
-    /// Sessions that were connected when the member last closed its health connection. Their connections may have ended
-    /// too, without the proxy knowing yet.
+    /// The sessions that were connected when the member last closed its health connection. If the member has restarted,
+    /// their connections are dead too, even if the proxy has not noticed that yet.
     suspects: BTreeSet<SessionKey>,
-    /// Whether the member sent a welcome in its last handshake. `None` before the first.
+    /// Whether the member has Ringkeeper's proxy extension, as shown by a `ProxyWelcome` in its last handshake. `None`
+    /// before the first handshake.
     has_extension: Option<bool>,
     /// Whether the member keeps recent results and events.
     pub replays: bool,
@@ -96,7 +104,7 @@ pub(super) struct Member {
     pub extensions: Extensions,
     /// The port on which the member accepts a PROXY protocol header, if it has reported one.
     pub proxy_protocol_port: Option<u16>,
-    /// The limit that the member named in its last handshake.
+    /// The `maxClientCnxns` that the member reported in its last handshake, or `None` if it reported none.
     limit: Option<ProxyLimit>,
     /// Whether a proxy has answered at this address, and no member since.
     is_proxy: bool,
@@ -104,9 +112,11 @@ pub(super) struct Member {
     ensemble: Option<ProxyEnsemble>,
     /// Whether the member belongs to another ensemble than the proxy's, or may do so.
     is_foreign: bool,
-    /// Whether the address is not in the member list, and is tried only because no member is in step.
+    /// Whether this is a fallback: an address from `--server` that is not in the derived member list, and is tried only
+    /// because no listed member is in step.
     is_fallback: bool,
-    /// The configuration that the member has reported, until it is known whether the member is foreign.
+    /// The ensemble configuration that the member has reported. It is held here until the pool knows whether the member
+    /// is foreign, and is then passed on or dropped.
     config: Option<String>,
 }
 
@@ -116,12 +126,12 @@ pub struct Pool {
     pub(super) stats: Stats,
     members: Vec<Member>,
     choice: EnsembleChoice,
-    /// `None` once enough members have named their ensemble.
+    /// The wait for the members' first handshakes, which holds back new sessions. `None` once that wait has ended.
     initial_check: Option<InitialCheck>,
     succession: Succession,
     balancer: Balancer,
     random: SmallRng,
-    /// The planned moves that may start, times [`MOVE_COST`].
+    /// The credit that limits the rate of planned moves. Each tick adds to it, and each move costs [`MOVE_COST`].
     move_credit: u64,
     actions: VecDeque<Action>,
 }
@@ -270,8 +280,9 @@ impl Pool {
         let status = member.check.status;
         if status != before {
             member.log_status();
-            // The sessions' connections may have ended with the health connection. Acting on that suspicion is safe
-            // only with Ringkeeper, which refuses the move if the client has reconnected elsewhere.
+            // If the member has closed its health connection, its sessions' connections may be dead too. Moving a
+            // session on that suspicion alone could take it away from a client that has reconnected elsewhere. Only
+            // Ringkeeper refuses such a move, so only its sessions become suspects.
             if status == Status::Refusing && member.has_extension == Some(true) {
                 member.suspects.clone_from(&member.sessions);
             }
@@ -292,8 +303,8 @@ impl Pool {
         let in_doubt = std::mem::take(&mut member.in_doubt);
         self.actions.extend(in_doubt.into_iter().map(Action::Wake));
 
-        // The balancer is not told that a usable member is silent, so that an election does not restart every member's
-        // ramp-up.
+        // A usable member that is merely silent keeps its state in the balancer. During an election all members are
+        // silent, and marking them down would make each one ramp up from a small share afterwards.
         let is_up = member.is_usable(&self.settings) && status != Status::Refusing;
         let keeps_health = is_up && status == Status::Silent;
         if !keeps_health {

@@ -4,7 +4,9 @@
 //! Invariant: the client has every event and every write's reply up to `replied_zxid`. A notification does not raise
 //! that zxid, because a connection can break between two events of one transaction.
 //!
-//! Invariant: while a session with watches can move, its identities have not changed since `replied_zxid`.
+//! Invariant: while a session with watches can move, its identities have not changed since `replied_zxid`. Otherwise
+//! the next member would replay older changes under the newer identities, and could report changes that the client had
+//! no right to read at the time.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,8 @@ const EVENT_BYTES_MAX: usize = 1 << 20;
 /// The movable state of a session.
 pub struct Portable {
     pub credentials: Credentials,
-    /// Whether the member knows the client's address. If so, the next member must know it too.
+    /// Whether the member has received the client's address in a PROXY protocol header. If so, the session moves only
+    /// to members that accept such a header too.
     pub has_client_address: bool,
     /// The auth packets that were accepted, in order.
     pub auth_frames: Vec<Box<[u8]>>,
@@ -35,10 +38,14 @@ pub struct Portable {
     pub replied_zxid: i64,
     /// The highest zxid of a reply or a notification.
     pub seen_zxid: i64,
-    /// The highest zxid of a notification that has arrived in order.
+    /// The highest zxid of a notification that has arrived in zxid order, or 0 if there was none. Events that a
+    /// setWatches reports during a move do not raise it.
     notified_zxid: i64,
-    /// What persistent watches have reported since the last reply. One-shot watches need no such record, because the
-    /// events that they have reported removed them.
+    /// The events of the newest transaction that the client has received since the last reply. A replay after a move
+    /// may repeat them, and the proxy uses this record to drop the duplicates.
+    ///
+    /// Events are recorded only while the session has a persistent watch. A one-shot watch is removed by its event, so
+    /// it is not restored and cannot fire twice.
     pub last_events: LastEvents,
 }
 
@@ -49,7 +56,8 @@ pub struct LastEvents {
     /// How often each event was delivered. Members may send a transaction's events in different orders.
     counts: BTreeMap<Box<[u8]>, u32>,
     bytes: usize,
-    /// Whether an event had no zxid, as in ZooKeeper before 3.9, or there were too many to keep.
+    /// Whether `counts` lacks some events, because one had no zxid, as in ZooKeeper before 3.9, or there were too many
+    /// to keep. The session cannot move while this is set, because duplicates could not be recognized.
     pub is_incomplete: bool,
 }
 
@@ -76,7 +84,8 @@ impl Portable {
 
     /// Records a reply that the client receives. Returns `None` if the session must not move from now on.
     pub fn on_reply(&mut self, request: Request, reply: ReplyHeader) -> Option<()> {
-        // After SESSIONMOVED, the client has another connection.
+        // A closed session has nothing to move. SESSIONMOVED means that the client has resumed the session on another
+        // connection, from which a move would take it away.
         if request.op == OpCode::CloseSession || reply.err == Code::SessionMoved.to_i32() {
             return None;
         }
@@ -139,7 +148,8 @@ impl LastEvents {
         }
     }
 
-    /// Removes one delivery of this event. Returns whether there was one.
+    /// Returns whether the client has already received this event. If so, one delivery is removed from the record, so
+    /// that each delivery cancels only one replayed copy.
     pub fn take(&mut self, zxid: i64, record: &[u8]) -> bool {
         match self.counts.get_mut(record) {
             Some(count) if zxid == self.zxid && *count > 0 => {

@@ -1,10 +1,14 @@
 //! The requests of a session that its member has not answered.
 //!
-//! Each write gets an xid from a counter with a random start, because a member finds a write's result by its xid, and
-//! clients reuse theirs after a reconnect.
+//! The proxy keeps each request until its reply arrives, so that it can send the request again after the session has
+//! moved to another member.
 //!
-//! Invariant: unless writes are pipelined, no write follows an unanswered request of another kind. Such a request could
-//! not be repeated after a move, because it would then see the later write.
+//! After a move, the proxy asks the new member for the results of the unanswered writes, and identifies those writes by
+//! their xids. A client's own xids are unsuitable for that, because clients reuse them after a reconnect. The proxy
+//! therefore gives each write an xid from a counter with a random start.
+//!
+//! Invariant: unless writes are pipelined, no write follows an unanswered request of another kind, such as a read. That
+//! read could not be repeated after a move, because it would then see the effect of the later write.
 
 use std::collections::VecDeque;
 
@@ -18,7 +22,11 @@ pub const REQUESTS_MAX: usize = 1024;
 /// No further request is forwarded once the unanswered ones have this many bytes.
 pub const BYTES_MAX: usize = 1 << 20;
 
-/// How often a write is sent again. A member must be asked about every copy.
+/// The maximum number of times that one write is sent again after moves. A session with a write at this limit cannot
+/// move.
+///
+/// Each copy of a write has its own xid, and every move lists all of these xids in its request to the new member. This
+/// limit and [`REQUESTS_MAX`] keep that list below the length that a member accepts.
 pub const REPEATS_MAX: usize = 32;
 
 /// The capacity that an empty queue keeps.
@@ -27,15 +35,23 @@ const IDLE_CAPACITY: usize = 4;
 /// A forwarded request.
 pub struct Request {
     pub op: OpCode,
-    /// The xid that the client chose, or `None` if this is the proxy's own probe.
+    /// The xid that the client chose. It is `None` for a probe: a read that the proxy adds to learn the member's zxid,
+    /// and whose reply the client does not receive.
     pub client_xid: Option<i32>,
-    /// The xid of the member's reply.
+    /// The xid that the member's reply will have. For a write, this is the xid that the proxy gave to the latest copy.
     pub reply_xid: i32,
-    /// The xids of a write's earlier copies. One of them may have been applied although a move did not find it, because
-    /// a deposed ZooKeeper leader still answers the handshake and the sync.
+    /// The xids under which this write was sent before earlier moves. It is empty if the write was sent only once, and
+    /// for all other requests.
+    ///
+    /// The proxy sends a write again if the new member reports no result for it, but that does not prove that the write
+    /// was never applied: a deposed ZooKeeper leader still answers the move's handshake and sync. Later moves therefore
+    /// ask for the results of these xids too.
     earlier_xids: Vec<i32>,
-    /// A zxid that was applied before the request was sent. The zxid of a reply that arrives later cannot replace it: a
-    /// reply that has waited for a long read can have a higher zxid than the next write.
+    /// For a write, a zxid that the member had applied before the write was first sent. If the write is applied, it
+    /// gets a higher zxid, so after a move the new member searches only the results after this one.
+    ///
+    /// The value is fixed when the write is sent, and later replies do not raise it. A reply that has waited for a long
+    /// read can have a higher zxid than the next write, and a search from there would miss that write.
     sent_after_zxid: i64,
     /// The frame as the member received it.
     pub frame: Box<[u8]>,
@@ -113,12 +129,13 @@ impl Requests {
         self.iter().all(|request| request.earlier_xids.len() < REPEATS_MAX)
     }
 
-    /// Returns whether an auth packet is answered, but the probe after it is not.
+    /// Returns whether the oldest unanswered request is a probe. A probe follows an auth packet, so the client's
+    /// identities have then changed, and the proxy does not know yet at which zxid.
     pub fn awaits_probe(&self) -> bool {
         self.queue.front().is_some_and(|request| request.client_xid.is_none())
     }
 
-    /// Returns a zxid that precedes those of all unanswered writes.
+    /// Returns a zxid that precedes those of all unanswered writes, or `None` if there is no such write.
     pub fn writes_after_zxid(&self) -> Option<i64> {
         self.iter()
             .find(|request| request.op.is_write())
@@ -129,7 +146,9 @@ impl Requests {
     pub fn admits(&self, op: OpCode, pipelines_writes: bool) -> bool {
         let Some(last) = self.queue.back() else { return true };
         let is_in_order = match op {
-            // A move restores identities and watches first, which must not affect earlier requests.
+            // These requests wait until all earlier ones are answered. A move restores identities and watches before it
+            // repeats the unanswered requests, so an earlier request would otherwise run with state that the client set
+            // only after it.
             OpCode::Auth | OpCode::SetWatches | OpCode::SetWatches2 => false,
             _ => !op.is_write() || last.op.is_write() || pipelines_writes,
         };
@@ -173,8 +192,9 @@ impl Requests {
         self.queue.back().expect("it was just added")
     }
 
-    /// Gives new xids to the writes before they are sent again. The leader may still refuse their first copies, and the
-    /// new member must not take those refusals for results.
+    /// Gives new xids to the writes before they are sent again. The leader may still reject the copies that were sent
+    /// on the old connection. If the xids were the same, the new member could mistake such a rejection for the result
+    /// of the new copy.
     pub fn renumber_writes(&mut self) {
         for request in self.queue.iter_mut().filter(|request| request.op.is_write()) {
             request.earlier_xids.push(request.reply_xid);

@@ -49,7 +49,8 @@ enum Phase {
     /// Waiting for a member's handshake.
     Opening(Box<Opening>),
     Forwarding,
-    /// Waiting for the outstanding replies before a planned move to the member `to`.
+    /// Waiting for the outstanding replies before a planned move to the member `to`. A planned move is one that evens
+    /// out the load, or empties a member that is being drained or removed.
     Leaving {
         to: Rc<str>,
     },
@@ -70,7 +71,8 @@ pub struct Session {
     member: Option<Rc<str>>,
     requests: Requests,
     discovery: Discovery,
-    /// `None` before the handshake, and for a pinned session.
+    /// The state that another member needs to continue the session. `None` before the handshake, and for a pinned
+    /// session.
     portable: Option<Box<Portable>>,
     timeout_ms: i64,
     /// When the current phase, or the wait for a failed member, must end.
@@ -79,8 +81,9 @@ pub struct Session {
     heard_at: Millis,
     /// When the client last received a reply, or began to wait for one.
     waiting_since: Millis,
-    /// Whether a stalled member may still have a handshake of this session. If that handshake takes effect, the current
-    /// member closes the connection although the client has not reconnected.
+    /// Whether the proxy has abandoned a handshake of this session on a stalled member. If that member processes the
+    /// handshake later, the current member closes its connection although the client has not reconnected. This flag
+    /// lets the session move after one such close, instead of ending.
     has_stray_handshake: bool,
     /// Whether the client's next frame has had to wait.
     is_holding_frame: bool,
@@ -146,8 +149,8 @@ impl Session {
         self.extensions() == Extensions::All && matches!(self.phase, Phase::Moving(_))
     }
 
-    /// Returns whether the driver may send the reply with this xid while it arrives. Only Keeper's multiRead needs
-    /// that.
+    /// Returns whether the driver may stream the reply with this xid: pass its bytes to the client as they arrive,
+    /// instead of collecting the whole reply first. Only ClickHouse Keeper's multiRead needs that.
     pub(crate) fn may_stream(&self, reply_xid: i32) -> bool {
         let is_forwarding = matches!(self.phase, Phase::Forwarding | Phase::Leaving { .. });
         if self.extensions() == Extensions::Off || !is_forwarding {
@@ -160,8 +163,9 @@ impl Session {
         }
     }
 
-    /// Called when the driver has sent part of a [streamed](Session::may_stream) reply. If the member has failed its
-    /// check, this restarts the wait for it.
+    /// Called when the driver has sent part of a [streamed](Session::may_stream) reply. If the session has a deadline
+    /// because its member has failed a health check, the deadline starts again, since the member is still delivering
+    /// data.
     pub(crate) fn on_streamed_part(&mut self, now: Millis) {
         self.is_streaming = true;
         self.waiting_since = now;
@@ -170,7 +174,8 @@ impl Session {
         }
     }
 
-    /// Called after the last part of a streamed reply. The driver discards the header that this sends to the client.
+    /// Called after the last part of a streamed reply, to record the reply as answered. This call sends `header` to the
+    /// client once more, and the driver must discard that frame.
     pub(crate) fn on_streamed(&mut self, header: ReplyHeader, cx: &mut Context<'_>) {
         self.is_streaming = false;
         self.on_member_frame(&encode(&header), cx);
@@ -205,8 +210,8 @@ impl Session {
         offer
     }
 
-    /// Handles a frame from the member. The driver may pass only the header of a reply to the client. It must then
-    /// append the rest to the frame that this call sends to the client.
+    /// Handles a frame from the member. For a long reply, the driver may pass only the header. The driver must then
+    /// append the rest of the reply to the frame that this call sends to the client.
     pub fn on_member_frame(&mut self, frame: &[u8], cx: &mut Context<'_>) {
         match self.phase {
             Phase::Opening(_) => self.on_opened(frame, cx),
@@ -237,8 +242,9 @@ impl Session {
             Phase::Opening(_) if has_failed => self.open_on_next_member(cx),
             Phase::InDoubt { check } => self.await_verdict(*check, cx),
             Phase::Moving(attempt) if has_failed || attempt.retry_at().is_some_and(|at| cx.now >= at) => {
-                // The failed member may still act on this attempt's handshake. Moving again after the close that this
-                // causes is safe only with Ringkeeper, which refuses the move if the client has reconnected elsewhere.
+                // The failed member may still process this attempt's handshake later, which would make the next member
+                // close the connection. Moving again after such a close is safe only with Ringkeeper, which refuses the
+                // move if the client has reconnected elsewhere.
                 if has_failed && self.member.as_ref().is_some_and(|name| cx.pool.is_ringkeeper(name)) {
                     self.has_stray_handshake = true;
                 }
@@ -275,7 +281,9 @@ impl Session {
 
     /// Returns whether a request may follow the unanswered ones now.
     fn may_forward(&self, op: OpCode, cx: &Context<'_>) -> bool {
-        // A move does not find the first transactions of a large recursive delete, which an earlier read must not see.
+        // Writes are never pipelined for a client with all of ClickHouse Keeper's extensions. A large recursive delete
+        // takes several transactions, and a move would not learn that the first ones were applied. The move would then
+        // repeat an earlier read, which would see part of the later delete.
         let pipelines_writes = cx.pool.settings.pipelines_writes && self.discovery.extensions() != Extensions::All;
         self.requests.admits(op, pipelines_writes)
     }
@@ -284,7 +292,9 @@ impl Session {
     fn forward_tracked(&mut self, op: OpCode, client_xid: i32, frame: &[u8], cx: &mut Context<'_>) {
         let Some(portable) = &mut self.portable else { return };
 
-        // The last reply to a quiet client may be older than the members' history.
+        // After a move, the new member searches for a write's result from `sent_after_zxid` on. The last reply to a
+        // quiet client may be older than the history that members keep, so the zxid of the last health check is used if
+        // it is higher.
         let checked_zxid = match &self.member {
             Some(name) if op.is_write() => cx.pool.applied_zxid(name),
             _ => 0,
@@ -294,8 +304,9 @@ impl Session {
         cx.links.send_to_member(&[&request.frame]);
 
         if op == OpCode::Auth && !portable.watches.is_empty() {
-            // The reply to an auth packet has no zxid, so a probe fetches one. A replay from an earlier zxid would
-            // report changes that the client had no right to read at the time.
+            // The auth packet changes the client's identities, but its reply has no zxid, so a probe fetches one. A
+            // replay after a move then starts no earlier than that zxid. A replay from an earlier zxid would report
+            // changes that the client had no right to read at the time.
             let probe = self.requests.push_probe();
             cx.links.send_to_member(&[&probe.frame]);
         } else if is_set_watches(op) {
@@ -325,7 +336,8 @@ impl Session {
             }
         }
 
-        // The client was just heard and has everything up to this reply, so this is the safest moment for a move.
+        // This is the safest moment for a planned move: the client has recently sent a request, so it is alive, and it
+        // has received everything up to this reply.
         if cx.now >= self.reconsider_at {
             self.reconsider_member(cx);
         }
@@ -355,7 +367,8 @@ impl Session {
         self.pin_unless_tracked(tracked.is_some(), cx);
     }
 
-    /// Pins the session unless its state is known, and within the memory limit.
+    /// Pins the session if `is_tracked` is false, which means that the proxy could not record the effect of a request.
+    /// Also pins a session whose watches exceed the memory limit.
     fn pin_unless_tracked(&mut self, is_tracked: bool, cx: &Context<'_>) {
         let Some(portable) = &self.portable else { return };
         if !is_tracked || portable.watches.bytes() > cx.pool.settings.watch_bytes_max {
@@ -407,8 +420,9 @@ impl Session {
     }
 }
 
-/// Returns a request's operation and xid, unless the request binds the session to its member. SASL does, because its
-/// exchange cannot be repeated. So does any request whose effect or reply the proxy cannot identify.
+/// Returns a request's operation and xid, or `None` if the request pins the session to its member. A SASL request pins
+/// it, because the exchange cannot be repeated on another member. So does any request whose effect or reply the proxy
+/// cannot identify.
 fn trackable(frame: &[u8], extensions: Extensions) -> Option<(OpCode, i32)> {
     let header: RequestHeader = decode(frame).ok()?;
     let (op, _keeper_op) = extensions.interpret(header.op);

@@ -124,7 +124,8 @@ impl Watches {
     fn on_read(&mut self, body: &[u8], kind: u8) -> Option<()> {
         let request: GetDataRequest<'_> = decode(body).ok()?;
         if request.watch {
-            // The member has one watch for getData and exists, and the later read knows whether the node exists.
+            // A member keeps a single watch per path for getData and exists. The new kind therefore replaces both
+            // `DATA` and `EXIST`, because the latest read shows whether the node exists.
             let replaced = if kind == CHILD { NONE } else { DATA | EXIST };
             self.change(&request.path, kind, replaced);
         }

@@ -35,7 +35,8 @@ impl Relay {
             Poll::Pending => return Ok(false),
             Poll::Ready(Ok(LinkEvent::Received)) => self.deliver_replies(now)?,
             Poll::Ready(Ok(LinkEvent::Connected)) => {
-                // The handshake must not be sent, because the client may have resumed its session elsewhere.
+                // The handshake is queued on the new connection. If the client has left in the meantime, the handshake
+                // must not be sent, because the client may have resumed its session elsewhere.
                 if self.sockets.client.has_peer_closed() {
                     return Err(End::Abort(None));
                 }
@@ -127,7 +128,8 @@ impl Relay {
         self.sockets.reply_rest = Vec::new();
     }
 
-    /// Passes on the replies that are too long to hold. Returns whether the header of another kind of frame is next.
+    /// Streams the replies that are too long to hold. Returns true if the buffer now starts with the complete header of
+    /// a frame that is not streamed, which the caller then handles.
     fn stream_replies(&mut self, now: Millis) -> bool {
         while !self.sockets.was_disconnected {
             let Some(mut reply) = self.streamed_reply.take().or_else(|| self.find_streamed_reply()) else {

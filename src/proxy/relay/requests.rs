@@ -99,7 +99,8 @@ impl Relay {
 
     /// Starts to collect an incomplete frame in pieces, if it is long.
     fn begin_long_request(&mut self, total_len: usize) {
-        // The limit depends on the opcode, so the frame has not been checked before its header is complete.
+        // The length limit depends on the opcode. Wait for the whole request header, so that a frame is collected only
+        // after it has been checked against the right limit.
         if self.from_client.bytes().len() >= HEADER_LEN + REQUEST_HEADER_LEN {
             self.long_request = LongFrame::begin(&mut self.from_client, total_len, HEADER_LEN);
         }

@@ -35,7 +35,8 @@ pub(super) struct PendingContents<'a> {
 /// Compares successive counts with the contents of a cache.
 #[derive(Default)]
 pub(super) struct Census {
-    /// How many more znodes the server had after the last full read. These are the descendants of unreadable znodes.
+    /// By how many znodes the server's count exceeded the cache's after the last full read. The difference is normally
+    /// the descendants of unreadable znodes, which the cache cannot list. Later counts must show the same difference.
     surplus: i64,
     /// Whether no count was compared since the last full read.
     is_after_full_read: bool,
@@ -73,8 +74,11 @@ impl Census {
         self.is_after_full_read = true;
     }
 
-    /// Returns whether the cache has every znode that the server has counted. No event may be waiting. The first
-    /// count after a full read also sets the surplus that later counts must have.
+    /// Returns whether the server's count agrees with the cache's contents. If not, the caller reads the whole subtree.
+    /// The caller must have handled all waiting events first, because the two would otherwise describe different
+    /// states.
+    ///
+    /// The first count after a full read also sets the surplus that later counts must have.
     pub fn reconcile(&mut self, count: Count, contents: &PendingContents<'_>) -> bool {
         let surplus = match count {
             Count::Znodes(count) => count - contents.count(),
@@ -85,7 +89,8 @@ impl Census {
         if !is_after_full_read {
             return surplus == self.surplus;
         }
-        // If two full reads leave the same difference, the server counts differently, and a third would not help.
+        // If a full read leaves the same difference as the previous one, the server counts differently from the cache.
+        // Accept that difference, because another full read would not remove it.
         let previous = replace(&mut self.surplus, surplus);
         let is_repeated = surplus == previous;
         // The descendants of an unreadable znode explain any difference.
@@ -128,7 +133,8 @@ impl PendingContents<'_> {
             if root.is_some() {
                 count += 1;
             }
-            // The batch replaces these.
+            // The batch's entries for znodes that the snapshot already has replace the snapshot's entries, so subtract
+            // the latter.
             count -= self.batch.znodes.keys().filter(was_known).count();
         }
         i64::try_from(count).unwrap_or(i64::MAX)

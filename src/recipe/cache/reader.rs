@@ -4,8 +4,10 @@
 //! everything that was read so far is therefore still current as of that reply, and forms a consistent batch. A deleted
 //! znode is read too, because only a reply proves that all events of its transaction have arrived.
 //!
-//! A transaction may also create or delete znodes that cause no event. So each round of reads includes a [`Count`], and
-//! if that disagrees with the result, the whole subtree is read.
+//! The reader works in *rounds*: it reads the znodes for which events have arrived, and repeats that until no further
+//! event is waiting. A transaction may also create or delete znodes that cause no event, because the client may not
+//! read them. Each round therefore includes a [`Count`]. If the count disagrees with the result, the whole subtree is
+//! read.
 //!
 //! Paths are relative to the root, whose own path is empty.
 
@@ -27,7 +29,8 @@ use crate::view::Depth;
 /// The interval between checks for changes that cause no event.
 pub(super) const RECHECK_INTERVAL_MS: i64 = 5_000;
 /// The time between two periodic counts of the znodes is at least this multiple of the time that one count takes.
-/// ZooKeeper scans its whole tree for a count, so 1,000 idle caches use at most a tenth of one of its CPUs.
+/// ZooKeeper scans its whole tree for a count. With this factor, one idle cache uses at most 1/10,000 of a server's
+/// CPU, and 1,000 idle caches at most a tenth.
 const COUNT_INTERVAL_FACTOR: i64 = 10_000;
 
 /// Follows one subtree. It cannot be used after an error or a cancelled call.
@@ -42,7 +45,8 @@ pub(super) struct Reader<'a> {
     /// Whether the znodes must be counted even if no event has arrived.
     needs_count: bool,
     census: Census,
-    /// The duration of the fastest round that could serve as a periodic check.
+    /// The duration of the fastest round so far, as an estimate of what a periodic check costs. Full reads are included
+    /// only with one-time watches, where the check is a full read. `None` before the first such round.
     round_min_ms: Option<i64>,
     /// When the last round began.
     counted_at: Millis,
@@ -147,7 +151,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Makes the next call of [`read_changes`](Reader::read_changes) count the znodes, even if no event has arrived.
-    /// With one-time watches it reads the whole subtree instead, because a withheld event also uses up its watch.
+    /// With one-time watches, that call reads the whole subtree instead. A server removes a one-time watch even if an
+    /// ACL makes it withhold the event, so the watches have to be set again.
     pub fn request_count(&mut self) {
         self.needs_count = true;
         if self.uses_one_time_watches() {
@@ -213,8 +218,8 @@ impl<'a> Reader<'a> {
             }
             taken => taken?,
         }
-        // Znodes below a denied one are not cached. A round would only find that the count has changed, and read
-        // the whole subtree.
+        // Ignore events for znodes below an unreadable one, which are not cached. A round for such an event would only
+        // find that the count has changed, and would then read the whole subtree.
         self.stale.retain(|path| !contents.is_below_denied(path));
         Ok(!self.needs_full_read && self.stale.is_empty())
     }

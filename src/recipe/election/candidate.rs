@@ -23,8 +23,8 @@ use crate::reads::NO_WATCH;
 use crate::recovery::recovering;
 use crate::view::Depth;
 
-/// A deposed leader keeps its znodes for the session timeout divided by this: the notice that [`LockGuard::lost`]
-/// promises.
+/// After a term is lost, the candidate keeps its znodes for the session timeout divided by this. That is the time which
+/// [`LockGuard::lost`] promises the leader for stopping its work before another candidate can be elected.
 const NOTICE_DIVISOR: i64 = 20;
 
 /// A candidate in a leader election. It rejoins by itself after it has lost its leadership or its session. Dropping it
@@ -184,7 +184,9 @@ impl CandidateState {
         !term.is_held() && other.token <= own.token && other.session != own.session
     }
 
-    /// Returns the current leader. The cache may be behind, so the lease decides whether this candidate leads.
+    /// Returns the current leader. The cache may be behind, so the lease decides whether this candidate leads. After
+    /// this candidate's term has ended, the first cached candidate counts only if its token is higher, because any
+    /// other entry is left over from that term or an earlier one.
     fn leader(&self) -> Option<Participant> {
         match &self.term {
             Some((term, own)) if term.is_held() => Some(own.clone()),
@@ -229,8 +231,9 @@ async fn observe(client: &Client, path: &str, shared: &Shared<CandidateState>) -
     let cache = Cache::start(client, path, Depth::One).await?;
     loop {
         let mut first = first_candidate(&cache);
-        // A first candidate that is older than our ended term usually means that the cache is behind. If it remains
-        // after a sync, the server was set up again, and the token of that term must be forgotten.
+        // A first candidate whose token is not above that of our ended term usually means that the cache is behind. If
+        // that candidate remains after a sync, the ensemble was set up again and its zxids have restarted. The ended
+        // term must then be forgotten, or its token would hide every new leader.
         if shared.read(|state| state.has_ended_term_after(first.as_ref())) {
             let own_before_sync = shared.read(CandidateState::own);
             let is_current = is_readable(cache.sync().await)?;
@@ -260,7 +263,7 @@ fn is_readable<T>(result: Result<T, ClientError>) -> Result<bool, ClientError> {
 
 fn first_candidate(cache: &Cache) -> Option<Participant> {
     let snapshot = cache.snapshot();
-    // An unreadable candidate may be the leader.
+    // If any candidate's znode is unreadable, the leader is unknown, because it may be that candidate.
     snapshot.check_access().ok()?;
     in_order(snapshot.view()).into_iter().next()
 }

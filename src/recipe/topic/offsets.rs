@@ -18,8 +18,9 @@ use crate::sequence::next_number;
 
 /// The prefix before the offset in a message's name.
 pub(super) const MESSAGE: &str = "msg-";
-/// How often the metadata is tried before the messages are listed. The first result can be wrong only because a
-/// publisher has just deleted old messages.
+/// The maximum number of times that the offsets are derived from the parent's metadata before the messages are listed
+/// instead. There is a second attempt because the first can fail merely because a publisher has just deleted old
+/// messages.
 const ATTEMPTS_MAX: usize = 2;
 
 /// The offsets of the retained messages.
@@ -94,8 +95,8 @@ impl Offsets {
     }
 }
 
-/// Returns whether the first and the last of the offsets have a message, if there are any, and their neighbors have
-/// none.
+/// Returns whether the range `offsets` matches the messages at both of its ends: its first and last offsets have a
+/// message, unless the range is empty, and the offsets just outside it have none.
 async fn is_plausible(client: &Client, parent: &str, offsets: &Range<i64>) -> Result<bool, ClientError> {
     // The four reads are pipelined.
     let stat = |offset| async move { client.exists(&message_path(parent, offset), NO_WATCH).await };
@@ -117,7 +118,8 @@ async fn is_plausible(client: &Client, parent: &str, offsets: &Range<i64>) -> Re
         return Ok(true);
     }
 
-    // A message that was published in the meantime has also advanced the counter.
+    // There is a message just after the range. The range is still right if that message was published after the
+    // metadata was read, in which case the parent's counter has advanced too.
     let stat = client.exists(parent, NO_WATCH).await?;
     Ok(stat.is_some_and(|stat| next_number(&stat) > offsets.end))
 }

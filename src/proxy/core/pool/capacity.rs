@@ -9,9 +9,10 @@ use crate::core::Status;
 /// The number of clients that the members accept from a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
-    /// The capacity of the members that serve now. `None` if none does, or one of them has no limit.
+    /// The total capacity of the members that serve now. `None` if no member serves, or if one of them has no limit.
     pub current: Option<usize>,
-    /// The capacity without the member that accepts the most. With a single member, it is that of the member.
+    /// The total capacity that remains if the member with the most room fails. If there is only one member, this is
+    /// that member's capacity.
     pub after_failure: usize,
 }
 
@@ -49,7 +50,7 @@ impl Member {
             return None;
         }
         let limit = usize::try_from(self.limit?.connections_per_address).ok()?;
-        // 0 means no limit. Each thread has a health connection.
+        // A limit of 0 means no limit. Otherwise, each of the proxy's threads uses one connection for its health check.
         (limit > 0).then(|| limit.saturating_sub(threads))
     }
 }

@@ -3,9 +3,11 @@
 //! Members name their ensemble in each handshake. At the start, the pool checks all of them, and new sessions wait. It
 //! then chooses the id that most members have named. A server that names another id, or is standalone, is *foreign*.
 //!
-//! Invariant: all pools of a proxy share the choice, and only `successor` changes it. A foreign server gets no session,
-//! and its configuration is ignored. A member that names no ensemble, as ZooKeeper does, is foreign only at a fallback
-//! address, for which the member list does not vouch.
+//! Invariant: all pools of a proxy share the chosen id, and only the `successor` module changes it. A foreign server
+//! gets no session, and its configuration is ignored.
+//!
+//! ZooKeeper members name no ensemble. Such a member is accepted if its address is in the member list. It is foreign at
+//! a fallback address, which is tried although the list does not contain it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -58,8 +60,9 @@ pub(super) struct InitialCheck {
 }
 
 impl Pool {
-    /// Uses `choice` from now on, and returns whether it is a new one. In that case the initial check starts again, and
-    /// the caller must replace the member list before it yields.
+    /// Uses `choice` from now on, and returns whether it differs from the one that the pool had. In that case the
+    /// initial check starts again. The caller must then replace the member list before it yields, so that the ensemble
+    /// is not chosen from the answers of the old members.
     pub(crate) fn set_choice(&mut self, choice: &EnsembleChoice) -> bool {
         let is_new = !Arc::ptr_eq(&self.choice.id, &choice.id);
         if is_new {
@@ -86,8 +89,9 @@ impl Pool {
         true
     }
 
-    /// Checks a member's answer to a session's handshake, and returns whether it comes from the proxy's ensemble. The
-    /// health check cannot vouch for that, because the member's name may have changed its address since.
+    /// Checks a member's answer to a session's handshake, and returns whether the answer comes from the proxy's
+    /// ensemble. The result of the health check is not enough, because the member's host name may have led the
+    /// session's newer connection to another server.
     pub(in crate::core) fn check_ensemble_of(&mut self, name: &str, frame: &[u8], now: Millis) -> bool {
         let Some(index) = self.index_of(name) else { return true };
         let member = &mut self.members[index];
@@ -102,8 +106,9 @@ impl Pool {
         !self.members[index].is_foreign
     }
 
-    /// Returns whether a member's report that a session has expired may reach the client. A foreign server reports that
-    /// for every session, and need not name its ensemble when it does.
+    /// Returns whether the proxy may pass on a member's report that a session has expired. A foreign server reports
+    /// every session as expired, and that response need not name its ensemble. So once an ensemble is chosen, only a
+    /// usable member that is in step is trusted.
     pub(in crate::core) fn trusts_refusal(&self, name: &str) -> bool {
         self.choice.get().is_none() || self.has_member(|member| *member.name == *name && member.is_in_step())
     }
@@ -153,7 +158,8 @@ impl Pool {
         }
     }
 
-    /// Returns whether the members that have not answered yet could change the choice.
+    /// Returns whether the choice must wait, because the initial check has time left and members that have not answered
+    /// yet could still change the result.
     fn awaits_more_answers(&mut self, now: Millis) -> bool {
         let Some(initial_check) = &mut self.initial_check else {
             return false;
@@ -196,7 +202,8 @@ impl Pool {
         counts
     }
 
-    /// Passes on the configurations of the members that are most certain to belong to the ensemble.
+    /// Passes on the configurations that members have reported. Those of removed and foreign members are dropped. So is
+    /// that of a member which names no ensemble, if a member that names the chosen one is in step.
     fn report_configs(&mut self, chosen: Option<EnsembleId>) {
         let has_confirmed_member = self.has_member(|member| member.is_in_step() && member.id() == chosen);
         for member in &mut self.members {

@@ -32,8 +32,9 @@ impl Pool {
         self.member(name).is_some_and(|member| member.has_failed)
     }
 
-    /// Returns whether a session that has waited this long for a reply is probably connected to a process that has
-    /// ended.
+    /// Returns whether a session is probably connected to a process that has ended. That is the case if the member has
+    /// closed its health connection since the session connected, and the session's wait of `waited_ms` for a reply is
+    /// too long to count as prompt.
     pub(in crate::core) fn is_stranded(&self, name: &str, key: SessionKey, waited_ms: i64) -> bool {
         let is_overdue = waited_ms >= prompt_ms(&self.settings);
         is_overdue && self.member(name).is_some_and(|member| member.suspects.contains(&key))
@@ -115,8 +116,11 @@ impl Pool {
         }
     }
 
-    /// Records that a member has answered a step of a move, for which the proxy connected to it at `connected_at`. That
-    /// excuses an overdue health check, unless the check had already waited for a whole interval when the move began.
+    /// Records that a member has answered a step of a move, for which the proxy connected at `connected_at`.
+    ///
+    /// The member's health check may be queued after that move, so the answer keeps the member from counting as failed
+    /// for now. The answer is ignored if the check had already waited for a whole interval at `connected_at`, because
+    /// the move then cannot be what delays the check.
     pub(in crate::core) fn on_move_answered(&mut self, name: &str, connected_at: Millis, now: Millis) {
         let interval_ms = self.settings.check_interval_ms;
         let Some(member) = self.member_mut(name) else { return };
@@ -154,8 +158,11 @@ impl Pool {
         check
     }
 
-    /// Decides why a member closed a session's connection. Returns `None` while the health check
-    /// with the number `check` is unanswered. The session is then woken later.
+    /// Decides why a member closed a session's connection. `check` is the number of a health check that started after
+    /// the close. If the member answers that check, it still serves, so the close was deliberate. The close was a
+    /// failure if the member refuses or is silent, or has closed its health connection too.
+    ///
+    /// Returns `None` while the check is unanswered. The session is then woken later, and asks again.
     pub(in crate::core) fn verdict(&mut self, name: &str, check: u64, key: SessionKey) -> Option<Verdict> {
         let Some(member) = self.member_mut(name) else {
             return Some(Verdict::Failure);

@@ -3,7 +3,8 @@
 //! The proxy follows its addresses to a *successor* when no member of its own has been in step for [`FOLLOW_AFTER_MS`],
 //! and a majority of the addresses in `--server` currently name that ensemble.
 //!
-//! Invariant: one server is never enough, however many of the addresses lead to it.
+//! Invariant: a single server never makes the proxy change its ensemble, however many of the addresses lead to that
+//! server.
 
 use std::collections::BTreeSet;
 
@@ -22,9 +23,10 @@ const SERVERS_MIN: usize = 2;
 pub(super) struct Succession {
     /// The addresses in `--server`.
     configured: Vec<String>,
-    /// The choice as this pool last saw it.
+    /// The chosen ensemble as this pool last saw it, by which the pool notices that another pool has changed the
+    /// choice. `None` if none was chosen yet.
     known: Option<EnsembleId>,
-    /// Since when no member of that ensemble has been in step.
+    /// Since when no member of that ensemble has been in step. `None` while one is.
     absent_since: Option<Millis>,
 }
 
@@ -71,7 +73,8 @@ impl Pool {
     /// Discards what the pool knows about the ensemble that was chosen before.
     fn forget_ensemble(&mut self, previous: EnsembleId) {
         self.actions.push_back(Action::ForgetConfig);
-        // The last answer of a member that is down is no reason to report it as foreign.
+        // A member of the previous ensemble that is down would now be logged as foreign, on the basis of an old answer.
+        // Forget that answer, so that the member is judged by its next one.
         for member in &mut self.members {
             if member.check.answering_server().is_none() && member.id() == Some(previous) {
                 member.ensemble = None;
@@ -95,7 +98,8 @@ impl Pool {
             .find(|id| *id != ours && self.has_taken_over(*id))
     }
 
-    /// Returns whether the servers of this ensemble answer at enough addresses.
+    /// Returns whether the ensemble `id` answers at a majority of the addresses in `--server`, and with at least
+    /// [`SERVERS_MIN`] different servers.
     fn has_taken_over(&self, id: EnsembleId) -> bool {
         let configured = &self.succession.configured;
         let mut servers = BTreeSet::new();

@@ -14,8 +14,9 @@ use crate::core::requests::Requests;
 use crate::core::{CloseReason, Context, MoveCause};
 
 impl Session {
-    /// Returns how long the client may be kept waiting. Clients ping after a third of the session timeout, and give up
-    /// after two thirds.
+    /// Returns how long the client may be kept waiting, which is a quarter of the session timeout. A client pings after
+    /// a third of the timeout without traffic, and gives up after two thirds. That leaves a third for the reply, and a
+    /// quarter stays safely below it.
     pub(super) fn hold_ms(&self) -> i64 {
         self.timeout_ms / 4
     }
@@ -54,7 +55,8 @@ impl Session {
                 Probe::ProxyClosesAfterMember.reach();
                 return self.close(CloseReason::ClosedByMember, cx);
             }
-            // The proxy's own abandoned handshake may be the cause, but it explains only one close.
+            // The member still serves, but the proxy's own abandoned handshake may have caused this close, so the
+            // session moves. That handshake can cause only one close, so the next one ends the session.
             self.has_stray_handshake = false;
         }
 
@@ -64,8 +66,8 @@ impl Session {
         }
     }
 
-    /// Moves the session away from a member that has failed. A session that cannot move stays for as long as it may be
-    /// held, because its member may only have paused.
+    /// Moves the session away from a member that has failed. A session that cannot move stays until the client may be
+    /// kept waiting no longer, because the member may only have paused.
     pub(super) fn leave_silent_member(&mut self, cx: &mut Context<'_>) {
         let deadline = self.hold_deadline(cx.now);
         self.deadline = Some(deadline);
@@ -109,7 +111,8 @@ impl Session {
         if self.is_past_deadline(cx.now) {
             return Some(CloseReason::TimedOut);
         }
-        // Resuming renews a session, which would also keep a dead client's locks.
+        // A move resumes the session, which restarts its timeout. If the client has been silent for so long that it may
+        // be dead, a move would keep its ephemeral znodes and locks alive.
         let client_gives_up_at = self.heard_at.plus(self.timeout_ms * 2 / 3);
         if cx.now > client_gives_up_at {
             return Some(CloseReason::ClientSilent);
@@ -123,8 +126,8 @@ impl Session {
         None
     }
 
-    /// Asks whether the session should move to even out the load. All sessions ask equally often, however busy they
-    /// are.
+    /// Asks the pool whether the session should move to even out the load. The next time to ask is set by the clock, so
+    /// that a busy session does not ask more often than an idle one.
     pub(super) fn reconsider_member(&mut self, cx: &mut Context<'_>) {
         self.reconsider_at = cx.now.plus(self.hold_ms());
         let (Some(name), Some(portable), Phase::Forwarding) = (&self.member, &self.portable, &self.phase) else {
@@ -138,7 +141,8 @@ impl Session {
         }
     }
 
-    /// Starts the move if it is still harmless after the last replies.
+    /// Starts a planned move, once all outstanding replies have arrived. Those replies may have changed the session's
+    /// watches, so the target is checked again. If it no longer qualifies, the session stays.
     pub(super) fn start_planned_move(&mut self, cx: &mut Context<'_>) {
         let Phase::Leaving { to } = std::mem::replace(&mut self.phase, Phase::Forwarding) else {
             return;
@@ -155,7 +159,8 @@ impl Session {
     }
 }
 
-/// Returns whether the session can move only to a member that replays what it missed.
+/// Returns whether the session can move only to a member that replays what the session has missed. That is the case if
+/// it has a persistent watch or an unanswered write.
 pub(super) fn needs_history(portable: &Portable, requests: &Requests) -> bool {
     portable.watches.has_persistent() || requests.write_xids().next().is_some()
 }

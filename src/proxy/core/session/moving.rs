@@ -1,7 +1,7 @@
 //! Moves a session to another member while its client stays connected.
 //!
-//! 1. Resume the session, which a Ringkeeper leader refuses if the client has done so itself. From then on, the
-//!    leader rejects the writes of the old connection.
+//! 1. Resume the session on the new member. A Ringkeeper leader refuses that if the client has resumed the session
+//!    itself. After the resume, the leader rejects the writes of the old connection.
 //! 2. Repeat the auth packets, and sync. The member then has every write of the old connection that will ever apply.
 //! 3. Restore the watches. A Ringkeeper member replays the missed events, and the replies to writes that were applied.
 //! 4. Send the requests that are still unanswered again.
@@ -60,7 +60,8 @@ enum Step {
     Attaching,
     /// Waiting for the reply to the sync. `replays` is whether the member will be asked for a replay.
     Syncing { replays: bool },
-    /// Waiting for the replies to ResumeRequests. The member repeats the events in `delivered`.
+    /// Waiting for the replies to ResumeRequests. `delivered` has the events that the client received before the move.
+    /// The replay may repeat them, and the proxy drops those copies.
     Replaying { replies_left: usize, delivered: LastEvents },
     /// Waiting for the replies to setWatches.
     Rewatching { replies_left: usize },
@@ -152,7 +153,8 @@ impl Session {
         let needs = Needs::to_move(portable, &self.requests, self.extensions());
         let preferred = attempt.preferred.take();
         let is_suitable = |member: &Member| needs.are_met_by(member) && !attempt.unsuitable.contains(&member.name);
-        // Once a member has proved unsuitable, waiting makes sense only while a suitable one is in step.
+        // Some member has proved unsuitable. If no suitable member is in step either, close the connection now instead
+        // of keeping the client waiting.
         if !attempt.unsuitable.is_empty() && !cx.pool.has_member(|member| member.is_in_step() && is_suitable(member)) {
             return self.close(CloseReason::NoHistory, cx);
         }
@@ -161,7 +163,8 @@ impl Session {
         let handshake = portable.credentials.handshake(hello, portable.seen_zxid);
         let handshake = self.discovery.for_handshake().append_to(handshake);
         let is_allowed = |member: &Member| {
-            // A member that has stalled could act on an abandoned handshake later, and take the session from the next.
+            // Only members that are in step are tried. A stalled member could process the handshake after the proxy has
+            // abandoned it, and so take the session away from the member that has it by then.
             member.is_in_step()
                 && is_suitable(member)
                 && !attempt.tried.contains(&member.name)
@@ -183,7 +186,7 @@ impl Session {
         let Phase::Moving(mut attempt) = std::mem::replace(&mut self.phase, Phase::Forwarding) else {
             return;
         };
-        // The proxy itself may have been paused since the deadline.
+        // Check the deadline again, because the proxy's process may have been paused while this frame waited.
         let mut progress = if self.is_past_deadline(cx.now) {
             Progress::GiveUp(CloseReason::TimedOut)
         } else {
@@ -192,8 +195,9 @@ impl Session {
 
         let cause = attempt.cause;
         let has_client_address = attempt.has_client_address;
-        // If a planned move is rejected, the session returns to its own member and stays there. A local session, for
-        // example, cannot use any other.
+        // If the target of a planned move rejects the session, try the remaining members, which include the session's
+        // previous one, and plan no further move. A local session, for example, is valid only on the member that
+        // created it.
         if let (Progress::GiveUp(CloseReason::Rejected), MoveCause::Rebalance) = (&progress, cause) {
             progress = Progress::Unsuitable;
             self.reconsider_at = NEVER;
@@ -425,8 +429,9 @@ fn set_watches(portable: &Portable, cx: &mut Context<'_>) -> Step {
     Step::Rewatching { replies_left }
 }
 
-/// Translates the replayed reply to one of ClickHouse Keeper's writes. The new member has not seen the request, so it
-/// replays the reply of a multi. Returns `None` if the reply needs no translation.
+/// Translates the replayed reply to one of ClickHouse Keeper's writes into the format that the client expects. The new
+/// member has seen only the transaction and not the request, so it replays the reply of an ordinary multi. Returns
+/// `None` if the reply needs no translation.
 fn translate(request: &Request, extensions: Extensions, header: ReplyHeader, record: &[u8]) -> Option<Vec<u8>> {
     let request_header: RequestHeader = decode(&request.frame).ok()?;
     let (_, keeper_op) = extensions.interpret(request_header.op);
@@ -441,8 +446,10 @@ fn replay_event(frame: &[u8], cx: &mut Context<'_>) {
     cx.links.send_to_client(&[frame]);
 }
 
-/// Returns whether a member has an older state than the client has seen. Until its first write, a ZooKeeper leader
-/// reports the start of its epoch, which is no transaction's zxid.
+/// Returns whether a member has an older state than the client has seen.
+///
+/// A `seen_zxid` whose counter is 0 is ignored. Until its first write, a ZooKeeper leader reports such a zxid, the
+/// start of its epoch. No transaction has that zxid, so a member that is up to date may still report a lower one.
 fn is_behind(member_zxid: i64, seen_zxid: i64) -> bool {
     member_zxid < seen_zxid && Zxid::from_wire(seen_zxid).counter() != 0
 }

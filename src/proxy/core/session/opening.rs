@@ -94,7 +94,8 @@ impl Session {
         if !is_own_ensemble {
             return self.open_on_next_member(cx);
         }
-        // A refusal tells the client that its session has expired, so it must come from a member that can know.
+        // A refusal tells the client that its session has expired. A server of another ensemble refuses every session,
+        // so unless this member is trusted, ask the next one.
         if granted.is_none() && !cx.pool.trusts_refusal(name) {
             return self.open_on_next_member(cx);
         }
