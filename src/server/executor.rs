@@ -264,7 +264,8 @@ impl<H: Host> ExecutorState<H> {
         let mut superseded_config = 0;
         if is_damaged {
             self.context.shared.observations.set_damaged(true);
-            // Damaged data does not show which member lists it held, so a later start records any edit.
+            // Damaged data does not show which member lists it held, so an operator's edit of the list cannot be
+            // recorded now. A later start records it.
             committed = member_list::unless_replaced(disk, config, committed);
         } else {
             tracing::info!(
@@ -292,7 +293,9 @@ impl<H: Host> ExecutorState<H> {
         let log = Rc::clone(&tasks.log);
         let store = Rc::clone(&tasks.store);
 
-        // Until the replica's executor has looked at the disk, the log must not take the space for a snapshot.
+        // The space keeper on the replica's executor has not measured the disk yet. Until it does, no amount of free
+        // space counts as ample, so the log asks before it creates a segment and cannot use up the space for a
+        // snapshot.
         context.shared.disk_space.set_ample_bytes(u64::MAX);
         tasks.spawn();
 
@@ -328,8 +331,10 @@ impl<H: Host> ExecutorState<H> {
 
     /// Chooses how the log is written.
     ///
-    /// On a member's shared executor, `DirectDsync` needs no worker thread and does not block on a slow disk. Its write
-    /// cannot be retried, so it is the default only where a full disk cannot make it fail.
+    /// If a member's log shares its executor with other roles, `DirectDsync` is preferred, because it needs no worker
+    /// thread and does not block the executor on a slow disk. A failed `DirectDsync` write cannot be retried. That
+    /// strategy is therefore the default only on file systems that overwrite in place, where a full disk cannot make
+    /// the write fail.
     fn write_strategy(&self, is_dedicated: bool) -> Strategy {
         let is_shared = self.context.has_peers && !is_dedicated;
         match self.context.config.local.storage.strategy {

@@ -116,9 +116,10 @@ pub struct Frontend {
     results: ResultRing,
     digests: Digests,
     replica_stall: ReplicaStall,
-    /// How often the tree has been replaced.
+    /// The number of times that the tree has been replaced. Work that spans several turns compares it to detect that
+    /// its tree is gone.
     tree_replacements: u64,
-    /// The client port is open, and this frontend is the one that logs mode changes.
+    /// Set on the frontend that listens, once the client port is open. Only that frontend logs changes of the mode.
     is_open: bool,
     /// This frontend's metrics.
     pub metrics: Metrics,
@@ -290,7 +291,8 @@ impl Frontend {
         self.replica_stall.check(&mut self.conns, &mut self.context);
 
         self.deferred.retry_waiting(&self.context);
-        // A reader task that waits for bytes does not notice that its outbox has drained.
+        // Retry every streamed reply that waits for its client to read. `on_bytes` does that too, but a reader task
+        // that waits for bytes does not notice that its outbox has drained.
         self.long_replies.unpark(&self.context, |_| true);
         self.intake
             .backpressure
@@ -306,8 +308,11 @@ impl Frontend {
         self.budget.should_release(now)
     }
 
-    /// Removes a connection and one slice of its watches. Its session stays alive. Returns true if it must be called
-    /// again, and only then may it be. The slot is not reused until then, and the remaining watches notify no client.
+    /// Removes a connection and one slice of its watches. The session stays alive.
+    ///
+    /// Returns true if watches remain, and the caller must then call again. After it has returned false, it must not be
+    /// called again for `id`, because the connection's slot is then free for reuse. Until then the slot stays empty, so
+    /// the remaining watches notify no client.
     #[must_use]
     pub fn disconnect(&mut self, id: ConnId) -> bool {
         if let Some(conn) = self.conns.remove(id) {
@@ -372,7 +377,7 @@ impl Frontend {
 
     /// Closes a removed connection, and subtracts it from every total and limit.
     fn release(&mut self, mut conn: Conn) {
-        // Neither side had started an orderly close.
+        // A connection counts as dropped if it was still in use, and the server had not closed it.
         if matches!(conn.phase(), Phase::Handshake | Phase::Serving) && !conn.link().is_closed() {
             self.metrics.count(Counter::ConnectionDrop, 1);
         }

@@ -38,7 +38,8 @@ use crate::mailbox::messages::{FromLog, ToLog};
 use crate::mailbox::{Inlet, Outlet};
 use wait::WaitRule;
 
-/// How long the log must be idle before its last batch is confirmed by `Log::mark`.
+/// How long the log must be idle before `Log::mark` confirms its last batch by writing an empty one. Without the mark,
+/// later damage to that batch would look like a write that a crash interrupted.
 const IDLE_BEFORE_MARK: Duration = Duration::from_secs(1);
 
 /// A busy member records the end of its log after this many times [`IDLE_BEFORE_MARK`]. Each record takes two syncs.

@@ -125,10 +125,11 @@ impl<H: Host> Housekeeping<H> {
         }
     }
 
-    /// Saves each new ensemble configuration for the next start. If that fails or the member restarts first, the list
-    /// that is stored with the data applies.
+    /// Saves each new member list to the configuration files, for the next start. If saving fails, or the member
+    /// restarts before it has saved, the next start uses the list that is stored with the data.
     ///
-    /// A server that has not been added yet keeps its own list, because it could not start with one that lacks it.
+    /// A server that has not been added to the ensemble yet saves nothing, because it could not start with a list that
+    /// does not include it.
     async fn save_config_changes(self: Rc<Self>) {
         let Some(file) = self.config().local.file.clone() else {
             return;
@@ -266,8 +267,9 @@ impl<H: Host> Housekeeping<H> {
         }
     }
 
-    /// Triggers the snapshots that heal damage. A request is dropped if the tree has not reached its zxid: a member's
-    /// tree may be behind its log until a leader commits the rest.
+    /// Triggers the snapshots with which the scrubber replaces damaged files. Each request names the zxid that the
+    /// snapshot must cover. The request is dropped if the tree has not reached that zxid, and the scrubber then tries
+    /// again. This can happen on a member, whose tree may be behind its log until a leader commits the rest.
     async fn serve_scrubber(self: Rc<Self>) {
         loop {
             let request = self.shared.scrubbing.snapshots.next().await;
@@ -297,7 +299,7 @@ impl<H: Host> Housekeeping<H> {
     async fn attempt_snapshot(&self) -> SnapshotAttempt {
         self.snapshot_control.space.check().await;
         let guard = self.snapshot_control.begin().await;
-        // If the snapshot fails, these senders are dropped, which tells the requesters.
+        // If the snapshot fails, these senders are dropped, and the requesters see their channels close.
         let snapshot_requests = self.snapshot_requests.take();
         self.has_written.set(false);
         let started = runtime::now();

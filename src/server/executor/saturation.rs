@@ -30,8 +30,8 @@ const SUSTAINED_MS: i64 = 15_000;
 /// The shortest time between two hints of a frontend, in ms.
 const HINT_INTERVAL_MIN_MS: i64 = 3_600_000;
 
-/// The lowest number of requests per applied write at which reads count as the load. A write costs a frontend about
-/// twice as much as a read, so reads then take two thirds of its time.
+/// The load counts as mostly reads if there are at least this many requests per applied write. A write costs a frontend
+/// about twice as much as a read, so four reads per write take two thirds of its time.
 const REQUESTS_PER_WRITE_MIN: u64 = 5;
 
 /// Watches the frontend on this executor. Returns at once if more frontends are not possible.

@@ -7,9 +7,11 @@
 //! 2. Remove the oldest snapshot, even if `autopurge.snapRetainCount` would keep it.
 //! 3. Request a new snapshot, after which the other steps apply again.
 //!
-//! Invariants: an intact snapshot and the log after it always remain. Nothing is removed while purging is off, and no
-//! log that a running backup needs. The log takes the [reserve](survey) only while a snapshot waits for the log, while
-//! the files are being replaced, or if no snapshot would help.
+//! Invariants: an intact snapshot and the log after it always remain. No file is removed while purging is off, and no
+//! log is removed that a running backup needs.
+//!
+//! The [reserve](survey) is the free space that is kept for the next snapshot. The log may use that space only while a
+//! snapshot waits for the log, while the files are being replaced, or if no snapshot would free any space.
 
 mod survey;
 
@@ -63,7 +65,8 @@ enum Step {
 
 /// The task that frees disk space, and approves the log's new segments.
 pub struct SpaceKeeper<H> {
-    /// The configuration at the start, unless there was a reload.
+    /// The configuration with which the server started. Purging follows the latest one in `reloads` instead, if there
+    /// has been a reload.
     config: Arc<Config>,
     reloads: Reloads,
     paths: DataPaths,
@@ -72,12 +75,13 @@ pub struct SpaceKeeper<H> {
     shared: Arc<Shared>,
     /// Whether this process has written the newest snapshot.
     has_written: Rc<Cell<bool>>,
-    /// The zxid of the newest snapshot when all but the oldest were found unreadable. They are not verified again until
-    /// a newer snapshot exists.
+    /// Set when the oldest snapshot had to be kept because all newer ones were unreadable. The value is the zxid of the
+    /// newest snapshot at that time. The snapshots are not verified again until the newest one has another zxid.
     newest_unreadable: Cell<Option<u64>>,
     /// Whether the log waits for a snapshot that cannot begin while the tree is sent to a learner.
     waits_for_transfer: Cell<bool>,
-    /// Whether a snapshot fitted when one was last needed. If not, its failure is no reason to delay the next.
+    /// Whether there was space for a snapshot when one was last needed. If there was not, and there is now, the next
+    /// attempt begins without the usual delay after a failure.
     last_snapshot_fitted: Cell<bool>,
     host: PhantomData<H>,
 }
@@ -115,8 +119,9 @@ impl<H: Host> SpaceKeeper<H> {
         }
     }
 
-    /// Frees space while that helps. Answers the log's `request` as soon as there is room for it, and otherwise returns
-    /// whether the log may take the reserve.
+    /// Frees space for as long as that helps. `request` is the log's request to create a segment, if it has made one,
+    /// and is approved as soon as there is room. Returns the answer for a request that is still open: whether the log
+    /// may create the segment even if that uses the reserve.
     async fn make_room(&self, request: &mut Option<QueuedRequest<u64, bool>>) -> bool {
         loop {
             let space = &self.control.space;
@@ -134,7 +139,8 @@ impl<H: Host> SpaceKeeper<H> {
 
             let step = self.step(&survey).await;
             let is_obstacle = matches!(step, Step::Blocked | Step::NeedsOperator(_));
-            // The purge after a snapshot may have run meanwhile.
+            // Measure again before reporting an obstacle, because the purge that follows a snapshot may have freed
+            // space since the survey.
             if is_obstacle
                 && let Some(latest) = self.survey(segment_bytes).await
                 && latest.has_more_than(&survey)
@@ -152,7 +158,8 @@ impl<H: Host> SpaceKeeper<H> {
             match step {
                 Step::Freed => {}
                 Step::Waiting if request.is_some() => sleep(WAIT_INTERVAL).await,
-                // A later snapshot can still free the disk.
+                // No space can be freed now, but a later snapshot could free some. Refuse the segment if it would use
+                // the space that this snapshot needs.
                 Step::Blocked | Step::NeedsOperator(WriteRefusal::PurgingOff | WriteRefusal::HeldByBackup) => {
                     return !survey.would_displace_snapshot();
                 }
@@ -266,8 +273,8 @@ impl<H: Host> SpaceKeeper<H> {
         self.has_written.get() && self.shared.scrubbing.damaged_snapshots().is_empty()
     }
 
-    /// Requests a snapshot if it fits and would free log. It frees log only if the tree is past `zxid_to_exceed`, and
-    /// never if that is `None`.
+    /// Requests a snapshot if there is space for it, and if it would allow log to be purged. That requires the tree's
+    /// zxid to be above `zxid_to_exceed`. `None` means that no snapshot would allow a purge.
     fn request_snapshot(&self, survey: &Survey, guard: &TrimGuard<'_>, zxid_to_exceed: Option<u64>) -> Step {
         if guard.is_snapshot_in_progress() {
             return Step::Waiting;
@@ -333,9 +340,9 @@ fn reply_to_log(request: &mut Option<QueuedRequest<u64, bool>>, may_allocate: bo
 
 /// Durably removes a snapshot, before its log is purged.
 async fn remove_snapshot(disk: &impl storage::Disk, dir: &Path, path: &Path) -> std::io::Result<()> {
-    // Shrinking it step by step would break a backup's download.
+    // The file is unlinked as a whole. Truncating it in steps would break a backup that is downloading it.
     match disk.remove(path).await {
-        // The purge after a snapshot was faster.
+        // The purge that follows a snapshot has already removed the file.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
         removed => removed?,
     }

@@ -206,8 +206,9 @@ impl Roles {
         }
     }
 
-    /// Lets the executor poll for events, if a round of turns has passed since this task last did. `yielded_at` is the
-    /// total duration of all turns at that time. A task needs this if its next message may always be ready.
+    /// Yields so that the executor can poll for events, if the executor's turns have taken [`ROUND_MAX`] since the
+    /// calling task last yielded here. `yielded_at` is the total duration of all turns at that last yield. A task whose
+    /// next message is always ready would otherwise never yield.
     async fn yield_if_due(&self, yielded_at: &mut Duration) {
         if self.times.total() - *yielded_at >= ROUND_MAX {
             runtime::yield_now().await;
@@ -303,7 +304,8 @@ impl Roles {
     }
 
     /// Processes the replica's backlog, with one turn after each poll for events. The tasks that receive messages and
-    /// run timers leave this to it, because heartbeats would wait for them.
+    /// run timers do only one slice of that work, and leave the rest to this task. Otherwise they could not handle
+    /// heartbeats until the backlog was done.
     async fn process_backlog(self: Rc<Self>) {
         let backlog = Rc::clone(self.replica().backlog());
         loop {
@@ -332,11 +334,11 @@ impl Roles {
 
     /// Receives from a frontend on another executor, pausing while the replica is congested.
     ///
-    /// After a pause it takes one batch even if the replica is congested again. Otherwise the frontend on the
-    /// replica's executor could starve it.
+    /// After a pause, this task takes one batch even if the replica is congested again. Otherwise the frontend on the
+    /// replica's executor could keep the replica congested, and starve the other frontend.
     ///
-    /// This is not a client task. It carries the requests and session heartbeats of a whole frontend, which would
-    /// otherwise get the share of one local client.
+    /// This task does not run through the client gate. It carries the requests and session heartbeats of a whole
+    /// frontend, and the gate would give all of them only as much time as one local client.
     async fn receive_from_far_frontend(self: Rc<Self>, inlet: Inlet<ToReplica>) {
         let congestion_ended = Rc::new(Notify::default());
         self.congestion_waiters.borrow_mut().push(Rc::clone(&congestion_ended));
@@ -354,8 +356,9 @@ impl Roles {
                 handle_frontend_messages(&mut self.replica(), messages.into_iter(), now);
             });
 
-            // Let a link or a log on this executor start, but not after each small batch: the log would conclude that
-            // the server is idle, and block the thread for its sync.
+            // Yield after a full batch's worth of messages, so that a link or a log on this executor can start on them.
+            // Yielding after every small batch would give the log so few entries that it would take the server for
+            // idle, and block the thread for its sync.
             if handled_since_yield >= BATCH_LEN_MAX {
                 handled_since_yield = 0;
                 future::yield_now().await;

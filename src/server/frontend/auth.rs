@@ -167,7 +167,8 @@ impl Authenticator {
             address: sender.ip(),
             terminates_tls: header.subject.is_some(),
         });
-        // Without the client's address, the only identity would be the sender's own address.
+        // If the header has no client address, the connection's `ip` identity is the load balancer's address. Remove
+        // it, so that the client does not get the load balancer's rights.
         if header.addresses.is_none() {
             client.conn.credentials_mut().clear_identities();
         }

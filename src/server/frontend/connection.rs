@@ -6,7 +6,7 @@
 //! Invariants:
 //! - A connection has a session from the time at which it begins serving, and keeps that session.
 //! - A closed connection is removed by its reader task, which is woken if it is waiting.
-//! - A new identity makes the withheld events due for another check.
+//! - When the client gains an identity, the events that were withheld for lack of permission are checked again.
 
 pub mod backpressure;
 pub mod budget;
@@ -81,9 +81,11 @@ pub(crate) struct Conn {
     credentials: Credentials,
     /// ClickHouse Keeper's extensions. `None` until the handshake or the first request decides.
     extensions: Option<Extensions>,
+    /// Whether rebalancing must leave this connection open. See [`pin`](Conn::pin).
     is_pinned: bool,
     pipeline: Pipeline,
-    /// The maximum number of deletes in further batches, while a batch that prunes a subtree is outstanding.
+    /// Set while a batch that prunes a subtree is outstanding (see `recursive_delete.rs`). The value is the maximum
+    /// number of deletes in all batches after that one.
     pruning_deletes_left: Option<u32>,
     restoration: Restoration,
     notifications: Notifications,

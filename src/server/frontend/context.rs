@@ -31,11 +31,13 @@ pub struct Context {
     pub mode_since: Millis,
     /// The member has no leader, and its clients wait for the next one.
     pub is_suspended: bool,
-    /// The ensemble id at the time when this member last began to serve.
+    /// The ensemble id at the time when this member last began to serve. `None` on a standalone server, before the
+    /// member first serves, or if the members have not agreed on an id.
     pub ensemble_id: Option<EnsembleId>,
-    /// Whether the leader at that time was unable to prepare ClickHouse Keeper's writes.
+    /// Whether the leader under which this member last began to serve is unable to prepare ClickHouse Keeper's writes.
     pub leader_lacks_extensions: bool,
-    /// For how long the replica has been stalled, if that is long. See `replica_stall.rs`.
+    /// How long the replica has been stalled, or `None` unless the current stall has lasted at least
+    /// `ringkeeper.suspectAfterMs`. See `replica_stall.rs`.
     pub replica_stalled_ms: Option<u64>,
     /// Totals over the pipelines of all connections.
     pub backlog: Rc<Cell<Backlog>>,
@@ -92,7 +94,8 @@ impl Context {
         }
     }
 
-    /// Returns whether this is the frontend that logs and counts what all of them see.
+    /// Returns whether this is frontend 0. It alone logs and counts the events that every frontend sees, such as an
+    /// applied transaction, so that they are reported once.
     pub fn is_first_frontend(&self) -> bool {
         self.index == 0
     }

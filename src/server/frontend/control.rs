@@ -108,7 +108,7 @@ pub fn log_result(call: &ControlCall, reply: &ControlReply, auditor: &mut Audito
     };
     let ip = &caller.ip;
     let outcome = match reply {
-        // Like a dry run, this changes nothing.
+        // The chosen successor already leads, so nothing has changed. As for a dry run, nothing is logged.
         ControlReply::TransferLeader { leader, successor, .. } if leader == successor => return,
         ControlReply::Refused { reason } => {
             tracing::warn!(%ip, operation, target, "control request refused: {reason}");
@@ -238,8 +238,9 @@ fn shows_session_ids(context: &Context, caller: &ControlCaller) -> bool {
         || is_allowed(caller, perms::WRITE, &context.tree.borrow(), &context.settings.schemes)
 }
 
-/// Sorts connections by the better of two ranks: by their requests in total, and by their average rate. A list that is
-/// cut short then still has a busy client that has only just connected.
+/// Sorts connections so that the busiest come first. Each connection is ranked twice, by its total number of requests
+/// and by its average rate, and the better rank decides. The reply may have room for only the start of the list, and by
+/// totals alone it would omit a busy client that has only just connected.
 fn busiest_first(mut conns: Vec<&ConnStatus>, now: Now) -> Vec<&ConnStatus> {
     // Rank by total.
     conns.sort_unstable_by_key(|conn| Reverse(conn.received));

@@ -18,9 +18,11 @@ const DIGESTS_MAX: usize = 1024;
 #[derive(Default)]
 pub struct Digests {
     recent: VecDeque<(Zxid, u64)>,
-    /// The difference that was last reported to the replica for the current tree, or 0.
+    /// The difference between the current tree's digest and the leader's, as last reported to the replica. 0 means that
+    /// no difference is reported.
     difference: u64,
-    /// Identifies the current tree in those reports.
+    /// The number of times that the tree has been replaced. Each report includes it, so that the replica can ignore a
+    /// report about an earlier tree.
     tree_replacements: u64,
 }
 
@@ -33,7 +35,8 @@ impl Digests {
     /// Reports a digest that does not match the transaction `zxid`, and stores every 128th digest.
     #[inline]
     pub fn on_applied(&mut self, zxid: Zxid, effects: &Effects, context: &Context, metrics: &mut Metrics) {
-        // While a member catches up, it may apply transactions that a Java leader's snapshot already partly contains.
+        // A mismatch is ignored while the member has no clients, because it may be catching up. It may then apply
+        // transactions that a Java leader's snapshot already partly contains, and their digests do not match.
         if let Some(mismatch) = effects.digest_mismatch()
             && has_clients(context)
         {

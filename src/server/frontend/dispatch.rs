@@ -121,8 +121,8 @@ impl Dispatcher<'_> {
         self.intake.backpressure.end_pass(pass, conn, inbox, context);
         if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
             budget.keep_received(conn, inbox.bytes().len(), pass.is_served);
-            // A long multiRead may have enlarged the buffer, and the budget counts only the copy of that request.
-            // A buffer of more than two maximal frames is therefore shrunk.
+            // A long multiRead may have enlarged the receive buffer. The memory budget counts only the copy of that
+            // request, not the buffer's spare capacity, so a buffer of more than two maximal frames is shrunk here.
             if pass.is_served && inbox.held_bytes() > 2 * context.settings.frame_len_max_bytes {
                 inbox.release_idle_memory();
             }
@@ -201,7 +201,8 @@ impl Dispatcher<'_> {
     fn receive_more(&mut self, inbox: &ReceiveBuffer, pass: ReadPass) -> ReaderAction {
         let client = &mut self.client;
         Backpressure::on_all_frames_handled(client.conn);
-        // A busy server needs several rounds to read a large request, and the client's pings wait behind it.
+        // A busy server may take long to read a large request, and cannot read the client's pings until it has done so.
+        // Progress on the request therefore keeps the session alive.
         if client.conn.phase() == Phase::Serving && client.conn.memory().is_advancing(inbox) {
             client.conn.touch(client.context, client.now);
         }
@@ -398,8 +399,9 @@ impl Dispatcher<'_> {
         }
 
         let body = self.intake.copier.body(frame, HEADER_LEN);
-        // A later write makes all queued reads due at once, so their number must be bounded. `globalOutstandingLimit`
-        // bounds only the reads with a positive xid. The other reads are marked as long, so that the write waits.
+        // When a later write of this connection commits, all its queued reads are answered in one turn, so their number
+        // must be bounded. `globalOutstandingLimit` counts only reads with a positive xid. Any other read, except a
+        // ping, is marked as long, because no write starts while a long read is unanswered.
         let is_uncounted = request.xid <= 0 && request.kind != RequestKind::PING;
         let is_long = is_uncounted || read::is_long(&client.context.tree.borrow(), op, &body);
         let answer = Answer::Read {

@@ -1,7 +1,7 @@
 //! Decides which of ClickHouse Keeper's extensions a connection has.
 //!
-//! Invariant: once decided, they stay the same, because a client reads the flags only once. A connection that has the
-//! writes is closed under a leader that lacks them.
+//! Invariant: a connection's extensions never change once they are decided, because a client reads the feature flags
+//! only once. If a new leader lacks the extensions that write, the connections that have those extensions are closed.
 
 use output::logging::log_throttle::LogThrottle;
 use proto::keeper::{Extensions, FirstRequest};
@@ -22,8 +22,12 @@ pub fn offered(context: &Context) -> Extensions {
     }
 }
 
-/// Turns the extensions off if this is the request that decides them. If it asks for them, returns the path that it
-/// reads, and [`grant`] must follow unless the request is throttled.
+/// Lets a connection's first request decide its extensions. Requests that only set up the connection or keep it alive
+/// decide nothing.
+///
+/// The deciding request always turns the extensions off here. If it is the read with which a client discovers the
+/// extensions, its path is returned. The caller must then call [`grant`] to turn them on, unless it throttles the
+/// request.
 #[inline]
 pub fn on_request(conn: &mut Conn, request: RequestContext, body: &[u8]) -> Option<&'static str> {
     if conn.has_decided_extensions() {

@@ -258,7 +258,8 @@ impl<'a> Reporter<'a> {
     /// Returns why this server refuses writes, if it does. Of several causes, it returns the one that refuses the most.
     fn write_refusal(&self, query: &StatusQuery, now: Now) -> Option<WriteRefusal> {
         let Context { mode, shared, tree, .. } = self.context;
-        // `has_room` is false by default, so it is reliable only if no part is missing.
+        // `has_room` keeps its default of false if the replica's part has not arrived. It shows a full disk only if the
+        // query has all its parts.
         if !query.replica.has_room && query.missing == 0 {
             return Some(shared.disk_space.obstacle().unwrap_or(WriteRefusal::DiskFull));
         }

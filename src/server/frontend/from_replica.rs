@@ -175,8 +175,11 @@ impl Frontend {
         }
     }
 
-    /// Bounds the earlier states of nodes that the tree keeps for long replies. If those states exceed the
-    /// maximum size of a reply, the oldest replies are hurried. Above twice that size, the oldest replies fail.
+    /// Bounds the memory of read views. While a long reply has a view open, the tree saves each node before changing
+    /// it.
+    ///
+    /// If the saved nodes exceed the maximum size of a reply, the oldest replies are hurried: their remaining slices
+    /// are written without a pause, so that their views can close. Above twice that size, the oldest replies fail.
     fn limit_read_views(&mut self, now: Now) {
         let limit_bytes = self.budget.reply_max_bytes();
         if !self.tree().borrow_mut().views_exceed(limit_bytes) {
@@ -196,9 +199,11 @@ impl Frontend {
         self.fail_oldest_replies(readers, fail_above_bytes, now);
     }
 
-    /// Fails the long replies of `readers`, from the last one on, until the tree's earlier states fit `limit_bytes`.
+    /// Fails long replies, oldest first, until the nodes that the tree saves for read views fit `limit_bytes`.
+    /// `readers` are the connections with such a reply, ordered from the newest view to the oldest.
     fn fail_oldest_replies(&mut self, mut readers: Vec<ConnId>, limit_bytes: usize, now: Now) {
-        // Each check visits all saved states, so the number of failures between two checks doubles.
+        // `views_exceed` visits all saved nodes, so it is too slow to call after every failed reply. The number of
+        // replies that fail between two calls therefore doubles each time.
         let mut failures_per_check = 1;
         while !readers.is_empty() && self.tree().borrow_mut().views_exceed(limit_bytes) {
             let remaining = readers.len().saturating_sub(failures_per_check);

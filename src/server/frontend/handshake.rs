@@ -138,7 +138,8 @@ pub fn respond(
         ConnectResponse::refused(read_only)
     };
 
-    // A proxy always gets the welcome, so that it can disregard a refusal by another ensemble.
+    // The *welcome* is the records that follow the response for a proxy, and includes the ensemble id. It is sent with
+    // a refusal too, so that the proxy can disregard a refusal by a member of another ensemble.
     let encoded = match conn.route().proxy() {
         Some(hello) => encode_for_proxy(client, hello, response, results),
         None => proto::jute::encode(&response),
@@ -154,7 +155,8 @@ fn encode_for_proxy(
     results: &mut ResultRing,
 ) -> Vec<u8> {
     let Responder { conn, context, .. } = client;
-    // A health check's connection can outlive the leader.
+    // A health check gets the configured extensions instead of those that the current leader allows, because its
+    // connection can stay open across a change of leader.
     let offered = if hello.is_health_check {
         context.settings.extensions()
     } else {
@@ -179,8 +181,8 @@ fn can_serve(client: &Responder<'_>, record: &ConnectRequest<'_>, timeout_ms: i3
         tracing::debug!(%peer, reason, "closing a connection: this member is not serving clients");
         return false;
     }
-    // The replica would execute the handshake long after its client has given up, and take the session from another
-    // member.
+    // A stalled replica would execute the handshake long after the client has given up. It would then take the session
+    // away from the member to which the client has moved.
     if replica_stall::endangers(timeout_ms, context) {
         tracing::debug!(%peer, "closing a connection: the replica executor is stalled");
         return false;

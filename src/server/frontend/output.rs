@@ -29,7 +29,8 @@ pub const FLUSH_TURN_MAX: usize = 128;
 pub struct Output {
     /// Connections to flush at the end of this turn or a following one.
     dirty: VecDeque<ConnId>,
-    /// The notifications in their outboxes, in bytes. The memory budget includes them only after their flush.
+    /// The bytes of notifications that wait for a flush, over all connections. The memory budget includes these bytes
+    /// only after the flush.
     unflushed_bytes: usize,
     /// The bytes of notifications that the current batch of commits has copied into outboxes.
     copied_bytes: usize,
@@ -88,9 +89,10 @@ impl Output {
 
     /// Flushes up to [`FLUSH_TURN_MAX`] connections, chosen by `next`, with one system call each.
     ///
-    /// When ten thousand watchers are notified at once, most must wait for later turns. The newest connections go
-    /// first, so that replies of those later turns do not wait for the backlog. No connection starves: the oldest are
-    /// flushed before each batch of commits, and notifications list a connection only once.
+    /// When ten thousand watchers are notified at once, most of their connections must wait for later turns. At the end
+    /// of a turn, `next` takes the most recently queued connections, so that new replies do not wait for that backlog.
+    /// No connection starves: before each batch of commits, `next` takes the oldest connections, and further
+    /// notifications do not queue a waiting connection again.
     pub fn flush_some(
         &mut self,
         next: impl Fn(&mut VecDeque<ConnId>) -> Option<ConnId>,

@@ -4,13 +4,15 @@
 //! previous permit has been returned with a reply. Replies can therefore be neither reordered nor skipped: if a request
 //! gets none, no later one does.
 //!
-//! No request starts after an *exclusive* request until the exclusive one has its result. Once it has the permit, it is
-//! therefore the only request, so it may return the permit without a reply, and be submitted again.
+//! No request starts after an *exclusive* request until the exclusive request has its result. An exclusive request that
+//! gets the permit is therefore the connection's only request. For that reason it may return the permit without a reply
+//! and be submitted again, which is how a recursive delete sends its batches.
 //!
 //! A write is sent to the replica without waiting for earlier requests. The earlier requests must be answered before
-//! the write is applied, or an earlier read would see the write. `responder.rs` ensures this by answering them at once.
-//! Other clients wait meanwhile, so a write may not start while a read that is expected to be long is unanswered. The
-//! expectation is wrong only if the znodes grow while the read is queued.
+//! the write is applied, or an earlier read would see the write. `responder.rs` ensures this by answering all of them
+//! in the turn in which the write commits. Other clients wait during that turn, so a write may not start while a read
+//! that is expected to be long is unanswered. A read that was expected to be short turns out to be long only if its
+//! znodes grow while it is queued.
 //!
 //! Invariant: a frontend's totals equal the sum over its live pipelines.
 
@@ -186,7 +188,8 @@ impl Pipeline {
         self.backlog
     }
 
-    /// Returns whether the next request may start. `waits_for_long_reads` is called only if a long read is unanswered.
+    /// Returns whether the connection's next request may start. If a long read is unanswered, `waits_for_long_reads` is
+    /// called to decide whether the next request must wait for that read.
     #[inline]
     pub fn may_start(&self, waits_for_long_reads: impl FnOnce() -> bool) -> bool {
         if self.entries.back().is_some_and(|last| last.wait.is_exclusive()) {
@@ -265,8 +268,8 @@ impl Pipeline {
         id
     }
 
-    /// Records a result that needs no transaction, and may overtake earlier commits. Returns the request if it was
-    /// still waiting.
+    /// Records the result of a request that got no transaction. Such a result may arrive before the commits of earlier
+    /// requests, so `id` need not be the oldest request. Returns the request, or `None` if it no longer waits.
     ///
     /// The request gets no reply if `answer` is `None`, or if the request is a handshake.
     pub fn resolve(&mut self, id: u32, answer: Option<Answer>) -> Option<RequestContext> {
@@ -445,7 +448,8 @@ impl Pipeline {
     fn push_entry(&mut self, request: RequestContext, wait: Wait, size: RequestSize) {
         let saturated = |len| u32::try_from(len).unwrap_or(u32::MAX);
         let large_bytes = if size.is_large { saturated(size.body_len) } else { 0 };
-        // A storm of handshakes must not pause the writes of other clients.
+        // A handshake counts as using no memory. Writes pause when the total of `held_bytes` is high, and a storm of
+        // handshakes must not pause the writes of other clients.
         let held_bytes = if request.is_handshake() {
             0
         } else {
@@ -510,7 +514,7 @@ pub struct Backlog {
     pub writes: usize,
     /// Reads whose replies take several turns, or are expected to.
     pub long_reads: usize,
-    /// Queues that are not empty.
+    /// The number of pipelines that have at least one queued request.
     pub queues: usize,
     /// The memory that the requests use, in bytes.
     pub held_bytes: usize,

@@ -1,12 +1,14 @@
-//! What a client's member does about recursive deletes, before the leader prepares them.
+//! Deletes a very large subtree in several transactions, on the member that the client is connected to.
 //!
-//! The leader answers NOTEMPTY if a subtree does not fit into one transaction. ClickHouse 25.8 sets no limit when it
-//! drops an S3Queue table, and only logs that error. Such a subtree is therefore *pruned* with ordinary multis, one at
-//! a time, until the rest fits. Each repeats the request's check. Only then is the request itself sent.
+//! The leader rejects a recursive delete with NOTEMPTY if the subtree does not fit into one transaction. ClickHouse
+//! 25.8 sets no limit on the number of nodes when it drops an S3Queue table, and only logs that error. The frontend
+//! therefore first *prunes* such a subtree: it sends *batches*, which are ordinary multis of deletes, one at a time,
+//! until the rest of the subtree fits. If the request has a version check, every batch repeats that check. Only then
+//! does the frontend send the request itself.
 //!
 //! Invariant: a batch deletes only nodes of the subtree that the client may delete. Pruning begins when the
-//! connection's earlier requests are answered, and no later one starts meanwhile. It is not undone if the request then
-//! fails.
+//! connection's earlier requests are answered, and no later request starts meanwhile. The batches are not undone if the
+//! request itself then fails.
 
 use bytes::Bytes;
 use ids::Xid;
@@ -23,18 +25,19 @@ use super::read::TreeView;
 
 /// The most deletes in a batch.
 const BATCH_DELETES_MAX: usize = 4096;
-/// Pruning ends after this multiple of the subtree's first size, because other clients may add nodes faster.
+/// All batches of a request together delete at most this many times the nodes that the subtree had at first. Without
+/// this bound, pruning would never end if other clients added nodes faster than the batches delete them.
 const GROWTH_MAX: usize = 2;
 /// The length of a delete in a transaction, without its path.
 const LOGGED_DELETE_BYTES: usize = 12;
 /// The length of a delete in a request, without its path.
 const REQUESTED_DELETE_BYTES: usize = 17;
-/// The assumed length of a delete with its path.
+/// The assumed length of a delete in a transaction, including its path. It is used only for estimates.
 const TYPICAL_DELETE_BYTES: usize = 128;
 /// The maximum estimate of what the recursive deletes of one request add to its transaction.
 const EXPANSION_MAX_BYTES: usize = 1 << 20;
 
-/// The limit of a recursive delete that has none.
+/// The value of a recursive delete's `limit` field with which the client allows any number of nodes.
 const NO_LIMIT: u32 = u32::MAX;
 /// The version of a delete that matches every node.
 const ANY_VERSION: i32 = -1;
@@ -51,7 +54,7 @@ pub struct Batch {
 /// One of ClickHouse Keeper's writes, decoded.
 pub struct KeeperWrite<'a> {
     op: KeeperOp,
-    /// Its operations. There are none if it is malformed.
+    /// The operations of the request. The list is empty if the request is malformed.
     parts: Vec<WriteOp<'a>>,
 }
 
@@ -73,8 +76,12 @@ impl<'a> KeeperWrite<'a> {
         self.op
     }
 
-    /// Estimates what its recursive deletes add to its transaction, in bytes. Backpressure counts this too, or a burst
-    /// of short requests could occupy the leader for seconds.
+    /// Estimates how many bytes the request's recursive deletes add to its transaction, from their limits on the number
+    /// of nodes.
+    ///
+    /// A recursive delete is a short request that can expand into thousands of deletes. Backpressure adds this estimate
+    /// to the request's length. Otherwise it would admit a burst of such requests, which could occupy the leader for
+    /// seconds.
     pub fn expansion_bytes(&self) -> usize {
         let mut nodes = 0;
         for part in &self.parts {
@@ -85,25 +92,34 @@ impl<'a> KeeperWrite<'a> {
         nodes.saturating_mul(TYPICAL_DELETE_BYTES).min(EXPANSION_MAX_BYTES)
     }
 
-    /// Returns whether it is a recursive delete without a limit, alone or after one check.
+    /// Returns whether the request may be pruned. It must consist of one recursive delete without a limit on the number
+    /// of nodes, optionally preceded by one version check.
     pub fn is_prunable(&self) -> bool {
         self.as_prunable().is_some()
     }
 
-    /// Returns the next batch, or `None` if the request itself must be sent, such as when its deletes fit `room_bytes`.
-    /// `deletes_left` bounds all further batches. It is `None` for the first, which derives it from the subtree's size.
+    /// Chooses the next batch of deletes from the tree in `view`.
+    ///
+    /// `room_bytes` is the space for deletes in one transaction or request. `deletes_left` is the maximum number of
+    /// deletes in this batch and all later ones. Pass `None` for the first batch, and the bound is then derived from
+    /// the size of the subtree.
+    ///
+    /// Returns `None` if the caller must now send the request itself. That is the case if the rest of the subtree fits
+    /// into `room_bytes`, if the leader would reject the request anyway, or if no further node may be pruned.
     pub(super) fn next_batch(&self, view: TreeView<'_>, room_bytes: usize, deletes_left: Option<u32>) -> Option<Batch> {
         let Prunable { root, check } = self.as_prunable()?;
         let checked_path = match check {
             Some(check) => check.path.as_deref()?,
-            // The empty path is within no subtree.
+            // Without a check, no node has to be spared. `is_within` is false for "", so the filter below keeps every
+            // path.
             None => "",
         };
         let subtree_size = view.tree.get(root)?.descendant_count();
         let deletes_left = deletes_left.map_or(GROWTH_MAX * subtree_size, |left| left as usize);
 
         let mut paths = first_deletes(view, root, room_bytes)?;
-        // Every batch repeats the check, so the checked node and its ancestors must stay.
+        // Every batch and the final request repeat the check, which would fail if its node were gone. The checked node
+        // and its ancestors are therefore left for the final request.
         paths.retain(|path| !is_within(checked_path, path));
         paths.truncate(deletes_left.min(work::slice_len(BATCH_DELETES_MAX)));
         paths.truncate(count_fitting(&paths, room_bytes));
@@ -117,14 +133,18 @@ impl<'a> KeeperWrite<'a> {
         })
     }
 
-    /// Returns whether pruning continues after a batch: it has succeeded, or another client has changed the subtree.
-    /// Otherwise the request itself is sent, and reports the error.
+    /// Returns whether another batch may follow the one whose result is `batch`.
+    ///
+    /// Pruning continues if the batch has succeeded. It also continues if a delete has failed with NONODE or NOTEMPTY,
+    /// which means that another client has changed the subtree. After any other failure, the caller sends the request
+    /// itself, so that the client gets the leader's error for its own request.
     pub fn may_prune_after(&self, batch: &OpResult<'_>) -> bool {
         let OpResult::Multi(results) = batch else { return false };
         let Some(failed) = results.iter().position(|result| result.header_code() != 0) else {
             return true;
         };
-        // A batch starts with the request's check, if that has one.
+        // If the request has two parts, the batch starts with its check, and the deletes begin at index 1. Otherwise
+        // they begin at index 0.
         let is_delete = failed + 1 >= self.parts.len();
         let code = results[failed].header_code();
         is_delete && (code == Code::NoNode.to_i32() || code == Code::NotEmpty.to_i32())
@@ -145,8 +165,11 @@ impl<'a> KeeperWrite<'a> {
     }
 }
 
-/// Returns the cxid of a request's batches. It is negative, so that a proxy does not take a batch's result for the
-/// reply, and it differs from that of a fence.
+/// Returns the cxid for the batches of the request with `xid`.
+///
+/// The highest bit makes the cxid negative, so that a proxy does not mistake a batch's result for the reply to the
+/// request. The second highest bit distinguishes a batch from a fence (the transaction that is logged when a session
+/// resumes), whose cxid is negative too.
 pub fn pruning_cxid(xid: i32) -> Xid {
     Xid::new(xid | PRUNING_CXID_BITS)
 }
@@ -179,8 +202,10 @@ fn encode_batch(check: Option<&CheckVersionRequest<'_>>, paths: Vec<String>) -> 
     proto::jute::encode(&MultiRequest { ops }).into()
 }
 
-/// Returns paths of a subtree, children first, if its deletes exceed `room_bytes`. Returns `None` if it finds that the
-/// leader would reject the request for another reason.
+/// Returns the paths to prune first from the subtree at `root`, with every child before its parent.
+///
+/// Returns `None` if the deletes of the whole subtree fit into `room_bytes`, so that no pruning is needed. Also returns
+/// `None` if the walk finds that the leader would reject the request for a reason other than its size.
 fn first_deletes(view: TreeView<'_>, root: &str, room_bytes: usize) -> Option<Vec<String>> {
     if path::validate(root).is_err() || root == path::ROOT || is_within(root, "/zookeeper") {
         return None;
@@ -193,7 +218,8 @@ fn first_deletes(view: TreeView<'_>, root: &str, room_bytes: usize) -> Option<Ve
     let mut stack = vec![(deletable_children(view, root)?, root.to_owned())];
     let mut paths = Vec::new();
     let mut bytes = LOGGED_DELETE_BYTES + root.len();
-    // No path below the root is shorter than the root's.
+    // Every descendant's delete is at least as long as the root's, so this product is a lower bound for the
+    // transaction. If even that does not fit, the walk can stop as soon as it has enough paths for one batch.
     let is_surely_too_large = view.tree.get(root)?.descendant_count() * bytes > room_bytes;
     while bytes <= room_bytes {
         if is_surely_too_large && paths.len() == BATCH_DELETES_MAX {

@@ -1,12 +1,14 @@
 //! Replays what a session has missed while a proxy moved it to this member: its notifications, and the replies to its
 //! writes. The proxy asks for that with a `proto::record::ResumeRequest`, after the handshake (`handshake.rs`).
 //!
-//! The connection's watches are paused while they are restored, so applied transactions do not fire them. The last
-//! request replays the [`ring`] against them, in slices. In the turn in which the replay reaches the last applied
-//! transaction, the pause ends and the request is answered.
+//! The proxy may divide the session's watches among several such requests. The watches are paused while they are
+//! restored, so newly applied transactions do not fire them. The last request then compares the recent transactions in
+//! the [`ring`] with the watches, in slices, and sends what the session has missed. In the turn in which the replay
+//! reaches the last applied transaction, the pause ends and the request is answered.
 //!
 //! Invariant: the client receives exactly the frames that it would have received without the move, or an error that
-//! ends the connection. No other request is answered meanwhile, because its zxid would imply that no event is missing.
+//! ends the connection. No other request is answered during a resume, because the zxid in its reply would imply that
+//! the client has received every event up to that zxid.
 
 pub mod progress;
 pub mod ring;
@@ -51,7 +53,7 @@ pub(super) fn welcome(
     response: ConnectResponse<'_>,
 ) -> Vec<u8> {
     context.shared.observations.set_has_proxy();
-    // The ring has a floor only once it has started.
+    // Start the ring now, so that the proxy learns the zxid after which this member can replay.
     ensure_recording(context, results);
 
     let local = &context.settings.config.local;
@@ -61,7 +63,7 @@ pub(super) fn welcome(
     };
     let member = ProxyWelcome {
         zxid: context.zxid(),
-        // A ring that does not record can replay after no zxid.
+        // If the ring does not record, `i64::MAX` reports that no session can be replayed, whatever its last zxid.
         replays_after: results.floor().map_or(i64::MAX, Zxid::to_wire),
         proxy_protocol_port,
     };
@@ -92,7 +94,8 @@ pub(super) fn step(
     pending.outcome()?;
     let id = watcher(client.conn.id());
     let relative_zxid = pending.relative_zxid();
-    // The replay would fire the watches of earlier reads with changes that those reads have already seen.
+    // Reject a resume on a connection that already has watches from its own reads. The replay would fire those watches
+    // for changes that the reads have already seen.
     if !replay.has_watches() && client.watches.is_watching(id) {
         return Err(Code::BadArguments);
     }

@@ -1,11 +1,12 @@
 //! Closes a frontend's connections when the replica, on another executor, has been stalled for too long.
 //!
-//! Only the replica reports sessions to the leader, and only it can notice that the leader is gone or has been
-//! replaced. The frontend would go on answering pings and reads, so a client would keep a lock that the leader has
-//! released.
+//! Only the replica reports active sessions to the leader, and only the replica can notice that the leader is gone or
+//! has been replaced. If the frontend went on answering pings and reads during a stall, a client would believe that it
+//! still holds a lock after the leader has expired its session.
 //!
-//! The frontend counts its own checks instead of reading a clock, so a pause of the whole process is no stall. Long
-//! stalls in close succession add up, as they do for the heartbeats in `link/stalls.rs`.
+//! The frontend measures a stall by counting its own checks instead of reading a clock, so a pause of the whole process
+//! does not count as a stall. Long stalls in close succession form a *series*, and their durations add up, as they do
+//! for the heartbeats in `link/stalls.rs`.
 
 use status::roles::Mode;
 
@@ -19,13 +20,14 @@ const INTERVAL_MS: u64 = CHECK_INTERVAL.as_millis() as u64;
 /// How long the replica has not run its timers. A stall is *long* from `ringkeeper.suspectAfterMs` on.
 #[derive(Default)]
 pub struct ReplicaStall {
-    /// The replica's ticks at the last check.
+    /// The number of times that the replica had run its timers at the last check. It is stalled while that number stays
+    /// the same.
     ticks: u64,
     /// The duration of the current stall.
     current_ms: u64,
     /// The total of the earlier long stalls in this series.
     earlier_ms: u64,
-    /// The time since the last of them.
+    /// How long the replica has been running since the last long stall.
     running_ms: u64,
     /// Whether this series has been logged.
     is_logged: bool,
@@ -39,7 +41,8 @@ pub fn endangers(timeout_ms: i32, context: &Context) -> bool {
     let Some(membership) = &context.settings.config.membership else {
         return false;
     };
-    // The last report of the session may be a third of its timeout old.
+    // The session is at risk after half of its timeout. The replica's last report of the session may already have been
+    // a third of the timeout old when the stall began.
     let may_expire = stalled_ms >= u64::from(timeout_ms.unsigned_abs()) / 2;
     // A read-only member has no leader that could expire a session.
     context.mode != Mode::ReadOnly && (may_expire || stalled_ms >= membership.sync_limit_ms)

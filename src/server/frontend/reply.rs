@@ -43,8 +43,9 @@ pub(super) fn keeper_reply(op: KeeperOp, body: &[u8], result: &OpResult<'_>) -> 
 
 /// Returns the result of the multi in `body` with a stat for each create2, or `None` if `result` needs no change.
 ///
-/// An ensemble logs such a create2 as a create. ZooKeeper before 3.8.2 cannot apply it, and may replay the log after a
-/// rollback. Only the request therefore shows whether the client expects a stat.
+/// An ensemble logs a create2 inside a multi as a plain create. ZooKeeper before 3.8.2 cannot apply a create2 there,
+/// and may have to replay this log if the operator rolls back to it. The transaction therefore does not show whether
+/// the client expects a stat, and only the request does.
 pub(super) fn restore_create2<'t>(result: &OpResult<'t>, body: &[u8]) -> Option<OpResult<'t>> {
     let OpResult::Multi(results) = result else { return None };
     if !results.iter().any(is_plain_create) {

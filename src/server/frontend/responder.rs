@@ -134,8 +134,8 @@ impl Responder<'_> {
 
     /// Answers the oldest request, a read, without deferring it, because a later write is about to be applied.
     ///
-    /// Such replies bypass backpressure. If this turn's overdue replies exceed the memory limit, a connection that
-    /// already has many unsent bytes is closed.
+    /// Such an *overdue* reply bypasses backpressure, so its memory is bounded here instead. Once this turn's long
+    /// overdue replies exceed the memory limit, a connection that already has many unsent bytes is closed.
     fn answer_overdue_read(&mut self) {
         let before_bytes = self.conn.link().pending_bytes();
         let answered = self.answer_next();
@@ -246,8 +246,9 @@ impl Responder<'_> {
 
     /// Answers the requests that precede the connection's first write, which is about to be applied.
     ///
-    /// A sync is among them if a leader failed before it answered the sync. The write was ordered after the sync
-    /// arrived, so the tree already has everything that the sync must see.
+    /// One of those requests can be a sync, if a leader failed before it answered that sync. The sync is then treated
+    /// as complete. That is safe because the write was ordered after the sync arrived, so the tree already has every
+    /// transaction that the sync must see.
     #[inline]
     pub fn answer_before_write(&mut self) {
         loop {
@@ -383,7 +384,8 @@ impl Responder<'_> {
         self.conn.link().outbox().reply_header(header);
         stats::on_replied(self, request, zxid, REPLY_HEADER_LEN);
 
-        // `cons` does not report a rejected write, because in ZooKeeper it has become an error transaction by then.
+        // `cons` shows no operation name for a rejected write. ZooKeeper does the same, because it has replaced the
+        // request with an error transaction by the time that it replies.
         if request.kind.counts_as_write() {
             self.conn.stats_mut().last_op = NO_ABBREVIATION;
         }

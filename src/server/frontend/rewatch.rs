@@ -130,7 +130,8 @@ fn step_resume(
 
     client.conn.restoration_mut().put_replay(replay);
     if is_done {
-        // More requests follow, and no event has been sent yet. A zxid would imply that none is missing.
+        // More resume requests follow, and no event has been sent yet. The reply has no zxid, because a zxid would
+        // imply that the client has received every event up to it.
         answer(client, &pending, NO_ZXID)
     } else {
         continue_later(client, pending)
@@ -162,7 +163,8 @@ fn take_permit(conn: &mut Conn, pending: &PendingRewatch) -> ReplyPermit {
 /// Returns why the next slice must wait, if it must.
 fn pause_cause(client: &Responder<'_>) -> Option<PauseCause> {
     let conn = &*client.conn;
-    // Only unsent bytes count. The memory of the request itself is freed when it completes, so it must not pause it.
+    // Only the unsent bytes of a replay count here. The memory of the request itself is freed only when the request
+    // completes, so a request that paused because of that memory might never continue.
     let replayed_bytes = if conn.restoration().is_replaying() {
         conn.link().pending_bytes()
     } else {

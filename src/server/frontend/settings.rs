@@ -9,33 +9,38 @@ use security::auth::schemes;
 use tree::prep::PrepSettings;
 use tree::scheme::Schemes;
 
-/// Writes pause when this part of a log segment is on its way to the disk.
+/// [`FrontendSettings::log_behind_bytes`] is the size of a log segment divided by this. The log buffers at most half a
+/// segment of unsynced data, so a frontend stops reading writes well before that buffer is full.
 const LOG_BEHIND_SEGMENT_DIVISOR: usize = 8;
 
 /// The settings and constants of a frontend.
 pub struct FrontendSettings {
-    /// Longest frame a client may send, bytes.
+    /// The maximum length of a client's frame (`jute.maxbuffer`).
     pub frame_len_max_bytes: usize,
-    /// The minimum session timeout, ms. Lower requests are raised to it.
+    /// The minimum session timeout. A client that requests a shorter timeout gets this one.
     pub session_timeout_min_ms: i32,
-    /// The maximum session timeout, ms. Higher requests are lowered to it.
+    /// The maximum session timeout. A client that requests a longer timeout gets this one.
     pub session_timeout_max_ms: i32,
-    /// The granularity of session expiry, ms.
+    /// The length of a tick (`tickTime`). A session's expiry time is rounded up to a whole tick.
     pub tick_time_ms: i64,
-    /// Above this many outstanding requests, connections that already have one outstanding are not read.
+    /// The limit on unanswered requests (`globalOutstandingLimit`), which is divided equally among the frontends. A
+    /// frontend that has exceeded its share pauses the connections that already have an unanswered request.
     pub global_outstanding_limit: usize,
-    /// Writes pause when the requests on their way to the disk exceed this many bytes. The log accepts up to half a
-    /// segment.
+    /// The limit on the memory of a frontend's unanswered requests. Above it, the frontend reads no further write until
+    /// some of those requests are answered, so that clients cannot queue writes faster than the log stores them.
     pub log_behind_bytes: usize,
-    /// The memory limit for all connections together.
+    /// The memory limit for the connections of all frontends together (`ringkeeper.connectionMemoryMb`). This is the
+    /// initial value: the frontend later follows the limit that `executor/limits.rs` publishes.
     pub connection_memory_bytes: usize,
-    /// The size of each frontend's ring of results.
+    /// The memory in which each frontend keeps the results of recent transactions (`ringkeeper.resultBufferMb`). When a
+    /// proxy moves a session here, the frontend replays the missed replies and notifications from them.
     pub result_buffer_bytes: usize,
-    /// Requests that take at least this long are logged, ms; 0 disables the log.
+    /// The latency from which a request is logged as slow (`ringkeeper.slowRequestMs`). 0 disables that log.
     pub slow_request_ms: u64,
     /// The audit log settings, or `None` if it is disabled.
     pub audit: Option<Audit>,
-    /// The settings that `config` has no field for, as they were at the start.
+    /// Further settings, of which a frontend uses `ringkeeper.keeperExtensions` and the `multiRead.*` limits. A reload
+    /// does not change this copy, so it keeps the values with which the server started.
     pub(crate) added: AddedSettings,
     /// The allowed four-letter commands.
     pub whitelist: Whitelist,
@@ -45,11 +50,12 @@ pub struct FrontendSettings {
     pub hash_seed: u64,
     /// The ACL schemes.
     pub schemes: Schemes,
-    /// Monotonic clock at the start, for `uptime`.
+    /// The monotonic time at which the frontend started. `uptime` counts from here until the server's mode changes.
     pub started: Millis,
-    /// Which executor holds which roles, for `conf`.
+    /// A one-line description of which executor runs which roles, which the `conf` command prints.
     pub layout: String,
-    /// The whole configuration, for `conf` and for the settings that have no field here.
+    /// The whole configuration, which `conf` prints, and from which a frontend reads the settings that are not copied
+    /// into the fields above.
     pub config: Config,
     /// The snapshot directory.
     pub snapshot_dir: PathBuf,
@@ -120,14 +126,15 @@ impl FrontendSettings {
             enforce_quota: ensemble.enforce_quota,
             close_session_txn: ensemble.close_session_txn,
             reconfig_enabled: ensemble.reconfig_enabled,
-            // Members of an ensemble may be as old as 3.8.0.
+            // An ensemble may include ZooKeeper 3.8.0 or 3.8.1, which cannot apply a create2 inside a multi.
             create2_in_multi_as_create: membership.is_some(),
-            // Determined later, when it is needed.
+            // These three values are placeholders, because they depend on the state of the running server.
             protects_java_members: false,
             data_limit_bytes: None,
             ephemerals_max: u64::MAX,
             request_len_max: self.frame_len_max_bytes,
-            // The log has a limit too, which is known once it is open.
+            // A transaction must fit into a packet between members. The executor lowers this limit to the log's maximum
+            // record length, which is known only once the log is open.
             txn_len_max: membership.map_or(usize::MAX, |members| members.packet_data_max_bytes),
         }
     }

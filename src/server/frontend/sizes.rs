@@ -13,7 +13,8 @@ use tree::txn::{Txn, TxnOp};
 use super::connection::Conn;
 use super::context::Context;
 
-/// The top-level znodes whose growth is tracked. A further one replaces the one that has changed least.
+/// The maximum number of top-level znodes whose growth is tracked. When the list is full, a new znode replaces the one
+/// whose size has changed least.
 const TRACKED_MAX: usize = 64;
 /// Names and paths are cut to this many bytes.
 const PATH_LEN_MAX: usize = 256;
@@ -195,8 +196,8 @@ fn top_of(path: &str) -> &str {
     }
 }
 
-/// The net growth below each top-level znode, in bytes. Creates alone would blame a busy queue for another client's
-/// leak.
+/// The net growth below each top-level znode, from which a warning names the subtree that grows most. Deletes are
+/// subtracted, because counting only creates would blame a busy queue for another client's leak.
 #[derive(Default)]
 struct RecentGrowth {
     /// The subtree that has changed last is first, because the next change is likely to be there too.

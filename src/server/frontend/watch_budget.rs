@@ -1,10 +1,11 @@
 //! The memory limit of watches: `ringkeeper.watchMemoryMb`.
 //!
-//! Near the limit, a warning names the session that has the most. At the limit, its connection is closed, which removes
-//! its watches. Refusing a watch instead would not help, because a client that restores its watches ignores the reply.
+//! Near the limit, a warning names the session whose watches use the most memory. At the limit, that session's
+//! connection is closed, which removes its watches. Refusing a watch instead would not help, because a client that
+//! restores its watches ignores the reply.
 //!
-//! Invariant: the watches exceed the limit by at most one step of each frontend, plus those of closed connections that
-//! are still being removed.
+//! Invariant: the watches exceed the limit by at most what each frontend adds between two checks (see [`STEPS`]), plus
+//! the watches of closed connections that are still being removed.
 
 use config::auto_limits::WatchLimit;
 use metrics::{Counter, Metrics};
@@ -19,7 +20,7 @@ use super::context::Context;
 /// The warning begins at this many of the limit's [`PARTS`].
 const WARN_PARTS: u64 = 4;
 const PARTS: u64 = 5;
-/// A frontend checks the limit when its watches have grown by its share divided by this.
+/// A frontend checks the limit whenever its watches have grown by one *step*: its share of the limit divided by this.
 const STEPS: u64 = 64;
 
 /// This frontend's view of the limit.
@@ -83,8 +84,9 @@ impl WatchBudget {
         self.published_bytes = own_bytes;
         self.due_above_bytes = own_bytes + share_bytes / STEPS;
 
-        // The excess over `parts` of the limit's `PARTS`. A frontend is responsible only for what exceeds its own
-        // share, because the limit holds if each stays within that.
+        // Returns how many bytes this frontend must free to get the watches down to `parts / PARTS` of the limit. A
+        // frontend is responsible only for what exceeds that fraction of its own share, because the limit holds if
+        // every frontend stays within its share.
         let bytes_above = |parts| {
             let of_all = total_bytes.saturating_sub(limit_bytes / PARTS * parts);
             let of_own = own_bytes.saturating_sub(share_bytes / PARTS * parts);

@@ -1,7 +1,8 @@
 //! Notifies the watchers of a transaction's changes.
 //!
-//! This work cannot be divided among turns, so it must be cheap: recursive watchers [share](shared_events) the events
-//! of a large transaction. If one batch of commits still copies too many, the connections that get the most are closed.
+//! Notifying cannot be divided among turns, so it must be cheap. The events of a large transaction are encoded once,
+//! and the connections with recursive watches [share](shared_events) those bytes. If one batch of commits still copies
+//! too many notifications, the connections that get the most are closed.
 //!
 //! Invariant: a notification enters the outbox before any reply that reflects its transaction. A client without READ
 //! permission on the node is not notified, but a one-shot watch is still consumed (as in ZooKeeper since 3.9.2).
@@ -29,8 +30,8 @@ use super::output::{Output, UNSENT_NOTIFICATIONS_MAX_BYTES};
 use crate::mailbox::messages::ConnId;
 use shared_events::SharedEvents;
 
-/// Represents the null path, using a path that no node can have. ZooKeeper stores watches on null, which never fire. A
-/// client that watches this literal path gets the same watches.
+/// The path under which a watch on a null path is stored. ZooKeeper accepts such watches, and they never fire. No node
+/// can have this path, so they never fire here either. A watch on the literal path `"\0"` is stored under the same key.
 const NULL_PATH: &str = "\0";
 
 /// A transaction with this many changes has its events shared.
@@ -39,11 +40,13 @@ const SHARED_CHANGES_MIN: usize = 256;
 const BLOCK_CHANGES: usize = 1024;
 /// The number of shared notifications that are one unit of work.
 const SHARED_PER_UNIT: u64 = 64;
-/// The most bytes of notifications that one batch of commits copies to connections that already have many.
+/// The limit on the bytes of notifications that one batch of commits copies. Beyond it, a connection is closed if it
+/// has more than [`MANY_NOTIFICATIONS_BYTES`] waiting and gets another copy.
 const COPIED_MAX_BYTES: usize = 128 << 20;
 /// A connection has many notifications if more than this waits for its flush.
 const MANY_NOTIFICATIONS_BYTES: usize = 64 << 10;
-/// The most watches that one batch of commits fires for changes that have many.
+/// The limit on the watches that one batch of commits visits, counting only changes with at least [`MANY_VISITS`]
+/// watches. Beyond it, the watchers of each further such change are disconnected, which bounds the length of the turn.
 const VISITS_MAX: u64 = 16 << 20;
 /// A change has many watches from this number on.
 const MANY_VISITS: u64 = 64;
@@ -211,7 +214,8 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Counts `len` copied bytes. Closes the connection if the batch has copied too much, and it has many itself.
+    /// Counts `len` copied bytes. Closes the connection if the batch has copied too much in total, and this connection
+    /// has many notifications waiting for a flush.
     fn on_copied(&mut self, conn: &mut Conn, len: usize) {
         let copied_bytes = self.output.count_copied(len);
         if copied_bytes > self.copied_max_bytes && conn.notifications().unflushed_bytes() > MANY_NOTIFICATIONS_BYTES {

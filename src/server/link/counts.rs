@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 use super::messages::SocketId;
 
-/// A token that a connection holds while it is open. The reference count, less one, is the number of connections.
+/// A token that a connection holds while it is open. [`Counts`] holds one reference itself, so the number of
+/// connections is the reference count minus one.
 pub type Slot = Rc<()>;
 
 /// The counters of one port or of a whole link. A count is the number of slots that have been handed out.

@@ -1,7 +1,7 @@
 //! Passes the messages of the election port between the replica and the heartbeat thread, which owns that port.
 //!
-//! Invariant: messages keep their order in both directions. While the replica's mailbox is full, the thread's fills up
-//! too, and the thread stops reading.
+//! Invariant: messages keep their order in both directions. While the mailbox to the replica is full, the relay stops
+//! receiving. The mailbox from the heartbeat thread then fills up too, and that thread stops reading its sockets.
 
 use runtime::notify::Notify;
 

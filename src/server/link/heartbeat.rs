@@ -1,9 +1,10 @@
 //! The heartbeat thread: owns the election port, and keeps this member a leader or learner while the replica is
 //! stalled.
 //!
-//! Pings and pongs pass through the replica, so they stop when its executor or the link's is busy or blocked, for
-//! example by a large copy or by a write to a frozen disk. This thread then sends the replica's prepared heartbeat on
-//! the election connections, which carry nothing else between elections. No request passes through this thread.
+//! The ordinary pings between members pass through the replica. They stop when the replica's or the link's executor is
+//! busy or blocked, for example by a large copy or by a write to a frozen disk. This thread then sends a heartbeat that
+//! the replica has prepared in advance. It uses the election connections, which carry nothing else between elections.
+//! No request passes through this thread.
 //!
 //! Invariant: a series of stalls gets heartbeats for at most `HeartbeatTiming::until_ms`, so a member that makes little
 //! or no progress is still suspected. A heartbeat only postpones suspicion. It acknowledges nothing, and confirms no
@@ -66,7 +67,8 @@ async fn watch_pulse(links: &Rc<Links>) {
 async fn send_during_stall(links: &Rc<Links>, heartbeat: &Heartbeat, ticked_at: Millis, series: &mut StallSeries) {
     let timing = &heartbeat.timing;
     let stall = series.begin(ticked_at, timing);
-    // If the whole process was paused, the replica is about to tick, and there is nothing to report.
+    // The stall is timed from when this thread noticed it, not from the last tick. If the whole process was paused, the
+    // last tick is old, but the replica is about to tick again and there is nothing to log.
     let long_stall_at = clock::monotonic().plus(timing.suspect_ms - timing.after_ms);
     let mut has_warned = false;
     let mut has_given_up = false;
@@ -104,7 +106,8 @@ async fn send_during_stall(links: &Rc<Links>, heartbeat: &Heartbeat, ticked_at: 
     }
 }
 
-/// Sends heartbeats for epoch 0, which the partners ignore because no member serves in it. Never returns.
+/// Keeps idle election connections open by sending a heartbeat at each [`KEEPALIVE_INTERVAL`]. These heartbeats name
+/// epoch 0, in which no member serves, so their receivers ignore them. Never returns.
 async fn send_keepalives(links: &Rc<Links>) {
     loop {
         sleep(KEEPALIVE_INTERVAL).await;
@@ -115,7 +118,8 @@ async fn send_keepalives(links: &Rc<Links>) {
     }
 }
 
-/// Sends one heartbeat on each idle election connection. `stall` identifies the stall that it excuses.
+/// Sends one heartbeat on each idle election connection. `stall` is the id of the stall for which the receiver should
+/// postpone its suspicion of this member.
 fn send_heartbeat(links: &Rc<Links>, heartbeat: &Heartbeat, epoch: Epoch, stall: Millis) {
     let (leader, _) = heartbeat.term;
     let mut bytes = Vec::new();

@@ -5,12 +5,13 @@
 //! delays are short, because the kernel closes the sockets of a killed server asynchronously, and a restarted server
 //! may be faster.
 //!
-//! The task keeps resolving the name, and also listens on its new address if it has none of the bound ones. Those stay
-//! open, because other members may resolve the name differently. DNS may also be wrong, or ahead of the host, so a new
-//! address that cannot be bound is only a warning.
+//! The task keeps resolving the name. If the name no longer resolves to any address that is bound, the task listens on
+//! the new address too. The old addresses stay open, because other members may resolve the name differently. DNS may
+//! also be wrong, or may change before the host has the address, so failing to bind a new address only causes a
+//! warning.
 //!
-//! A reconfiguration can move a port too. The new address is retried without a limit, because the other members dial
-//! only that one, and stopping would take a running member away from the ensemble.
+//! A reconfiguration can move a port too. Binding the new address is then retried without a limit. The other members
+//! dial only the new address, and stopping the server would take a running member away from the ensemble.
 //!
 //! Unlike in ZooKeeper, the quorum port is always open. A member that is not the leader closes the connections it gets
 //! there.

@@ -74,12 +74,13 @@ pub enum ObserverRoute {
     Refuse,
     /// This member leads, so the replica gets the connection.
     Serve,
-    /// This member follows the leader at this address. Another route comes between those of two terms.
+    /// This member follows the leader at this address, and relays the connection to it. The replica sets another route
+    /// between the `Relay` routes of two terms, and that ends the relays of the earlier term.
     Relay(Box<MemberAddress>),
 }
 
-/// The monotonic time of the replica's last tick that has reached the link role. It stands still while either of them
-/// is stalled.
+/// The monotonic time of the replica's last tick that has reached the link role. It stops advancing while the replica
+/// or the link is stalled, which is how the heartbeat thread detects a stall.
 #[derive(Clone, Debug, Default)]
 pub struct Pulse(Arc<AtomicI64>);
 

@@ -5,8 +5,8 @@
 //! depends on.
 //!
 //! Invariant: the leader receives nothing from a peer that has not passed the TLS and SASL checks of the quorum port,
-//! or whose first packet is not OBSERVERINFO. A relay holds one piece per direction, and ends when this member leaves
-//! the leader.
+//! or whose first packet is not OBSERVERINFO. A relay buffers only the bytes of one read in each direction, and ends
+//! when this member stops following the leader.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -33,11 +33,12 @@ const READ_LEN_MAX: usize = 64 << 10;
 /// The connections of the observer master port.
 pub(super) struct ObserverMaster {
     pub(super) settings: ObserverMasterSettings,
-    /// Limited separately, so that connections to this port cannot keep followers from the quorum port.
+    /// The counts of this port's connections. They have their own limit, so that they cannot use up the connections
+    /// that followers need on the quorum port.
     pub(super) counts: Counts,
     peers: Rc<Peers>,
     route: RefCell<ObserverRoute>,
-    /// Each is notified to end one relay.
+    /// One notification per running relay, which ends that relay.
     hangups: RefCell<Vec<Weak<Notify>>>,
 }
 
@@ -162,7 +163,7 @@ async fn copy(
 ) -> Result<(), LinkError> {
     loop {
         to.outbox().raw_shared(piece);
-        // While this waits, it cannot notice that `from` has closed.
+        // The flush needs a timeout: `from` is not read while the flush waits, so its closing would go unnoticed.
         let stalled = async {
             sleep(stall_max).await;
             Err(format!("{} has stopped reading", to.peer_addr()).into())

@@ -27,10 +27,12 @@ pub struct HeartbeatTiming {
 impl HeartbeatTiming {
     /// Derives the timing from `heartbeatMs`, `suspectAfterMs` and `syncLimit`.
     pub fn new(interval_ms: i64, suspect_ms: i64, sync_ms: i64) -> HeartbeatTiming {
-        // Later than the next regular tick, and early enough for a thread that has to wait for a CPU.
+        // The first heartbeat is due only after the next regular tick has been missed. It is still early enough to
+        // prevent suspicion if the heartbeat thread has to wait for a CPU.
         let after_ms = (suspect_ms / 4).max(interval_ms * 3 / 2);
-        // The others need `suspect_ms` to notice the silence. They get as much again for the election, or half of the
-        // remaining time if that is less.
+        // Heartbeats stop early enough for the other members to replace this one within `syncLimit`. Those members need
+        // `suspect_ms` to notice the silence. They get another `suspect_ms` for the election, or half of the remaining
+        // time if that is less.
         let until_ms = (sync_ms - 2 * suspect_ms).max((sync_ms - suspect_ms) / 2);
         HeartbeatTiming {
             after_ms,
@@ -45,7 +47,8 @@ impl HeartbeatTiming {
 /// A stall, as the heartbeat thread sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct Stall {
-    /// Identifies the stall in its heartbeats: the last tick before its series.
+    /// The id that the stall's heartbeats carry. It is the time of the last tick before the series began, so all stalls
+    /// of a series have the same id.
     pub id: Millis,
     /// The last tick before the stall.
     began_at: Millis,
@@ -101,8 +104,9 @@ pub enum Stalled {
     OwnLink,
 }
 
-/// Decides which stalls excuse the silence of one quorum connection, so that repeated stalls cannot keep a dead
-/// connection alive.
+/// Decides whether a stall explains why one quorum connection is silent, and may therefore postpone suspicion of the
+/// member at the other end, the *partner*. A stall that began long after the connection fell silent is not accepted.
+/// Otherwise repeated stalls could keep a dead connection alive.
 #[derive(Debug, Default)]
 pub struct StallFilter {
     received_at: Millis,
@@ -118,7 +122,9 @@ impl StallFilter {
         self.received_at = now;
     }
 
-    /// Whether the stall `id` postpones suspicion. It must have begun within `suspect_ms` of the last received bytes.
+    /// Whether the stall `id` postpones suspicion. The stall must have begun within `suspect_ms` of the last received
+    /// bytes. A stall is first reported `after_ms` after it began, so that time is added to the limit. Once accepted,
+    /// the same id stays accepted until another stall of that kind replaces it.
     pub fn accepts(&mut self, stalled: Stalled, id: Millis, now: Millis, timing: &HeartbeatTiming) -> bool {
         let accepted = match stalled {
             Stalled::Partner => &mut self.partner_stall,
@@ -156,7 +162,9 @@ impl ExpiryDelay {
         }
     }
 
-    /// Returns the time up to which sessions may be expired. After a stall, the next ping leaves within `ping_ms`.
+    /// Returns the time up to which sessions may be expired. That is `now`, except during a grace period after a stall,
+    /// in which the reports of active sessions can arrive. The period includes `ping_ms`, the time within which the
+    /// next ping is sent.
     ///
     /// A session that was overdue by `syncLimit` when the stall began is expired in any case, so repeated stalls cannot
     /// postpone expiry forever.

@@ -17,9 +17,9 @@ use runtime::sleep;
 use shared::channels::BackupPosition;
 use storage::Disk;
 
-/// Backups that are tracked. The one with the oldest request is dropped first.
+/// The maximum number of backups that are tracked. A further backup replaces the one whose last request is oldest.
 const BACKUPS_MAX: usize = 16;
-/// Long enough for a daily job that starts late.
+/// How long a backup's log is kept after its last request. This is long enough for a daily job that starts late.
 const HOLD_TIME: Duration = Duration::from_secs(26 * 3600);
 /// A backup counts as running for this long after its last request. The server refuses writes rather than purge its
 /// log.

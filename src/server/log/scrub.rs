@@ -95,7 +95,8 @@ impl<D: Disk> Scrubber<D> {
     async fn scrub_all(&self, open_before_pause: Option<SegmentId>) -> io::Result<()> {
         let was_healing = self.is_healing.get();
         let snapshots = retention::list(&self.disk, &self.store.paths().snapshots()).await?;
-        // A truncation may have removed the snapshot that covered a damaged segment.
+        // A truncation may have removed the snapshot that covered a damaged segment. A restart would then need that
+        // segment again, so healing must be repeated.
         let newest = snapshots.first().map(|(seq, _)| *seq);
         let is_needed = |segment: DurableSegment| segment.is_open() || newest < Some(segment.last_seq);
         if !was_healing && self.last_damaged_segment().is_some_and(is_needed) {

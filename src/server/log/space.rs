@@ -109,7 +109,8 @@ where
         Some(prepared.map_err(NoSegment::from))
     }
 
-    /// Announces the space that the next segment needs. Waits for the answer only if space is short.
+    /// Returns whether the next segment may be created. The space keeper is always informed of the space that the
+    /// segment needs, but its answer is awaited only if space is short.
     async fn may_allocate(&self) -> bool {
         let bytes = self.log.log().next_allocation_bytes();
         let free = match self.log.log().free_space().await {
@@ -123,7 +124,8 @@ where
             return true;
         }
 
-        // The replica's executor ends before this one.
+        // The space keeper runs on the replica's executor, which ends before this one. Once the server is stopping, an
+        // answer may therefore never arrive.
         let stopping = async {
             self.stop.wait().await;
             true

@@ -27,7 +27,7 @@ const SYNCS_PER_NON_WRITE: u32 = 4;
 /// would not notice the saved wake-ups.
 const SYNC_TIME_MAX: Duration = Duration::from_millis(2);
 
-/// Each new value contributes `1 / WEIGHT` to a moving average.
+/// Each new value contributes `1 / SMOOTHING` to a moving average.
 const SMOOTHING: u32 = 8;
 
 /// How the log waits for its syncs.
@@ -90,6 +90,9 @@ impl RecentLoad {
             self.non_writes += (arrived - self.non_writes) / f64::from(SMOOTHING);
         }
 
+        // `sync_time * non_writes / interval` is the expected number of non-write requests that arrive during one sync.
+        // It must be at most `1 / SYNCS_PER_NON_WRITE`. The comparison is multiplied out, because `interval` can be
+        // zero.
         let has_few_non_writes = self.sync_time.mul_f64(self.non_writes) * SYNCS_PER_NON_WRITE <= self.interval;
         let is_small = batch.entries <= ENTRIES_MAX && batch.bytes <= BYTES_MAX;
         if is_small && has_few_non_writes && self.sync_time <= SYNC_TIME_MAX {

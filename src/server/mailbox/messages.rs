@@ -43,7 +43,7 @@ use super::{BATCH_LEN_MAX, BATCH_MAX_BYTES, Weigh};
 pub struct ConnId {
     /// Index into the frontend's connections.
     pub slot: u32,
-    /// How many connections had the slot before.
+    /// The number of connections that have had the slot, including this one. It wraps around.
     pub generation: u32,
 }
 
@@ -61,7 +61,8 @@ pub struct ClientConn {
 pub struct ReplyTo {
     /// The connection that sent the request.
     pub origin: ClientConn,
-    /// Needed because a rejection can overtake an earlier commit.
+    /// Identifies the request within the connection. The order of the responses does not identify it, because a
+    /// rejection can overtake the commit of an earlier request.
     pub request_id: RequestId,
 }
 
@@ -103,7 +104,8 @@ fn work_units(op: &TxnOp) -> u64 {
         TxnOp::CloseSession { paths: Some(paths) } => {
             1 + paths.iter().map(|path| work::units_of_item(path.len())).sum::<u64>()
         }
-        // With `closeSessionTxn.enabled=false`, the number of ephemerals is unknown.
+        // With `closeSessionTxn.enabled=false`, the transaction does not list the session's ephemerals. Their number is
+        // unknown here, so a fixed estimate is charged.
         TxnOp::CloseSession { paths: None } => work::SLICE_UNITS / 8,
         TxnOp::Multi(ops) => 1 + ops.iter().map(work_units).sum::<u64>(),
         TxnOp::Create(CreateTxn { data: Some(data), .. }) | TxnOp::SetData(SetDataTxn { data: Some(data), .. }) => {
@@ -169,8 +171,8 @@ pub struct Resume {
     pub seen: Zxid,
     /// Whether the client sent the session's correct password.
     pub is_password_right: bool,
-    /// Set if a proxy moves the session: the last zxid on its connection. The move is refused if the client has
-    /// resumed the session since.
+    /// `None` if the client resumes the session itself. If a proxy moves the session, this is the last zxid that the
+    /// proxy saw on the previous connection. The move is refused if the client has resumed the session after that zxid.
     pub moved_after: Option<Zxid>,
 }
 
@@ -367,7 +369,8 @@ pub enum ToLog {
     SaveMembers {
         /// The list.
         list: Arc<EnsembleConfig>,
-        /// Whether a later list may follow. On a full disk, the log then waits for space instead of skipping the save.
+        /// Whether the save must succeed, because a later member list may follow in the log. If it is set, the log
+        /// waits for space on a full disk. Otherwise a full disk skips the save.
         is_required: bool,
     },
     /// Truncate the log after `last`, and remove all later snapshots. All earlier entries are durable. Answered with
@@ -527,8 +530,11 @@ impl Weigh for ToReplica {
 }
 
 impl Weigh for ToFrontend {
-    /// Each transaction weighs one message's share of a batch, and a slice of work weighs a whole batch, so that the
-    /// mailbox's bounds limit the frontend's work. The transactions themselves are shared, and the replica bounds them.
+    /// Returns a weight that represents the frontend's work instead of memory, so that the mailbox's byte limits bound
+    /// that work. The memory needs no limit here: the frontends share the transactions, and the replica bounds them.
+    ///
+    /// The weight is the larger of two measures. `BATCH_LEN_MAX` transactions fill one mailbox batch, and so does one
+    /// slice of work.
     fn weight_bytes(&self) -> usize {
         match self {
             ToFrontend::Committed(batch) => {

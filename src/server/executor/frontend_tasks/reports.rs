@@ -122,7 +122,8 @@ async fn read_page(roles: &Roles, requester: &Requester, frontend: u16, scan: Sc
 /// Runs `call` on the pool. It runs here if no thread can be started, because operators need the status most at such
 /// times.
 async fn off_executor<T: Send + 'static>(pool: &ThreadPool, call: impl FnOnce() -> T + Send + 'static) -> T {
-    // A pool drops a call that it rejects, so the call is handed over separately.
+    // The pool drops a closure that it rejects. `call` is therefore kept in a shared slot, from which this thread can
+    // still take it after a rejection.
     let slot = Arc::new(Mutex::new(Some(call)));
     let run = move || {
         let call = slot.lock().ok().and_then(|mut slot| slot.take());

@@ -9,9 +9,10 @@ use storage::disk::FreeSpace;
 const RESERVE_SEGMENTS: u64 = 2;
 /// Old snapshots are removed when the slack is less than the next segment and this many more.
 const TRIM_SEGMENTS: u64 = 2;
-/// A snapshot begins while the log can still grow by its size, or by the volume divided by this if that is less.
+/// Limits the headroom, which is how much the log can still grow when a snapshot is requested for lack of space. The
+/// headroom is the size of the snapshot, but at most the size of the volume divided by this.
 const HEADROOM_DIVISOR: u64 = 16;
-/// Two snapshots and a short log fit into a volume if one takes at most this share.
+/// The largest snapshot, in percent of the volume, for which the volume can hold two snapshots and a short log.
 const DATA_PERCENT_MAX: u64 = 40;
 
 /// The free space, and what the log and the snapshots need, in bytes.
@@ -71,8 +72,10 @@ impl Survey {
         self.snapshot_volume_bytes.unwrap_or(self.log_volume.bytes)
     }
 
-    /// Whether the next segment would take the space in which a snapshot can later free the volume. If the data is too
-    /// large for that, the log may have it, so that clients can still delete.
+    /// Whether the next segment would use the space for a later snapshot, which is needed before any log can be purged.
+    ///
+    /// Returns false if the data is too large for such a snapshot ever to fit. Keeping the space would then be useless,
+    /// and the log needs it so that clients can still delete znodes.
     pub fn would_displace_snapshot(&self) -> bool {
         let data_bytes_max = self.log_volume.total_bytes / 100 * DATA_PERCENT_MAX;
         let can_ever_fit = self.snapshot_bytes <= self.log_volume.bytes.max(data_bytes_max);

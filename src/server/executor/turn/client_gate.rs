@@ -1,12 +1,14 @@
 //! Limits the time that client tasks use between two polls for events.
 //!
 //! An executor runs its runnable tasks before it polls its sockets and timers. With hundreds of busy clients, that
-//! would delay heartbeats and commits by the sum of their turns. Client tasks therefore run through a [`ClientGate`].
-//! It closes when their turns have used up a *round*, and opens again after the executor has polled for events and has
-//! run the tasks that the poll woke. This works with every driver, and needs no clock reading of its own.
+//! would delay heartbeats and commits by the sum of their turns. Client tasks therefore run through a [`ClientGate`]. A
+//! *round* is the time that their turns may take together between two polls. The gate closes when the round is used up.
+//! It opens again after the executor has polled for events and has run the tasks that the poll woke. This works with
+//! every driver, and the gate need not read a clock.
 //!
-//! A round is short if the executor has little other work, so that a sync and a commit do not wait behind readers. It
-//! grows with that work, so that clients keep their share beside long tasks, and many writes still share one sync.
+//! A round is short if the executor has little other work, so that a sync and a commit do not wait for readers. The
+//! round grows with the other work. Clients then keep their share of the time when other tasks are long, and many
+//! writes still share one sync.
 //!
 //! Invariants: waiting tasks continue in the order in which they arrived. Only client tasks use up a round, so other
 //! work cannot starve them.
@@ -29,8 +31,8 @@ use runtime::notify::Notify;
 pub const ROUND_MAX: Duration = Duration::from_millis(4);
 /// The shortest round, which takes about as long as a fast sync.
 const ROUND_MIN: Duration = Duration::from_micros(150);
-/// A round lasts this many times as long as the other turns of the previous round. With 4, a saturated server
-/// handles about a tenth fewer writes.
+/// A round lasts this many times as long as the non-client turns of the previous round, within [`ROUND_MIN`] and
+/// [`ROUND_MAX`]. With a factor of 4 instead, a saturated server handles about a tenth fewer writes.
 const CLIENT_SHARE: u32 = 16;
 
 /// The most waiting tasks that are woken together. Those that do not fit in the round have been woken in vain.
@@ -80,7 +82,8 @@ impl ClientGate {
         let was_open = self.is_open();
         self.client_time.update(|client_time| client_time + took);
         self.turns.update(|turns| turns + 1);
-        // Ask early. An executor that polls often enough by itself then starts a new round before any task must wait.
+        // Request the next round when half of this one is used. If the executor polls often enough anyway, the next
+        // round then starts before any task has to wait.
         if self.client_time.get() >= self.round_length() / 2 {
             self.round_wanted.notify();
         }

@@ -39,9 +39,9 @@ struct PendingWrite {
 /// The audit state of one frontend.
 #[derive(Debug, Default)]
 pub(crate) struct Auditor {
-    /// The writes at the replica, by their connection and request id.
+    /// The writes that were sent to the replica and have no result yet, by their connection and request id.
     pending: HashMap<(ConnId, u32), PendingWrite>,
-    /// The lines of this turn.
+    /// The audit lines that this turn has produced, and that are not written yet.
     pub(crate) batch: AuditBatch,
 }
 
@@ -211,7 +211,8 @@ impl PendingWrite {
     /// Calls `emit` for each audit event of a finished request. `executed` is `None` if it has failed.
     fn emit_events(&self, executed: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
         if let Some(op) = self.extension {
-            // A single write of Keeper's is executed as a multi, but its failure is logged under its own name.
+            // A ClickHouse Keeper write with one operation is executed as a multi. If it fails, the audit line names
+            // that operation instead of `multiOperation`.
             let is_failed_single = op != KeeperOp::Multi && executed.is_none();
             codec::request::with_keeper_write(op, &self.body, |request| match request {
                 Request::Multi(parts) if is_failed_single => emit_request(&parts[0], None, emit),
@@ -247,7 +248,8 @@ fn emit_request(request: &Request<'_>, executed: Option<&TxnOp>, emit: &mut dyn 
 
 /// Calls `emit` for each audit event of a successful multi, whose `parts` have become `ops`.
 fn emit_multi(parts: &[Request<'_>], ops: &[TxnOp], emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
-    // A recursive delete becomes several deletes, so those are logged from `ops`. The rest is paired with `parts`.
+    // `parts` and `ops` do not correspond by position, because one recursive delete becomes several deletes. All
+    // deletes are therefore logged from `ops` alone, and only the other operations are paired with their parts.
     let mut other_parts = parts.iter().filter(|part| !matches!(part, Request::Delete { .. }));
     for op in ops {
         if let TxnOp::Delete { path } = op {

@@ -4,9 +4,11 @@
 //! `wake` wakes the connection that has waited longest. That connection leaves the queue and checks again, and the end
 //! of its turn wakes the next.
 //!
-//! At `globalOutstandingLimit`, connections are woken while there is room for their expected requests. Each may then
-//! send all its requests, so a burst waits only once. A connection without an outstanding request may send a single one
-//! ahead of that queue, so that clients which do not pipeline are not delayed by those that do.
+//! The queue for `globalOutstandingLimit` works differently. A *burst* is the requests that a client sends without
+//! waiting for a reply. Connections are woken, or *admitted*, for as long as their expected bursts fit within the
+//! limit. An admitted connection may send its whole burst, so that a burst waits only once. A connection without an
+//! outstanding request may send a single request ahead of the queue, so that clients which do not pipeline are not
+//! delayed by those that do.
 //!
 //! Invariant: the queues are fair. A connection that arrives while others wait goes to the back, and one that is woken
 //! but cannot proceed keeps its position. Only sleeping connections are queued, each in at most one position. A session
@@ -113,7 +115,7 @@ pub(crate) struct Pause {
     /// The number of requests that the connection is expected to send once admitted: the size of its last burst, or the
     /// number of frames in its receive buffer if that is higher.
     burst: usize,
-    /// Unsent reply bytes at the last periodic check.
+    /// The unsent reply bytes at the last periodic check. A lower value at the next check shows that the client reads.
     unread_bytes: usize,
 }
 
@@ -136,7 +138,7 @@ impl Pause {
     }
 }
 
-/// A connection's backpressure state during one call of `on_bytes`.
+/// A connection's backpressure state during one *pass*, which is one call of `on_bytes`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadPass {
     /// The queue position that the connection had when it was woken.
@@ -148,8 +150,8 @@ pub struct ReadPass {
     pub is_served: bool,
     /// The connection reached the front of the write queue, so its remaining requests may follow.
     may_write: bool,
-    /// The connection was woken because the log had room. It may write once even if others have used that room since;
-    /// otherwise it could starve.
+    /// The connection was woken because the log had room. It may send one write even if other connections have used
+    /// that room since. Otherwise it could find the log full every time that it is woken, and starve.
     is_woken_to_write: bool,
 }
 
@@ -197,7 +199,7 @@ impl Backpressure {
                 self.woken_conns -= 1;
                 Admission::Admitted
             }
-            // A request of its burst has been answered, which ends the admission.
+            // Fewer requests are outstanding than the burst had, so one has been answered. That ends the admission.
             Admission::Admitted if outstanding < pause.burst => Admission::SingleRequest,
             admission => admission,
         };
@@ -248,7 +250,9 @@ impl Backpressure {
         budget: &MemoryBudget,
     ) -> Option<PauseCause> {
         let next_op = || peek_opcode(conn, inbox, context);
-        // With the extensions, a long reply may be streamed, and must then be the last unanswered one.
+        // Decides whether the next request must wait for an unanswered long read. A write always waits. With ClickHouse
+        // Keeper's extensions every request waits, because the long reply may be streamed, and streaming requires that
+        // no request is queued after it.
         let waits_for_long_reads = || conn.extensions() != Extensions::Off || next_op().is_some_and(OpCode::is_write);
         let may_start = conn.pipeline().may_start(waits_for_long_reads);
 
@@ -403,16 +407,19 @@ impl Backpressure {
         context.backlog.get().requests + self.reserved_requests <= self.outstanding_max
     }
 
-    /// Returns whether the queue must advance although there is no room. Single requests alone can fill the limit, and
-    /// would starve the queue. So one connection is admitted after more than `outstanding_max / waiting` overtaking
-    /// requests, which moves the whole queue once in about `outstanding_max` of them.
+    /// Returns whether a connection must be admitted from the [`PauseCause::Limit`] queue although there is no room.
+    ///
+    /// Single requests bypass that queue. They alone can keep the limit filled, and the queued connections would then
+    /// starve. One connection is therefore admitted whenever more than `outstanding_max / waiting` single requests have
+    /// overtaken the queue. At that rate, every waiting connection is admitted within about `outstanding_max` single
+    /// requests.
     fn is_overdue(&self) -> bool {
         let waiting = self.queue(PauseCause::Limit).len();
         self.overtaking_requests.saturating_mul(waiting) > self.outstanding_max
     }
 
-    /// Admits the pass if there is room and its turn has come. Then returns whether the next frame must wait because
-    /// too many requests are outstanding.
+    /// Returns whether the next frame must wait because too many requests are outstanding. Before deciding, marks
+    /// `pass` as admitted if there is room and no other connection is ahead in the queue.
     #[inline]
     fn waits_for_limit(&self, conn: &Conn, inbox: &ReceiveBuffer, pass: &mut ReadPass, context: &Context) -> bool {
         if pass.admission != Admission::Admitted
@@ -434,9 +441,10 @@ impl Backpressure {
         (waits && !inbox.bytes().is_empty()) || self.is_throttled(context)
     }
 
-    /// Returns whether `request_throttle_max_requests` is reached, which stops single requests too. Each woken
-    /// connection counts as one request. Otherwise a connection that was just answered could take the woken one's
-    /// place.
+    /// Returns whether `request_throttle_max_requests` is reached, which stops single requests too.
+    ///
+    /// A connection that has been woken but has not run yet counts as one request. Otherwise a connection that was just
+    /// answered could use up the room for which the other connection was woken.
     #[inline]
     fn is_throttled(&self, context: &Context) -> bool {
         let limit = context.settings.config.local.request_throttle.max_requests;

@@ -1,14 +1,16 @@
 //! The memory budget of all connections: received bytes, queued requests, and unsent replies and notifications.
 //!
-//! `update` changes this frontend's total whenever a connection's usage changes. The total is published to
-//! `Shared` in steps. Above [`PRESSURE_PARTS`] eighths of the limit, memory is short, and connections that use more
-//! than a little are not read. At the limit, the connections that use the most are closed.
+//! `update` changes this frontend's total whenever a connection's usage changes. The total is published to `Shared`
+//! only when it has changed by a step (see [`PUBLISH_STEPS`]). Above [`PRESSURE_PARTS`] eighths of the limit, memory is
+//! *short*, and connections that use more than [`LIGHT_BYTES`] are not read. At the limit, the connections that use the
+//! most are closed.
 //!
 //! Invariant: a frame that was admitted can always complete. It is charged in full before it is received, and then
 //! received to its end. A client that uses little memory is never affected.
 //!
-//! The total is approximate. Frontends publish it only in steps, and a value sent to many clients is charged to each
-//! until the limit is reached.
+//! The total is approximate. The other frontends' totals may be out of date by a step. A value that is shared by the
+//! replies to many clients is charged to each of those clients, and is counted only once when the limit is reached and
+//! usage is recomputed.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -51,7 +53,8 @@ pub struct MemoryBudget {
     peak_bytes: usize,
     /// Since when usage has been well below the peak.
     below_peak_since: Option<Instant>,
-    /// This frontend's share. If every frontend stays within its share, the limit holds.
+    /// The limit divided by the number of frontends. A frontend within its share does not close connections when the
+    /// limit is exceeded, because the limit would hold if every frontend stayed within its share.
     share_bytes: usize,
     shared: Arc<Shared>,
     warnings: LogThrottle,
@@ -182,7 +185,7 @@ impl MemoryBudget {
         let arrived = inbox.bytes().len();
         let queued_bytes = conn.pipeline().backlog().held_bytes;
         let memory = &mut conn.memory;
-        // This is the usual case after a read, and takes only one branch.
+        // The usual case after a read is that all four values are 0. Combining them with `|` tests that in one branch.
         let uses_nothing = (claimed | memory.received_bytes | memory.used_bytes | queued_bytes) == 0;
         if uses_nothing {
             return true;

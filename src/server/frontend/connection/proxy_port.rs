@@ -16,7 +16,8 @@ use proto::proxy_protocol::{Header, HeaderError};
 
 use super::incoming::PortTlsMode;
 
-/// The longest header, in bytes. HAProxy's limit is the same by default, and the longest subject takes half of it.
+/// The maximum length of a header, in bytes. HAProxy has the same limit by default. The longest certificate subject
+/// that a header can carry takes half of this length.
 const HEADER_LEN_MAX: usize = 16 * 1024;
 
 /// The maximum number of connections per frontend that wait for their header, unless `maxCnxns` is lower. It equals the

@@ -11,7 +11,8 @@ use proto::record::ProxyHello;
 pub struct ProxySender {
     /// The sender's own address.
     pub address: IpAddr,
-    /// Its header had Ringkeeper's subject field, so a certificate on this connection is the sender's own.
+    /// Whether the sender terminates the client's TLS, which its header shows by including Ringkeeper's field for the
+    /// client's certificate subject. A certificate on this connection then belongs to the sender, not to the client.
     pub terminates_tls: bool,
 }
 

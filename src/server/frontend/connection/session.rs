@@ -1,7 +1,9 @@
 //! A connection's session, and what its handshake has negotiated.
 //!
-//! Invariant: the replica is told at most once per touch interval that the session is alive, which saves a message per
-//! frame. No interval spans two ticks.
+//! To *touch* a session is to report to the replica that its client is alive.
+//!
+//! Invariant: a session is touched at most once per touch interval, instead of once per frame. All times in one
+//! interval give the session an expiry time in the same tick.
 
 use ids::{Millis, SessionId};
 use proto::record::ConnectRequest;
@@ -14,7 +16,7 @@ pub(super) struct ClientSession {
     id: SessionId,
     timeout_ms: i32,
     knows_read_only: bool,
-    /// The interval in which the session was last touched.
+    /// The `touch_interval` in which the session was last touched, or `i64::MIN` before the first touch.
     touched_interval: i64,
 }
 
@@ -65,11 +67,13 @@ impl ClientSession {
     }
 }
 
-/// Identifies the part of a tick in which one touch is enough.
+/// Returns a value that identifies the touch interval that contains `now_ms`. Only an interval's first touch is
+/// reported.
 ///
-/// Expiry is rounded up to a tick, so on the leader one touch per tick is exact. A follower's ticks are not aligned
-/// with the leader's, so its sessions can expire early by the length of one part. That length must stay well below the
-/// safety margin of a client's lease, which is 1/20 of the timeout.
+/// The leader rounds a session's expiry time up to a tick. For its own clients, one touch per tick would therefore lose
+/// no precision. A follower's ticks are not aligned with the leader's, so a skipped touch can make a session expire
+/// early, by up to one interval. Each tick is divided into intervals of 1/64 of the timeout, to keep that error well
+/// below the safety margin of a client's lease, which is 1/20 of the timeout.
 fn touch_interval(now_ms: i64, timeout_ms: i64, tick_time_ms: i64) -> i64 {
     let expiry_ms = now_ms + timeout_ms;
     let offset_in_tick_ms = expiry_ms.rem_euclid(tick_time_ms);

@@ -1,7 +1,7 @@
 //! Closes connections on the admin thread's orders, so that their clients move to other members.
 //!
-//! Invariant: only draining closes a proxy's connections. Otherwise the proxy would take the close as deliberate, and
-//! disconnect its client.
+//! Invariant: a proxy's connections are closed only when the member drains. If the member closed one at another time,
+//! the proxy would treat the close as deliberate, and would disconnect its client.
 
 use ids::SessionId;
 use runtime::clock::Now;
@@ -12,9 +12,11 @@ use tree::tree::Tree;
 use super::{Conn, Phase};
 use crate::frontend::context::Context;
 
-/// Rebalancing spares shorter sessions, because a Java client may wait 2 s before it reconnects.
+/// The shortest session timeout at which rebalancing closes a connection. A Java client may wait 2 s before it
+/// reconnects, so a session with a shorter timeout could expire meanwhile.
 const MOVABLE_TIMEOUT_MIN_MS: i32 = 4_000;
-/// Rebalancing spares newer connections, whose clients may have just been moved, or be about to create an ephemeral.
+/// The age from which rebalancing closes a connection. The client of a newer connection may have just been moved, or
+/// may be about to create an ephemeral.
 const MOVABLE_AGE_MIN_MS: u64 = 2_000;
 /// The units of work for closing a connection, most of it for the system call.
 const CLOSE_UNITS: u64 = 8;
@@ -58,7 +60,9 @@ fn is_in_group(tree: &Tree, group: Group, conn: &Conn, now: Now) -> bool {
     }
 }
 
-/// Returns whether a session survives a disconnection, and holds no lock that its client might give up meanwhile.
+/// Returns whether rebalancing may close this connection. Its session must survive the move, so it must be global and
+/// have a long enough timeout. It must own no ephemerals, because a client may give up a lock while it is disconnected.
+/// New and pinned connections are spared too.
 fn is_movable(tree: &Tree, conn: &Conn, now: Now) -> bool {
     let is_global = tree.has_session(conn.session());
     let any_prefix = "";

@@ -1,6 +1,7 @@
 //! The connections of one frontend, by id and by session.
 //!
-//! Invariant: an id never finds a later connection in the same slot. A session finds only a connection that has it.
+//! Invariant: the id of a removed connection never matches a later connection in the same slot, because each reuse of a
+//! slot has a new generation. A session maps only to a connection that serves that session.
 
 use std::collections::HashMap;
 
@@ -13,7 +14,7 @@ use crate::mailbox::messages::ConnId;
 #[derive(Default)]
 pub struct ConnTable {
     slots: Vec<Option<Conn>>,
-    /// The next id of each slot that may be reused.
+    /// The ids for new connections: one for each free slot, already with that slot's next generation.
     free: Vec<ConnId>,
     by_session: HashMap<SessionId, ConnId>,
     len: usize,

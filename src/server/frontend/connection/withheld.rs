@@ -3,8 +3,8 @@
 //! Some clients restore their watches first and authenticate afterwards. Their events wait here, and each new identity
 //! makes all of them due for another check.
 //!
-//! Invariant: each event is stored once, and stands for a watch that was not registered. They count towards the limit
-//! of watches, and none is dropped, because its client would wait for it forever.
+//! Invariant: each event is stored once, and replaces a watch that setWatches did not register. No event is dropped,
+//! because its client would then wait for it forever. Instead, the events count towards the memory limit of watches.
 
 use std::collections::BTreeMap;
 

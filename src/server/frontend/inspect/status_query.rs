@@ -5,8 +5,8 @@
 //! replica. The result is built when all parts have arrived, or from the available parts after
 //! [`STATUS_QUERY_TIMEOUT`]. With one executor, all of this happens in one turn.
 //!
-//! The parts have a bounded size. A command that needs more waits in a [`Lane`] for
-//! `executor/frontend_tasks/reports.rs`.
+//! Each part has a bounded size. A command whose output grows with the data waits in a [`Lane`] instead, and a task in
+//! `executor/frontend_tasks/reports.rs` builds its report page by page.
 //!
 //! Invariant: the requesting connection waits in `Closing`. Nothing more is read from it, and the output is its last
 //! reply.
@@ -28,13 +28,13 @@ use status::status_report::StatusReport;
 use crate::frontend::context::Context;
 use crate::mailbox::messages::{ConnId, ToReplica};
 
-/// How long a query waits for an unresponsive frontend, which should never need even 1% of this.
+/// How long a query waits for its parts. A responsive frontend should need less than 1% of this time.
 pub const STATUS_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most requests that wait in one lane. Further ones are refused.
 pub(crate) const WAITING_MAX: usize = 1024;
 
-/// Requests whose reports are built one at a time, which bounds their memory.
+/// A queue of requests for large reports. A lane's reports are built one at a time, which bounds their memory.
 #[derive(Default)]
 pub(crate) struct Lane {
     waiting: RefCell<VecDeque<(Requester, FourLetterCommand)>>,
@@ -110,7 +110,7 @@ impl StatusQueries {
         self.open.is_empty()
     }
 
-    /// Begins a query, or queues the request in its lane. Returns the requester if that is full.
+    /// Begins a query, or queues the request in its lane. Returns the requester as the error if the lane is full.
     pub fn submit(
         &mut self,
         requester: Requester,

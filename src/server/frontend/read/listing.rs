@@ -43,9 +43,11 @@ pub struct PendingListing {
     path: Box<str>,
     stat: Option<Stat>,
     filter: ListFilter,
-    /// The tree's listing of the children that existed when this one began, until it ends.
+    /// The tree's cursor over the children that existed when this list began. `None` once all of them have been
+    /// visited, or if the node had already been deleted from the current tree.
     tree_listing: Option<ListingId>,
-    /// Names that are yet to be looked up in the read view. `None` if exactly the current children belong to the list.
+    /// Names that may belong to the list, and have yet to be looked up in the read view to decide that. `None` if no
+    /// lookup is needed, because the list consists of exactly the children that `tree_listing` visits.
     candidates: Option<Vec<Box<str>>>,
     /// Set if only one page is wanted. Its names are written after all children have been visited.
     page: Option<PageSelection>,

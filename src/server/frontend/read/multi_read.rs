@@ -27,13 +27,15 @@ use super::chunked_reply::{ChunkedReply, Sink};
 use super::listing::{self, PendingListing};
 use super::{ReadPoint, TreeView, Unanswered, put_data, put_names};
 
-/// A longer reply is rejected unless it can be streamed. A 1 MiB request could otherwise use gigabytes.
+/// The maximum length of a reply that is built in memory. A longer reply is rejected unless it can be streamed. Without
+/// this limit, a request of 1 MiB could make the server use gigabytes.
 const BUFFERED_MAX_BYTES: usize = 64 << 20;
 /// A reply that can be streamed is buffered only up to this many full slices.
 const BUFFERED_SLICES_MAX: usize = 64;
 /// The longest frame that the protocol can express.
 const FRAME_LEN_MAX: usize = i32::MAX as usize;
-/// The most slices of the first pass. Filtered lists can take any number of them without lengthening the reply.
+/// The maximum number of slices in the first pass. The limits on length do not bound them, because a filtered list can
+/// take any number of slices without adding to the reply.
 const SLICES_MAX: usize = 1 << 18;
 
 /// Maximum reads and reply bytes per slice: about 100 us of work.
@@ -186,7 +188,8 @@ pub struct PendingMultiRead {
     pub(super) listing: Option<PendingListing>,
     body: Bytes,
     extensions: Extensions,
-    /// What the reads so far have left of the configured limits. Only the first pass has any.
+    /// The remainder of the configured `multiRead.*` limits after the reads so far. The second pass has no limits,
+    /// because the first pass has already checked them.
     limits_left: MultiReadLimits,
     /// The number of bytes of `body` that this pass has answered.
     answered_bytes: usize,
@@ -194,8 +197,8 @@ pub struct PendingMultiRead {
     recorded_reads: usize,
     /// The number of slices so far.
     slices: usize,
-    /// The search for the common prefix of the paths, or `None` once it is complete. The tree then keeps earlier states
-    /// only of the nodes with that prefix.
+    /// The search for the common prefix of the request's paths, or `None` once the search is complete. From then on,
+    /// the tree saves only the changed nodes with that prefix for this reply's read view.
     prefix_search: Option<PrefixSearch>,
     /// Whether the reply has failed because of its length.
     pub(super) is_too_long: bool,
@@ -211,14 +214,16 @@ struct PrefixSearch {
     compared_bytes: usize,
 }
 
-/// What happens to the results of the reads. The lengths are those of the frame's body.
+/// The current pass over the reads, which determines what happens to their results. `len` is the length of the frame's
+/// body, which is still growing while it is measured, and `written` is how much of it has been streamed.
 #[derive(Clone, Copy, Debug)]
 enum Pass {
-    /// They are kept. `stream_xid` is the xid for the header of a streamed reply, or `None` if that is not allowed.
+    /// The results are kept. `stream_xid` is the xid for the reply's header in case the reply has to be streamed, or
+    /// `None` if streaming is not allowed.
     Buffering { stream_xid: Option<i32> },
-    /// They are counted and discarded.
+    /// The results are discarded after their length is added to `len`.
     Measuring { xid: i32, len: usize },
-    /// They are sent after each slice.
+    /// The results are sent after each slice.
     Streaming { len: usize, written: usize },
 }
 
@@ -342,8 +347,8 @@ impl PendingMultiRead {
         Code::MarshallingError
     }
 
-    /// Adds the length of the buffered results to `len`, and discards them. After the last result, begins the second
-    /// pass. Returns that more slices follow, which holds in both cases.
+    /// Adds the length of the buffered results to `len`, and discards the results. After the last result, begins the
+    /// second pass. On success it always returns true, because either this pass or the second has more slices.
     fn measure(&mut self, xid: i32, len: usize, has_more: bool) -> Result<bool, Code> {
         let len = len + self.results.len_bytes();
         self.results = ChunkedReply::default();

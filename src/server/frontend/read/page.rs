@@ -15,7 +15,8 @@ pub struct PageSelection {
     bytes_max: usize,
     names: BinaryHeap<Box<str>>,
     bytes: usize,
-    /// The lowest name that is left for a later page.
+    /// The lowest name that did not fit, and is left for a later page. All higher names are left too, so that the page
+    /// has no gap. `None` while every name has fitted.
     ceiling: Option<Box<str>>,
 }
 

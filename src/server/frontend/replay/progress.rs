@@ -117,11 +117,14 @@ fn earliest(left: Option<Zxid>, right: Option<Zxid>) -> Option<Zxid> {
 /// Returns whether the tree's stats prove that no transaction after `zxid` has fired the watch.
 fn is_unchanged(tree: &Tree, path: &str, watch: Watch, zxid: i64) -> bool {
     let Some(node) = tree.get(path) else {
-        // If the node had come and gone, its parent's pzxid would show it.
+        // The node does not exist. If it had been created or deleted after `zxid`, its parent's pzxid would be later
+        // than `zxid`. Without a parent, nothing can be proved.
         let parent = path.rfind('/').and_then(|slash| tree.get(&path[..slash.max(1)]));
         return parent.is_some_and(|parent| parent.stat_persisted().pzxid <= zxid);
     };
-    // Creating a node sets both zxids.
+    // Creating a node sets both its mzxid and its pzxid, so these tests also detect a node that was deleted and created
+    // again. A recursive watch requires a node without children, because a descendant's change does not show in this
+    // stat.
     let stat = node.stat_persisted();
     match watch {
         Watch::Data => stat.mzxid <= zxid,

@@ -3,8 +3,8 @@
 //! The ring is a queue of chunks. Transactions are appended to the newest, and the oldest is dropped as a whole. Memory
 //! is therefore allocated per chunk, not per transaction.
 //!
-//! Invariant: the ring has the outcome of every applied transaction after its floor, and holds at most its limit in
-//! bytes. That includes the ACLs, which it may keep alive after the tree has dropped them.
+//! Invariant: the ring has the outcome of every applied transaction after a certain zxid, its *floor*. Its memory is at
+//! most its limit. That memory includes the ACLs, which the ring may keep alive after the tree has dropped them.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -32,10 +32,11 @@ const ACLS_SEARCHED_MAX: usize = 8;
 #[derive(Debug)]
 pub struct ResultRing {
     limit_bytes: usize,
-    /// Whether the tree is known to match its zxid. A ZooKeeper leader's snapshot may contain parts of later
-    /// transactions, whose results and changes are then wrong.
+    /// Whether the tree is known to contain exactly the transactions up to its zxid. The ring records only while that
+    /// holds. A ZooKeeper leader's snapshot may already contain parts of later transactions, and applying those
+    /// transactions again would give wrong results and changes.
     is_tree_exact: bool,
-    /// `None` while nothing is recorded.
+    /// The zxid after which the ring has every outcome, or `None` while the ring does not record.
     floor: Option<Zxid>,
     /// The full chunks, oldest first. Each has at least one entry.
     closed: VecDeque<Chunk>,
@@ -168,8 +169,9 @@ impl<'r> Outcome<'r> {
     }
 }
 
-/// Returns whether a request was refused because its session had moved. It was not executed, and the proxy sends it
-/// again. Fences have the same result. A ZooKeeper leader refuses a multi by failing its first operation.
+/// Returns whether a transaction is a refusal with SESSIONMOVED, which the ring does not record. Such a request was not
+/// executed, and the proxy sends it again. A fence, which is logged when a session resumes, has the same result. A
+/// multi is searched too, because a ZooKeeper leader refuses a multi by failing its first operation.
 fn is_moved(result: &OpResult<'_>) -> bool {
     match result {
         OpResult::Multi(results) => results.iter().any(is_moved),

@@ -1,7 +1,8 @@
 //! Divides the reads that have waited behind writes among turns.
 //!
-//! One batch of commits can make thousands of reads due, each with a reply of many kilobytes. A turn answers one slice
-//! of them, and *defers* the rest. Only a later write of the same connection makes them due at once.
+//! One batch of commits can unblock thousands of queued reads, each with a reply of many kilobytes. A turn answers one
+//! slice of those reads, and *defers* the rest to later turns. The exception is a connection whose next write commits:
+//! its deferred reads are then *overdue*, and are all answered before that write is applied.
 //!
 //! Invariant: a connection whose oldest request is a read that waits for nothing else is listed here.
 
@@ -13,7 +14,8 @@ use crate::frontend::connection::Conn;
 use crate::frontend::context::Context;
 use crate::mailbox::messages::ConnId;
 
-/// A reply up to this length is sent even if the turn has no budget left, so that other clients cannot make it fail.
+/// An overdue reply up to this length does not count towards the turn's memory limit, and never closes its connection.
+/// The long replies of other clients therefore cannot make an ordinary read fail.
 const ORDINARY_REPLY_BYTES: usize = 16 << 10;
 
 /// The connections with deferred reads, and what this turn has spent on queued reads.
@@ -25,7 +27,7 @@ pub struct DeferredReads {
     waiting: Vec<ConnId>,
     /// The units of work that this turn has spent on queued reads.
     spent_units: u64,
-    /// The length of the long replies that writes have made due at once.
+    /// The total length of this turn's overdue replies that were longer than [`ORDINARY_REPLY_BYTES`].
     overdue_bytes: usize,
 }
 
@@ -67,8 +69,8 @@ impl DeferredReads {
         self.spent_units += units;
     }
 
-    /// Counts a reply of `len` bytes that a write has made due. Returns whether it is long, and the long ones of this
-    /// turn exceed `limit_bytes`.
+    /// Counts an overdue reply of `len` bytes. Returns true if the reply is longer than an ordinary one, and all such
+    /// replies of this turn together exceed `limit_bytes`.
     pub(super) fn add_overdue(&mut self, len: usize, limit_bytes: usize) -> bool {
         if len <= ORDINARY_REPLY_BYTES {
             return false;

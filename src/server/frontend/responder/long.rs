@@ -3,9 +3,9 @@
 //!
 //! A connection has at most one long reply, because its later requests wait for it.
 //!
-//! A reply is *hurried* if it cannot wait for its slices: because the connection's next write commits, or because the
-//! tree keeps too many earlier states for it. All hurried replies share one budget per turn, and fail if that is not
-//! enough.
+//! A reply is *hurried*, that is, written without a pause between its slices, in two cases: the connection's next write
+//! is about to be applied, or the tree has saved too many changed nodes for the reply's read view. All hurried replies
+//! share one budget of slices per turn. A reply that cannot be completed in time fails.
 //!
 //! Invariant: the reply has the state and the zxid from the time when its request reached the head of the pipeline. The
 //! connection's notifications are held until it ends, because they must not overtake a reply with older data.
@@ -84,7 +84,8 @@ impl LongReplies {
         self.parked.retain(|other| *other != id);
     }
 
-    /// Lets the chosen connections continue, because their clients may have read more.
+    /// Resumes the parked replies of the connections for which `is_chosen` returns true, because their clients may have
+    /// read more.
     #[inline]
     pub fn unpark(&mut self, context: &Context, is_chosen: impl Fn(ConnId) -> bool) {
         for id in self.parked.extract_if(.., |id| is_chosen(*id)) {
@@ -180,8 +181,8 @@ impl Responder<'_> {
         identities: &[Identity],
         recorded: usize,
     ) {
-        // Nothing else may enter the outbox in the middle of a streamed reply, and no write may have to wait for its
-        // end.
+        // A reply may be streamed only if no other request is pending. No other reply may enter the outbox in the
+        // middle of its frame, and no write may depend on how fast the client reads.
         let is_alone = !self.conn.pipeline().has_queued() && !self.conn.credentials().is_verifying();
         let extensions = self.conn.extensions();
         let may_stream = extensions != Extensions::Off && is_alone;

@@ -146,7 +146,8 @@ impl Responder<'_> {
     /// Submits what follows an applied batch: another with at most `deletes_left` deletes, or the request itself.
     fn continue_pruning(&mut self, permit: ReplyPermit, body: &Bytes, batch_result: &OpResult<'_>, deletes_left: u32) {
         let request = self.conn.pipeline_mut().end(permit);
-        // A client that has given up may be creating the subtree again.
+        // Stop pruning if the client has disconnected. It may already be creating the subtree again on another
+        // connection, and further batches would delete the new nodes.
         let link = self.conn.link();
         if link.is_closed() || link.has_peer_closed() {
             self.conn.close();

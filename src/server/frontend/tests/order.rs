@@ -7,7 +7,7 @@ use super::*;
 
 /// Enough children that listing them takes several slices.
 const CHILDREN: usize = 2000;
-/// Numbers of reads that fit into one slice of a multiRead, and that do not.
+/// A number of reads that fits into one slice of a multiRead. The next constant is a number that does not.
 const FEW_READS: usize = 100;
 const MANY_READS: usize = 300;
 

@@ -33,8 +33,8 @@ pub(super) struct SharedEvents {
 /// The events for the changed nodes, or those for their parents. Each change has one, which may be empty.
 struct Stream {
     frames: Bytes,
-    /// The position of the first byte. The positions of the two streams neither overlap nor touch, so a run stays in
-    /// one.
+    /// The position of this stream's first byte. Runs are ranges of such positions. The positions of the two streams
+    /// neither overlap nor touch, so a run always lies within one stream.
     start: usize,
     events: Vec<Event>,
 }
@@ -169,7 +169,8 @@ impl SharedEvents {
         } else {
             &self.of_parents
         };
-        // A slice keeps the whole stream alive, but only its own length counts towards the limits.
+        // A shared slice keeps the whole stream in memory, but only the slice's length counts towards the limits. A run
+        // is therefore shared only if it covers at least half of the stream, and is copied otherwise.
         let shared_min_bytes = SHARED_MIN_BYTES.max(stream.frames.len() / 2);
         let delivery = if run.len() >= shared_min_bytes {
             Delivery::Shared

@@ -11,7 +11,8 @@ use shared::scrubbing::{Scrubbing, SnapshotFile};
 use storage::Disk;
 use storage::scrub::verify_snapshot;
 
-/// The name of a snapshot that was set aside. Each replaces the one before, which bounds their space.
+/// The file name that a damaged snapshot gets when it is set aside. Each such snapshot replaces the previous one, so at
+/// most one of them uses disk space.
 const SET_ASIDE_NAME: &str = "damaged-snapshot";
 
 /// Returns the seq and path of each snapshot in `dir`, newest first.
@@ -41,7 +42,8 @@ pub async fn set_aside_damaged(disk: &impl Disk, scrubbing: &Scrubbing) {
 }
 
 async fn set_aside(disk: &impl Disk, file: &SnapshotFile) -> io::Result<()> {
-    // The new snapshot has replaced a damaged one with the same zxid.
+    // There is nothing to rename if the file is no longer there. The new snapshot has overwritten it if both have the
+    // same zxid.
     if !file.is_in_place(disk).await {
         return Ok(());
     }
@@ -52,8 +54,10 @@ async fn set_aside(disk: &impl Disk, file: &SnapshotFile) -> io::Result<()> {
     disk.sync_dir(dir).await
 }
 
-/// Returns whether an intact snapshot remains if only the newest `kept` in `dir` are retained. It reads them only if
-/// there are older ones, from which recovery may have started.
+/// Returns whether an intact snapshot remains if only the newest `kept` snapshots in `dir` are retained.
+///
+/// The retained snapshots are verified only if a purge would remove older ones. Recovery may have loaded such an older
+/// snapshot because the newer ones are unreadable.
 pub async fn is_purge_safe(disk: &impl Disk, dir: &Path, kept: usize) -> bool {
     let Ok(snapshots) = list(disk, dir).await else {
         return false;
