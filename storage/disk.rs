@@ -23,7 +23,8 @@ use std::time::Duration;
 /// read-modify-write.
 pub const BLOCK: usize = 4096;
 
-/// Bytes of zeros per write. A concurrent sync may have to wait for this much.
+/// The number of bytes of zeros in one write. It is small because a concurrent sync of the log may have to wait for
+/// such a write.
 const ZEROS_LEN: u64 = 64 * 1024;
 
 /// How a batch is written to disk. All strategies are correct everywhere; `benches/log_append` measures their speed.
@@ -277,8 +278,8 @@ pub async fn write_padded<F: DiskFile>(file: &F, bytes: &[u8], offset: u64) -> i
 /// Makes `bytes`, which were read at `offset`, durable by writing them again. On a full copy-on-write file system, this
 /// waits for space.
 ///
-/// A sync is not enough if the previous process exited because its own sync had failed. Linux then keeps the pages in
-/// the page cache, but marks them clean.
+/// A sync alone is not enough if the previous process exited because its own sync had failed. Linux then keeps the
+/// unwritten pages in the page cache, where they can be read, but marks them clean, so a later sync skips them.
 pub(crate) async fn rewrite<F: DiskFile>(file: &F, bytes: &[u8], offset: u64) -> io::Result<()> {
     let (buffer, len) = padded(file, bytes);
     file.write_durable(buffer, len, offset, Wait::Async).await
@@ -331,8 +332,8 @@ pub async fn write_zeros_while<F: DiskFile>(
     Ok(())
 }
 
-/// Treats a missing file as successfully removed. An earlier attempt may have removed it and still failed, which must
-/// not block later purges.
+/// Treats a missing file as successfully removed. An earlier attempt may have removed the file and still returned an
+/// error, and every later purge would otherwise fail on that file.
 pub(crate) fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

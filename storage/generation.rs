@@ -15,8 +15,9 @@
 //!
 //! Invariant: the register names a complete generation, and only that one is ever read.
 //!
-//! There is no need to search for generations. Their numbers increase by one, so a crash can only leave the one before
-//! and the one after the register's. Startup removes both before doing anything else.
+//! A crash can leave only two other generations on the disk: the one before the register's and the one after it,
+//! because the numbers increase by one. Startup therefore removes those two without searching for others, before it
+//! does anything else.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -61,7 +62,8 @@ pub async fn remove_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), Gene
         disk.remove(&path).await.map_err(GenerationError::io("remove", &path))?;
     }
 
-    // Sync now, because startup no longer cleans this directory once later generations exist.
+    // Make the removals durable now. Startup cleans only the two generations next to the current one, so files that
+    // reappeared here after further generations would never be removed.
     disk.sync_dir(dir)
         .await
         .map_err(GenerationError::io("sync the directory", dir))?;

@@ -1,7 +1,8 @@
 //! The log: records are appended in memory, and a sync makes all pending records durable with one write.
 //!
-//! Records go into the open chunk, an in-memory batch. When its segment is full, the chunk is sealed and a new one is
-//! opened in the next segment. A sync writes the sealed chunks and then the open one with `write_durable`.
+//! Records go into the *open chunk*, which is a batch in memory. When the active segment is full, the chunk is
+//! *sealed*: it takes no more records, and a new chunk is opened in the next segment. A sync writes the sealed chunks
+//! and then the open one with `write_durable`.
 //!
 //! Invariants:
 //!
@@ -116,7 +117,8 @@ const RECORD_LEN_MAX: usize = (SEGMENT_LEN_MAX / 4) as usize - BLOCK;
 
 /// Returns the length of the shortest segment that holds a record of `len` bytes.
 fn segment_len_for(len: usize) -> u64 {
-    // Leave space after the record for the batch that closes the segment.
+    // A segment needs its header block, the header of the record's batch, the record, and a second batch header for the
+    // empty batch that closes the segment.
     block_up(BATCHES_AT + (2 * BATCH_HEADER_LEN + len) as u64)
 }
 
@@ -127,19 +129,21 @@ pub struct Log<D: Disk> {
     pub(crate) options: LogOptions,
     /// Shared with cursors.
     pub(crate) state: Rc<RefCell<State<D::File>>>,
-    /// These flags mark the operations in progress. The caller must serialize conflicting operations, and the flags
-    /// detect when it does not.
+    /// Whether a sync is in progress. This flag and the next three detect a caller that fails to serialize conflicting
+    /// operations.
     syncing: Cell<bool>,
     pub(crate) preparing: Cell<bool>,
     pub(crate) purging: Cell<bool>,
     pub(crate) truncating: Cell<bool>,
-    /// Whether the next segment is needed before it can be filled with zeros.
+    /// Whether the next segment is needed so soon that its preparation must skip filling it with zeros.
     pub(crate) is_urgent: Cell<bool>,
-    /// Length of the next segment, if there is one.
+    /// The length of the prepared next segment, in bytes. It is meaningful only while there is such a segment.
     pub(crate) next_len: Cell<u64>,
-    /// The segment length needed by a record that was rejected because the next segment is too short, or 0.
+    /// The segment length, in bytes, that a waiting record needs because it does not fit into a segment of the usual
+    /// length. 0 if no record has requested a longer segment.
     pub(crate) requested_segment_len: Cell<u64>,
-    /// The free bytes needed in addition to the allocated ones, as of the last check.
+    /// The free space, in bytes, that the log may need beyond its allocated segments, as computed by the last
+    /// [`check_free_space`](Log::check_free_space).
     free_bytes_wanted: Cell<u64>,
     /// Whether the disk had less than `free_bytes_wanted` at that check.
     is_low_on_space: Cell<bool>,
@@ -453,7 +457,8 @@ impl<D: Disk> Log<D> {
             Err(source) => return Err(self.fail("write and sync", end.index, source)),
         }
 
-        // If not all space is allocated in advance, this write may have used up the rest.
+        // On this disk the log needs free space beyond its allocated segments, and this write may have used some of it.
+        // Check again, so that `has_room` turns false in time.
         if self.free_bytes_wanted.get() > 0 {
             self.check_free_space();
         }

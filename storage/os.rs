@@ -229,9 +229,11 @@ pub(crate) fn create_dir_durably(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let synced = sync_parents(&missing).and_then(|()| sync_parent(dir));
     match synced {
-        // The parent is not accessible to us, so the creator of `dir` is responsible for syncing it.
+        // `dir` already existed, and this process may not open its parent. Whoever created `dir` is responsible for
+        // syncing its name.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && missing.is_empty() => Ok(()),
-        // A directory that we may write but not read cannot be opened, so its whole file system is synced.
+        // This process created `dir` in a parent that it may write but not read. Such a parent cannot be opened for a
+        // sync, so sync the whole file system instead.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             let opened = fs::File::open(dir)?;
             Ok(rustix::fs::syncfs(opened)?)
@@ -273,10 +275,11 @@ fn list_files(dir: &Path) -> io::Result<Vec<Entry>> {
 
 /// Removes a file durably, and queues it for the thread that frees its space.
 fn remove_and_reclaim(path: &Path) -> io::Result<()> {
-    // While the file is open, it keeps its blocks.
+    // Keep the file open, so that removing its name does not free all its blocks at once.
     let file = fs::OpenOptions::new().write(true).open(path)?;
     fs::remove_file(path)?;
-    // Otherwise a crash could bring the file back with only part of its content.
+    // Make the removal durable before the file is shrunk. Otherwise a crash could bring the file back with only part of
+    // its content.
     sync_parent(path)?;
 
     // If the thread is unavailable or its queue is full, closing the file frees all its space at once.
@@ -308,7 +311,7 @@ static RECLAIM_QUEUE: LazyLock<mpsc::SyncSender<fs::File>> = LazyLock::new(|| {
 });
 
 /// Shrinks an unlinked file step by step. With the `discard` mount option, freeing a whole snapshot or several segments
-/// at once delayed the log's syncs by 30 to 60 ms.
+/// at once delays the log's syncs by 30 to 60 ms.
 fn reclaim_gradually(file: &fs::File) {
     let mut len = file.metadata().map_or(0, |metadata| metadata.len());
     while len > 0 {

@@ -4,7 +4,8 @@
 //! its header, sync). It then renames the file to `segment.<next>` and syncs the directory. Only then may a batch be
 //! written to it.
 //!
-//! `purge_before` removes segments, oldest first. It keeps some as spares for reuse.
+//! `purge_before` removes segments, oldest first. It keeps some of their files as *spares*, which are reused for later
+//! segments.
 //!
 //! Invariant: after a crash, a file named `segment.<n>` holds either the log's data or no valid header.
 //!
@@ -30,16 +31,18 @@ use crate::error::{PrepareError, PurgeError, is_no_space};
 use crate::log::{InProgress, Log, LogOptions, Prepared, SegmentInfo, State};
 use crate::segment;
 
-/// The number of spares that a start keeps.
+/// The maximum number of spares that recovery keeps at startup. It removes the others.
 pub const SPARES_MAX: usize = 1;
 
-/// A purge keeps as many spares as it frees segments, because about that many are needed before the next purge. These
-/// are the limits, unless one segment is larger.
+/// The maximum number of spares that a purge keeps. Within this limit, a purge keeps as many spares as it frees
+/// segments, because about that many are needed before the next purge. `PURGE_SPARES_MAX_BYTES` limits their total
+/// size, except that [`PURGE_SPARES_MIN`] spares are always allowed.
 const PURGE_SPARES_MAX: u64 = 4;
 const PURGE_SPARES_MAX_BYTES: u64 = 256 << 20;
 /// A purge may keep this many spares, however large a segment is and however little space is free.
 const PURGE_SPARES_MIN: u64 = 1;
-/// Each byte of a spare requires this many free bytes, so that spares do not take the space of the next snapshot.
+/// The free bytes that the disk must have for each byte of spares, so that spares do not take the space that the next
+/// snapshot needs.
 const FREE_PER_SPARE_BYTE: u64 = 32;
 
 /// The pause between two 64 KiB slices while a segment is filled with zeros: 25 MB/s.
@@ -87,8 +90,8 @@ impl<D: Disk> Log<D> {
             return Ok(());
         }
 
-        // Discard a prepared segment that is too short. The longer one replaces its file, and after an error it is
-        // unknown whether that has happened.
+        // Forget a prepared segment that is too short, before any I/O. The longer segment will replace its file, and
+        // after an error it would be unknown whether that file is still the old one.
         self.state.borrow_mut().next = None;
         let index = self.state.borrow().active.segment_id.index + 1;
         let spare = self.take_spare(options.segment_len);
@@ -242,8 +245,10 @@ impl<D: Disk> Log<D> {
 
     /// Pauses between two slices of the zero fill, and returns whether to continue filling.
     ///
-    /// Every flush of the log waits for the zeros in the disk's cache, so filling is throttled. The pause is short
-    /// until `filled` is twice the used part of the active segment, and long beyond that.
+    /// Filling is throttled, because every sync of the log also has to wait for the zeros that are in the disk's cache.
+    /// `filled` is the number of bytes filled so far. The pause is short until `filled` is twice the used part of the
+    /// active segment: at that pace the new segment is filled when the active one is half full. Beyond that, the pause
+    /// is long.
     ///
     /// Filling stops when the new segment is needed soon: the active one is half full, `hurry` was called, or a record
     /// is waiting. The rest stays allocated and reads as zero; only the first write to each block is slower.
@@ -382,8 +387,9 @@ async fn fill<F: DiskFile>(
 async fn reuse_spare<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, FailedStep> {
     Probe::SpareSegmentReused.reach();
     let path = options.dir.join(segment::spare_name(number));
-    // A crash must not bring back the file's old name next to its new one. Purging the old name would then recycle a
-    // file that is in use.
+    // Make the rename from `segment.<n>` to `spare.<n>` durable before the file is renamed again. Otherwise a crash
+    // could leave the file under both its old and its new segment name, and a purge of the old name would then recycle
+    // a file that is in use.
     disk.sync_dir(&options.dir)
         .await
         .map_err(failed("sync the directory of"))?;

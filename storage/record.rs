@@ -14,8 +14,9 @@
 //! bytes 8..64, so a header is valid only at one offset of one segment of one log.
 //!
 //! A record's CRC continues the CRC of the previous record, so a record is valid only after its original predecessor.
-//! This detects missing, swapped and recycled records. The end chain ties a header to its records, so a new header
-//! cannot claim records that a torn batch left at the same offset.
+//! This *chain* detects missing, swapped and recycled records. The header's `end chain` is the CRC of the batch's last
+//! record. It ties the header to its records, so a new header cannot claim records that a torn batch left at the same
+//! offset.
 //!
 //! Invariant: no length is trusted before it is checked against the available bytes.
 

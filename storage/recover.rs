@@ -151,11 +151,12 @@ pub(crate) struct End {
     pub header: Header,
     /// The position after its last valid batch.
     pub cursor: Cursor,
-    /// The last batch, from the start of the first block that was written with it.
+    /// The bytes of the last batch, from the start of the first block that was written with it. Recovery writes them
+    /// again, because they may be in the page cache only.
     pub last_write: Vec<u8>,
     /// Whether the last batch closes the segment.
     pub closed: bool,
-    /// Whether the last batch holds records.
+    /// Whether the last batch holds records, so that no later batch proves them durable yet.
     pub needs_proof: bool,
     /// The end offset of the torn batch, if the log ends with one.
     pub torn_end: Option<u64>,
@@ -370,8 +371,8 @@ impl<M: DiskMap> LogReader<M> {
     /// Passes every record to `visit`, in order. Calls `progress` periodically with the bytes read and the total bytes
     /// to read.
     ///
-    /// A payload is confirmed only by the next call to `visit`, or when this returns `Ok`, because the disk may lose
-    /// the page while `visit` reads it.
+    /// The caller must not act on a payload until `visit` is called again or this function returns `Ok`. A page can
+    /// become unreadable while `visit` reads it, and the reader checks for that only after `visit` has returned.
     ///
     /// # Errors
     /// The log cannot be opened. Nothing was changed.

@@ -9,8 +9,9 @@
 //!
 //! Numbers are little-endian. The CRC covers bytes 8..12 and 16..512. A slot fits into one 512-byte sector.
 //!
-//! A save writes and syncs the value twice, with the next two numbers: first in the slot that does not hold the newest
-//! value, and then in the other one.
+//! Each write of a slot has a *number*, which increases by one, and the slot with the higher number holds the newest
+//! value. A save writes and syncs the value twice, with the next two numbers: first in the slot that does not hold the
+//! newest value, and then in the other one.
 //!
 //! Invariant: the newest durable value is never overwritten with another, and a value whose save has returned is in
 //! both slots. Damage to one slot therefore loses nothing. Even numbers are in slot 0, and odd numbers in slot 1.
@@ -47,7 +48,8 @@ pub struct Register<D: Disk> {
     number: Cell<u64>,
     /// Whether a save is in progress.
     saving: Cell<bool>,
-    /// Set after a failed or cancelled save, and while a save is in progress.
+    /// Whether the register rejects writes. It is set before each write and cleared when the write has succeeded, so it
+    /// stays set after a failed or cancelled save.
     closed: Cell<bool>,
     /// A cached copy of the newest value.
     value: RefCell<Option<Vec<u8>>>,
@@ -208,7 +210,7 @@ impl Drop for SaveGuard<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Slot {
     number: u64,
-    /// `None` only for number 0.
+    /// The stored value. `None` only for number 0, which means that nothing has been saved yet.
     value: Option<Vec<u8>>,
 }
 

@@ -85,7 +85,8 @@ impl<D: Disk> Repairer<'_, D> {
     /// Makes the truncated log usable, and returns its last seq. The log may now end with a closing batch, or be gone
     /// entirely.
     async fn finish(&self, from_seq: u64) -> Result<u64, RepairError> {
-        // The first round may have to create a segment, and the second verifies the result.
+        // Examine the log at most twice. The first examination may find that a segment has to be created, and the
+        // second verifies the result.
         for _ in 0..2 {
             match recover::examine(self.disk, self.options, from_seq).await {
                 Ok(scan) if scan.end.is_some() => return Ok(scan.recovered.last_seq),
@@ -129,7 +130,8 @@ impl<D: Disk> Repairer<'_, D> {
         let tail = map[block_down(keep) as usize..keep as usize].to_vec();
         let len = map.len() as u64;
         if map.lost().is_some() {
-            // This page was readable a moment ago. The next repair finds the new damage and truncates before it.
+            // The block that holds the end of the log was readable when the log was examined, but is not any more. Give
+            // up: the next repair finds this new damage and truncates before it.
             return Err(io_error("read", &path)(std::io::Error::other(UNREADABLE)));
         }
 

@@ -4,8 +4,8 @@
 //! file, and this module reads it in small pieces past the page cache (`direct`).
 //!
 //! The calls block, and take no lock. A file that is purged during a call may be shortened or reused, and then looks
-//! damaged. Every file leaves the log's table or its directory before that happens, so the caller must check afterwards
-//! that the file is still in use.
+//! damaged. The log removes a file from its segment table or its directory before it does either. After a failed
+//! verification, the caller must therefore check that the file is still in use before it reports damage.
 //!
 //! The schedule, and the response to damage, are left to the caller.
 
@@ -37,7 +37,7 @@ pub struct DurableSegment {
     /// The highest seq up to its end. Once the segment is closed, recovery from a snapshot at this seq does not read
     /// it.
     pub last_seq: u64,
-    /// The durable end, if no later segment is durable yet.
+    /// The offset at which the durable data ends, if this is the last durable segment. `None` for an earlier segment.
     open_end: Option<u64>,
     /// The offset at which the segment ends, if it was truncated.
     cut_at: Option<u64>,
@@ -119,7 +119,8 @@ impl DurableSegment {
         Ok(cursor)
     }
 
-    /// Reads the batch at `offset`, but nothing from `limit` on. If its header is invalid, only that is returned.
+    /// Reads the batch at `offset`, but no bytes at or after `limit`. If the batch header is invalid, only the header's
+    /// bytes are returned.
     fn read_batch<'f>(&self, file: &'f mut Reader<'_>, offset: u64, limit: u64) -> Result<&'f [u8], VerifyError> {
         let records_at = offset + BATCH_HEADER_LEN as u64;
         let header = file.read(offset..limit.min(records_at))?;

@@ -45,11 +45,12 @@ pub trait Host: 'static {
 /// Limits that no setting changes. The simulator lowers them, so that short runs reach them.
 #[derive(Clone, Copy, Debug)]
 pub struct FixedLimits {
-    /// How much recent history a member keeps in memory for its learners.
+    /// The maximum size of the recent transactions that a member keeps in memory to send to its learners.
     pub history_bytes: usize,
     /// The most log bytes that one read returns for a member that is catching up.
     pub log_part_bytes: usize,
-    /// A member that lacks at most this much of the log gets the log, whatever the size of the snapshot.
+    /// If a learner lacks at most this many bytes of the log, the leader sends it the log instead of a snapshot,
+    /// however small the snapshot is.
     pub short_log_bytes: u64,
     /// How long an election waits for a better vote after a quorum agrees.
     pub election_settle_ms: i64,

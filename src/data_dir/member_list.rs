@@ -1,10 +1,14 @@
 //! Decides at startup whether the configured member list or a newer one in the data applies.
 //!
-//! A configuration file can be older than the data for two reasons. It may be stale: the server crashed before it saved
-//! a change, or a container has generated the original file again. The list in the data then applies. Or the operator
-//! has edited it, for example after a majority was lost. The file then applies, as in ZooKeeper. To tell the two apart,
-//! the server records two lists in its data directory: the last one without a version, which an operator wrote, and the
-//! last one with a version, which it saved itself. A list is an edit if it differs from the record of the same version.
+//! The data can have a newer list than the configuration file for two reasons:
+//!
+//! - The file is stale, because the server crashed before it saved a change, or because a container has generated the
+//!   original file again. The list in the data then applies.
+//! - The operator has edited the file, for example after a majority was lost. The file then applies, as in ZooKeeper.
+//!
+//! To tell the two cases apart, the server keeps two *records* in its data directory: a copy of the last configured
+//! list without a version, which an operator wrote, and a copy of the last list with a version, which the server saved
+//! itself. The configured list is an *edit* if its members differ from those in the record with the same version.
 //!
 //! The data has up to two lists: the committed one (`member_store::members`), and the last one in the tree, which
 //! may only have been proposed. An edit replaces both.
@@ -49,8 +53,10 @@ pub async fn apply_edits(
     let configured = configured_list(membership);
     let in_tree = config_in_tree(tree);
 
-    // A reconfiguration never has zxid counter 0, so a stored list with such a version was only configured earlier.
-    // Drop that list: an older release may have run since, which does not record edits of the configuration.
+    // A list's version is the zxid of the reconfiguration that created it, and no transaction has zxid counter 0. A
+    // stored list with counter 0 therefore came from an earlier configuration file. Drop that list and use the current
+    // file: an older release, which does not record edits, may have run in the meantime, so an edit could go
+    // undetected.
     let tree_lacks_list = in_tree.as_ref().is_none_or(|list| list.version() == 0);
     if tree_lacks_list {
         committed.take_if(|list| Zxid::from_u64(list.version()).counter() == 0);
@@ -193,7 +199,8 @@ pub fn replaces(disk: &impl Disk, membership: &Membership, paths: &DataPaths, da
     is_edited || was_replaced_at_earlier_start
 }
 
-/// Returns the version of the newest list that an edit has replaced at this or an earlier start, or 0 if there is none.
+/// Returns the version of the newest list that an edit has replaced at this or an earlier start, or 0 if no list was
+/// replaced or the record cannot be read.
 pub fn replaced_version(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> u64 {
     Record::read(disk, membership, paths).map_or(0, |record| record.replaced_version)
 }
@@ -216,7 +223,8 @@ async fn record(
         if previous.list.is_same_membership(&list) {
             return Ok(());
         }
-        // The data may no longer have the list that an earlier edit replaced.
+        // Keep the highest version that any edit has replaced. The data may no longer contain that list, but the list
+        // must still lose if another member reports it in an election.
         replaced_version = replaced_version.max(previous.replaced_version);
     }
 
@@ -237,7 +245,8 @@ fn configured_list(membership: &Membership) -> EnsembleConfig {
     EnsembleConfig::parse(&membership.text()).expect("the server list was validated")
 }
 
-/// Returns the file that records the lists with a version, or those without one.
+/// Returns the path of the record for a list with `version`. Version 0 stands for a list without a version, which an
+/// operator wrote. All other versions share one file.
 fn record_path(paths: &DataPaths, version: u64) -> PathBuf {
     let extension = if version == 0 { "" } else { "saved" };
     paths.member_list().with_extension(extension)
@@ -246,7 +255,7 @@ fn record_path(paths: &DataPaths, version: u64) -> PathBuf {
 /// A recorded list. The file has `replaced_version` in hexadecimal on its first line, and then the list.
 struct Record {
     list: EnsembleConfig,
-    /// The version of the list in the data that `list` replaced, or 0.
+    /// The version of the list in the data that `list` replaced, or 0 if it replaced none.
     replaced_version: u64,
 }
 

@@ -5,6 +5,10 @@
 //! operations `save`, `truncate`, `begin_state` to `end_state`, and `reload` run one at a time, in the order requested.
 //! `locate` and `read` run concurrently with everything else.
 //!
+//! A *generation* is one complete state on disk: a log and its snapshots. The *register* is a small file, replaced
+//! atomically, that holds the epochs and the number of the current generation. A leader's state is first *staged*, that
+//! is, written as the next generation, and is *adopted* when the register names that generation.
+//!
 //! Invariant: a single write to the register changes both the epochs and the generation, and only after the data that
 //! they refer to is durable. A crash therefore leaves either the old epochs with the old state, or the new epochs with
 //! the new state.
@@ -58,20 +62,22 @@ pub struct MemberStore<D: Disk> {
     paths: RefCell<DataPaths>,
     options: StoreOptions,
     log: Rc<ServerLog<D>>,
-    /// `None` until there are epochs to save.
+    /// The file that stores the epochs and the generation. `None` if it does not exist yet: the first save creates it.
     register: RefCell<Option<Rc<Register<D>>>>,
     /// The epochs and the generation that the register holds, or will hold after the first save.
     record: Cell<EpochRecord>,
     /// Whether the files of the register's generation are damaged.
     is_damaged: Cell<bool>,
     lists: RefCell<KnownLists>,
-    /// Where the end of the log is recorded.
+    /// The file in which the store records the durable end of the log (see `reached`). `None` before `keep_identity` is
+    /// called, and while the file is being written.
     identity: RefCell<Option<IdentityFile<D>>>,
     /// Held while `identity` is written, and during a truncation.
     recording: Mutex,
     /// A state received from another member, stored next to the current one.
     staged: RefCell<Option<Staged<D>>>,
-    /// The current state's log while entries go to the staged state. It is not written to.
+    /// The current generation's log, which is kept here while new entries go to the staged state's log. Nothing is
+    /// written to it, and it becomes active again if the staged state is discarded.
     parked: RefCell<Option<Rc<Log<D>>>>,
     /// Generations that still have to be removed. Unless a removal fails, these are at most the previous generation and
     /// [`EMPTY_GENERATION`].
@@ -306,7 +312,7 @@ where
     }
 }
 
-/// What a start finds of the epochs.
+/// The register and its value, as found at startup.
 struct SavedEpochs<D: Disk> {
     /// `None` if this server has never been a member.
     register: Option<Register<D>>,

@@ -10,7 +10,8 @@
 //! Recovery runs on the log role's executor, because the files that it opens belong to that executor.
 //!
 //! Invariant: the result contains every transaction that was ever acknowledged. Only the generation named by the
-//! register is read. The exception is a member that heals (`damage`), which starts with an empty state.
+//! register is read. The exception is a member that *heals* (`damage`): its files are damaged, so it starts with an
+//! empty state and fetches the state from a leader.
 
 pub(crate) mod advice;
 pub(crate) mod copy;
@@ -76,7 +77,8 @@ fn lock_directory(base: &Path, config: &Config) -> Result<DirLock, RunError> {
 /// # Errors
 /// The error that startup would report.
 pub async fn inspect(config: &Config) -> Result<(), RunError> {
-    // The next start replaces both directories, which may be half renamed.
+    // If a restore is pending, there is nothing to check: the next start replaces the contents of both directories, and
+    // an interrupted start may already have renamed some of them.
     if data_paths::is_restore_pending(config) {
         return Ok(());
     }
@@ -148,8 +150,8 @@ pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> 
     recover_with::<OsHost>(config, paths, strategy, OnDamage::Fail).await
 }
 
-/// Like [`recover`], but a member that can fetch the state from its ensemble gets an empty one if its files are
-/// damaged. It must not vote or serve until a leader has replaced that.
+/// Like [`recover`], but if a member's files are damaged and its ensemble can provide the state, returns an empty state
+/// instead of an error. The member must not vote or serve until it has adopted a leader's state.
 pub async fn recover_or_heal<H: Host>(
     config: &Config,
     paths: &DataPaths,
@@ -205,8 +207,8 @@ async fn recover_with<H: Host>(
         return start_empty::<H>(advice, identity_file, strategy, &damage).await;
     }
 
-    // The log gets its own disk handle. With a shared one, the log would reject writes while the identity file waits
-    // for space.
+    // Give the log its own disk handle. A handle reports no free space while one of its writes is waiting for space.
+    // With a shared handle, the log would therefore reject writes while a write of the identity file waits.
     let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut identity_file, strategy).await {
         Ok(opened) => opened,
         Err(error) => match damage::describe(&error) {
@@ -271,14 +273,16 @@ async fn record_identity<D: Disk>(
 ) -> Result<(), RunError> {
     let DirAdvice { config, paths } = advice;
     let member = config.membership.as_ref().map(|membership| membership.my_id);
-    // Keep the recorded skip only until the log has passed it.
+    // `skip_to` is the lowest zxid that the server may use after a restore or repair. Once the log has reached that
+    // zxid, the limit is no longer needed, and is reset to zero.
     let skip_to = match &identity_file.identity {
         Some(known) if last < known.skip_to => known.skip_to,
         _ => Zxid::ZERO,
     };
     let log = dir_check::log_id(disk, paths).await?;
 
-    // A member records a zxid only while it has epochs.
+    // A member records the end of its log only once its epochs file exists. `dir_check` relies on this: if a zxid is
+    // recorded and that file is missing, it reports the epochs as lost.
     let records_end = member.is_none() || disk.exists(&paths.register());
     let identity = Identity {
         member,
@@ -305,8 +309,9 @@ async fn record_identity<D: Disk>(
 
 /// Loads the state and opens its log.
 ///
-/// A log that ends before the newest snapshot has lost transactions. Only a standalone server's file copy starts from
-/// that snapshot. A member would vote without writes that it has acknowledged, and could erase them from its ensemble.
+/// A log that ends before the newest snapshot has lost transactions, and is normally an error. The exception is a file
+/// copy of a standalone server, which starts from that snapshot. A member's copy must not do so: it would vote without
+/// writes that it has acknowledged, and could erase them from its ensemble.
 pub(crate) async fn open<H: Host>(
     disk: &H::Disk,
     advice: DirAdvice<'_>,
@@ -367,7 +372,8 @@ pub(crate) async fn open_unchanged<H: Host>(
     strategy: Strategy,
 ) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
     let mut options = store_options::<H>(advice.config, strategy);
-    // An identity without a log means that there never was one, or that an operator has accepted its loss.
+    // A missing log is normally an error if there is a snapshot. Allow a new log only if the identity records none,
+    // which means that there never was one, or that an operator has accepted its loss.
     options.log.may_create_after_snapshot = identity_file
         .identity
         .as_ref()

@@ -21,16 +21,18 @@ use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait};
 /// Its mutexes must be locked in the order of the fields.
 pub struct ServerLog<D: Disk = OsDisk> {
     log: RefCell<Rc<Log<D>>>,
-    /// Entries for which the log had no space yet, in order. The replica stops sending while there are any. The
-    /// queue therefore holds one entry that is longer than a segment, and the entries that were in flight after it.
+    /// Entries for which the log had no space yet, in order. The queue is bounded because the replica stops sending
+    /// while it is not empty: it holds one entry that is longer than a segment, and the entries that the replica had
+    /// already sent after that one.
     queued: RefCell<VecDeque<(Zxid, Box<[u8]>)>>,
     appended: Cell<AppendTotals>,
     synced: Cell<Synced>,
     /// Whether the last attempt to create a segment failed.
     is_disk_full: Cell<bool>,
-    /// The highest zxid below which a purge was requested since the last purge, or 0.
+    /// The highest zxid below which a purge was requested since the last purge, or 0 if no purge is requested.
     purge_wanted: Cell<u64>,
-    /// The target of the last purge if it stopped early for a backup, or 0. It is repeated when the holds change.
+    /// The target zxid of the last purge, if that purge stopped early because a backup still needs the log. Otherwise
+    /// 0. `set_holds` requests this purge again.
     purge_deferred: Cell<u64>,
     holds: RefCell<BackupHolds>,
     is_purging: Cell<bool>,
@@ -42,8 +44,9 @@ pub struct ServerLog<D: Disk = OsDisk> {
     pub syncing: Mutex,
     /// Held during a purge.
     pub purging: Mutex,
-    /// Held while a task waits for `preparing`. The mutexes are not fair. Without this one, a cancelled preparation
-    /// could lock `preparing` again first, and the task that cancelled it would wait until a whole segment is filled.
+    /// Gives a task the next turn at `preparing`: the task holds this mutex while it waits for that one. The mutexes
+    /// are not fair. Without this one, a cancelled preparation could lock `preparing` again first, and the task that
+    /// cancelled it would wait until a whole segment is filled.
     next_to_prepare: Mutex,
     /// Held while a segment is prepared.
     preparing: Mutex,
@@ -56,7 +59,8 @@ enum IdleHolds {
     Ignored,
 }
 
-/// The parts of the log that backups still need.
+/// The parts of the log that backups still need. Each position is a *hold*, which keeps a purge from removing the log
+/// after it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BackupHolds {
     /// For each backup that is running, the last transaction that it has.
@@ -240,7 +244,7 @@ impl<D: Disk> ServerLog<D> {
         let guard = self.syncing.lock().await;
         self.log().close_segment(id);
         self.sync_locked(&guard).await?;
-        // The sync task reports the entries that this sync included.
+        // Wake the sync task, which must still report to the replica the entries that this sync made durable.
         self.work.notify();
         Ok(())
     }
@@ -256,7 +260,7 @@ impl<D: Disk> ServerLog<D> {
         self.until_next_wanted().await?;
         let no_interruption = || ();
         let _guard = self.lock_preparing(no_interruption).await;
-        // An earlier cancellation was meant for an earlier preparation or another log.
+        // Discard any pending cancellation. It was meant for an earlier preparation or for another log.
         self.cancel_prepare.take();
         let log = self.log();
         future::or(async { Some(log.prepare_next().await) }, self.until_cancelled()).await
@@ -449,8 +453,8 @@ mod tests {
         prepared.expect("the disk has room");
     }
 
-    /// Regression test: such entries were never counted as synced, so backpressure stopped reading from clients
-    /// forever, and no further write triggered another sync.
+    /// Regression test: entries that were appended while a sync crossed into the next segment were never counted as
+    /// synced. Backpressure then stopped reading from clients forever, so no further write triggered another sync.
     #[test]
     fn entries_appended_during_a_segment_rollover_are_counted_as_synced() {
         const ENTRY: &[u8] = &[7; 32 << 10];

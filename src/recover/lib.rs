@@ -1,14 +1,17 @@
 //! Recovery from a lost majority: makes one stopped survivor the origin of a new ensemble with the same members.
 //!
 //! 1. Lock and load the survivor's data (`data_dir::offline::survivor`).
-//! 2. Ask the other voters what they have (`poll`), and refuse if that shows a better way (`report`).
+//! 2. Ask the other voters what data they have (`poll`). Refuse if a quorum is still alive, or if another member is
+//!    further ahead or was already recovered (`report`).
 //! 3. Let the operator confirm the loss. After a prompt, repeat step 2, because members may have started meanwhile.
-//! 4. Save a recovery seed and unused epochs (`zab::restored`). Empty members then elect the survivor.
+//! 4. Save unused epochs and a *recovery seed*, the id from which the new ensemble derives its own (`zab::restored`).
+//!    Empty members then elect the survivor.
 //!
 //! Invariant: nothing is changed before step 4, which is atomic. A second run before the survivor has led changes
 //! nothing.
 //!
-//! An unreachable member is assumed to be lost. One that may be running is lost only if the operator states that.
+//! An unreachable member is assumed to be lost. A member that may be running but does not answer prevents the recovery,
+//! unless the operator declares it lost with `--assume-lost`.
 
 mod poll;
 mod report;
@@ -120,7 +123,8 @@ pub async fn recover<H: Host>(
 /// Returns a new recovery seed, with epochs that no earlier history can have used.
 fn recovered_epochs(survivor: &Survivor<impl Host>) -> Epochs {
     let epochs = survivor.epochs();
-    // The version of a later member list is a zxid, and must be above that of the committed one.
+    // A list's version is the zxid of its reconfiguration. Treat the epoch of the committed list's version as used, so
+    // that a later reconfiguration gets a higher version than that list.
     let list_epoch = Zxid::from_u64(survivor.electorate.committed().version()).epoch();
     let used = list_epoch.max(survivor.last.epoch());
     let random_seed = random::bits() as u32;

@@ -1,10 +1,12 @@
 //! Asks the other voters what data they have, on their election ports, which answer even without a leader.
 //!
-//! The poll takes the stopped member's place: it uses that member's id, election port, certificate and login. A server
-//! outside the ensemble would only be sent the vote that won the last election.
+//! The poll connects as the stopped member: it uses that member's id, election port, certificate and login. It cannot
+//! ask as a server outside the ensemble, because voters send such a server only the vote that won the last election.
 //!
-//! Each voter is asked twice. A vote in round 0 makes it reply with its current round. Its vote in that round may be
-//! for a member that has since been lost, so the second query starts the next round, in which it votes afresh.
+//! The poll queries each voter twice, and each query is an election notification. The first is a vote in election round
+//! 0, to which the voter replies with its current round. The voter's vote in that round may be for a member that has
+//! since been lost, and then does not describe the voter's own data. The second query therefore starts the next round,
+//! in which the voter votes afresh.
 //!
 //! Invariant: the poll's vote loses to every other vote and is never changed, so it completes no quorum.
 
@@ -74,7 +76,8 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
     poll.run(&inlet).await;
 
     links.take([ToLink::End].into_iter());
-    // Let the link's tasks close the election port, because a prompt blocks this thread.
+    // Let the link's tasks run now, so that they close the election port. They cannot run while the caller prompts the
+    // operator, because the prompt blocks this thread.
     runtime::sleep(TICK).await;
     let others = all_lists(lists)
         .flat_map(|list| list.members().keys())
@@ -82,8 +85,8 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
     Ok(others.map(|&sid| (sid, poll.answer_of(sid))).collect())
 }
 
-/// Starts the link, and waits until the election port is open. Members with a higher id answer only on a connection of
-/// their own.
+/// Starts the link, and waits until the election port is open. The port is needed because a member with a higher id
+/// than the survivor's answers only on a connection that it has opened itself.
 async fn listen(links: &Rc<Links>, lists: &Electorate, stop: &Stop) -> Result<(), RunError> {
     let hosts = all_lists(lists)
         .flat_map(|list| list.members().values())
@@ -158,7 +161,8 @@ enum ReadError {
 struct Connection {
     /// The member being dialled, until the connection is established.
     dialled: Option<Sid>,
-    /// Whether the initial message is past, so that only notifications follow.
+    /// Whether only notifications can arrive from now on. An accepted connection must first deliver the initial message
+    /// that names its sender.
     is_introduced: bool,
     received: BytesMut,
 }
@@ -258,8 +262,8 @@ impl<'l> VoterPoll<'l> {
             version: NOTIFICATION_VERSION,
             config: Some(self.lists.committed().to_text().into()),
             is_ringkeeper: true,
-            // Claim data without an ensemble id, so that members of other ensembles answer too. The claim also makes
-            // empty members abstain from now on.
+            // Claim to have data, but name no ensemble id, so that members of other ensembles answer too. As a side
+            // effect, an empty member that learns of this data abstains from elections from now on.
             holds: HeldData::Data,
         };
         self.drive(|conns, out| conns.on_send(sid, notification, monotonic(), out));

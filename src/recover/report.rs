@@ -102,7 +102,8 @@ impl fmt::Display for Report {
     }
 }
 
-/// Returns whether the sender abstains or is empty. ZooKeeper shows the latter only by its vote.
+/// Returns whether the sender abstains or has no data. A Ringkeeper member reports that in `holds`. A ZooKeeper member
+/// shows it only by a vote without a positive zxid.
 pub(super) fn has_no_data(notification: &Notification) -> bool {
     notification.vote.zxid <= 0 || (notification.is_ringkeeper && notification.holds == HeldData::Nothing)
 }

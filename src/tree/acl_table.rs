@@ -31,11 +31,12 @@ pub(crate) struct AclTable {
     by_content: HashTable<u32>,
     free: Vec<u32>,
     seed: u64,
-    /// Whether a snapshot is in progress. While set, no entry is freed and no id is reused.
+    /// Whether a snapshot is in progress. While set, no entry is freed and no id is reused, because the snapshot uses
+    /// the ids as ACL keys, and emits nodes with the ACLs that they had when it began.
     is_held: bool,
     /// Entries that lost their last reference while `is_held` was set.
     unused_while_held: Vec<u32>,
-    /// The estimated memory of the entries that have references.
+    /// The estimated memory of the entries that have references, in bytes.
     bytes: u64,
 }
 

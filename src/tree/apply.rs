@@ -145,7 +145,8 @@ impl Applier<'_> {
             .expect("the node is built in and cannot be deleted");
     }
 
-    /// Records an error transaction as its session's last resume, if it is a fence that the client has caused.
+    /// Records `txn` as its session's last resume if it is a fence, the error transaction that logs a resume. A fence
+    /// that a proxy has caused by moving the session is ignored.
     fn record_if_resume(&mut self, txn: &Txn) {
         let is_resume_by_client = txn.is_fence() && txn.cxid.to_i32() & FENCE_MOVE_BIT == 0;
         if is_resume_by_client {
@@ -216,9 +217,10 @@ impl Applier<'_> {
         let hashes = hashes.unwrap_or_else(|| self.store.hasher().node(&txn.path, txn.data.as_deref(), &stat));
 
         if let Some(existing) = self.store.nodes().find_hashed(&txn.path, hashes.path_hash) {
-            // This is a replay over a fuzzy snapshot, which may have lacked the node's ACL list. The parent is updated
-            // too: if the node was deleted and recreated during the snapshot, the parent may have been copied before
-            // this create. ZooKeeper updates the parent only for the plain create opcode.
+            // The node exists only if this transaction is being replayed over a fuzzy snapshot, which ZooKeeper writes
+            // while transactions are applied. Set the node's ACL, because the snapshot may have lacked that list.
+            // Update the parent too: if the node was deleted and recreated during the snapshot, the parent may have
+            // been copied before this create. ZooKeeper updates the parent only for the plain create opcode.
             self.store.replace_acl(existing, &txn.acl);
             self.advance_parent(parent, txn.parent_cversion, None);
             return OpResult::Error(Code::NodeExists.to_i32());
@@ -236,7 +238,8 @@ impl Applier<'_> {
         };
         let id = self.store.attach(parent, node);
 
-        // As in ZooKeeper, read the stat before a quota stats node receives its first count.
+        // Read the stat for the reply before the quotas are updated, as ZooKeeper does. If the new node is a quota's
+        // stats node, that update replaces its data.
         let stat = self.store.stat(id);
         self.quotas.on_created(self.store, &txn.path, data.len());
 
@@ -261,8 +264,9 @@ impl Applier<'_> {
         }
     }
 
-    /// Finds the parent of a path from an untrusted record. A path with an empty last component has no parent;
-    /// otherwise the node would be found under its parent's path.
+    /// Finds the parent of a path from a transaction, which may be malformed. Returns `None` if the path does not start
+    /// with a slash, or if its last component is empty. A node with an empty name would be found under its parent's
+    /// path.
     fn find_parent(&self, node_path: &str) -> Option<NodeId> {
         let is_nameless = node_path.ends_with('/') && node_path != path::ROOT;
         if !node_path.starts_with('/') || is_nameless {

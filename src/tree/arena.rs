@@ -16,7 +16,7 @@ const CHUNK_LEN: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct Arena<T> {
     chunks: Vec<Chunk<T>>,
-    /// The chunks that are not full. The last one takes the next value.
+    /// The indexes of the chunks that are not full. The next value goes into the last of them.
     non_full: Vec<usize>,
 }
 
@@ -156,7 +156,8 @@ impl ShardedTable {
     }
 }
 
-/// Picks the shard from the middle bits, because the tables use the low bits for the bucket and the top 7 for the tag.
+/// Returns the shard for a hash. It uses the middle bits, because each shard's table uses the low bits to choose a
+/// bucket, and the top 7 as the entry's tag.
 fn shard_of(hash: u64) -> usize {
     (hash >> SHARD_SHIFT) as usize & ((1 << SHARD_BITS) - 1)
 }

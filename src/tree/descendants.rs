@@ -1,8 +1,8 @@
 //! Maintains each node's descendant count lazily.
 //!
 //! A create or delete changes the count of every ancestor. Updating them all at once would make building a chain of
-//! nodes quadratic. Instead, the change is recorded at the parent, and moves toward the root only when a later change
-//! happens elsewhere.
+//! nodes take quadratic time. Instead, the change is recorded as a *pending entry* for the parent. The entry moves
+//! toward the root only when a later change happens in another part of the tree.
 //!
 //! Invariant: each pending entry still has to be added to its node and to all of its ancestors. The entries form one
 //! downward chain, each at a child of the previous one, so there is at most one per level. A node's pending amount is

@@ -14,7 +14,8 @@ use ids::SessionId;
 use crate::acl::AclList;
 use crate::path;
 
-/// With names of 60 bytes, this many children fill the largest reply that a Java client accepts by default.
+/// The number of children from which a parent is reported as *wide*, again at each power of two. With names of 60
+/// bytes, this many children fill the largest reply that a Java client accepts by default.
 const WIDE_CHILDREN_MIN: u32 = 16_384;
 
 /// What happened to a node.

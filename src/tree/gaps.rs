@@ -20,12 +20,13 @@ use crate::acl::{Acl, AclList};
 pub(crate) const ACL_KEY: i64 = i64::MIN;
 const ACL_SCHEME: &str = "zxid-gap";
 
-/// The most gaps that are kept. A gap is needed until the sessions from before it have been resumed or have expired.
-/// This limit drops one too early only if this many terms pass within one session timeout.
+/// The maximum number of gaps that are kept. A gap is needed until the sessions from before it have been resumed or
+/// have expired. This limit drops a gap too early only if this many epochs with writes begin within one session
+/// timeout.
 const GAPS_MAX: usize = 128;
 
-/// A gap of at least this many epochs is due to a recovery or a restore. Those skip more epochs than this, whereas a
-/// series of elections without a write uses up fewer.
+/// The number of skipped epochs from which a gap is attributed to a recovery or a restore. Both skip more epochs than
+/// this, whereas a series of elections without a write uses up fewer.
 const SKIPPED_EPOCHS_MIN: u32 = 4096;
 
 /// The most recent gaps, oldest first.
@@ -104,10 +105,11 @@ impl Gap {
 
     /// Returns whether a client that has seen the zxid `seen` has seen a state that was lost in this gap.
     ///
-    /// A zxid with counter 0 is no transaction. A ZooKeeper leader reports it until its first write, so it stands for
-    /// the state at the end of the earlier epochs. After ordinary elections, that is the state at `last`, which is not
-    /// lost. A recovery or a restore skips many epochs, and then every such zxid before the epoch of `next` counts as
-    /// lost. That includes the last skipped epochs, which an earlier restore may have used.
+    /// A zxid with counter 0 is not a transaction. A ZooKeeper leader reports such a zxid until its first write, so the
+    /// zxid stands for the state at the end of the earlier epochs. If the gap comes from ordinary elections, that is
+    /// the state at `last`, which is not lost. If the gap comes from a recovery or a restore, which skips many epochs,
+    /// then every such zxid before the epoch of `next` counts as lost. That includes the last skipped epochs, which an
+    /// earlier restore may have used.
     fn contains(self, seen: Zxid) -> bool {
         let is_inside = self.last < seen && seen < self.next;
         if !is_inside {

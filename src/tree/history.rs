@@ -66,7 +66,7 @@ impl History {
     #[cold]
     fn record_gap(&mut self, next: Zxid, sessions: &SessionTable) {
         if sessions.is_empty() {
-            // Only the client of an open session can have seen a lost zxid.
+            // Only the client of an open session can have seen a lost zxid. No session is open, so no gap is needed.
             self.gaps = Gaps::default();
         } else {
             self.gaps.record(self.last_zxid, next);

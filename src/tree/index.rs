@@ -1,8 +1,9 @@
 //! A sharded hash index from path to node.
 //!
-//! The top bits of the path's hash select a shard, and the remaining bits select a home slot. A lookup scans forward
-//! from there until it meets a greater hash. It confirms a match by comparing names up the parent chain. A small tree
-//! uses few shards, so that they fit in the CPU cache; they are split once, when the tree grows.
+//! The top bits of the path's hash select a shard. The remaining bits select the entry's *home slot* in that shard,
+//! where the entry is stored unless others have pushed it forward. A lookup scans forward from the home slot until it
+//! meets an empty slot or a greater hash. It confirms a match by comparing names up the parent chain. A small tree uses
+//! few shards, so that they fit in the CPU cache; they are split once, when the tree grows.
 //!
 //! Invariant: every node except the root is in exactly one shard, under its path's hash. Slots are sorted by hash, and
 //! each entry is at its home slot or follows it without a gap. A hit or a miss therefore ends within one or two cache
@@ -80,8 +81,9 @@ impl Index {
         (hash >> (u32::BITS - self.shard_bits)) as usize
     }
 
-    /// Finds the node at `path`, which has `hash` and is not the root. For a long path, the comparison stops at the
-    /// node of `cursor`.
+    /// Finds the node at `path`, which has `hash` and is not the root. A candidate is confirmed by comparing names up
+    /// to the root. For a long path the caller passes a `cursor`, and the comparison ends early at the cursor's node,
+    /// whose path is known.
     pub(crate) fn find(&self, slab: &Slab, hash: u32, path: &str, cursor: Option<&PathCursor>) -> Option<NodeId> {
         let shard = &self.shards[self.shard_of(hash)];
         match cursor {
@@ -161,7 +163,7 @@ const EMPTY: Slot = Slot { hash: 0, id: NONE };
 /// An ordered hash table with linear probing, for the hashes that share their top bits.
 #[derive(Clone, Default, Debug)]
 struct Shard {
-    /// One home slot per value of the scaled hash, followed by the overflow from the last home slots.
+    /// The home slots, followed by any entries that were pushed beyond the last home slot.
     slots: Vec<Slot>,
     /// The number of home slots.
     homes: u32,

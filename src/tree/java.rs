@@ -7,9 +7,11 @@
 //! - Other writes are correct, but exceed a limit of some versions: a very deep path, or a quota that 3.6 cannot parse.
 //!   Members do not reveal their version, so these limits apply to all of them.
 //!
-//! Limitation: what was written while there were no Java members still reaches one that joins later. For the second
-//! kind, that includes a member that has been down since the leader's process started. A dangerous ephemeral
-//! is still deleted when its session ends.
+//! Limitations:
+//!
+//! - A node that was written while there were no Java members still reaches a Java member that joins later. For the
+//!   second kind of write, that includes a Java member that has been down since the leader's process started.
+//! - An ephemeral whose deletion crashes ZooKeeper is still deleted when its session ends.
 
 use alloc::format;
 
@@ -60,7 +62,8 @@ fn exceeds_java_limit<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str>
         Request::Multi(ref ops) => ops.iter().find_map(|op| exceeds_java_limit(tree, op)),
         Request::Create(ref create) | Request::CreateIfNotExists(ref create) => {
             let path = create.path?;
-            // A new stats node is recounted, so its data does not matter.
+            // Only a new limits node can be unparsable. The data of a new stats node does not matter, because a recount
+            // of the subtree replaces it.
             let is_limits = is_quota_node(path, LIMITS) && !create.is_sequential();
             let is_unparsable = is_limits && !is_new_quota_parsable_by_3_6(tree, path, create.data);
             (is_too_deep(path) || is_unparsable).then_some(path)
@@ -77,7 +80,7 @@ fn exceeds_java_limit<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str>
 }
 
 fn is_too_deep(path: &str) -> bool {
-    // Comparing the length first saves the scan for nearly every path.
+    // A path has at least as many bytes as levels, so comparing the length first saves the scan for nearly every path.
     path.len() > DEPTH_MAX && path.matches('/').nth(DEPTH_MAX).is_some()
 }
 
@@ -149,7 +152,8 @@ fn is_fatal_to_create(tree: &Tree, path: &str) -> bool {
     }
 }
 
-/// Returns whether `path` is a quota node with this name. ZooKeeper never reads the root's.
+/// Returns whether `path` is a quota node with the name `wanted`. The quota nodes of the root do not count, because
+/// ZooKeeper never reads them.
 fn is_quota_node(path: &str, wanted: &str) -> bool {
     let Some((covered, name)) = path.strip_prefix(ROOT).and_then(|inside| inside.rsplit_once('/')) else {
         return false;

@@ -3,8 +3,8 @@
 //! Call `listing_begin`, then `listing_step` until it returns false. The tree may change between steps.
 //!
 //! Invariant: a listing returns exactly the children that existed at its start, each once and in no particular order. A
-//! new child is inserted before the cursor and marked as visited. If a child is deleted before it is visited, its name
-//! is saved.
+//! child that is created later goes to the front of the parent's list, which the listing has already passed, and is
+//! marked as visited. If a child is deleted before it is visited, its name is saved and returned by a later step.
 //!
 //! A listing uses one bit per visited child, plus the saved names.
 
@@ -32,7 +32,7 @@ pub(crate) struct Listings {
 struct Listing {
     id: ListingId,
     parent: NodeId,
-    /// The next child to visit.
+    /// The next child to visit, or `NONE` if the end of the list has been reached.
     cursor: NodeId,
     visited: IdSet,
     /// Names of children that were deleted before they were visited.

@@ -180,8 +180,8 @@ impl TreeLoader {
         Ok(())
     }
 
-    /// Returns the id of the list with this key. A list missing from a leader's snapshot gets a placeholder, until a
-    /// replayed create or setACL supplies it.
+    /// Returns the id in the tree's ACL table for the snapshot's `key`. If a leader's snapshot lacks that list, the id
+    /// is that of a placeholder, which grants nothing. A replayed create or setACL later gives the node its real list.
     fn resolve_acl_key(&mut self, key: i64) -> Result<u32, LoadError> {
         match self.acl_ids.get(&key) {
             Some(id) => Ok(*id),

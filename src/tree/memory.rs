@@ -40,7 +40,8 @@ pub(crate) fn of_acl(list: &[Acl]) -> u64 {
 
 /// Rounds up as the allocator does, which has four sizes between two powers of two.
 fn allocated(len: usize) -> u64 {
-    // Lengths below 64 bytes have the same steps as those from 64 to 128. Setting that bit changes no higher power.
+    // The allocator's sizes below 64 bytes are 16 bytes apart, like those from 64 to 128. Setting the bit for 64 makes
+    // a short length use that step, and does not change the highest bit of a longer one.
     let power_of_two_bits = (len | 64).ilog2();
     // The step between two sizes is a quarter of the power of two at or below the length.
     let step_bits = power_of_two_bits - 2;

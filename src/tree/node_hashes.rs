@@ -21,7 +21,7 @@ pub struct NodeHasher {
     pub(crate) options: TreeOptions,
 }
 
-/// The hashes that the tree needs for one node.
+/// The hashes that the tree needs to add or change one node.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeHashes {
     pub(crate) path_hash: u64,
@@ -33,13 +33,14 @@ pub struct NodeHashes {
     pub(crate) changed: Option<ChangedNode>,
 }
 
-/// The node of a setData, or the parent of a create.
+/// The existing node that a transaction changes: the target of a setData, or the parent of a create.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChangedNode {
     /// Its id in the tree that the transaction was prepared against. Clones of that tree have the same ids, because
     /// they apply the same transactions in the same order.
     pub(crate) id: NodeId,
-    /// Its hash in the index.
+    /// The hash of its path, as the index stores it. The tree compares it to confirm that `id` still refers to this
+    /// node.
     pub(crate) hash: u32,
     /// Its digest after the transaction.
     pub(crate) digest: u64,

@@ -7,8 +7,9 @@
 //! Invariant: a node is in the table from the first transaction that touches it until the last one is applied. During
 //! that time its latest change takes precedence over the tree.
 //!
-//! A change waits for a sync of the log, and drops out of the CPU cache during that time. Changes and their paths are
-//! therefore stored consecutively, so that the CPU can read ahead. A busy server does not allocate here.
+//! A change stays here until the log has been synced, and drops out of the CPU cache during that time. Changes and
+//! their paths are therefore stored consecutively, so that the CPU can read ahead when they are dropped. The buffers
+//! are reused, so a busy server does not allocate here.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -24,8 +25,8 @@ use crate::stat::StatPersisted;
 use crate::tree::Tree;
 use crate::znode::NodeId;
 
-/// The capacities above which an empty overlay shrinks its queue and its paths: a few times what the default
-/// `globalOutstandingLimit` needs.
+/// The capacities that the queue of changes and the buffer of paths keep when the overlay becomes empty. Any more, left
+/// by a burst, is freed. They are a few times what the default `globalOutstandingLimit` needs.
 const KEPT_CHANGES_MAX: usize = 8192;
 const KEPT_PATHS_MAX_BYTES: usize = 1 << 20;
 
@@ -35,9 +36,10 @@ pub(crate) struct NodeState {
     /// The node's id, or `None` if its create had not been applied when the overlay first saw it.
     pub(crate) id: Option<NodeId>,
     pub(crate) stat: StatPersisted,
-    /// The suffix of the next sequential child, which normally equals the stat's cversion. At `i32::MAX` the cversion
-    /// saturates, whereas this wraps to `i32::MIN` until everything is applied, as in ZooKeeper. Pipelined sequential
-    /// creates therefore still succeed.
+    /// The suffix of the next sequential child, which normally equals the stat's cversion. The two differ at
+    /// `i32::MAX`: the cversion stays there, whereas this field wraps to `i32::MIN` and keeps counting until all
+    /// prepared transactions are applied, as in ZooKeeper. Pipelined sequential creates therefore still get distinct
+    /// names.
     pub(crate) next_child: i32,
     pub(crate) child_count: u32,
     pub(crate) data_len: usize,
@@ -50,7 +52,8 @@ pub(crate) struct NodeState {
 /// A node's ACL, which may already be in the tree's ACL table.
 #[derive(Clone, Debug)]
 pub(crate) enum PendingAcl {
-    /// An id in the tree's ACL table. It stays valid, because a pending ACL change would be stored as `List`.
+    /// An id in the tree's ACL table. The id stays valid because the node in the tree keeps its reference: a prepared
+    /// change of the node's ACL would be stored as `List` instead. The open list is never freed.
     Table(u32),
     /// The list from a pending create or setACL.
     List(AclList),
@@ -66,7 +69,7 @@ impl NodeState {
     }
 }
 
-/// The number of changes recorded before this one.
+/// Identifies a change: the number of changes that were recorded before it.
 type ChangeNumber = usize;
 
 /// The state in which one transaction leaves one node.
@@ -212,7 +215,8 @@ impl Overlay {
         for (number, change) in self.queue.iter().rev().take_while(|(_, change)| change.zxid == zxid) {
             let latest = self.latest.find_entry(change.hash, |&latest| latest == number);
             let latest = latest.expect("the last transaction's changes are the latest of their nodes");
-            // The previous change may have expired between two slices of the multi.
+            // Make the node's previous change the latest one again. If that change has expired, which can happen
+            // between two slices of the multi, the tree already has that state, so remove the entry.
             match change.replaces {
                 Some(previous) if previous >= self.queue.first => *latest.into_mut() = previous,
                 _ => {

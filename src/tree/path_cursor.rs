@@ -38,7 +38,8 @@ impl PathCursor {
         }
 
         let parent = slab[id].parent;
-        // The root's path ends with a slash, so a step from or to it is not a plain append.
+        // A step appends a slash and a name to the parent's path. That does not work next to the root, whose path
+        // already ends with a slash.
         let can_step = id != ROOT && parent != ROOT && self.id != NONE && self.id != ROOT;
         let is_at_sibling = can_step && self.id != parent && slab[self.id].parent == parent;
         if is_at_sibling {

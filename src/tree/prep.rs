@@ -58,10 +58,12 @@ pub struct PrepSettings {
     pub create2_in_multi_as_create: bool,
     /// Reject writes that would crash a Java member. Set while the ensemble may contain one.
     pub protects_java_members: bool,
-    /// A write fails with SYSTEMERROR if it would grow [`Tree::memory_bytes`] beyond this.
+    /// The memory limit of the tree, or `None` for no limit. A write fails with SYSTEMERROR if it would grow
+    /// [`Tree::memory_bytes`] beyond this.
     pub data_limit_bytes: Option<u64>,
-    /// Creating an ephemeral fails with QUOTAEXCEEDED if its session already has this many in the tree. One transaction
-    /// deletes them all, so its time and memory grow with their number.
+    /// The maximum number of ephemerals per session. Creating one more fails with QUOTAEXCEEDED. Only those in the tree
+    /// count, and one with a long path counts as several. The limit exists because closing a session deletes all its
+    /// ephemerals in one transaction, whose time and memory grow with their number.
     pub ephemerals_max: u64,
     /// `jute.maxbuffer`. A recursive delete fails with NOTEMPTY if its request and its deletes together are longer,
     /// because other members might not accept the transaction.
@@ -123,15 +125,16 @@ impl PrepContext<'_> {
 pub struct Prep {
     pending: PendingState,
     last_zxid: Zxid,
-    /// The multi that the last slice did not finish.
+    /// The multi that the last call of `prepare_slice` did not finish, if any.
     unfinished: Option<Box<PartialMulti>>,
 }
 
-/// The maximum bytes to which one request's `auth` entries may expand; more gives INVALIDACL. Backpressure counts the
-/// bytes of requests, so a short request must not become a long transaction.
+/// The maximum number of bytes to which the `auth` entries in one request's ACLs may expand. Each such entry is
+/// replaced by all of the connection's authenticated identities. A request that needs more fails with INVALIDACL.
+/// Backpressure counts only the bytes of requests, so a short request must not become a long transaction.
 pub(crate) const EXPANSION_MAX_BYTES: usize = 256 * 1024;
-/// What each create of a multi adds to that limit. It is enough for several identities, or the subject of a
-/// certificate.
+/// The number of bytes that each create in a multi adds to [`EXPANSION_MAX_BYTES`]. It is enough for several
+/// identities, or the subject of a certificate.
 const EXPANSION_PER_CREATE_BYTES: usize = 1024;
 
 impl Prep {
@@ -328,7 +331,8 @@ fn close_session(pending: &mut PendingState, tree: &Tree, cx: &PrepContext<'_>) 
     paths.sort_unstable();
     paths.dedup();
 
-    // The overlay takes precedence: some of the tree's ephemerals will be deleted or have another owner by then.
+    // Keep only the nodes that the session will still own. A prepared transaction may have deleted one of the tree's
+    // ephemerals, or recreated it with another owner.
     paths.retain(|path| {
         let node = pending.lookup(tree, path);
         node.is_some_and(|node| node.state.stat.ephemeral_owner == session)

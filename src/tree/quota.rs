@@ -4,8 +4,8 @@
 //! Every other create, delete and setData adjusts the stats text of the deepest covering quota in place. Prep checks
 //! hard limits.
 //!
-//! Invariant: a path is covered if and only if its limits node exists, except that the root is never covered. Updating
-//! usage never changes the stats node's stat.
+//! A path is *covered* if it has a quota. Invariant: a path is covered if and only if its limits node exists, except
+//! that the root is never covered. Updating usage never changes the stats node's stat.
 //!
 //! ZooKeeper crashes on unparsable text. Here, unparsable limits mean no limits, and unparsable usage means zero.
 
@@ -37,8 +37,8 @@ const SEPARATORS: [char; 2] = [',', ';'];
 
 /// The text of a limits or stats node: key=value pairs. Four keys have a meaning, but all are preserved.
 ///
-/// This is a map because a client can fill a whole frame with keys, and the text is parsed again on every write that
-/// the quota covers.
+/// The pairs are kept in a map so that parsing does not take quadratic time. A client can fill a whole frame with keys,
+/// and the text is parsed again on every write that the quota covers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QuotaText<'a> {
     pairs: BTreeMap<&'a str, i64>,

@@ -102,8 +102,8 @@ impl Schemes {
 
     /// Validates and normalises a client's ACL, and returns the list to store.
     ///
-    /// `expansion_left` is the request's remaining byte budget for `auth` entries. Each takes 16 bytes in the frame,
-    /// but expands to all of the connection's identities.
+    /// `expansion_left` is the request's remaining byte budget for `auth` entries. The budget is needed because such an
+    /// entry takes only 16 bytes in the frame, but expands to all of the connection's authenticated identities.
     ///
     /// # Errors
     /// `InvalidAcl`, or `MarshallingError` for a null id in a scheme that uses ids, and for a null that ZooKeeper would
@@ -233,7 +233,8 @@ fn compares_null<'a>(kept: &BTreeSet<AclEntry<'a>>, entry: &AclEntry<'a>) -> boo
         return false;
     }
 
-    // A null sorts first, so if there is such an entry, it is the next one in the set.
+    // `None` sorts before every string, so `lowest` sorts before all kept entries that share its leading fields. If
+    // there is such an entry, it is the first one in the set from `lowest` on.
     let lowest = AclEntry { id: None, ..*entry };
     let Some(next) = kept.range(lowest..).next() else {
         return false;

@@ -5,8 +5,9 @@
 //! 3. `expire` runs every tick and returns the sessions that need a closeSession request.
 //! 4. `remove` drops a session when its closeSession is applied.
 //!
-//! Invariant: an open session is in the bucket of its expiry time, and a closing session is in none. After its last
-//! touch, a session lives for at least its timeout and at most one more tick (ZooKeeper's `ExpiryQueue`).
+//! Sessions that expire in the same tick form a *bucket*. Invariant: an open session is in the bucket of its expiry
+//! time, and a closing session is in none. After its last touch, a session lives for at least its timeout and at most
+//! one more tick (ZooKeeper's `ExpiryQueue`).
 //!
 //! `now` is the caller's monotonic time. The tracker does not know about connections, or which member owns a session.
 
@@ -119,7 +120,8 @@ impl SessionTracker {
     /// Starts tracking a new or restored session, with its full timeout from `now`. A known session is renewed.
     pub fn track(&mut self, id: SessionId, timeout_ms: i32, now: Millis) {
         if self.by_id.contains_key(&id.to_i64()) {
-            // The result is ignored, because a session that is closing must stay so.
+            // `renew` returns false for a session that is closing. Ignore that, because such a session must stay
+            // closing.
             self.renew(id, timeout_ms, now);
             return;
         }
@@ -310,7 +312,7 @@ pub fn first_session_id(server_id: u8, now_ms: u64) -> SessionId {
     let server = u64::from(server_id) << (CLOCK_BITS + COUNTER_BITS);
     let clock = (now_ms & ((1 << CLOCK_BITS) - 1)) << COUNTER_BITS;
     let base = (server | clock) as i64;
-    // Avoid the value that marks containers.
+    // A session id is stored as the owner of its ephemerals, where `i64::MIN` marks a container. Skip that value.
     SessionId::new(if base == i64::MIN { base + 1 } else { base })
 }
 

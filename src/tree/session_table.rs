@@ -1,6 +1,8 @@
 //! The sessions that are part of the replicated state, and how each was last resumed.
 //!
-//! Invariant: only an open session has a last resume, and every fence after `loaded_zxid` is known.
+//! A *fence* is a transaction that logs that a session was resumed on a new connection.
+//!
+//! Invariant: only an open session has a recorded resume, and the table has seen every fence after `loaded_zxid`.
 //!
 //! Expiry is not replicated, and is tracked by the `session` module.
 
@@ -15,7 +17,8 @@ use crate::hash::NumberMap;
 pub enum LastResume {
     /// With the fence that has this zxid.
     Fenced(Zxid),
-    /// Before this zxid, and without a fence. Only this copy of the tree knows of it.
+    /// The client resumed the session before this zxid, and no fence was logged. Only this copy of the tree has a
+    /// record of that resume.
     Unfenced(Zxid),
 }
 
@@ -25,7 +28,7 @@ pub(crate) struct SessionTable {
     timeouts_ms: BTreeMap<i64, i32>,
     /// The last resume of each open session by its client. Snapshots do not contain this.
     resumes: NumberMap<i64, LastResume>,
-    /// The zxid of the snapshot from which the tree was loaded.
+    /// The zxid of the snapshot from which the tree was loaded, or zero if it was not loaded from one.
     loaded_zxid: Zxid,
 }
 

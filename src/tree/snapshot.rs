@@ -4,12 +4,13 @@
 //! then nodes. Encoding and files are handled by the caller.
 //!
 //! Invariant: each node that existed at the start is emitted once, in its state at that time, and after its parent. The
-//! walk follows slab order and queues unemitted ancestors first. Before an unemitted node changes, `before_change`
-//! queues its old image, ancestors first, and the next steps drain the queue. Nodes created during the snapshot are
-//! marked as already emitted.
+//! snapshot visits the nodes in the order of their slots in the slab. If a node's ancestors have not been emitted yet,
+//! it queues them first. Before a node that has not been emitted changes, `before_change` queues a copy of its old
+//! state, again ancestors first, and the next steps emit the queue. Nodes created during the snapshot are marked as
+//! already emitted.
 //!
-//! The emitted nodes are hashed again, because the tree's digest is built from cached checksums and does not notice a
-//! value that has changed in memory.
+//! The emitted nodes are hashed again, and their sum is compared with the tree's digest. This detects a value that was
+//! corrupted in memory, which the tree's digest alone would miss because it is built from cached checksums.
 //!
 //! The queue holds each node at most once, and shares large data instead of copying it.
 

@@ -209,7 +209,8 @@ impl NodeStore {
         digest::node(node.content_crc, &node.stat())
     }
 
-    /// Returns the node that prep found for a transaction, unless this store has another node under its id.
+    /// Returns the existing node that prep found for a transaction, so that apply need not look it up. Returns `None`
+    /// if prep found none, or if this store has no node with that id and path hash.
     pub(crate) fn changed_node(&self, hashes: Option<NodeHashes>) -> Option<ChangedNode> {
         let changed = hashes?.changed?;
         let node = self.nodes.slab().get(changed.id)?;

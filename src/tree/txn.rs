@@ -43,8 +43,8 @@ impl Txn {
     }
 }
 
-/// The bits of a fence's cxid that hold the new member's id. The highest bit is set too, which keeps it far from any
-/// xid that clients use.
+/// The bits of a fence's cxid that hold the id of the member on which the session was resumed. The cxid's highest bit
+/// is set too, which keeps the cxid far from any xid that clients use.
 pub const FENCE_MEMBER_BITS: i32 = 0x7f_ffff;
 /// The bit of a fence's cxid that is set if a proxy moved the session, and clear if its client resumed it.
 pub const FENCE_MOVE_BIT: i32 = 0x80_0000;
@@ -163,8 +163,8 @@ impl TxnOp {
         matches!(self, TxnOp::Error(_))
     }
 
-    /// Copies large data, which will stay in the tree, into memory allocated by the calling thread. The allocator does
-    /// not reuse memory of a thread that has exited.
+    /// Copies large data, which will stay in the tree, into memory allocated by the calling thread. Recovery decodes
+    /// transactions on a thread that exits afterwards, and the allocator does not reuse the memory of such a thread.
     pub fn adopt_large_data(&mut self) {
         match self {
             TxnOp::Create(create) => copy_if_large(&mut create.data),
@@ -178,7 +178,8 @@ impl TxnOp {
         }
     }
 
-    /// Returns an operation of a multi that changes nothing. No member evaluates a check that is in the log.
+    /// Returns a placeholder for an operation of a multi that succeeds without a change. It is encoded as a check,
+    /// because no member evaluates a check when it applies a transaction.
     pub(crate) fn no_change(path: &str) -> TxnOp {
         TxnOp::Check {
             path: path.into(),

@@ -176,13 +176,16 @@ struct Watcher {
     /// Whether reports include this watcher. As in ZooKeeper, it stays included after its last data watch has fired,
     /// but not after it has removed that watch.
     is_reported: bool,
-    /// The last trigger that notified it, so that each trigger notifies it only once.
+    /// The number of the last trigger that notified this watcher, so that a trigger notifies it only once, however many
+    /// of its watches match. A *trigger* is one event for one path.
     last_trigger: u64,
-    /// Its watches are fired only by [`Watches::replay`].
+    /// Whether the watcher is paused. [`Watches::replay`] then fires its watches, but ordinary changes do not.
     is_paused: bool,
-    /// The memory of its registrations and of their paths, as if it shared no path.
+    /// The memory of its registrations and of their paths, in bytes. Each registration counts its path in full, even if
+    /// the path is shared.
     bytes: u64,
-    /// The memory of the events that the caller keeps for it instead of watches.
+    /// The memory, in bytes, of its *withheld* events. These are missed events that the caller keeps instead of
+    /// watches, because the client may not read their znodes. The caller reports the amount with `set_withheld_bytes`.
     withheld_bytes: u64,
 }
 
@@ -506,8 +509,9 @@ impl Watches {
         }
     }
 
-    /// Returns whether a registration in `list` leaves the data table's pair count unchanged. That is the case for the
-    /// child table, which has its own count, and if the data table's other list already has the pair.
+    /// Returns whether adding or removing a registration in `list` leaves the number of (watcher, path) pairs in the
+    /// data table unchanged. That is the case for the `Child` list, which has its own count. It is also the case if the
+    /// watcher has a registration for the path in the data table's other list, because the pair counts only once.
     fn is_counted_elsewhere(&self, watcher: WatcherId, path: u32, list: RegistrationList) -> bool {
         let other = match list {
             RegistrationList::Child => return true,

@@ -1,8 +1,9 @@
 //! Keeps the next owner of a directory from using the log while a write of the previous owner is in flight.
 //!
-//! A direct write through io_uring outlives its process, and so the directory's lock. If it reached the disk after the
-//! next owner had written the same block, acknowledged records would be lost. The write keeps its file open, so a lock
-//! on that open file lasts as long as the write.
+//! A direct write through io_uring can still be in flight after its process has exited and the directory's lock is
+//! free. If that write reached the disk after the next owner had written the same block, acknowledged records would be
+//! lost. The write keeps its file open, so a lock on that open file lasts as long as the write, and the next owner
+//! waits for that lock.
 //!
 //! Invariant: only a file with a [`SegmentLock`] is written through io_uring.
 //!
@@ -28,7 +29,8 @@ use crate::sys::byte_lock::{self, Extent};
 /// The lowest offset of a locked byte. The highest is the last one that a file can have.
 const OFFSET_MIN: i64 = 1 << 62;
 
-/// Only the newest segments are open: the prepared one, the active one, and full ones whose last batch is not durable
+/// The number of segments, newest first, for which [`wait_for_direct_io`] is called. Older ones cannot be open for
+/// writing: the log keeps open only the prepared segment, the active one, and full ones whose last batch is not durable
 /// yet.
 const OPEN_SEGMENTS_MAX: usize = 4;
 
@@ -87,7 +89,8 @@ impl SegmentLock {
 }
 
 impl Drop for SegmentLock {
-    /// Closing the file is not enough: a forked child may share it, and glommio closes its descriptor later or never.
+    /// Releases the lock explicitly if no write is in flight. Closing the file would not be enough: a forked child may
+    /// share the open file, and glommio closes its own descriptor later or never.
     fn drop(&mut self) {
         if self.writes.get() == 0 {
             // If this fails, the kernel releases the lock when the file's last descriptor is closed.
@@ -109,7 +112,7 @@ pub(super) fn wait_for_writes(base: &Path) {
 
     let (waiting, ended) = mpsc::channel();
     thread::scope(|scope| {
-        // Without this thread, only the log line is missing.
+        // Ignore a failure to spawn the thread, because it only logs the wait.
         let _ = thread::Builder::new()
             .name("lock-wait".to_owned())
             .spawn_scoped(scope, move || log_wait(base, &ended));

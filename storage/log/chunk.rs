@@ -1,7 +1,8 @@
 //! A chunk: one batch in memory. Records are encoded directly into the buffer that is written to disk.
 //!
-//! The buffer starts at a block boundary of the file. The bytes already in that block are copied in front of the batch
-//! and written again with it. They are identical, so it does not matter which of the two writes survives a crash.
+//! Writes cover whole blocks, so the buffer starts at a block boundary of the file. The bytes that earlier batches
+//! wrote to that block are copied in front of this batch, and are written again with it. They are unchanged, so those
+//! batches are intact whether the old or the new write of the block survives a crash.
 
 use std::rc::Rc;
 
@@ -31,7 +32,9 @@ pub(super) struct Chunk<F: DiskFile> {
     /// The CRC of the last record so far.
     pub chain: u32,
     pub last_seq: u64,
-    /// Whether the write also covers the next block, for a copy of this empty batch.
+    /// Whether the write also covers the next block, and stores a *witness* there: a copy of this empty batch. The
+    /// witness still proves that the preceding records were durable if the block that they share with this batch is
+    /// lost.
     pub has_witness: bool,
 }
 
@@ -118,8 +121,9 @@ impl<F: DiskFile> Chunk<F> {
         batch.encode(self.file_offset + self.batch_at as u64, &mut bytes[self.batch_at..]);
         bytes[self.used..len].fill(0);
         if self.has_witness {
-            // The witness is stored at the end of its block. A later batch that enters this block writes all of it, so
-            // the witness is gone before a scan could reach its offset.
+            // Store the witness at the very end of its block, so that a scan never takes it for the next batch. A later
+            // batch that enters this block overwrites the whole block, so the witness is gone before the log can reach
+            // its offset.
             let witness_at = len - BATCH_HEADER_LEN;
             batch.encode(self.file_offset + witness_at as u64, &mut bytes[witness_at..]);
         }
@@ -146,6 +150,7 @@ pub(crate) struct Active<F: DiskFile> {
     pub cursor: Cursor,
     /// Whether the segment is closed to further batches.
     pub closed: bool,
-    /// The bytes from the start of the block that holds `cursor.offset` up to it, if no chunk is open.
+    /// The bytes of the log's last, partial block, from the start of that block up to `cursor.offset`. The next chunk
+    /// writes them again in front of its batch. They are up to date only while no chunk is open.
     pub tail: Vec<u8>,
 }

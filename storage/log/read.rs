@@ -9,10 +9,11 @@
 //! same checks as recovery: each record continues the CRC chain, and each segment header records where the previous
 //! segment ended.
 //!
-//! Mapped bytes never change. A segment is written only after its durable end, except that the block at that position
-//! is rewritten with the same bytes, and a cursor reads only before that end. A mapped segment that is purged or
-//! truncated away is unlinked but not reused (`pin`), so it can still be read to its end. A cursor that follows the end
-//! of the log maps the segment again for each new batch, which costs a few system calls.
+//! The bytes that a cursor reads never change. A cursor reads only up to a segment's durable end, and the log writes
+//! only after that end, except that it rewrites the block at that position with the same bytes. A cursor also *pins*
+//! its segment: if the segment is purged or truncated away, its file is unlinked but not reused, so the cursor can
+//! still read it to its end. A cursor that follows the end of the log maps the segment again for each new batch, which
+//! costs a few system calls.
 //!
 //! A page that has become unreadable is reported as damage, even if it was read before (see `DiskMap`). It is never
 //! mistaken for the end of the log, which is known from the log's state in memory.
@@ -210,16 +211,17 @@ impl<D: Disk> LogCursor<D> {
 
     /// Continues after the current segment, and possibly later ones, were purged.
     ///
-    /// The purge is harmless if the skipped part has no records for this cursor. That part may be an empty batch or
-    /// segment, or lie below a starting seq that was beyond the durable end. Returns true, because the new scan may
-    /// have more to read.
+    /// The cursor can continue if the purged part has no records above `self.after`, and fails with `Purged` otherwise.
+    /// That part may have held only empty batches, or only records below a starting seq that was beyond the durable
+    /// end. Returns true, because the new scan may have more to read.
     async fn skip_purged(&mut self, wait: Wait) -> Result<bool, ReadError> {
         if self.view.state.borrow().oldest() > self.after {
             return Err(self.view.purged());
         }
 
         let (scan, _) = Scan::after(&self.view, self.after, wait).await?;
-        // If both scans are after the same record, they must have reached it through the same chain of CRCs.
+        // The new scan cannot be checked against the purged segments. But if both scans are positioned after the same
+        // record, their CRC chains must be equal.
         let old = self.scan.at();
         let new = scan.at();
         if old.last_seq == new.last_seq && old.chain != new.chain {
@@ -240,7 +242,8 @@ pub(super) struct LogView<D: Disk> {
 /// A segment that has durable data.
 struct ReadableSegment {
     info: SegmentInfo,
-    /// The end of that data, if the segment may still grow.
+    /// The offset at which the durable data ends, if this is the last durable segment and so may still grow. `None` for
+    /// an earlier segment.
     durable_end: Option<u64>,
 }
 
@@ -333,7 +336,8 @@ struct CurrentBatch {
 /// The position of a scan.
 #[derive(Clone, Copy)]
 struct ScanPosition {
-    /// After the last record read, or before the next one if its batch header has been read.
+    /// The position after the last record read, or after the next batch header if the scan has already read that
+    /// header.
     at: Cursor,
     batch: Option<CurrentBatch>,
     /// Whether the scan has passed the batch that closes the segment.
@@ -375,7 +379,8 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
     /// Maps a segment, verifies its header, and starts a scan before its first batch.
     async fn open<D: Disk<Map = M>>(view: &LogView<D>, info: SegmentInfo, wait: Wait) -> Result<Scan<M>, ReadError> {
         let path = view.dir.join(segment::name(info.index));
-        // Map the file before reading the durable end. Everything durable by then is in the map.
+        // Pin the segment first, so that a purge cannot reuse its file while it is being mapped. Map the file before
+        // reading the durable end: everything that is durable by then is in the map.
         let pin = view.state.borrow_mut().pin(info.index);
         let map = Arc::new(view.map_segment(info.index, &path, wait).await?);
         let header = view.read_header(info.index, &path, &map, wait).await?;

@@ -28,7 +28,8 @@ pub(crate) struct State<F: DiskFile> {
     /// The position up to which the log is durable.
     pub durable: Position,
     pub durable_seq: u64,
-    /// Whether the last batch holds records that no later batch proves durable.
+    /// Whether the last durable batch holds records, so that no later batch proves them durable yet. Without that
+    /// proof, recovery would treat damage to the batch as a torn write. `Log::mark` writes the proof.
     pub(super) needs_proof: bool,
     /// The error that has closed the log.
     pub failed: Option<SyncError>,
@@ -55,8 +56,8 @@ pub(crate) struct SegmentInfo {
     pub prev_seq: u64,
     /// The offset at which the segment ends, if it was truncated.
     pub cut_at: Option<u64>,
-    /// Whether the previous table entry is this segment's predecessor. If not, that entry is left over from an
-    /// interrupted purge.
+    /// Whether the previous table entry is this segment's predecessor in the log. If not, that entry is left over from
+    /// an interrupted purge or has no valid header, and cursors cannot read it or any older entry.
     pub linked: bool,
 }
 
@@ -123,8 +124,9 @@ impl<F: DiskFile> State<F> {
     /// Opens an empty batch if the last batch holds records that are not yet proven durable, and nothing else is
     /// pending.
     ///
-    /// The batch usually shares a block with those records. It is therefore repeated in the next block, as a witness
-    /// that survives the loss of that block.
+    /// The empty batch usually shares a block with those records, so losing that block would destroy both the records
+    /// and the proof. A copy of the batch, the *witness*, is therefore written to the next block, if the segment has
+    /// one.
     pub(super) fn begin_mark(&mut self) {
         let is_idle = self.open.is_none() && self.sealed.is_empty();
         if is_idle && self.needs_proof && self.fits(0) {

@@ -70,7 +70,8 @@ impl<D: Disk> Log<D> {
         }
         self.sync().await?;
 
-        // Prove the new header durable. Otherwise its loss would silently bring back the truncated records.
+        // Write a second batch, which proves that the new header was durable. Without it, recovery would take a lost
+        // header for an unused segment, and would silently bring back the truncated records.
         self.state.borrow_mut().needs_proof = true;
         self.mark().await?;
         if let Err(error) = self.remove_dropped_segments().await {

@@ -20,21 +20,25 @@ use crate::sys::map::WriteMap;
 /// The most buffers that a file keeps for reuse. The log fills one while another is being written.
 const SPARE_BUFFERS_MAX: usize = 2;
 
-/// Longer buffers are not kept, so that the batch after a disk stall does not hold its memory on a quiet server.
+/// The length of the longest buffer that is kept for reuse. A disk stall can produce one very long batch, whose memory
+/// would otherwise stay allocated on a quiet server.
 const SPARE_LEN_MAX_BYTES: usize = 4 << 20;
 
-/// A write can block its thread on the file system's journal, even through io_uring. It therefore starts on the
-/// executor only within `FAST_SYNC_WINDOW` of a sync that took at most `FAST_SYNC_MAX`.
+/// The longest sync that counts as fast. A write can block its thread on the file system's journal, even through
+/// io_uring. A write therefore starts on the executor's thread only if the last sync was fast and began less than
+/// `FAST_SYNC_WINDOW` ago. Otherwise it runs on a file thread.
 const FAST_SYNC_MAX: Duration = Duration::from_millis(20);
 const FAST_SYNC_WINDOW: Duration = Duration::from_secs(1);
 
-/// A write that fails with EAGAIN or EINTR is retried this often, with the delay below: for about a second.
+/// The maximum number of retries of a write that fails with EAGAIN or EINTR. With `RETRY_DELAY` between them, they take
+/// about a second.
 const RETRIES_MAX: u32 = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// An open file.
 pub struct OsFile {
-    /// Only a segment has a lock.
+    /// The lock that makes the next process wait for this file's writes. `None` if the file is not a segment, or could
+    /// not be locked.
     lock: Option<SegmentLock>,
     file: File,
     path: PathBuf,
@@ -43,10 +47,11 @@ pub struct OsFile {
     has_direct_flag: Cell<bool>,
     /// The map of [`Strategy::Mapped`]. It is created on the first write, when the file has its full length.
     map: RefCell<Option<WriteMap>>,
-    /// The memory of earlier writes.
+    /// The buffers of completed writes, kept for reuse.
     spare: RefCell<Vec<Vec<u8>>>,
     disk: OsDisk,
-    /// When the last sync began, if it was fast.
+    /// When the last durable write began, if it took at most [`FAST_SYNC_MAX`]. `None` if it was slower, or if there
+    /// has been none.
     last_fast_sync_at: Cell<Option<Instant>>,
 }
 
@@ -101,8 +106,8 @@ impl OsFile {
 
     /// Writes `memory[range]` at `offset`.
     ///
-    /// A retry writes all bytes again, and with O_DSYNC also syncs them again. Its result therefore depends on no
-    /// earlier attempt, unlike that of a repeated sync.
+    /// Retrying a write is safe, although retrying a sync is not. A retry writes all bytes again, and with O_DSYNC also
+    /// syncs them again, so its result does not depend on any earlier attempt.
     async fn write_with_retries(
         &self,
         memory: &mut Vec<u8>,
@@ -126,7 +131,7 @@ impl OsFile {
             };
             match written {
                 Ok(len) if len == range.len() => return Ok(()),
-                // A signal can cut a write short. If it happens again, the disk is full.
+                // Retry the first short write, which a signal can cause. Treat a second one as a full disk.
                 Ok(_) if was_short => return Err(io::ErrorKind::StorageFull.into()),
                 Ok(_) => was_short = true,
                 Err(error) => match Errno::from_io_error(&error) {
@@ -139,7 +144,7 @@ impl OsFile {
                 },
             }
 
-            // A retry may block, so it leaves the executor unless the caller has asked to block it.
+            // A retry may block, so run it on a file thread, unless the caller allows the executor to block.
             if wait == Wait::Async {
                 route = Route::Thread;
             }
@@ -157,8 +162,8 @@ impl OsFile {
             Wait::Blocking => Route::Inline,
             Wait::Async if !is_fast() => Route::Thread,
             Wait::Async if !is_direct(self.strategy) => Route::Inline,
-            // A write through io_uring can outlive the process. It needs the segment's lock, which the next process
-            // waits for.
+            // A write through io_uring can outlive this process. Use the ring only if the file holds a segment lock,
+            // which makes the next process wait for that write.
             Wait::Async if self.has_direct_flag.get() && self.lock.is_some() => Route::Ring,
             Wait::Async => Route::Thread,
         }
@@ -248,7 +253,8 @@ impl DiskFile for OsFile {
 
         let mut waiting = None;
         while let Err(error) = self.write_with_retries(&mut memory, range.clone(), offset, wait).await {
-            // A write that also syncs is not retried: it is unknown which of the two ran out of space.
+            // Wait for space and retry only if the write is separate from the sync. With O_DSYNC the error may come
+            // from the sync, and a failed sync must not be retried.
             if write_syncs || !is_no_space(&error) {
                 return Err(error);
             }
@@ -294,7 +300,8 @@ impl DiskFile for OsFile {
     }
 
     async fn close(self) -> io::Result<()> {
-        // The lock has a descriptor too, and the last one must be closed on a file thread.
+        // Drop the lock first, because it holds a second descriptor of the file. Closing the last descriptor may block,
+        // so that must happen in `close`, on a file thread.
         drop(self.lock);
         self.file.close().await
     }

@@ -95,7 +95,8 @@ pub(super) fn is_copy_on_write(path: &Path) -> bool {
     statfs(dir).is_ok_and(|statistics| copies_on_write(&statistics))
 }
 
-/// Returns whether `dir`, which need not exist yet, is on ext4. XFS shares the blocks of a file with its copies.
+/// Returns whether `dir`, which need not exist yet, is on ext4, where files never share blocks. XFS does not qualify,
+/// because it can share the blocks of a file with its copies.
 pub(super) fn never_shares_blocks(dir: &Path) -> bool {
     // The prefix gives a relative path an ancestor that exists.
     let dir = Path::new(".").join(dir);

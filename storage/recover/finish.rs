@@ -107,7 +107,8 @@ async fn make_end_durable<F: DiskFile>(file: &F, path: &Path, end: &End) -> Resu
             .map_err(OpenError::io("wipe the torn tail of", path))?;
     }
 
-    // This also covers a wipe that the previous process exited before syncing.
+    // Sync even if there was no torn tail, because the previous process may have wiped one and exited before it synced
+    // the wipe.
     file.sync().await.map_err(OpenError::io("sync", path))?;
     Ok(tail)
 }
@@ -184,8 +185,8 @@ async fn clean_directory<D: Disk>(
     Ok(Adopted { next, spares })
 }
 
-/// Opens a prepared segment, and wipes the segment header and batch header that a torn first batch may have left.
-/// Otherwise the old batch could become valid under the next segment header.
+/// Opens a prepared segment, and wipes the segment header and the batch header that a torn first batch may have left in
+/// it. Otherwise that old batch could appear valid once the log writes a new header to this segment.
 async fn adopt_next<D: Disk>(
     disk: &D,
     options: &LogOptions,

@@ -129,8 +129,9 @@ fn header_if_used<D: Disk>(disk: &D, file: &SegmentFile, is_newer_used: bool) ->
     }
 }
 
-/// Builds the segment table. If a segment below the scanned range has an invalid header, it takes the `prev_seq` of its
-/// successor, so that no segment is purged too early.
+/// Builds the segment table, which lists every segment of the log, oldest first. `used` are the segments that recovery
+/// reads, and `lower` the older ones. A segment in `lower` with an invalid header takes the `prev_seq` of its
+/// successor, which is an upper bound for its own, so that no segment is purged too early.
 pub(super) fn segment_table<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeque<SegmentInfo> {
     let mut table = VecDeque::<SegmentInfo>::new();
     for (at, MappedSegment { file, header, .. }) in used.iter().enumerate() {

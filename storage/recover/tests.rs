@@ -478,7 +478,7 @@ fn storage_reads_no_clock() {
             files.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         } else if path.extension().is_some_and(|ext| ext == "rs") {
             let text = std::fs::read_to_string(&path).unwrap();
-            // This file times its syncs with the monotonic clock, which does not jump.
+            // `os/file.rs` may use the monotonic clock, which does not jump, to time its syncs.
             let [_monotonic, wall_clocks @ ..] = &clocks;
             let clocks = if path.ends_with("os/file.rs") {
                 &wall_clocks[..]

@@ -88,8 +88,9 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         let stop = self.batches(segment, cut_at)?;
         let cursor = stop.cursor;
 
-        // A segment that stops before its closing batch or truncation point has lost data if anything later was
-        // durable.
+        // A segment must end with its closing batch or at its truncation point, unless it is the end of the log. If the
+        // scan stopped elsewhere, and a later segment or batch proves that this position was durable, then acknowledged
+        // data is lost.
         let ends_here = stop.closed || cut_at == Some(cursor.offset);
         let position = Position {
             index: file.index,
@@ -99,7 +100,8 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             || newer.is_some() || segment::proof_of_loss(map, Some(header.segment_id.salt), position).is_some();
         let is_loss = !ends_here && has_proof();
 
-        // The segment's header is written with its first batch.
+        // Find where the write of the last batch began. The first batch is written together with the segment's header,
+        // from offset 0. Any other batch is written from the start of its block.
         let written_from = if stop.last_batch_at == BATCHES_AT {
             0
         } else {

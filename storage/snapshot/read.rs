@@ -15,7 +15,8 @@ use crate::record::{u32_at, u64_at};
 /// The most bytes that the trailer and the footer take.
 pub(crate) const TAIL_LEN_MAX: usize = trailer_blocks(METADATA_LEN_MAX) * BLOCK;
 
-/// The damage of a snapshot that has another one's name.
+/// The damage that is reported if the seq in a snapshot's header differs from the one in its file name. The seq is at
+/// offset 16.
 pub(crate) const OTHER_SEQ: DamageAt = damage_at(
     16,
     "the seq in its header differs from its name: files were swapped or renamed",
@@ -90,7 +91,8 @@ impl<M: DiskMap> SnapshotReader<M> {
     /// # Errors
     /// If the header, trailer or footer is damaged.
     pub fn new(bytes: M, path: &Path) -> Result<SnapshotReader<M>, SnapshotError> {
-        // The whole file serves as both head and tail. A lost page is reported first, because it also fails a checksum.
+        // Pass the whole file as both head and tail. Check for unreadable pages before using the result: such a page
+        // also fails a checksum, but the disk error is the more precise cause.
         let scan = ChunkScan::new(&bytes, &bytes, bytes.len());
         check_readable(&bytes, path)?;
         let scan = scan.map_err(|damage| damage.in_file(path))?;

@@ -18,7 +18,8 @@ use crate::disk::{DiskMap, UNREADABLE};
 /// A read-only map of a whole file.
 #[derive(Debug)]
 pub struct ReadMap {
-    /// Declared first so that it is dropped first: the map must outlive its registration.
+    /// The map's entry in the SIGBUS handler's table. It is declared first so that it is dropped first, because the
+    /// registration must end before the memory is unmapped.
     registration: MapRegistration,
     mapping: Mapping,
 }
@@ -26,11 +27,12 @@ pub struct ReadMap {
 /// The most maps that wait for [`UNMAPPER`]. Further ones are unmapped in place.
 const UNMAP_QUEUE_LEN_MAX: usize = 64;
 
-/// Unmaps files whose readers must not wait. If a file has been removed, unmapping it frees its blocks, which waits for
-/// the file system's journal. Each queued call holds one segment that a reader has finished with.
+/// The thread that unmaps files for readers that must not block. Unmapping can block: if the file has been removed,
+/// that frees its blocks, which waits for the file system's journal. Each queued call holds one segment that a reader
+/// has finished with.
 static UNMAPPER: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::serial_bounded("unmap", UNMAP_QUEUE_LEN_MAX));
 
-/// A memory map, and where it is unmapped.
+/// A memory map that is unmapped when it is dropped, either in place or on the [`UNMAPPER`] thread.
 #[derive(Debug)]
 struct Mapping {
     /// `None` only during the drop.

@@ -20,7 +20,8 @@ use crate::snapshot::parse_list;
 /// What a store knows about committed member lists.
 #[derive(Default)]
 pub(super) struct KnownLists {
-    /// The list that both copies in the file are known to hold.
+    /// The list that is known to be durable in both copies in the file, so that it need not be saved again. `None` if
+    /// the file's contents are not known to be complete and durable.
     saved: Option<Arc<EnsembleConfig>>,
     /// The newest list that the replayed log shows to be committed.
     logged: Option<Arc<EnsembleConfig>>,
@@ -56,7 +57,9 @@ where
             is_redundant: true,
         }) = &stored
         {
-            // The previous process may have died between its rename and the directory sync.
+            // Sync the directory before the list is treated as saved. The previous process may have died after it
+            // renamed the file but before it synced the directory, and a power failure could then still undo the
+            // rename.
             self.disk
                 .sync_dir(&paths.base)
                 .await
@@ -85,8 +88,9 @@ where
         Ok(())
     }
 
-    /// Removes the stored list, durably, for a server that runs without reconfiguration. Its members may change in
-    /// other ways, and the list must not return if reconfiguration is enabled again.
+    /// Removes the stored list, durably, for a server that runs without reconfiguration. The operator may change the
+    /// members in the configuration during that time, so the outdated list must not take effect if reconfiguration is
+    /// enabled again.
     pub async fn remove_members(&self) -> Result<(), RunError> {
         let paths = self.paths();
         let removed = match self.disk.remove(&paths.committed_members()).await {

@@ -1,7 +1,8 @@
 //! Records in the `identity` file how far a member's log has reached.
 //!
-//! A log whose end was overwritten looks like a shorter log. A member would vote with it, and could win because of its
-//! epoch. The record is in another file, so that the next start detects the loss.
+//! A log whose end was overwritten looks like a valid, shorter log. The member would vote with that log, and could win
+//! the election because of its epoch, although it has lost acknowledged transactions. The end of the log is therefore
+//! recorded in a separate file, and the next start compares the two.
 //!
 //! Invariant: the recorded zxid is durable in the log of the recorded generation. It is lowered before a truncation.
 
@@ -28,8 +29,10 @@ where
     /// The disk has failed. The process must exit.
     pub async fn record_durable_end(&self) -> Result<(), RunError> {
         let recording = self.recording.lock().await;
-        // The record is about the log of the generation that the register names. A damaged member uses an empty log
-        // instead, and a member with a staged state uses that state's log.
+        // The recorded zxid must describe the log of the generation that the register names, so record nothing while
+        // another log is active: a damaged member uses an empty log, and a member with a staged state uses that state's
+        // log. Record nothing before the register exists either, because the next start would conclude from the
+        // recorded zxid that the register was lost.
         let uses_other_log = self.is_damaged() || self.staged.borrow().is_some();
         if uses_other_log || self.register.borrow().is_none() {
             return Ok(());

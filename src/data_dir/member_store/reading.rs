@@ -7,8 +7,8 @@
 //! absent, like purged ones, and the learner is sent a snapshot instead. Damage that is only found during a read is
 //! remembered for when the learner reconnects.
 //!
-//! At most [`CURSORS_MAX`] cursors are kept between reads, each with one mapped segment. The one that has been idle
-//! longest is evicted.
+//! A *cursor* is a position in the log, which is cached between two reads of one learner. At most [`CURSORS_MAX`]
+//! cursors are cached, each with one mapped segment. The one that has been idle longest is evicted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -48,10 +48,11 @@ pub type Entries = Vec<(Zxid, Bytes)>;
 /// Cached cursors at the positions where learners stopped reading, least recently used first.
 pub(super) struct Readers<D: Disk> {
     idle: RefCell<VecDeque<Reader<D>>>,
-    /// How many times the log was replaced or truncated. An older reader would return entries that no longer belong to
-    /// this server.
+    /// The number of times that the log was replaced or truncated. A reader that was created under a lower number is
+    /// discarded, because it could return entries that are no longer in this server's log.
     log_version: Cell<u64>,
-    /// A read that starts at or before this zxid runs into damage.
+    /// The highest zxid from which a read has run into damage, or `None` if no read has. `locate` reports this zxid and
+    /// all earlier ones as not found, so that the learner gets a snapshot instead of the same failing read.
     damaged_after: Cell<Option<Zxid>>,
 }
 
@@ -149,7 +150,8 @@ impl<D: Disk> MemberStore<D>
 where
     D::Map: Send,
 {
-    /// Finds the neighbours of `zxid` in the log.
+    /// Finds the last zxid in the log at or below `zxid`, and the first one above it. Also reports whether the log
+    /// after `zxid` is so long that a snapshot is cheaper to send.
     pub async fn locate(&self, zxid: Zxid) -> LogLookup {
         let log = self.log.log();
         let located = match log.locate_async(zxid.to_u64()).await {
@@ -224,7 +226,7 @@ where
         };
 
         if self.readers.log_version.get() != log_version {
-            // Neither the entries nor an error describe the current log.
+            // The log was replaced or truncated during the read, so the result, even an error, is about the old log.
             return None;
         }
         match read {
@@ -263,7 +265,8 @@ where
             }
         }
 
-        // A learner that has caught up gets further entries from the leader's memory. A backup will read again.
+        // Keep the reader only if it will be used again. A learner that has reached `upto` gets further entries from
+        // the leader's memory, but a backup continues to read from the log.
         let has_caught_up = is_past_end || reader.after >= upto;
         let will_continue = !has_caught_up || reader.link == BACKUP_LINK;
         if will_continue && !entries.is_empty() {

@@ -31,7 +31,7 @@ const FIRST_BODY_PAGE: u64 = 4096;
 /// The values of the `reload` argument of a truncation.
 const WITH_RELOAD: bool = true;
 const WITHOUT_RELOAD: bool = false;
-/// How many calls fail after a fault is injected.
+/// The number of calls that fail after a fault is injected.
 const ONE_FAILURE: usize = 1;
 
 type OpenResult = Result<(MemberStore<MemDisk>, Tree, RecoveryStats), RunError>;

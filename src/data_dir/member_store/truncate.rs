@@ -112,11 +112,14 @@ where
             .map_err(|source| self.snapshot_dir_error("list", source))?;
         let tree = self.check_remaining_state(&log, last, &snapshots, reload).await?;
 
+        // Lower the recorded end of the log first. If the log were truncated first, a crash in between would leave a
+        // log that ends before the recorded zxid, which the next start treats as damage.
         let recording = self.recording.lock().await;
         self.record_reached(last, &recording)
             .await
             .map_err(CannotTruncate::Identity)?;
-        // A requested purge relied on a snapshot that may be removed now.
+        // Cancel pending purges of the log. A purge assumes that a snapshot covers the purged segments, and that
+        // snapshot may be one of those that are removed below.
         self.log.cancel_purges();
         self.readers.clear();
         self.remove_above(last, &snapshots).await?;
@@ -214,7 +217,8 @@ where
             };
         }
 
-        // The thread that keeps a tree must also allocate it (see `read_ahead`).
+        // Load the tree on this thread, not on the disk's thread pool as above, because a tree must be allocated by the
+        // thread that keeps it (see `read_ahead`).
         let mut reader = SnapshotReader::new(map, &path)?;
         let options = &self.options;
         let loaded = load::load(

@@ -40,7 +40,7 @@ pub struct Detached {
 /// # Errors
 /// There is no data, the copy is incomplete or damaged, or a directory cannot be used.
 pub async fn detach(config: &Config) -> Result<Detached, RunError> {
-    // A pending restore is part of the data that is detached.
+    // Complete any pending restore first, because the restored state is the data that must be detached.
     restored::finish(config)?;
     let detached = prepare(config).await?;
     restored::finish(config)?;
@@ -51,7 +51,8 @@ pub async fn detach(config: &Config) -> Result<Detached, RunError> {
 /// Writes the state of the copy as a restored state, which replaces the copy at the next start.
 async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let disk = OsDisk::new();
-    // Check before locking too, because locks are files, and the log directory may be the original's.
+    // Check the directories before locking them, as well as after. Locking creates files, and the configured log
+    // directory may belong to the original server, whose files must not be changed.
     check(&disk, config).await?;
     let _locks = lock(&DataPaths::new(config), config)?;
     let DirCheck {

@@ -1,12 +1,14 @@
 //! Derives the first epoch after a restore or a recovery from the wall clock.
 //!
-//! Two restores of one backup share no file, so only the time can order them. The clock advances by one epoch per
-//! second, which is faster than an ensemble holds elections.
+//! Two restores of the same backup must not use the same zxids. They share no file, so only the time can order them.
+//! This module therefore maps the time to an epoch, called the *clock's epoch*. It advances by one per second, which is
+//! faster than an ensemble uses up epochs in elections.
 //!
-//! A restore or recovery skips [`EPOCH_GAP`] epochs (`zab::restored`). If the data was restored a short time before,
-//! that skip takes its epoch ahead of the clock. A *lead* is then added to the clock, so that the clock is ahead again.
-//! A backup records when it was taken, so every restore of it computes the same lead. For other data the lead is
-//! computed from the current time, and ends when the clock has caught up.
+//! A restore or recovery also skips [`EPOCH_GAP`] epochs beyond the epoch of its data (`zab::restored`). If that data
+//! was itself restored a short time before, the skip ends above the clock's epoch, and the time would no longer affect
+//! the result. In that case a number of epochs, the *lead*, is added to the clock's epoch to put it above the skip
+//! again. A backup records when it was taken, so every restore of that backup computes the same lead. For other data
+//! the lead is computed from the current time, and drops to zero once the clock's epoch has passed the skip.
 //!
 //! Invariant: a later restore of the same backup begins in a later epoch. A wrong clock can break this order.
 //! Restored data still begins after its original, because the clock can only raise an epoch.
@@ -27,24 +29,29 @@ const ORIGIN_S: i64 = 1_672_531_200;
 const MS_PER_EPOCH: i64 = 1000;
 /// The last epoch of the clock, in 2082. A zxid is signed, so this leaves 2^28 epochs for elections.
 const CLOCK_EPOCH_MAX: u32 = 7 << 28;
-/// A lead is a whole number of days, so that backups which were taken hours apart have the same one.
+/// The number of epochs in one day. A lead is rounded up to a multiple of this, so that backups which were taken hours
+/// apart usually have the same lead.
 const LEAD_STEP: u32 = 86_400;
-/// Bounds the lead of data whose epoch does not come from a correct clock.
+/// The maximum lead, 30 days. It limits the effect of data whose epoch did not come from a correct clock.
 const LEAD_MAX: u32 = 30 * LEAD_STEP;
 
 /// An epoch that a history has reached, and when it was still in use.
 #[derive(Clone, Copy, Debug)]
 struct EpochInUse {
     epoch: Epoch,
-    /// In milliseconds since 1970. An earlier time only increases the lead.
+    /// When `epoch` was last known to be in use, in milliseconds since 1970. A time that is too early can only increase
+    /// the lead.
     at_ms: i64,
 }
 
 /// Returns the lowest epoch that this member may use if it becomes the first leader after a restore.
 ///
-/// The clock is read again, because this member may have been restored for an earlier attempt that then ran without it.
-/// The epoch that was recorded at the restore may thus have been used. If that attempt had a lead, the clock may still
-/// be behind its epochs.
+/// The result is the higher of the epoch recorded at the restore and the clock's current epoch. The recorded epoch
+/// alone is not enough: this member may have been restored for an earlier attempt that then ran without it, and the
+/// members of that attempt may have used the recorded epoch. If that attempt had a lead, the clock's current epoch may
+/// still be below the epochs that they used.
+///
+/// Returns epoch 0, which sets no limit, if the member is not waiting for its first leader after a restore or recovery.
 pub fn restored_epoch_min(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Epoch {
     if epochs.seed().is_none() {
         return Epoch::default();
@@ -54,9 +61,12 @@ pub fn restored_epoch_min(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -
     identity.skip_to.epoch().max(by_clock)
 }
 
-/// Returns the lowest epoch in which a history that has reached `epoch` may continue. `at_ms` is when it was last known
-/// to be in that epoch, in milliseconds since 1970. The caller must call [`wait_for_next_epoch`] before it reports
-/// success.
+/// Returns the lowest epoch in which a history that has reached `epoch` may continue, or epoch 0 if the wall clock is
+/// out of range. `at_ms` is when the history was last known to be in `epoch`, in milliseconds since 1970, and `None`
+/// means now.
+///
+/// The result is the clock's epoch of the next second. The caller must call [`wait_for_next_epoch`] before it reports
+/// success, so that the next restore cannot get the same epoch.
 pub fn next_epoch(epoch: Epoch, at_ms: Option<i64>) -> Epoch {
     let now_ms = now_ms();
     let in_use = EpochInUse {
@@ -85,7 +95,8 @@ impl EpochInUse {
         Some(Epoch::new(clock_epoch(time_ms)? + self.lead()))
     }
 
-    /// Returns how many epochs must be added to the clock, so that at `at_ms` it is not behind the skipped epochs.
+    /// Returns the lead: how many epochs must be added to the clock's epoch at `at_ms` so that it is not below `epoch`
+    /// plus [`EPOCH_GAP`]. The result is limited to [`LEAD_MAX`], and rounded up to whole days.
     fn lead(self) -> u32 {
         let Some(clock) = clock_epoch(self.at_ms) else { return 0 };
         let skipped_to = self.epoch.to_u32().saturating_add(EPOCH_GAP);

@@ -2,9 +2,10 @@
 //!
 //! The tree is recovered as at startup, then written as a ZooKeeper snapshot together with the epoch files.
 //!
-//! An export has no log, and so looks like a ZooKeeper directory whose log is missing. A marker lists its files with
-//! their modification times, which lets `import` distinguish the two. ZooKeeper writes a snapshot or an epoch file
-//! before it logs a transaction, and the marker then no longer matches.
+//! An export has no log, and so looks like a ZooKeeper directory whose log was lost. To let `import` distinguish the
+//! two, the export includes a *marker* file that lists the exported files with their lengths and modification times. If
+//! ZooKeeper runs on the export, it writes a snapshot or an epoch file before it logs a transaction, and the marker
+//! then no longer matches the files.
 //!
 //! Invariant: the snapshot gets its final name after it and the epoch files are durable.
 

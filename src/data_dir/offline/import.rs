@@ -45,7 +45,8 @@ pub(super) struct History {
 pub(super) struct Original {
     /// The highest zxid that the original is known to have used.
     pub(super) last_zxid: Zxid,
-    /// When the original was last seen in that epoch, in milliseconds since 1970. `None` means now.
+    /// When the original was last known to be in the epoch of `last_zxid`, in milliseconds since 1970. `None` means
+    /// now.
     pub(super) seen_at_ms: Option<i64>,
 }
 
@@ -189,8 +190,8 @@ pub(super) async fn write_state(
 
 /// Returns the lowest zxid that a restored server may use, or zero for an import.
 ///
-/// It skips the zxids of the original and of earlier restores. Otherwise clients that have seen those would be rejected
-/// until the server reaches them again.
+/// The result is above the zxids of the original and of earlier restores. A server rejects a client that has seen a
+/// higher zxid than its own, so their clients would otherwise be rejected until this server reached those zxids.
 fn first_new_zxid(config: &Config, tree: &Tree, history: History) -> Zxid {
     let Some(original) = history.restored_from else {
         return Zxid::ZERO;
@@ -198,7 +199,7 @@ fn first_new_zxid(config: &Config, tree: &Tree, history: History) -> Zxid {
     let used_epoch = original.last_zxid.epoch().max(history.epochs.accepted);
     let after_earlier_restores = Zxid::new(epoch_clock::next_epoch(used_epoch, original.seen_at_ms), 1);
     if config.membership.is_some() {
-        // A member's epochs skip the zxids of the original.
+        // A member need not skip the original's zxids here, because `member_epochs` gives it epochs above them.
         return after_earlier_restores;
     }
 
@@ -219,7 +220,8 @@ fn member_epochs(membership: &Membership, tree: &Tree, history: History) -> Epoc
     };
 
     let unused_epoch = first_unused_zxid(original.last_zxid).epoch();
-    // The version of a later member list is a zxid, and must be above that of the configured one.
+    // A list's version is the zxid of its reconfiguration. Start above the epoch of the configured list's version, so
+    // that a later reconfiguration gets a higher version than that list.
     let list_epoch = Zxid::from_u64(membership.version).epoch();
     let highest_epoch = history.epochs.accepted.max(unused_epoch).max(list_epoch);
     restored_epochs(tree, highest_epoch)

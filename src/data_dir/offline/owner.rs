@@ -30,9 +30,9 @@ const ROOT: Ids = Ids {
     gid: Gid::from_raw(0),
 };
 
-/// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, it
-/// switches to the owner of the nearest existing parent. Directories of root inside `dataDir` are skipped in that
-/// search.
+/// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, it switches
+/// to the owner of the nearest existing parent directory, and skips any directories inside `dataDir` that belong to
+/// root.
 ///
 /// # Errors
 /// The process may not change its user, as in a container without capabilities.
@@ -149,7 +149,8 @@ pub fn new_data_warning(config: &Config) -> Option<String> {
         if base.exists() {
             continue;
         }
-        // An existing directory may contain other programs' files.
+        // Name the configured directory in the recursive `chown` only if this process creates it. An existing one may
+        // contain other programs' files, so name only its `version-2` subdirectory.
         let top = if configured.exists() {
             base.parent()?
         } else {

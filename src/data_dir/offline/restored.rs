@@ -103,8 +103,8 @@ fn move_into_place(restored_dir: &Path, paths: &DataPaths) -> io::Result<()> {
     rename_durably(restored_dir, &paths.base)
 }
 
-/// Renames `base` to `<base>.replaced`, or removes it if it contains only a lock. Until the new state has been renamed
-/// to `base`, whatever is there is the old state.
+/// Renames `base` to `<base>.replaced`, or removes it if it contains only a lock file. This is safe to repeat after a
+/// crash: the new state is renamed to `base` last, so until then `base` can only hold the old state.
 fn put_aside(base: &Path) -> io::Result<()> {
     let entries = fs::read_dir(base)?.collect::<io::Result<Vec<_>>>()?;
     let has_only_lock = entries.iter().all(|entry| entry.file_name() == LOCK_NAME);

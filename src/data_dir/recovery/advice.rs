@@ -221,8 +221,8 @@ impl DirAdvice<'_> {
         )
     }
 
-    /// Returns the command that moves a log. After generation 0 it moves only the segments, because the directory may
-    /// also hold snapshots.
+    /// Returns the command that moves a log. For every generation except 0, the command moves only the segments,
+    /// because the log's directory may also hold snapshots.
     fn move_log(self, from: &Path, to: &Path) -> String {
         let parent = to.parent().map_or(String::new(), quoted);
         let from = quoted(from);

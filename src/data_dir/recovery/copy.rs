@@ -73,7 +73,8 @@ pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
 pub async fn stamp(disk: &impl Disk, paths: &DataPaths) {
     let path = paths.stamp();
 
-    // A server must also start on a full disk. Without a stamp, a copy is simply checked as strictly as its original.
+    // Ignore a failure, because a server must also start on a full disk. Without a stamp, a later copy of this
+    // directory is not recognised as a copy, and is checked as strictly as its original.
     if let Err(error) = write_stamp(disk, &path).await {
         tracing::debug!(path = %path.display(), "cannot write the stamp: {error}");
     }
@@ -155,8 +156,9 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
 /// - A list without this member. A reconfiguration that replaced all members looks like that, and must take effect.
 /// - A list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
 ///
-/// The operator may write the result into the configuration, where it counts as committed. The list in the tree may
-/// only have been proposed. If a committed list is stored, the committed list is therefore compared and returned.
+/// The error message suggests that the operator write the returned list into the configuration, and a configured list
+/// is treated as committed. The list in the tree may only have been proposed. If a committed list is stored, this
+/// function therefore compares and returns the committed list instead.
 pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
     let membership = config.membership.as_ref()?;
     let committed = peek_members(disk, &DataPaths::new(config));

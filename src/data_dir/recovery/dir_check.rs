@@ -166,7 +166,8 @@ impl<D: Disk> Search<'_, D> {
             return Ok(Some(DirMismatch::OtherMember { member, me }));
         }
 
-        // A member records a zxid only while it has epochs.
+        // A member records the end of its log only once its epochs file exists. A recorded zxid therefore proves that
+        // the file existed.
         let had_epochs = self
             .identity
             .is_some_and(|identity| identity.member.is_some() && identity.reached > Zxid::ZERO);
@@ -174,7 +175,8 @@ impl<D: Disk> Search<'_, D> {
             return Ok(Some(DirMismatch::EpochsGone));
         }
 
-        // The log was never created, or an operator has accepted its loss.
+        // If the identity records no log, there is none to look for: the log was never created, or an operator has
+        // accepted its loss.
         if self.identity.is_some_and(|identity| identity.log.is_none()) {
             return Ok(None);
         }
@@ -187,7 +189,8 @@ impl<D: Disk> Search<'_, D> {
         match log {
             LogPresence::Log(summary) if !self.is_ours(summary) => Ok(Some(DirMismatch::OtherLog)),
             LogPresence::Log(summary) => self.longer_log(summary).await,
-            // A version without `identity` crashed during its first start, while creating the log.
+            // A release from before the `identity` file crashed during its first start, while it created the log. There
+            // is no snapshot, so the server may start.
             LogPresence::Unfinished if self.identity.is_none() && !self.has_snapshot() => Ok(None),
             LogPresence::Unfinished | LogPresence::Nothing => self.find_log().await.map(Some),
         }
@@ -235,8 +238,8 @@ impl<D: Disk> Search<'_, D> {
             .filter(|dir| !is_same_dir(dir, &local.data_log_dir))
     }
 
-    /// Looks for a longer copy of the log in another directory. One exists if the log was copied and the configuration
-    /// was changed too late, or changed back.
+    /// Looks for a longer copy of the log in another directory. That happens if the log was copied to a new directory,
+    /// and the server then continued to write to one of the two copies while the configuration now names the other.
     async fn longer_log(&self, here: Option<LogSummary>) -> Result<Option<DirMismatch>, RunError> {
         let Some(here) = here else { return Ok(None) };
         for log_dir in self.other_log_dirs() {
@@ -311,7 +314,9 @@ impl<D: Disk> Search<'_, D> {
             }
         }
 
-        // If the log's own directory exists, other generations are the leftovers of an interrupted transfer.
+        // A log of another generation usually means that the data or the log is an older copy. But if a member still
+        // has the log directory of its current generation, other generations are only the leftovers of an interrupted
+        // state transfer, and its own log is lost.
         let has_own_dir =
             self.disk.is_dir(&self.paths.log()) && self.identity.is_some_and(|identity| identity.member.is_some());
         if !has_own_dir && has_any_log(self.disk, self.paths).await? {

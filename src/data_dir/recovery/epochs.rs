@@ -29,7 +29,7 @@ const RECORD_LEN: usize = 26;
 const FOUNDER: u8 = 1;
 const TENTATIVE: u8 = 2;
 const DECIDED: u8 = 3;
-/// What the record of a founder has instead of an ensemble id.
+/// The value that is stored in the ensemble id field for a founder, which has no id yet.
 const NO_ENSEMBLE_ID: u64 = 0;
 
 /// The value stored in the register.

@@ -198,7 +198,8 @@ fn log_options(config: &Config) -> LogOptions {
     let salt = random::bits();
     // The directory stays empty until `StoreOptions::log_at` chooses a generation.
     let mut options = LogOptions::new("", salt);
-    // A record holds a client's request and the server's additions. Each of the two is within the request limit.
+    // A record holds a client's request plus the data that the server adds to it. Neither part exceeds
+    // `jute.maxbuffer`, so a record needs at most twice that limit.
     options.record_len_max = config.ensemble.jute_max_buffer_bytes as usize * 2;
     options.with_segment_len(u64::from(settings.segment_size_kib) * 1024)
 }

@@ -37,11 +37,13 @@ pub struct Identity {
     /// The log that belongs to the data. `None` while it may be absent: at the first start, and after an operator has
     /// accepted its loss.
     pub log: Option<LogId>,
-    /// A zxid that was durable in that log, which must never end earlier. A standalone server records it when it
-    /// starts. A member also records it while it runs, and lowers it before a truncation.
+    /// A zxid that was durable in `log`, or zero if none is recorded. A log that ends before this zxid has lost
+    /// transactions. A standalone server records the zxid when it starts. A member also records it while it runs, and
+    /// lowers it before a truncation.
     pub reached: Zxid,
-    /// Zxids below this may belong to lost transactions, and are not reused. On a member the field is set only by a
-    /// restore, and takes effect if that member becomes the first leader.
+    /// The lowest zxid that the server may assign, or zero if there is no such limit. Lower zxids may belong to lost
+    /// transactions, and must not be reused. On a member the field is set only by a restore, and takes effect if that
+    /// member becomes the first leader.
     pub skip_to: Zxid,
     /// The location of the other directory (log or data) at the last start. Empty if unknown or too long to store.
     pub other_dir: PathBuf,
@@ -63,8 +65,9 @@ impl Identity {
         if applies { self.reached } else { Zxid::ZERO }
     }
 
-    /// Returns the zxid that the log must reach, if a standalone server recorded it. Returns zero if a member did: a
-    /// member updates the record while it runs, so in a file copy the record can be newer than the log.
+    /// Returns the zxid that the log must reach, if a standalone server recorded it. Returns zero if a member recorded
+    /// it: a member updates the record while it runs, so in a file copy of a member the record can be newer than the
+    /// log although nothing is damaged.
     pub fn reached_as_standalone(&self) -> Zxid {
         if self.member.is_none() {
             self.reached

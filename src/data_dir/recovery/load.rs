@@ -1,5 +1,5 @@
-//! Loads a snapshot. One side reads, verifies and decodes it, on a second thread if available. The other builds the
-//! tree from the decoded items.
+//! Loads a snapshot in two stages. The first reads, verifies and decodes the file, on a second thread if available. The
+//! second builds the tree from the decoded items.
 
 use codec::java_file::RecordedDigest;
 use codec::snapshot::{Decoder, Item};
@@ -55,7 +55,7 @@ pub fn load<M: DiskMap + Send>(
     let mut loader = TreeLoader::new(seed, options, nodes);
     let hasher = loader.hasher();
 
-    // After an error, the remaining batches are only drained.
+    // `consume` cannot stop the reader. After the first error it therefore ignores the remaining batches.
     let mut loaded = Ok(());
     let read = |submit: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, submit);
     let consume = |batch: &mut Batch| {
@@ -99,7 +99,8 @@ fn decode<M: DiskMap>(
     let mut batch = Batch::default();
     while let Some(chunk) = reader.next_chunk()? {
         decoder.push(chunk);
-        // The decoder has copied the chunk, so a page that is lost after this check no longer matters.
+        // Check that no page of the mapped chunk was unreadable, because such a page reads as zeros. The decoder has
+        // copied the chunk, so a page that becomes unreadable after this check does not affect the result.
         reader.confirm()?;
         while let Some(item) = decoder.next_item().map_err(|error| LoadError::Refused(error.into()))? {
             batch.push(item, hasher);

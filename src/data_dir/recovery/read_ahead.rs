@@ -48,7 +48,7 @@ pub fn read_ahead<B: Default + Send, R: Send>(
     }
     let (full_sender, full_batches) = mpsc::channel();
     let (used_sender, used_batches) = mpsc::channel();
-    // `read` brings one batch of its own.
+    // Create one batch less than `BATCHES`, because `read` creates the batch that it fills first.
     for _ in 1..BATCHES {
         used_sender.send(B::default()).expect("the receiver is still in scope");
     }

@@ -117,8 +117,9 @@ pub async fn repair(config: &Config, confirm: impl FnOnce(&DataLoss) -> bool) ->
 
 /// Loads the newest snapshot of a file copy whose log ends before that snapshot. The caller holds the locks.
 ///
-/// Returns `None` if the log ends before the zxid that it had at the original's last start. A copy always has those
-/// transactions, so such a log is damaged.
+/// Returns `None` if there is no log or no snapshot, or if the log ends before the zxid that the original server
+/// recorded at its last start. Every copy made after that start contains those transactions, so a log without them is
+/// damaged, and not merely copied too early.
 ///
 /// # Errors
 /// The snapshots cannot be read.
@@ -254,8 +255,8 @@ impl<D: Disk> DirRepair<'_, D> {
             options.salt = log_id.salt;
         }
 
-        // A round that leaves the log ending before the snapshot is repeated. Each repetition sets one segment aside,
-        // so the number of files bounds the rounds.
+        // One call of `storage::repair` may leave a log that ends before the snapshot, and is then repeated. Each
+        // repetition sets one segment aside, so the number of files limits the number of calls.
         let file_count = self.disk.names(&paths.log()).map_or(0, |names| names.len());
         let rounds_max = 1 + file_count;
         let mut rounds = 0;
@@ -413,7 +414,8 @@ impl<D: Disk> DirRepair<'_, D> {
     }
 }
 
-/// Returns the first zxid of an epoch that cannot have been used by the transactions after `last`.
+/// Returns the first zxid of an epoch that cannot have been used by the transactions after `last`. Up to
+/// [`LOST_TXNS_MAX`] transactions may have followed, and their counter may have overflowed into the next epoch.
 pub(crate) fn first_unused_zxid(last: Zxid) -> Zxid {
     let highest_used = last.to_u64().saturating_add(LOST_TXNS_MAX);
     let highest_used_epoch = (highest_used >> u32::BITS) as u32;

@@ -1,5 +1,5 @@
-//! Replays the log. One side reads, verifies and decodes it, on a second thread if available. The other applies the
-//! transactions.
+//! Replays the log in two stages. The first reads, verifies and decodes the entries, on a second thread if available.
+//! The second applies the transactions.
 //!
 //! `replay` reads a log that is being opened at startup, and `catch_up` reads one that is already open.
 
@@ -63,7 +63,8 @@ struct Applier<'t> {
     tree: &'t mut Tree,
     effects: Effects,
     replayed: Replayed,
-    /// The epoch of the last reconfiguration, unless that is known to be committed.
+    /// The epoch of the last replayed reconfiguration, while the log has not yet shown it to be committed. `None` if
+    /// there is no such reconfiguration.
     pending_reconfig_epoch: Option<Epoch>,
 }
 
@@ -187,8 +188,9 @@ fn decode<M: DiskMap>(
 ) -> Result<LogScan, OpenError> {
     let mut batch = Batch::default();
     let visit = |_, entry: &[u8]| {
-        // The reader confirms that an entry was readable only after visiting it. So a full batch is submitted here, at
-        // the next entry.
+        // Submit a full batch before the next entry is added, not right after the last one. The reader checks an entry
+        // for unreadable pages only after this closure has returned, and an entry must not be applied before that
+        // check.
         if batch.is_full() {
             submit(&mut batch);
             batch.clear();

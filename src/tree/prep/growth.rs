@@ -14,9 +14,11 @@ use crate::owner::Owner;
 use crate::tree::Tree;
 use crate::{memory, path};
 
-/// The reserve above the limit is the limit divided by this. It keeps locks and elections working in a full tree.
+/// The *reserve* is extra memory above the limit, and its size is the limit divided by this number. It keeps locks and
+/// elections working in a full tree.
 ///
-/// Ephemerals may use it. So may containers, which are the parents of locks, and setACL, which can stop a leak.
+/// Three kinds of write may use the reserve: those to ephemerals, those to containers, which are the parents of locks,
+/// and setACL, with which an operator can stop a client that leaks nodes.
 const RESERVE_DIVISOR: u64 = 10;
 
 /// The memory that a write may use.
@@ -59,8 +61,9 @@ pub(super) struct Growth {
 }
 
 impl Growth {
-    /// Counts that the length of a node's data changes from `before` to `after`. A create has no `before`, and a delete
-    /// has no `after`.
+    /// Records the memory change of a node whose data length goes from `before` to `after`. `before` is `None` for a
+    /// create, and `after` is `None` for a delete. `owner` is the node's owner field, which decides whether the node
+    /// may use the reserve.
     pub(super) fn resize(&mut self, tree: &Tree, path: &str, owner: i64, before: Option<usize>, after: Option<usize>) {
         if before != after {
             let (_, name) = path::split(path);
@@ -69,7 +72,7 @@ impl Growth {
         }
     }
 
-    /// Counts an ACL list, unless the tree has it.
+    /// Adds the memory of an ACL list to the request's growth, unless a node in the tree already uses that list.
     pub(super) fn use_acl(&mut self, tree: &Tree, list: &AclList, pool: Pool) {
         let acls = tree.store().acls();
         if !acls.is_open(list) && !acls.is_used(list) {
@@ -82,7 +85,9 @@ impl Growth {
         self.request_bytes
     }
 
-    /// Returns whether the request keeps the limit, or does not grow the tree.
+    /// Returns whether the request may proceed: either it does not grow the tree, or the tree stays within
+    /// `limit_bytes` after this and all pending transactions. A request whose ordinary nodes do not grow may also use
+    /// the reserve. `None` means that there is no limit.
     pub(super) fn fits(&mut self, tree: &Tree, limit_bytes: Option<u64>) -> bool {
         let Some(limit_bytes) = limit_bytes else {
             return true;

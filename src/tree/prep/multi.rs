@@ -1,7 +1,8 @@
 //! Prepares a multi atomically. It can be interrupted only within a recursive delete.
 //!
-//! Invariant: a failed multi has one operation for each requested one. A successful one also has the deletes of each
-//! subtree, followed by the check that stands for its recursive delete.
+//! Invariant: the transaction of a failed multi has exactly one operation for each request in the multi. In a
+//! successful multi, a recursive delete becomes several operations: one delete for each node of the subtree, followed
+//! by a check that changes nothing and stands for the request itself.
 
 use alloc::vec::Vec;
 
@@ -97,7 +98,8 @@ impl PartialMulti {
         }
 
         if !pending.fits_in_memory(tree, cx) {
-            // The first request without an operation is reported as the one that failed.
+            // Report the last request that grows the tree as the one that failed. `into_failure` blames the first
+            // request without an operation, so drop the operations from that request on.
             self.ops.truncate(self.last_growing);
             return Err(Code::SystemError);
         }
@@ -184,7 +186,7 @@ impl PartialMulti {
     /// Returns a lower bound of the length of the multi's record. `ops_len` must already include the current operation,
     /// which is not in `ops` yet.
     ///
-    /// Each later request adds at least an error, which is the shortest operation.
+    /// The bound assumes an error for each later request, because an error is the shortest operation.
     fn record_len_min(&self, request_count: usize) -> usize {
         let later_count = request_count - self.ops.len() - 1;
         let error_len = length::in_multi(&TxnOp::Error(0));
@@ -194,9 +196,10 @@ impl PartialMulti {
 
 /// Prepares a create that succeeds without a change if the node exists.
 ///
-/// ClickHouse sends all ancestors of a path in one batch, including those that it would not touch without this
-/// operation. In a batch, an existing node therefore needs no CREATE on its parent, unlike in Keeper. That reveals no
-/// more than an exists request does.
+/// If the node exists, and the create is one of several operations (`is_batched`), the client needs no CREATE
+/// permission on the parent, unlike in ClickHouse Keeper. ClickHouse sends all ancestors of a path in one batch,
+/// including those that it would not touch without this operation. The result reveals no more than an exists request
+/// does.
 fn create_if_not_exists(
     pending: &mut PendingState,
     tree: &Tree,

@@ -1,7 +1,8 @@
 //! Prepares a recursive delete in steps, children first.
 //!
-//! The subtree is partly in the tree and partly in the overlay, which has no child lists. Its nodes in the overlay are
-//! therefore found at the start, and deleted first, in descending order of their paths.
+//! The subtree is partly in the tree and partly in the overlay, which holds the prepared but unapplied changes and has
+//! no child lists. The subtree's nodes in the overlay are therefore found by their paths at the start. They are deleted
+//! first, in descending order of their paths, which puts children before their parents.
 //!
 //! Invariant: when a node is visited, all of its remaining descendants are in the tree. Transactions that are applied
 //! between two steps cannot change that.
@@ -39,7 +40,8 @@ pub(super) struct Subtree<'a> {
 /// The recursive deletes of one multi, which are prepared one after another.
 #[derive(Debug)]
 pub(super) struct SubtreeDeletes {
-    /// The nodes that may be only in the overlay. It is scanned once, however many recursive deletes the multi has.
+    /// The paths of the nodes that exist in the overlay, and so may be missing from the tree's child lists. The overlay
+    /// is scanned only once, however many recursive deletes the multi has.
     in_overlay: BTreeSet<Box<str>>,
     /// The nodes of the current subtree that are found but not deleted yet. The last one is visited next.
     found: Vec<Box<str>>,
@@ -123,7 +125,8 @@ impl SubtreeDeletes {
         cx.check_permission(tree, &parent.state, perms::DELETE)?;
         self.add(root.into(), steps)?;
 
-        // Each node in the overlay may be a pending delete of a descendant, so subtract them all for a lower bound.
+        // Fail early if the subtree is certainly too large. Each node in the overlay may be a pending delete of one of
+        // the tree's descendants, so subtracting them all gives a lower bound.
         let applied_descendants = tree.get(root).map_or(0, |node| node.descendant_count());
         let descendants_min = applied_descendants.saturating_sub(pending.overlay().len());
         self.check_room(root, descendants_min)?;
@@ -194,7 +197,8 @@ impl SubtreeDeletes {
 
     /// Fails early if `count` nodes below `path` cannot be within the limits.
     fn check_room(&self, path: &str, count: usize) -> Result<(), Code> {
-        // The path of each of those nodes is longer than `path`.
+        // The path of each of those nodes is longer than `path`, so this underestimates the bytes that their deletes
+        // need.
         let may_fit = count <= self.nodes_left as usize && count * (DELETE_BYTES + path.len()) <= self.bytes_left;
         if may_fit { Ok(()) } else { Err(Code::NotEmpty) }
     }

@@ -96,7 +96,7 @@ impl Quotas {
     /// Updates the quotas after the data of the node at `path` was replaced.
     #[inline]
     pub(crate) fn on_resized(&self, store: &mut NodeStore, path: &str, old_len: usize, new_len: usize) {
-        // Most trees have no quotas, and a setData then needs no call.
+        // Most trees have no quotas. Check for that here, so that a setData saves the call.
         if !self.paths.is_empty() {
             self.add_usage(store, path, Usage::of_resize(old_len, new_len));
         }

@@ -54,7 +54,8 @@ pub(crate) struct SavedNodes {
     by_path: BTreeMap<Box<str>, Vec<SavedState>>,
     /// The estimated memory of the saved states.
     bytes: usize,
-    /// The bytes that the last sweep kept. The next sweep waits until `bytes` is twice this, which amortizes its cost.
+    /// The value of `bytes` after the last *sweep*, which frees the states that no open view needs. While other views
+    /// are open, closing a view sweeps only once `bytes` is more than twice this value, which amortizes the cost.
     kept_bytes: usize,
     /// Whether a view was closed or narrowed since the last sweep. Otherwise a sweep would free nothing.
     may_have_garbage: bool,
@@ -136,8 +137,8 @@ impl SavedNodes {
 
     /// Sweeps if the saved states need more than `limit_bytes`. Returns whether the caller must then close a view.
     ///
-    /// That is the case unless the sweep gets below three quarters of the limit. Without this margin, every write could
-    /// cause a sweep.
+    /// The result is true if the states still need more than three quarters of the limit after the sweep. Without this
+    /// margin, the states could stay just below the limit, and every write could cause another sweep.
     #[inline]
     pub(crate) fn sweep_and_check_limit(&mut self, limit_bytes: usize) -> bool {
         if self.bytes <= limit_bytes {

@@ -36,12 +36,14 @@ pub(crate) struct SnapshotRun {
     next_node: NodeId,
     /// All node ids at the start are below this.
     node_bound: NodeId,
-    /// Nodes that are emitted, queued or excluded.
+    /// The nodes that the walk over the slab must skip: those that are emitted or queued, and those that were created
+    /// after the snapshot began.
     settled: IdSet,
     queue: VecDeque<NodeImage>,
     /// The memory that the queue may keep alive.
     queued_bytes: usize,
-    /// The tree's digest at the start, minus that of the nodes emitted so far. `None` if digests are disabled.
+    /// The tree's digest at the start, minus that of the nodes emitted so far. It must be zero at the end, or a node
+    /// was corrupted in memory. `None` if digests are disabled.
     digest_left: Option<u64>,
 }
 

@@ -18,7 +18,7 @@ const EPHEMERAL_PATH_UNIT_BYTES: usize = 128;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OwnedNodes {
     by_session: NumberMap<i64, SessionEphemerals>,
-    /// The nodes in `by_session`, in an order in which a scan can resume.
+    /// The ids of all nodes in `by_session`. This set is ordered by id, so that a scan can pause and resume.
     ephemerals: IdSet,
     containers: IdSet,
     ttls: IdSet,
@@ -28,7 +28,7 @@ pub(crate) struct OwnedNodes {
 #[derive(Clone, Debug, Default)]
 struct SessionEphemerals {
     ids: NumberSet<NodeId>,
-    /// The sum of [`ephemeral_weight`].
+    /// The sum of [`ephemeral_weight`] over these nodes, which is compared with the limit on ephemerals per session.
     weight: u64,
 }
 

@@ -71,7 +71,7 @@ impl Sizes {
         self.memory_bytes -= memory::of_node(node);
     }
 
-    /// Counts that the data of `node` is about to be replaced with `new_len` bytes.
+    /// Updates the totals for `node`, whose data is about to be replaced with `new_len` bytes.
     #[inline]
     pub(super) fn resize(&mut self, node: &Node, new_len: usize) {
         let old_len = node.data_len();

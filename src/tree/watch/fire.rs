@@ -3,9 +3,9 @@
 //! The caller passes each of `Effects::changes` to `fire`. Its closure checks READ and sends each notification.
 //! Watchers are notified in no particular order. Ancestors are searched only while a recursive watch exists.
 //!
-//! Invariant: one trigger (table, path, event) notifies a watcher once, however many of its watches match. It consumes
-//! a one-shot watch on that exact path, even if the notification is suppressed or filtered. A deletion fires the data
-//! table first, and then the child table for watchers not yet notified.
+//! A *trigger* is one event for one path. Invariant: a trigger notifies a watcher once, however many of its watches
+//! match. It consumes a one-shot watch on that exact path, even if the notification is suppressed or filtered. A
+//! deletion fires the data table first, and then the child table for watchers not yet notified.
 
 use super::{NONE, ONE_SHOT, RegistrationList, WatcherId, Watches};
 use crate::acl::AclList;

@@ -19,7 +19,8 @@ impl Watches {
             .map_or(0, |state| state.bytes + state.withheld_bytes)
     }
 
-    /// Counts the memory of the events that the caller keeps for a watcher instead of watches, until it is removed.
+    /// Sets the memory of the events that the caller has withheld from a watcher because its client may not read their
+    /// znodes. That memory counts as part of the watches' until it is set again or the watcher is removed.
     pub fn set_withheld_bytes(&mut self, watcher: WatcherId, bytes: u64) {
         let before = core::mem::replace(&mut self.find_or_add_watcher(watcher).withheld_bytes, bytes);
         self.bytes = self.bytes - before + bytes;

@@ -1,6 +1,7 @@
 //! The chunked slab that stores a tree's nodes.
 //!
-//! A chunk's memory is freed with its last node, so that the memory of a deleted leak can hold other data.
+//! A chunk's memory is freed with its last node. After an operator has deleted many leaked nodes, their memory can
+//! therefore hold other data.
 //!
 //! Invariant: growing the slab copies no nodes. A chunk reuses its ids in LIFO order, and free slots are marked.
 
@@ -20,7 +21,7 @@ pub(crate) struct Slab {
     /// The slots of each chunk, or `None` while it has no nodes. Lookups read nothing else.
     chunks: Vec<Option<Slots>>,
     usage: Vec<ChunkUsage>,
-    /// The chunks that are not full. The last one takes the next node.
+    /// The indexes of the chunks that are not full. The next node goes into the last of them.
     non_full: Vec<usize>,
     /// All ids that were ever assigned are below this.
     bound: NodeId,
@@ -30,7 +31,7 @@ pub(crate) struct Slab {
 /// Which slots of a chunk have a node.
 #[derive(Clone, Copy, Debug)]
 struct ChunkUsage {
-    /// The start of the list of freed slots.
+    /// The id of the most recently freed slot, or `NONE` if there is none. Each free slot links to the next.
     first_free: NodeId,
     /// The number of slots that were used since the chunk was allocated.
     used: usize,
@@ -213,7 +214,8 @@ mod tests {
         assert_eq!(slab.len() as usize, CHUNK_NODES + 3);
     }
 
-    /// Regression: the slots of a deleted leak stayed allocated, on top of the data that later filled the limit.
+    /// Regression: after many leaked nodes were deleted, their slots stayed allocated, in addition to the data that
+    /// later filled the memory limit.
     #[test]
     fn empty_chunks_are_freed_and_their_ids_are_used_again() {
         let mut slab = Slab::new();

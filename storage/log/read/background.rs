@@ -132,7 +132,8 @@ impl<M: DiskMap> Scan<M> {
                 }
                 Ok(None) => break,
                 Err(error) => {
-                    // The next call finds the damage again.
+                    // Stay before the damaged record. The intact records are returned now, and the next call reports
+                    // the damage.
                     self.position = before;
                     return if records.is_empty() { Err(error) } else { Ok(records) };
                 }

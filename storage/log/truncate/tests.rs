@@ -230,7 +230,7 @@ fn truncated_segments_are_removed_and_damage_after_the_end_is_ignored() {
 
 #[test]
 fn loss_of_the_truncation_header_is_detected() {
-    // Otherwise the old log would silently come back.
+    // If recovery ignored the damage, it would silently bring back the truncated records.
     let disk = written_log(LAST_SEQ);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(EARLY_SEQ)).unwrap();
