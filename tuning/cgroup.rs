@@ -63,7 +63,8 @@ fn memory_limit_of(folder: &Path) -> io::Result<u64> {
 
 /// Reads `cpu.max`, or its v1 equivalent, of each group from our own up to the root.
 pub(crate) fn read_quotas() -> Vec<String> {
-    // A group has either the first file or the other two.
+    // A cgroup v2 group has only the first file, and a v1 group only the other two. Missing files are empty, so joining
+    // all three gives the quota and the period in both cases.
     let files = ["cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"];
     folders(&read_text(Path::new(GROUPS)), "cpu")
         .iter()

@@ -90,7 +90,8 @@ impl Registry<'_> {
     fn plan_and_claim(self, machine: &Machine, options: &PlanOptions) -> Result<(Plan, Claims), PlanError> {
         let plan_if_alone = plan(machine, options)?;
         let is_auto = options.layout == Layout::Auto;
-        // The single executor of a small host sleeps when idle, and does not need its CPU for itself.
+        // No claim is needed if the plan pins nothing. Neither is one needed for the single executor that `auto` plans
+        // on a small host: it sleeps when idle, so it can share its CPU.
         let needs_no_claims = pinned_cpus(&plan_if_alone).next().is_none() || (is_auto && plan_if_alone.is_single());
         if needs_no_claims {
             return Ok((plan_if_alone, Claims::default()));
@@ -125,8 +126,8 @@ impl Registry<'_> {
             }
         }
 
-        // If the lock could not be taken, another server may claim a core first, and the plan is made again. Each round
-        // excludes at least one more core, so the loop ends.
+        // If the lock could not be taken, another server may claim a planned core before this one does. The plan is
+        // then made again without that core. Each iteration excludes at least one more core, so the loop ends.
         loop {
             let plan = plan_with(Neighbors::Visible {
                 claimed_cores: claimed_cores.clone(),
@@ -135,7 +136,8 @@ impl Registry<'_> {
                 // A configured layout keeps its CPUs even if they are contested.
                 Ok(claims) if claims.contested_cpus.is_empty() || !is_auto => return Ok((plan, claims)),
                 Ok(claims) => claimed_cores.extend(claims.contested_cpus.iter().map(|&cpu| core_of(machine, cpu))),
-                // A sandbox may forbid Unix sockets.
+                // Claims cannot be made, for example because a sandbox forbids Unix sockets. Plan as if other servers'
+                // claims were not visible.
                 Err(_) => {
                     let unclaimed = plan_with(hidden(machine))?;
                     return Ok((unclaimed, Claims::default()));

@@ -22,9 +22,9 @@ pub use directory::{Directory, DirectoryProblem};
 
 /// The minimum locked memory, in bytes, that glommio requires to create an executor.
 pub const MEMLOCK_MIN_BYTES: u64 = 512 * 1024;
-/// The major and minor version of the oldest kernel on which the server runs, with epoll. It is the minimum of Rust's
-/// standard library and of glibc, so there is nothing to check. The newer calls that the server makes, such as `statx`
-/// and `getrandom`, have fallbacks.
+/// The major and minor version of the oldest kernel on which the server runs, using epoll. Rust's standard library and
+/// glibc require the same version, so the server does not check it. The newer calls that the server makes, such as
+/// `statx` and `getrandom`, have fallbacks.
 pub const KERNEL_MIN: (u32, u32) = (3, 2);
 /// The number of connections to plan for if `maxCnxns` is not set.
 pub const CONNECTIONS_EXPECTED: u64 = 10_000;

@@ -263,7 +263,8 @@ pub fn plan(machine: &Machine, options: &PlanOptions) -> Result<Plan, PlanError>
         return Ok(plan);
     }
 
-    // The operator may have no control over a parent cgroup, so its quota never keeps the server from starting.
+    // The layout may have failed only because of a parent cgroup's quota. The operator may have no control over that
+    // group, so plan again without its quota instead of refusing to start.
     let mut plan = plan_within_quota(&machine.without_parent_quota(), options)?;
     plan.reason += "; the configuration exceeds the quota of a parent control group";
     Ok(plan)
@@ -285,7 +286,8 @@ fn plan_within_quota(machine: &Machine, options: &PlanOptions) -> Result<Plan, P
     let cpu_count_text = describe_usable_cpus(machine);
     let as_configured = format!("as configured; {cpu_count_text}");
     let mut plan = match layout {
-        // Do not pin: several members may share a host and would pick the same CPU, and a quota does not reserve a CPU.
+        // Do not pin the executor. Several members may share a host, and would all pick the same CPU. Under a quota, no
+        // particular CPU is reserved for this process.
         Layout::Auto if usable < DEDICATED_CPUS_MIN && (options.has_peers || machine.limited_by_quota()) => {
             single(machine, options, cpu_count_text)
         }

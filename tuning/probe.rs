@@ -264,7 +264,8 @@ pub fn stall_time(directory: &Path) -> io::Result<Duration> {
             file.write_all_at(&[1; SYNC_BYTES], 0)?;
             file.sync_data()?;
         }
-        // Take the minimum, because a single thread may just have been preempted by another process.
+        // A pause of the whole machine is seen by every thread, whereas a single thread may just have been preempted by
+        // another process. The smallest total is therefore the best estimate.
         let stall_times = watchers
             .into_iter()
             .map(|watcher| watcher.join().expect("it does not panic"));

@@ -25,7 +25,7 @@ pub enum ControlError {
     /// The server does not know control requests.
     #[error("the server runs ZooKeeper or an older version of Ringkeeper, which does not support this request")]
     Unsupported,
-    /// The session lacks this permission, `read` or `write`.
+    /// The session lacks this permission, `read` or `write`, on `/zookeeper/config`.
     #[error("no permission to {0} /zookeeper/config: the credentials are missing, wrong or insufficient; check --auth")]
     NoPermission(&'static str),
     /// The request was refused for this reason.
@@ -76,7 +76,8 @@ pub async fn send(client: &Client, request: &ControlRequest) -> Result<ControlRe
     }
 }
 
-/// Asks a member for its status, with the connection of `session`, or with its busiest connections for [`NO_SESSION`].
+/// Returns the status of `member`, or of the server that `client` is connected to if `member` is [`NO_MEMBER`]. The
+/// status lists the connection of `session`, or the busiest connections if `session` is [`NO_SESSION`].
 pub async fn status(client: &Client, member: i64, session: i64) -> Result<MemberStatus, ControlError> {
     let reply = send(client, &ControlRequest::Status { member, session }).await?;
     let ControlReply::Status {

@@ -37,7 +37,8 @@ pub(super) async fn create_ancestors(client: &Client, path: &str) -> Result<(), 
     }
 }
 
-/// The sequence numbers that the copied children of a parent will not use.
+/// The sequence numbers that a parent has used in the source, but that its copied children do not account for. The
+/// copy's counter must be advanced by `len` to skip them.
 struct SequenceGap {
     /// The parent's relative path.
     path: String,
@@ -54,7 +55,7 @@ pub(super) struct Copier<'p> {
     batch: Vec<ZnodeRecord>,
     /// The relative path and the next sequence number of each parent that has one.
     counters: Vec<(String, u32)>,
-    /// The gap of the previous znode, if it has one.
+    /// The gap of the previously added znode, if it has one. The numbers are skipped if the next znode is its child.
     gap: Option<SequenceGap>,
     acls: &'p mut StagedAcls,
     written: WriteCounts,
@@ -111,7 +112,8 @@ impl<'p> Copier<'p> {
         if let Some(next) = next_sequence {
             self.counters.push((record.path.clone(), next));
             let len = i64::from(next) - children as i64;
-            // Only a persistent znode gets a gap. The server would delete a container after its temporary child.
+            // Only a persistent znode has its gap skipped early. The server could delete a container as soon as the
+            // temporary child is gone.
             if len > 0 && record.kind == ZnodeKind::Persistent {
                 let path = record.path.clone();
                 self.gap = Some(SequenceGap { path, len });
@@ -139,7 +141,8 @@ impl<'p> Copier<'p> {
         Ok(self.written)
     }
 
-    /// Returns the target in the session that may write below staged parents.
+    /// Returns the location to write to. It uses the second session of [`StagedAcls`] if that is open, because only
+    /// that session has the access that staged ACLs grant. Otherwise it uses the user's session.
     fn target(&self) -> &ZnodeLocation {
         self.acls.target.as_ref().unwrap_or(self.to)
     }
@@ -149,7 +152,7 @@ impl<'p> Copier<'p> {
         self.flush().await?;
         let to = self.target();
         let advanced = async {
-            // `restore_counters` tries again, and reports a failure.
+            // A failure can be ignored here, because `restore_counters` tries again and reports its own failure.
             let _ = recipe::sequence::advance(&to.client, &to.absolute(&gap.path), gap.len).await;
             Ok(())
         };

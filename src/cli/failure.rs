@@ -16,12 +16,13 @@ pub struct CliError {
     pub text: String,
     /// Advice on what to do next. It is printed only on a terminal.
     pub hint: Option<&'static str>,
-    /// Whether the message reports only that the session has ended. The shell may know the cause.
+    /// Whether the message reports only that the session has ended, without a cause. The shell replaces such a message
+    /// if it knows that authentication has failed.
     pub(crate) is_session_loss: bool,
 }
 
-/// How many times a write is attempted. A server closes the connection on an oversized request, so retries must be
-/// bounded.
+/// The maximum number of attempts at one write. A server closes the connection on an oversized request, so without a
+/// limit such a write would be retried forever.
 pub(super) const ATTEMPTS_MAX: usize = 5;
 /// The exit code of a command that has failed.
 const FAILED: u8 = 1;
@@ -29,7 +30,8 @@ const FAILED: u8 = 1;
 pub(super) const INTERRUPTED: u8 = 130;
 /// zkCli's exit code for an unknown command.
 const NOT_FOUND: u8 = 127;
-/// A smaller value is unlikely to exceed any server's `jute.maxbuffer`.
+/// The size from which the error for a lost connection suggests checking `jute.maxbuffer`. A smaller value is unlikely
+/// to exceed any server's limit.
 const LARGE_VALUE_BYTES: usize = 4 << 10;
 
 impl From<String> for CliError {
@@ -182,8 +184,9 @@ impl CliError {
         }
     }
 
-    /// Like [`failed`](CliError::failed), for a write of `bytes` bytes. A server closes the connection when it receives
-    /// an oversized request.
+    /// Like [`failed`](CliError::failed), for a write of `bytes` bytes. If the connection was lost during a large
+    /// write, the error suggests checking `jute.maxbuffer`, because a server closes the connection when it receives an
+    /// oversized request.
     pub(super) fn failed_write(failure: Failure, path: &str, bytes: usize) -> CliError {
         let error = CliError::failed(failure, path);
         if failure != Failure::ConnectionLoss || bytes < LARGE_VALUE_BYTES {

@@ -71,8 +71,9 @@ pub fn check_ids(mut wanted: impl Iterator<Item = u64>, members: &[u64]) -> Resu
     })
 }
 
-/// Fails if `change` removes a member that does not exist, which a leader accepts. All other errors are left to the
-/// leader.
+/// Fails if `change` removes a member that does not exist. The check is made here because a leader accepts such a
+/// change. If the member list cannot be read, or `change` is invalid in another way, this function succeeds and leaves
+/// the decision to the leader.
 pub async fn check_removals(client: &Client, change: &MembershipChange<'_>) -> Result<(), UnknownMember> {
     let Some(leaving) = change.leaving else { return Ok(()) };
     let read = async {

@@ -32,7 +32,7 @@ pub fn is_leaderless(stats: &ServerStats) -> bool {
 pub(crate) struct MemberReport {
     /// The client address, or the host if the port is unknown.
     pub name: String,
-    /// Whether the port is unknown, so that the server could be asked only through another member.
+    /// Whether the server's client port is unknown, so that it can be queried only through another member.
     pub lacks_address: bool,
     /// The server id. `None` for a standalone server, or if it is unknown.
     pub id: Option<i64>,
@@ -59,7 +59,8 @@ pub(crate) struct MemberSurvey {
 struct Seed {
     address: Address,
     client: Client,
-    /// The server has closed the connection after a control request, so it gets no further one.
+    /// Whether the server has rejected a control request as unsupported. Such a server closes the connection when it
+    /// receives one, so no further control request is sent to it.
     is_unsupported: bool,
 }
 
@@ -249,7 +250,8 @@ impl Seed {
         Err(ControlError::Unsupported)
     }
 
-    /// Returns the server's id. The top byte of a session id is the low byte of the id of the member that created it.
+    /// Derives the server's id from the id of the session with it. The top byte of a session id is the low byte of the
+    /// id of the member that created the session.
     fn id_from_session(&self, config: &EnsembleConfig) -> Option<i64> {
         let creator = self.client.session()?.to_be_bytes()[0];
         let mut ids = config.members().keys().map(|sid| sid.to_u64());
@@ -344,7 +346,7 @@ async fn ask_member(
 /// unless several members share the host.
 fn client_address(config: &EnsembleConfig, spec: &MemberSpec, seed_address: &Address) -> Option<Address> {
     let address = members::client_address(spec, seed_address);
-    // The member list has only plaintext ports.
+    // The member list has only plaintext ports, so its port is usable only if this command does not use TLS.
     if spec.client.is_some() && transport::settings().is_none() {
         return Some(address);
     }

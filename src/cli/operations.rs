@@ -43,8 +43,8 @@ pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
     Err(acls.abandon(error).await)
 }
 
-/// Like [`execute`], for a caller that may drop the future. That caller must abandon `acls` unless the command
-/// succeeds.
+/// Like [`execute`], for a caller that may drop the future before it completes. Unless the command succeeds, the caller
+/// must call `StagedAcls::abandon` on `acls`, which removes the temporary ACL entries of an unfinished copy.
 pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedAcls) -> Result<(), CliError> {
     let Some((name, rest)) = words.split_first() else {
         return Ok(());
@@ -95,7 +95,7 @@ pub fn expects_value(words: &[String]) -> bool {
 impl CommandSpec {
     /// Parses the words after the command's name.
     fn parse(&self, words: &[String]) -> Result<ParsedArgs, CliError> {
-        // After a path, -h is more likely to be meant as data.
+        // `-h` asks for help only if it is the sole argument. After a path, it is more likely to be meant as data.
         let help = ["--help".to_owned()];
         let words = if words == ["-h"] { &help } else { words };
         let options = [self.options, &[HELP]].concat();

@@ -1,8 +1,10 @@
 //! Detects that the source and the target of `cp` or `mv` are the same nodes.
 //!
-//! Addresses cannot answer this: an ensemble has many members, and each can have several names. Node metadata alone
-//! cannot either, because a restored backup has the same metadata as its original. Two sessions are on one ensemble if
-//! they also share a sequence of zxids. The check creates and changes no node.
+//! That requires knowing whether two sessions are on the same ensemble. Their addresses do not determine it, because an
+//! ensemble has many members, and each can have several names. Node metadata alone does not either, because a restored
+//! backup has the same metadata as its original. Two sessions are therefore taken to be on one ensemble if they report
+//! the same creation of the source node, and their transactions also draw zxids from one sequence. The check creates
+//! and changes no node.
 
 use proto::record::{CheckVersionRequest, MultiOp, Request, SyncRequest};
 
@@ -39,8 +41,8 @@ pub(super) fn relative<'p>(path: &'p str, root: &str) -> Option<&'p str> {
         .filter(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Returns whether two sessions are on the same ensemble. In case of doubt it returns true, which only makes the
-/// command fail.
+/// Returns whether two sessions are on the same ensemble. In case of doubt it returns true. That is the safe answer,
+/// because it can only make the command refuse to run, whereas a wrong false could let it overwrite its own source.
 async fn is_same_ensemble(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<bool, CliError> {
     if from.client.is_same(&to.client) {
         return Ok(true);

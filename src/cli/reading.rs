@@ -17,7 +17,8 @@ const INPUT_LEN_MAX: u64 = 96 << 20;
 /// The byte order mark that some editors put at the start of a UTF-8 file.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-/// Set while a script is read from standard input. Commands cannot read it too.
+/// Set while a script is read from standard input. A command that names `-` as its file then fails, because it would
+/// consume the rest of the script.
 static IS_STDIN_SCRIPT: AtomicBool = AtomicBool::new(false);
 
 /// Why an input cannot be read.
@@ -89,8 +90,8 @@ impl<R: Read> TextLines<R> {
     }
 }
 
-/// Replaces the non-ASCII bytes in comments, which may have any encoding. In a script, a carriage return ends a
-/// comment.
+/// Replaces each non-ASCII byte in a comment with `?`, so that a comment in any encoding passes the UTF-8 check. The
+/// parts between carriage returns are examined separately, because a carriage return also ends a line of a script.
 fn make_comments_ascii(line: &mut [u8]) {
     let has_mark = line.starts_with(BYTE_ORDER_MARK.as_bytes());
     let start = if has_mark { BYTE_ORDER_MARK.len() } else { 0 };

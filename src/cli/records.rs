@@ -54,7 +54,8 @@ pub(super) struct CopiedZnode {
     pub record: ZnodeRecord,
     /// The number of the next sequential child, if it must be preserved.
     pub next_sequence: Option<u32>,
-    /// The number of children. An exported line does not contain it: `import` counts the other lines.
+    /// The number of the znode's children. It is 0 after parsing an exported line, which does not store it. `import`
+    /// then sets it by counting the children's lines in the file.
     pub children: usize,
 }
 

@@ -11,7 +11,8 @@ use crate::failure::CliError;
 use crate::session::ZnodeLocation;
 use crate::walk::Visit;
 
-/// Returns the number of the next sequential child, if the znode has sequential children or a topic's offsets.
+/// Returns the number that the znode's next sequential child would get, if a copy must preserve it. That is the case if
+/// the znode has, or may have, sequential children, or if it stores a topic's messages. Returns `None` otherwise.
 pub(super) fn next_sequence(from: &ZnodeLocation, visit: &Visit) -> Option<u32> {
     let counter = next_number(&visit.stat);
     // The children were listed after the stat was read, so their numbers can exceed `counter`, by at most the number of
@@ -20,7 +21,7 @@ pub(super) fn next_sequence(from: &ZnodeLocation, visit: &Visit) -> Option<u32> 
     let numbers = visit.children.iter().filter_map(|name| sequence_number(name));
     match numbers.filter(|number| plausible.contains(number)).max() {
         Some(last) => u32::try_from(counter.max(last + 1)).ok(),
-        // A later page may have sequential children.
+        // Only the first page of children was examined, and a later page may have sequential ones.
         None if visit.next_after().is_some() => u32::try_from(counter).ok(),
         None if counter > 0 && is_topic_log(&from.absolute(&visit.path)) => u32::try_from(counter).ok(),
         None => None,
@@ -37,14 +38,15 @@ pub(super) async fn advance(to: &ZnodeLocation, relative: &str, next: u32) -> Re
         .await
         .map_err(|error| to.map_error(error))?;
 
-    // If no child was copied, all children were ephemeral, as in a lock. No number can then be used twice.
+    // If the copy has no children, those of the source were all ephemeral, as in a lock. No copied child has a number
+    // that could be used twice, so the counter can stay as it is.
     if stat.is_some_and(|stat| stat.num_children == 0) && !is_topic_log(&path) {
         return Ok(());
     }
 
     let problem = match sequence::advance(&to.client, &path, next.into()).await {
         Ok(true) => return Ok(()),
-        // The counter is too far behind.
+        // The copy's counter is more than `GAP_MAX` below `next`.
         Ok(false) => format!("the limit is {} steps", sequence::GAP_MAX),
         Err(error) => to.map_error(error).text,
     };

@@ -40,6 +40,9 @@ pub struct Cli {
 }
 
 /// The location of a znode, on the current ensemble or on another one.
+///
+/// Several methods take a path relative to this znode. Such a path starts with a slash, as in `/child`, or is empty.
+/// The empty path `""` means the znode itself.
 pub struct ZnodeLocation {
     /// The session with the znode's ensemble.
     pub client: Client,
@@ -61,13 +64,14 @@ impl ZnodeLocation {
         }
     }
 
-    /// Returns the name of a node at this relative path, as the user would type it.
+    /// Returns the name of the node at a relative path, as the user would type it. `""` gives the name of this
+    /// location.
     pub(super) fn name(&self, relative: &str) -> String {
         let name = format!("{}{relative}", self.text);
         if name.is_empty() { "/".to_owned() } else { name }
     }
 
-    /// Returns the absolute path of a node at this relative path.
+    /// Returns the absolute path of the node at a relative path. `""` gives the path of this location.
     pub(super) fn absolute(&self, relative: &str) -> String {
         let path = format!("{}{relative}", self.path);
         if path.is_empty() { "/".to_owned() } else { path }
@@ -90,7 +94,7 @@ impl ZnodeLocation {
         CliError::no_node(&self.name(""))
     }
 
-    /// Returns whether a node exists at this relative path.
+    /// Returns whether a node exists at a relative path. `""` checks this location itself.
     pub(super) async fn exists(&self, relative: &str) -> Result<bool, CliError> {
         let watch = false;
         let stat = self.client.exists(&self.absolute(relative), watch).await;

@@ -23,23 +23,29 @@ use crate::walk::owned_acl;
 
 /// Number of ACLs that are set in one batch.
 const BATCH_LEN: usize = 100;
-/// How long ACLs are restored after a signal. The process must end within three seconds.
+/// The time limit for restoring ACLs after a signal. It is short, because the process must end within three seconds of
+/// the signal.
 const AFTER_SIGNAL_MS: i64 = 1_500;
 
-/// The staged ACLs of one command. They are kept outside the command's future, because a signal drops that future.
+/// The staged ACLs of one command. They are stored outside the command's future, so that they can still be restored
+/// after a signal has dropped that future.
 #[derive(Default)]
 pub(super) struct StagedAcls {
-    /// The target in the second session, if that is open.
+    /// The copy's target, with the second session as its client. `None` while that session is not open.
     pub target: Option<ZnodeLocation>,
-    /// The entries that staging appends. They are determined on first use.
+    /// The ACL entries that are appended to each staged ACL. `None` until the first ACL is staged, and empty if the
+    /// second session could not be opened.
     entries: Option<Vec<Acl<'static>>>,
     /// The absolute paths of the znodes that may have a staged ACL.
     paths: Vec<String>,
 }
 
 impl StagedAcls {
-    /// Stages the ACL of a record, if the copy needs access that this ACL may not grant. Also stages an ACL with the
-    /// `auth` scheme, which the server expands to all identities of the second session.
+    /// Appends the staged entries to the ACL of `record` if `needs_access` is set, which means that the copy needs
+    /// access that this ACL may not grant.
+    ///
+    /// An ACL with the `auth` scheme is always staged. The server expands that scheme to all identities of the second
+    /// session, which include the random password, so the resulting entry must be removed afterwards too.
     pub async fn stage(
         &mut self,
         cli: &Cli,
@@ -107,13 +113,14 @@ impl StagedAcls {
         ))
     }
 
-    /// Opens the second session, and returns the entries for it. Returns none if the server does not accept the
-    /// session, because the user's own permissions may be sufficient.
+    /// Opens the second session, and returns the ACL entries that grant it full access. If the server does not accept
+    /// the session, the result is an empty list rather than an error, because the user's own permissions may be
+    /// sufficient for the copy.
     async fn connect(&mut self, cli: &Cli, to: &ZnodeLocation, password: &str) -> Vec<Acl<'static>> {
         let secret = format!("{STAGING_USER}:{password}");
         let mut config = cli.session_config.clone();
         config.identities.push(("digest".into(), secret.as_bytes().into()));
-        // A location on another ensemble is a connect string.
+        // If the target is on another ensemble, the user has typed it as a connect string, which names the servers.
         let ensemble = match to.text.parse() {
             Ok(other) if !to.client.is_same(&cli.client) => other,
             _ => cli.target.clone(),
@@ -205,7 +212,8 @@ async fn removals<'p>(to: &ZnodeLocation, paths: &'p [String]) -> Result<Vec<Req
         };
         let GetAclResponse { acl, stat } = decoded(&reply.record, path)?;
         let (staged, acl): (Vec<_>, Vec<_>) = acl.into_iter().map(owned_acl).partition(is_staged);
-        // The server reveals password hashes only to a session that may set the ACL.
+        // Skip a znode without staged entries, and one whose ACL this session may not set. The server reveals password
+        // hashes only to a session that may set the ACL, so hidden hashes identify the second case.
         if staged.iter().any(|entry| !is_hidden(entry)) {
             let version = stat.aversion;
             requests.push(Request::SetAcl(SetAclRequest {

@@ -62,7 +62,8 @@ pub struct Visit {
     pub stat: Stat,
     /// The ACL, if it was requested.
     pub acl: Vec<Acl<'static>>,
-    /// The names of the children, sorted. A list of many megabytes has only its first page here.
+    /// The names of the children, sorted. If the list is many megabytes long, this is only its beginning, and
+    /// `has_more_children` is set.
     pub children: Vec<String>,
     has_more_children: bool,
     /// Set if the server rejected a request for this znode. The walk fails when it reaches the znode.
@@ -88,7 +89,7 @@ impl Visit {
         }
     }
 
-    /// Returns the number of children. For a list of several pages, this needs the stat.
+    /// Returns the number of children. If `children` is incomplete, the result is exact only if the walk reads stats.
     pub(crate) fn child_count(&self) -> usize {
         let counted = self.stat.num_children.unsigned_abs() as usize;
         if self.has_more_children {

@@ -20,9 +20,11 @@ const NO_SID: i64 = i64::MAX;
 /// configuration in such a notification before it discards it.
 const HEARTBEAT_STATE: i32 = 0x524b_4842;
 
-/// Appends a member's heartbeat. `term` is the leader under which the member serves, and that leader's epoch. `stall`
-/// identifies the sender's stall, and is sent in the zxid field. `config` makes the message a well-formed notification
-/// for any receiver.
+/// Appends a heartbeat, with which a stalled member reports that it is still alive.
+///
+/// `term` is the leader under which the member serves, and that leader's epoch. `stall` identifies the sender's current
+/// stall by the time of its last tick before its series of stalls began, and is sent in the zxid field. `config` is the
+/// configuration text, which makes the message a well-formed notification for any receiver.
 pub fn encode_heartbeat(term: (Sid, Epoch), stall: Millis, config: &str, out: &mut Vec<u8>) {
     let (leader, epoch) = term;
     let wire = wire::Notification {

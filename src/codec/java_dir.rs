@@ -52,7 +52,8 @@ pub struct ImportedState {
     pub warnings: Vec<String>,
     /// The member's epochs.
     pub epochs: MemberEpochs,
-    /// Set if the original server continued after this state: the highest zxid that it is known to have reached.
+    /// The highest zxid that the original server is known to have reached, if it continued to run after this state.
+    /// `None` if no later state is known, as in an import from a stopped server.
     pub continued_to: Option<Zxid>,
     /// When the original server was last known to be in the epoch of `continued_to`, in milliseconds since 1970.
     pub continued_at_ms: Option<i64>,
@@ -219,7 +220,8 @@ fn newest_snapshot(
             }
         };
 
-        // A snapshot is fuzzy: it was taken while the tree changed, so it may hold transactions after its own zxid.
+        // A snapshot is fuzzy: it was taken while the tree changed, so it may hold transactions after its own zxid. The
+        // zxid of its digest is the last of those. If that is after `upto`, an older snapshot must be used.
         let reaches_too_far = recorded.is_some_and(|recorded| recorded.zxid > upto);
         if !reaches_too_far {
             return (Some(LoadedSnapshot { path, tree, recorded }), warnings);
@@ -295,7 +297,8 @@ pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Opti
 
     let recorded = read_snapshot(open(path, ending)?, |item| load_item(&mut loader, item))?;
 
-    // A digest with an older zxid describes a state before the snapshot.
+    // Ignore a digest whose zxid is older than the snapshot's. It describes an earlier state, so it cannot verify this
+    // tree.
     let recorded = recorded.filter(|recorded| recorded.zxid >= zxid);
     Ok((loader.finish(zxid), recorded))
 }

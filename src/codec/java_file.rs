@@ -237,8 +237,8 @@ impl<W: Write> SnapshotFile<W> {
         Ok(self.target)
     }
 
-    /// Like [`finish`](SnapshotFile::finish), and appends the last zxid as ZooKeeper 3.9 does. Its `restore` command
-    /// has no file name to take the zxid from.
+    /// Like [`finish`](SnapshotFile::finish), and appends the last zxid as ZooKeeper 3.9 does. ZooKeeper's `restore`
+    /// command needs that section, because it receives the snapshot without a file name from which to take the zxid.
     ///
     /// # Errors
     /// The write fails.

@@ -190,10 +190,11 @@ fn decode_sub_op(txn_type: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) 
     })
 }
 
-/// Decodes the ephemeral paths of a closeSession.
+/// Decodes the ephemeral paths of a closeSession. Returns `None` if the transaction has no such list.
 ///
-/// Old logs, and servers with closeSessionTxn disabled, have no record after the header. Such servers may still write
-/// a digest. A digest cannot be mistaken for a list of two paths, because such a list is longer than 12 bytes.
+/// Old logs, and servers with closeSessionTxn disabled, have no record after the header. Such servers may still write a
+/// digest. A digest begins with its version, 2, which could also be read as the count of a list of two paths. The
+/// length distinguishes them: a digest has exactly 12 bytes, and a list of two non-empty paths is longer.
 fn decode_paths(reader: &mut Reader<'_>) -> Result<Option<Vec<Box<str>>>, DecodeError> {
     let rest = reader.rest();
     let is_only_digest = rest.len() == DIGEST_LEN && rest.starts_with(&DIGEST_VERSION.to_be_bytes());
@@ -206,7 +207,8 @@ fn decode_paths(reader: &mut Reader<'_>) -> Result<Option<Vec<Box<str>>>, Decode
         paths.push(required_string(reader)?);
     }
 
-    // The root is never ephemeral, and a list with an empty path could be mistaken for a digest.
+    // Drop empty paths. They would name the root, which is never ephemeral. If they were kept, a list of two empty
+    // paths would be encoded again in exactly 12 bytes, and be mistaken for a digest.
     paths.retain(|path| !path.is_empty());
     Ok(Some(paths))
 }

@@ -3,8 +3,9 @@
 //! Within [`Job::execute`], a subcommand acquires the resource with `wait`, runs the command with `command_while`,
 //! releases the resource, and returns the command's exit code.
 //!
-//! The job is the command and all its descendants. This process is the holder. A `supervisor` process between the two
-//! is the job's parent.
+//! The *job* is the command and all its descendants. The *holder* is this process, whose session holds the resource. It
+//! starts a `supervisor` process, which in turn starts the command. The *lease* is the time until which the session is
+//! known to hold the resource (`held_until`). It is extended while the ensemble responds.
 //!
 //! Invariant: the whole job has ended before `command_while` returns. If the lease is not renewed, the job gets SIGTERM
 //! while the lease is still valid, and SIGKILL when it expires. The exit code is then never 0.
@@ -58,7 +59,7 @@ const FENCE: &str = "RINGKEEPER_FENCE";
 const GRACE_PERIOD_DIVISOR: i64 = 4;
 /// How many times per session timeout the lease's expiry time is sent to the supervisor.
 const DEADLINES_PER_TIMEOUT: i64 = 32;
-/// After this long, a warning reports a command whose optional time limit was not set.
+/// If the user has set no time limit for a command, a warning is printed when the command has run this long.
 const SLOW_COMMAND: Duration = Duration::from_secs(60);
 
 /// The input that is passed to a command.
@@ -139,7 +140,8 @@ impl Job<'_> {
         exit
     }
 
-    /// Dies from SIGINT if Ctrl-C is the reason for `exit`. A shell aborts its loop or script only in that case.
+    /// Terminates this process with SIGINT if Ctrl-C is the reason for `exit`. A calling shell aborts its loop or
+    /// script only if its child was killed by that signal, and not if the child exits with the equivalent code.
     fn reraise_ctrl_c(&mut self, exit: ExitCode) {
         let last_signal = self.signals.try_recv().ok().or(self.last_signal);
         let is_ctrl_c = last_signal.is_some_and(|signal| signal.number == SIGINT && signal.is_typed);
@@ -267,7 +269,8 @@ impl Job<'_> {
         };
 
         let grace_ms = client.timeout_ms().unwrap_or_default() / GRACE_PERIOD_DIVISOR;
-        // The command starts only if more than the grace period is left of the lease.
+        // Do not start the command unless more than the grace period is left of the lease. Otherwise the command would
+        // get SIGTERM at once.
         self.has_lost = !is_held || client.now() >= held.held_until().plus(-grace_ms);
         if self.has_lost {
             let advice = "check the ensemble, or raise --session-timeout";
@@ -277,12 +280,15 @@ impl Job<'_> {
 
         input.variables.push((FENCE, held.token().to_string()));
         let mut is_interrupted = false;
+        // Runs alongside the job. It sends SIGTERM if the resource is lost, or only the grace period is left of the
+        // lease.
         let guard = async |running: &RunningJob| {
             until_at_risk(held, grace_ms).await;
             is_interrupted = true;
             running.order(SupervisorOrder::Forward(ReceivedSignal::sent(SIGTERM)));
             errln!("{description} was lost or cannot be renewed: sending SIGTERM to the command");
-            // The job is killed when the grace period is over.
+            // Wait until the resource is lost or the lease has ended. `supervise` kills the job when this closure
+            // returns.
             until_at_risk(held, 0).await;
         };
         let report = self.supervise(command, input, held, guard).await?;

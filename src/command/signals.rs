@@ -11,7 +11,8 @@ use signal_hook::iterator::Signals;
 
 /// A process that is terminated by a signal exits with this value plus the signal number.
 pub const SIGNALLED: i32 = 128;
-/// After a signal, a command has this long to finish its output. A write that is then under way gets as long again.
+/// How long a command may continue its output after a signal. If a write to stdout is in progress at the end of that
+/// time, it gets the same time again before the process is terminated.
 const OUTPUT_GRACE: Duration = Duration::from_secs(2);
 /// Signals that are caught even if they were inherited as ignored.
 const NEVER_IGNORED: [i32; 3] = [SIGINT, SIGTERM, SIGCHLD];

@@ -1,5 +1,5 @@
-//! The settings that [`Config`](crate::Config) has no field for. Programs can build and destructure a `Config`, so a
-//! new field would break them. Every new setting therefore gets its field here.
+//! Settings that were added after [`Config`](crate::Config) became part of the stable API. Programs can build and
+//! destructure a `Config`, so a new field there would break them. Every new setting therefore gets its field here.
 //!
 //! Invariant: types, bounds and defaults come from the table of keys, through the same getters that fill a `Config`.
 

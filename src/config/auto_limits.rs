@@ -10,13 +10,15 @@ use crate::{AddedSettings, Config, LocalSettings, Purge};
 
 /// The share of the available memory that the trees, the watches, the connections and recent results may use together.
 const MEMORY_PERCENT: u64 = 70;
-/// In a very small container, the copies of the tree still get the available memory divided by this.
+/// The available memory divided by this is the minimum for the trees and the watches together. It applies in a very
+/// small container, where connections and recent results would otherwise leave less.
 const DATA_MIN_DIVISOR: u64 = 8;
 /// The lowest automatic limit for one copy of the tree. A limit of 0 would mean no limit.
 const DATA_MIN_MIB: u64 = 1;
-/// If the data leaves less, the watches still get the available memory divided by this.
+/// The available memory divided by this is the minimum for the watches. It applies if the trees leave less than that.
 const WATCH_MIN_DIVISOR: u64 = 8;
-/// The data may fill its volume divided by this. The rest is for the log, and for the snapshot that replaces both.
+/// The automatic data limit is at most the size of the data's volume divided by this. The rest of the volume is needed
+/// for the log, and for the next snapshot, which is written before the old files are purged.
 const VOLUME_DIVISOR: u64 = 3;
 
 /// Connections get the available memory divided by this, and at least the minimum below.
@@ -111,12 +113,14 @@ impl Limits {
         let settings = added.limits;
         let memory_bytes = resources.memory_bytes;
 
-        // A program may have changed the field after loading it.
+        // The limit counts as automatic only if the field still has the value that `auto` was resolved to. A program
+        // that embeds the server may have changed the field after loading the configuration.
         let is_connection_auto = settings.auto_connection_mib == Some(local.connection_memory_mib);
         let configured_mib = u64::from(local.connection_memory_mib);
         let (connection_mib, reserved_mib) = if is_connection_auto {
             let limit_mib = auto_connection_mib(memory_bytes, config.ensemble.jute_max_buffer_bytes);
-            // The extra room for a large `jute.maxbuffer` is not taken from the data, because it may never be used.
+            // Connections get the full limit, but only the usual share is subtracted from the memory for the data. The
+            // extra room for a large `jute.maxbuffer` may never be used.
             (limit_mib, usual_auto_connection_mib(memory_bytes))
         } else {
             (configured_mib, configured_mib)

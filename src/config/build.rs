@@ -174,8 +174,9 @@ fn ensemble(settings: &mut Settings, file: Option<&Path>) -> EnsembleSettings {
     }
 }
 
-/// Checks the `quorum.auth.*` switches. Requiring SASL of others needs a member that authenticates itself, and both
-/// need SASL to be enabled.
+/// Checks that the `quorum.auth.*` switches are consistent. `learnerRequireSasl`, with which this member authenticates
+/// itself, needs `enableSasl`. `serverRequireSasl`, with which it requires authentication from other members, needs
+/// both of those.
 fn check_sasl_between_servers(settings: &mut Settings) {
     let is_enabled = settings.bool("quorum.auth.enableSasl");
     let learner_requires = settings.bool("quorum.auth.learnerRequireSasl");

@@ -78,7 +78,8 @@ const LONG: &[&str] = &[
     "jvm.pause.sleep.time.ms",
 ];
 
-/// A key that ZooKeeper compares with a single word.
+/// A key whose value ZooKeeper compares with a single word, as in `skipACL=yes`. Any other text is accepted, and has
+/// the meaning of `otherwise`.
 struct OneWord {
     name: &'static str,
     /// The value that any other text means.

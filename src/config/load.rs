@@ -180,7 +180,8 @@ fn effective(settings: &Settings, is_member: bool) -> Vec<EffectiveSetting> {
     listed
 }
 
-/// Returns the name of `key`, or for a family the names that are set and have no entry of their own.
+/// Returns the names under which `key` is listed. An ordinary key has one name. For a family such as `server.*`, these
+/// are all matching names that are set, except those with their own entry in the key table, such as `server.realm`.
 fn names_of(key: &keys::Key, settings: &Settings) -> Vec<String> {
     let Some(prefix) = key.name.strip_suffix('*') else {
         return vec![key.name.to_owned()];

@@ -9,7 +9,8 @@ use crate::workload::{Mix, Operation, Pace};
 /// Above this share of one CPU, the results may reflect the generator's limit instead of the server's.
 const SHARE_MAX: f64 = 0.85;
 
-/// The generator's lag causes a warning if it exceeds 1/`LAG_DIVISOR` of the fastest operation's latency.
+/// The generator's lag, which is how late it sends requests, causes a warning if it exceeds the latency of the fastest
+/// operation divided by this.
 const LAG_DIVISOR: u64 = 4;
 
 /// The availability of one session during a measurement.

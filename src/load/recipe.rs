@@ -52,8 +52,9 @@ impl SessionPool {
                 let prefix = format!("{}/{number:08x}-", self.locks());
                 let locked = self.lock(session, &prefix, due).await;
                 if locked.is_err() {
-                    // Remove our znode. Otherwise the next waiter would block until this session ends.
-                    // Retry until the session has reconnected. The caller's timeout bounds this.
+                    // The attempt has failed, but may have left its znode in the queue. Remove that znode, or the next
+                    // waiter would block until this session ends. Retry until the session has reconnected; the caller's
+                    // timeout ends this loop.
                     while self.leave_queue(session, &prefix).await.is_err() {}
                 }
                 locked
@@ -114,7 +115,7 @@ impl SessionPool {
         let _permit = self.notify_permit.acquire().await;
         let mut notifications = self.notifications.take();
         if notifications.is_empty() {
-            // The previous operation lost a connection, so the watches must be set again.
+            // No watches are pending, because the previous `notify` failed before it had set them again.
             notifications = self.set_watches().await?;
         }
         let reply = session.request(&set(self.watched(), self.value(task))).await?;

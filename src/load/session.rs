@@ -44,7 +44,8 @@ const REPLY_LEN_MAX: usize = 256 << 20;
 /// not exhaust the generator's memory.
 const OUTSTANDING_MAX: usize = 1 << 18;
 const UNSENT_BYTES_MAX: usize = 64 << 20;
-/// The backoff after an attempt on every server has failed. It is short, because downtime is being measured.
+/// The pause before the next connection attempt, after an attempt on every server has failed. It is short, so that it
+/// adds little to the downtime that the benchmark measures.
 const BACKOFF_MS: i64 = 10;
 /// The origin of all sessions' clocks.
 static CLOCK_ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -376,7 +377,8 @@ impl Session {
         let mut actions = self.actions.take();
         let problem = read_error(received);
         if problem.is_some() {
-            // Close it here, because the core emits no action for a connection that has not completed its handshake.
+            // Close the connection here, because the core emits no `Close` action for a connection that has not
+            // completed its handshake.
             self.disconnect();
             self.core.borrow_mut().on_closed(millis(now), &mut actions);
         } else {
@@ -387,7 +389,7 @@ impl Session {
         let change = self.run_actions(&mut actions, now, &mut on_complete);
         self.actions.replace(actions);
         if has_output {
-            // A SASL token, or the requests that were queued while disconnected.
+            // Send what the core has just queued: a SASL token, or the requests that were submitted while disconnected.
             self.flush();
         }
         problem.map_or(Ok(change), Err)
@@ -536,7 +538,7 @@ impl Session {
 
     /// Closes the session without waiting for the reply.
     pub async fn close(&self) {
-        // Otherwise the server would keep the session until its timeout.
+        // Send closeSession, or the server would keep the session until its timeout.
         drop(self.post(&Request::CloseSession));
         let connection = self.connection.borrow().clone();
         if let Some(connection) = connection {

@@ -47,7 +47,8 @@ const CHECKS_PER_TIMEOUT: u32 = 200;
 /// Values start at one of this many offsets in a random buffer, so that a server gains nothing by compressing its
 /// writes.
 const VALUE_OFFSETS: usize = 1 << 16;
-/// 2^32 divided by the golden ratio.
+/// The multiplier of Fibonacci hashing, 2^32 divided by the golden ratio. It spreads znode numbers over the value
+/// offsets.
 const FIBONACCI_MULTIPLIER: u32 = 0x9e37_79b9;
 /// The maximum number of multi-request operations in progress.
 const RECIPES_MAX: usize = 1 << 16;
@@ -79,7 +80,7 @@ pub struct SessionPool {
     pub(super) recipes_started: Cell<u32>,
     /// The receivers that wait for the next change of the watched znode.
     pub(super) notifications: RefCell<Vec<oneshot::Receiver<()>>>,
-    /// The permit to change the watched znode.
+    /// Allows only one `Operation::Notify` at a time to change the watched znode.
     pub(super) notify_permit: Semaphore,
     recorder: RefCell<Option<LoadRecorder>>,
     failure: RefCell<Option<LoadError>>,

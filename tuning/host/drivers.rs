@@ -52,7 +52,8 @@ pub(super) fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Findin
         return Vec::new();
     }
     let kernel = check_kernel(host, needs);
-    // An old kernel rejects the flags of the test ring, which is not a second problem.
+    // A kernel that is too old also rejects the flags of the test ring, with EINVAL. Report only the kernel version in
+    // that case, because both have the same cause.
     let is_explained = kernel.is_some() && host.io_uring_error == Some(Errno::INVAL);
     let io_uring = if is_explained { None } else { check_io_uring(host) };
 
@@ -97,7 +98,8 @@ fn executors_on(driver: Driver, needs: &HostRequirements) -> usize {
 fn check_kernel(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> {
     let version = kernel_version(&host.kernel)?;
     let lacks = |driver, needed| executors_on(driver, needs) > 0 && version < needed;
-    // Distributions backport io_uring, so the test ring overrules the version.
+    // Distributions backport io_uring features. For the `uring` driver, an old version is therefore reported only if
+    // the test ring has failed too.
     let (driver, (major, minor)) = if lacks(Driver::Uring, KERNEL_URING) && host.io_uring_error.is_some() {
         (Driver::Uring, KERNEL_URING)
     } else if lacks(Driver::Glommio, KERNEL_GLOMMIO) {
@@ -129,7 +131,8 @@ fn check_memlock(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle>
     let allowed = host.memlock_bytes?;
     let executors = executors_on(Driver::Glommio, needs) as u64;
     let are_rings_charged = kernel_version(&host.kernel).is_some_and(|version| version < KERNEL_RINGS_UNCHARGED);
-    // glommio checks its minimum on every kernel. Only an old kernel charges that amount for each executor.
+    // glommio requires its minimum of locked memory on every kernel. An old kernel also charges each executor's rings
+    // to the limit, so the minimum is then needed once per executor.
     let charged_executors = if are_rings_charged { executors } else { executors.min(1) };
     let needed = MEMLOCK_MIN_BYTES * charged_executors;
     if allowed >= needed {

@@ -184,7 +184,8 @@ fn stolen(setup: &Setup, plan: &Plan) -> Knob {
     Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
 }
 
-/// Checks that the data disk interrupts the log's CPU, which waits for it. A disk with one queue per CPU always does.
+/// Checks that the data disk's interrupts are handled on the CPU of the log role, which waits for them. That is always
+/// the case for a disk with one queue per CPU.
 fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let name = "disk's interrupts";
     let Some(interrupts) = &setup.interrupts else {

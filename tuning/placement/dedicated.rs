@@ -44,15 +44,16 @@ fn obstacle_to_pinning(machine: &Machine, options: &PlanOptions, free: &[Cpu], s
     let polling_count = polling_roles(options).len();
     let cpus_per_server_min = polling_count + 1; // One more CPU serves.
     let has_room_for_two_servers = machine.cpus().len() >= 2 * cpus_per_server_min;
-    // Without visible claims, only a CPU set that is too small for a second server is assumed to be ours alone.
+    // If other servers' claims are not visible, pin only within a CPU set that is too small for a second server. Only
+    // such a set is assumed to be reserved for this server.
     if let Neighbors::Hidden { has_cpu_set } = options.neighbors
         && (!has_cpu_set || has_room_for_two_servers)
     {
         return Some("servers in other containers may use the same CPUs".to_owned());
     }
 
-    // The first server may use both threads of a core, as it must on a small virtual machine. A later server needs
-    // whole cores.
+    // If no core is claimed, this is the first server on the host. It may count both threads of a core, which a small
+    // virtual machine requires. A later server counts only whole cores.
     let is_first = free.len() == machine.cpus().len();
     let available = if is_first {
         free.len()
@@ -88,7 +89,7 @@ fn default_serve_count(machine: &Machine, options: &PlanOptions) -> usize {
     let cpus = by_preference(machine);
     let (polling, others) = cpus.split_at(polling_roles(options).len());
     let on_other_cores = others.iter().filter(|cpu| !is_sibling(cpu, polling)).count();
-    // With few cores, the siblings of polling CPUs are the only choice.
+    // If every remaining CPU is a hyperthread of a polling core, those CPUs serve, because there are no others.
     let count = if on_other_cores == 0 {
         others.len()
     } else {

@@ -44,6 +44,7 @@ pub(super) async fn set_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError
     let version = args.version()?;
     let location = cli.resolve(typed_path)?;
 
+    // Sets the ACL of the znode at a path relative to `location`. The empty path is `location` itself.
     let set = async |relative: &str| -> Result<(), CliError> {
         let request = Request::SetAcl(SetAclRequest {
             path: Some(location.absolute(relative).into()),
@@ -63,7 +64,7 @@ pub(super) async fn set_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError
     }
 
     let mut walk = location.walk(WalkDetail::Names).await?;
-    // A walk that does not even visit the root has found no znode.
+    // The result stays "no such znode" unless the walk visits the root, whose relative path is empty.
     let mut result = Err(location.missing());
     while let Some(visit) = cli.next_node(&mut walk).await? {
         match set(&visit.path).await {

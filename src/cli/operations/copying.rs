@@ -36,7 +36,8 @@ async fn copy(
         format!("the copy of {name} would overwrite the source {source}: choose another target").into()
     };
 
-    // If the source is below the target, the copy of a znode at this relative path would overwrite the source.
+    // If the source is below the target, this is the source's path relative to the target. A znode at the same relative
+    // path below the source would be copied onto the source itself, so such a znode makes the copy fail.
     let source_in_target = match overlap(from, to).await? {
         None => None,
         Some(Overlap::SourceInTarget(path)) if from.exists(path).await? => return Err(overwrites_source(path)),

@@ -71,12 +71,17 @@ pub(super) async fn deleteall(cli: &Cli, args: &ParsedArgs) -> Result<(), CliErr
     Ok(())
 }
 
-/// Checks that the whole subtree can be listed, passes each path to `on_path`, and returns the number of znodes.
+/// Checks that the subtree at `location` may be deleted, without deleting anything. Passes the name of each znode to
+/// `on_path`, and returns the number of znodes.
+///
+/// The check fails if the znode at `location` is reserved for the servers, does not exist, or has children although
+/// `is_recursive` is false. It also fails if a part of the subtree cannot be listed.
 async fn check_deletable(
     location: &ZnodeLocation,
     is_recursive: bool,
     on_path: impl Fn(&str),
 ) -> Result<u64, CliError> {
+    // `absolute` and `name` take a path relative to `location`, so `""` means the znode at `location` itself.
     if is_reserved(&location.absolute("")) {
         let name = location.name("");
         return Err(
@@ -93,6 +98,7 @@ async fn check_deletable(
         on_path(&location.name(&visit.path));
         count += 1;
     }
+    // The walk includes its root, so it is empty only if the znode at `location` does not exist.
     if count == 0 { Err(location.missing()) } else { Ok(count) }
 }
 

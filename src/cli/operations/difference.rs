@@ -86,8 +86,8 @@ async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocat
     Ok(())
 }
 
-/// Compares the paths of both sides' next znodes. A side that has ended is the greater one. Returns `None` if both
-/// have ended.
+/// Compares the paths of both sides' next znodes, in the order of a walk. A side whose walk has ended compares as
+/// greater, so that the other side's remaining znodes are reported. Returns `None` if both walks have ended.
 fn compare_positions(first: &DiffSide<'_>, second: &DiffSide<'_>) -> Option<Ordering> {
     match (&first.next, &second.next) {
         (None, None) => None,

@@ -39,7 +39,7 @@ pub(super) async fn config(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
 
 /// Returns the configuration's version, followed by the client addresses of its members.
 fn connect_string(text: &str) -> String {
-    // A standalone server has neither a version nor members, which leaves only the space between them.
+    // A standalone server has neither a version nor members, so the output is only the space that separates the two.
     let config = match EnsembleConfig::parse(text) {
         Ok(config) if !text.is_empty() => config,
         _ => return " ".to_owned(),
@@ -68,7 +68,7 @@ pub(super) async fn reconfig(cli: &Cli, args: &ParsedArgs) -> Result<(), CliErro
         members: None,
     };
 
-    // This is only a warning, because the command succeeds in zkCli, and scripts may rely on that.
+    // Removing an unknown member causes only a warning, because that succeeds in zkCli, and scripts may rely on it.
     if let Err(problem) = member_list::check_removals(&cli.client, &change).await {
         errln!("warning: {problem}");
     }

@@ -50,7 +50,7 @@ struct MoveSource<'p> {
 /// The first znodes of the source.
 struct SubtreeStart {
     records: Vec<CopiedZnode>,
-    /// Whether they are the whole subtree, and one transaction can move them.
+    /// Whether `records` is the whole subtree, and one transaction can move it.
     is_complete: bool,
 }
 
@@ -265,7 +265,7 @@ async fn missing_ancestors(to: &ZnodeLocation) -> Result<Vec<&str>, CliError> {
         let watch = false;
         match to.client.exists(path, watch).await {
             Ok(None) => missing.insert(0, path),
-            // Only a node that exists can deny access.
+            // `exists` is refused only for a znode that exists, so a refusal also ends the search.
             Ok(Some(_)) | Err(ClientError::Refused { .. }) => break,
             Err(error) => return Err(CliError::about(error, path)),
         }

@@ -303,7 +303,8 @@ pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Prints the first of `count` names in brackets, as Java prints a list. On a terminal, a long list is truncated.
+/// Prints `names` in brackets, as Java prints a list. `count` is the length of the whole list, of which `names` may be
+/// only the first page. On a terminal, a long list is truncated, and a notice reports `count`.
 fn show_names(cli: &Cli, names: &[String], count: usize) {
     let visible_len = if cli.is_terminal {
         names.len().min(SCREEN_NAMES)
@@ -337,7 +338,8 @@ async fn show_pages(cli: &Cli, path: &str, mut page: Page) -> Result<(), CliErro
     Ok(())
 }
 
-/// Prints a znode and its descendants. `watch` applies to the descendants.
+/// Prints the paths of a znode and its descendants. With `watch`, it sets a child watch on each descendant. The caller
+/// has already set the watch on the znode itself.
 async fn ls_all(cli: &Cli, typed_path: &str, watch: bool) -> Result<(), CliError> {
     let location = cli.resolve(typed_path)?;
     let mut walk = location.walk(WalkDetail::Names).await?;

@@ -22,7 +22,7 @@ use crate::table::table;
 
 /// The default refresh interval.
 const INTERVAL_DEFAULT_MS: i64 = 2_000;
-/// The shortest refresh interval. Each round opens several connections to every server.
+/// The shortest refresh interval. It is limited because each refresh opens several connections to every server.
 const INTERVAL_MIN_MS: i64 = 100;
 /// Number of rows in the client and path tables.
 const ROWS_MAX: usize = 10;
@@ -53,7 +53,8 @@ struct RateKey {
     client: Option<String>,
 }
 
-/// Computes request rates from the counts of two consecutive rounds, for each server and each client address.
+/// Computes request rates from the counts of two consecutive rounds, for each server and each client address. A round
+/// is one refresh of `top`: it queries every member once, and prints the tables.
 #[derive(Default)]
 struct Rates {
     /// The request counts of the previous round.
@@ -214,8 +215,9 @@ fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<Cl
 
 /// Reduces `loads`, which are sorted by rate, to the rows of the first round.
 ///
-/// That round knows only the average rates since connecting, which understate an old connection that has become busy.
-/// Half of the rows are therefore chosen by the total of requests, and no rates are printed.
+/// The first round has no earlier counts to compare with. It knows only each client's average rate since connecting,
+/// which understates an old connection that has recently become busy. Half of the rows therefore go to the highest
+/// averages, and the rest to the highest request totals. No rates are printed.
 fn select_for_first_round(loads: &mut Vec<ClientLoad<'_>>) {
     let by_total = |load: &ClientLoad<'_>| Reverse(load.client.received);
     if let Some(slower) = loads.get_mut(ROWS_MAX / 2..) {
@@ -228,7 +230,8 @@ fn select_for_first_round(loads: &mut Vec<ClientLoad<'_>>) {
     }
 }
 
-/// Returns a line for each thing that the table of clients leaves out.
+/// Returns the notes that are printed below the table of clients. They report the connections that a member has left
+/// out of its reply, and explain why session ids are hidden.
 fn omissions(reports: &[MemberReport], busiest: &[ClientLoad<'_>]) -> Vec<String> {
     let mut lines = Vec::new();
     for report in reports.iter().filter(|report| report.unlisted_count > 0) {
@@ -240,6 +243,7 @@ fn omissions(reports: &[MemberReport], busiest: &[ClientLoad<'_>]) -> Vec<String
         ));
     }
 
+    // A member reports 0 instead of each session id if this session lacks the permission to see the ids.
     if busiest.iter().any(|load| load.client.session == 0) {
         let hidden = "Session ids are hidden without write permission on /zookeeper/config: the credentials are \
                       missing, wrong or insufficient; check --auth.";
@@ -248,7 +252,10 @@ fn omissions(reports: &[MemberReport], busiest: &[ClientLoad<'_>]) -> Vec<String
     lines
 }
 
-/// Prints the tables of one round. `paths` is given with `-p`.
+/// Prints the tables of one round: the servers, the busiest clients, and the most frequently changed paths. `paths` is
+/// `None` without the option `-p`, and the last table is then omitted.
+///
+/// It also records this round's request counts in `rates`, from which the next round computes its rates.
 fn print_round(cli: &Cli, reports: &[MemberReport], rates: &mut Rates, paths: Option<&[PathLoad<'_>]>) {
     let mut servers = Vec::new();
     for report in reports {
@@ -323,7 +330,7 @@ fn server_row(load: &ServerLoad<'_>) -> Vec<String> {
             "not responding"
         };
         let mut row = vec![report.name.clone(), mode.to_owned()];
-        // Of the other columns, only the last one is known.
+        // The server has no statistics, so every further column is empty except the last one, the member's id.
         row.resize(SERVER_HEAD.len() - 1, String::new());
         row.push(cell(report.id));
         return row;

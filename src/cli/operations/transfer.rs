@@ -99,7 +99,8 @@ pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
         if let Some(last_path) = &last_path
             && order(&visit.path, last_path).is_le()
         {
-            // The file has this znode. It also has all descendants, unless the last path may be one of them.
+            // The interrupted export has already written this znode. It has also written all of the znode's
+            // descendants, unless `last_path` may be one of them.
             if !last_path.starts_with(&visit.path) {
                 walk.skip();
             }
@@ -159,7 +160,8 @@ impl ExportFile {
             last_path = Some(znode.record.path);
         }
 
-        // An incomplete last line, which can end within a character, is discarded and written again.
+        // An incomplete last line, which can end within a character, is discarded and written again. It must begin like
+        // an exported line, so that a file with other contents is not truncated.
         let mut tail = Vec::new();
         (&file).take(LINE_START.len() as u64).read_to_end(&mut tail)?;
         if !LINE_START.starts_with(&tail) {
@@ -272,11 +274,12 @@ async fn write_all(
     to: &ZnodeLocation,
     mut copier: Copier<'_>,
 ) -> Result<WriteCounts, CliError> {
-    // The root of the whole tree always exists.
+    // Whether the top node, the znode at `to`, needs no further attention. That is so from the start if `to` is the
+    // root of the whole tree, which always exists.
     let mut is_top_handled = to.path.is_empty();
     copier.start().await?;
     while let Some(znode) = records.next()? {
-        // A file without a line for the top node gets an empty one.
+        // If the file has no line for the top node, create it without data.
         if !is_top_handled && !znode.record.path.is_empty() {
             let created = to.client.ensure(&to.path, CreateMode::Persistent).await;
             created.map_err(|error| to.map_error(error))?;
@@ -289,7 +292,8 @@ async fn write_all(
     copier.finish().await
 }
 
-/// Parses every line. Input that cannot be read twice is copied to an unnamed file.
+/// Parses every line of the file `name`, and returns a file from which the records can be read again. Input that cannot
+/// be read twice, such as a pipe, is copied to an unnamed temporary file.
 fn validate(name: &str) -> Result<(File, Parents), CliError> {
     let unreadable = |error| format!("{name}: {error}");
     if name == "-" {

@@ -125,16 +125,19 @@ async fn recover(
                     return Ok(outcome);
                 }
             }
-            // Servers check the parent's ACL first, so they also refuse a node that exists.
+            // A server checks the parent's ACL before it checks for an existing node, so `NoAuth` may also mean that
+            // the node already exists.
             Failure::Code(code) if code == Code::NoAuth.to_i32() => {
                 match replace(client, &path, record, force).await? {
                     Some(outcome) => return Ok(outcome),
-                    // The parent's ACL may have been set after this create was sent.
+                    // The node does not exist. Retry once, because the parent's ACL may have been set after this create
+                    // was sent.
                     None if is_first_attempt => {}
                     None => return Err(CliError::refused(code, &path)),
                 }
             }
-            // The parent's own create may have been repeated after this one was sent.
+            // The parent did not exist. Retry once, because the parent's own create may have been repeated after this
+            // one was sent.
             Failure::Code(code) if code == Code::NoNode.to_i32() && is_first_attempt => {}
             Failure::Code(code) if code == Code::NoNode.to_i32() => return Err(CliError::refused(code, parent(&path))),
             Failure::Code(code) => return Err(CliError::refused(code, &path)),
@@ -243,8 +246,9 @@ impl ExistingZnode<'_> {
         if !is_same_acl || lacks_staged_entry {
             match self.set_acl(record.acl.clone()).await {
                 Ok(()) => {}
-                // Staging needs admin permission. The copy can succeed without it, if the children already exist or the
-                // ACL allows creating them.
+                // The final ACL is already in place, and only adding the staged entries was refused, which needs admin
+                // permission. The copy can succeed without them, if the children already exist or the ACL allows
+                // creating them.
                 Err(Failure::Code(code)) if is_same_acl && code == Code::NoAuth.to_i32() => {}
                 Err(failure) => return Err(CliError::failed(failure, self.path)),
             }
@@ -269,7 +273,8 @@ impl ExistingZnode<'_> {
         self.set_acl(unreadable).await.map_err(failed)?;
 
         let result = self.set_data(record).await;
-        // After a lost connection, the znode may have the new value, and must stay unreadable.
+        // Restore the old ACL only if the old data is known to be in place. After a lost connection, the write may have
+        // succeeded, and the old ACL would then expose the new data.
         if result.is_err() && self.still_has_old_data().await {
             self.set_acl(self.acl.to_vec()).await.map_err(failed)?;
         }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// The memory for earlier commands. The oldest are dropped, so that an endless script needs no more than this.
+/// The maximum memory for stored commands. The oldest are dropped, so that an endless script does not exhaust memory.
 const BYTES_MAX: usize = 16 << 20;
 /// Number of commands that `history` lists, including itself.
 const LISTED: usize = 11;

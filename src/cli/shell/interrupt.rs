@@ -12,7 +12,8 @@ use signal_hook::iterator::Signals;
 
 use crate::failure::INTERRUPTED;
 
-/// The time to close the session and to print the last messages, which take up to a second each.
+/// How long the process may continue after a signal. That leaves time to close the session and to print the last
+/// messages, which take up to a second each.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// Catches SIGTERM and SIGINT. The first one is sent to the returned stream, and ends the process shortly afterwards.

@@ -17,7 +17,8 @@ use crate::txn;
 /// A tree to which logs are being applied.
 pub(super) struct Replay {
     pub tree: Tree,
-    /// The last digest that ZooKeeper has recorded, as long as nothing has changed since.
+    /// The latest digest that ZooKeeper has recorded, in the snapshot or in a transaction. `None` if there is none, or
+    /// if a later transaction has changed the tree without recording a digest.
     pub recorded: Option<RecordedDigest>,
     /// The highest zxid that was read from the logs, including transactions that the snapshot already had.
     pub last_logged: Zxid,
@@ -51,7 +52,8 @@ impl Replay {
     /// Applies the transactions after the snapshot. `files` are sorted by their first zxid.
     pub fn apply_logs(&mut self, files: &[(u64, PathBuf)]) -> Result<(), UnreadableData> {
         let snapshot_zxid = self.tree.last_zxid();
-        // The file that begins before the snapshot may reach beyond it.
+        // Start with the last file that begins no later than the first transaction after the snapshot. That file may
+        // contain the transaction even if it begins before the snapshot.
         let first = files
             .iter()
             .rposition(|(zxid, _)| *zxid <= snapshot_zxid.to_u64().saturating_add(1))
@@ -116,8 +118,8 @@ impl Replay {
         self.tree.apply(txn, &mut Effects::without_changes());
         self.txn_count += 1;
 
-        // A snapshot may hold parts of later transactions. Until the replay has passed them, only its own digest is
-        // valid.
+        // A snapshot may hold parts of later transactions, up to the zxid of its digest. Before the replay reaches that
+        // zxid, the tree does not match the digests of the replayed transactions, so keep the snapshot's digest.
         if self.recorded.is_some_and(|recorded| txn.zxid < recorded.zxid) {
             return;
         }
@@ -186,7 +188,8 @@ fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
         return Ok(false);
     };
 
-    // Data beyond the end of the last entry cannot be due to an interrupted write.
+    // An interrupted write leaves data only within the length that its entry claims. If only zeros follow the head, the
+    // file is intact. Data beyond the claimed length means damage.
     let Some(last_nonzero) = last_nonzero_offset(&mut file)? else {
         return Ok(false);
     };
@@ -194,8 +197,9 @@ fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
         return Ok(true);
     }
 
-    // A damaged length field can claim the entries that follow, so search the claimed bytes for a valid entry. They fit
-    // into memory, because `LogFile` rejects an excessive length.
+    // The data lies within the claimed length, but a damaged length field can cover intact entries that follow. A valid
+    // entry within the claimed bytes therefore means damage. Those bytes fit into memory, because `LogFile` rejects an
+    // excessive length.
     let mut covered = Vec::new();
     file.seek(SeekFrom::Start(end + ENTRY_HEAD_LEN as u64))?;
     file.take(last_nonzero + 1).read_to_end(&mut covered)?;

@@ -25,9 +25,10 @@ use crate::txn;
 pub struct LogDir<'p> {
     /// The directory that is read.
     pub path: &'p Path,
-    /// Another directory that was searched without success.
+    /// Another directory in which no log was found. It is only named in the error for a missing log.
     pub also_searched: Option<&'p Path>,
-    /// ZooKeeper has created its `dataLogDir` and written nothing to it.
+    /// Whether ZooKeeper has created its `dataLogDir` but written nothing to it. A missing log is then acceptable,
+    /// provided that no snapshot contains a transaction.
     pub is_unused: bool,
 }
 
@@ -96,7 +97,8 @@ fn replay_and_check(
         evidence.push(problem);
     }
 
-    // The log is written before the tree changes, so it reaches everything that any snapshot has seen.
+    // ZooKeeper logs a transaction before it applies it. A complete log therefore reaches the highest zxid that appears
+    // in any snapshot.
     let seen = highest_seen(snapshots, replay.recorded, newest_write);
     replay.apply_logs(logs)?;
     let missing_end = if logs.is_empty() {
@@ -180,7 +182,7 @@ fn newest_write(tree: &Tree) -> Option<TxnStamp> {
             continue;
         };
 
-        // The servers change their own nodes without transactions.
+        // Skip /zookeeper. The servers change its nodes without transactions, so the log cannot confirm their zxids.
         if path.len() == 1 && name == "zookeeper" {
             continue;
         }
@@ -217,7 +219,8 @@ fn check_same_history(logs: &[(u64, PathBuf)], write: TxnStamp) -> Option<String
     ))
 }
 
-/// Checks a missing log, which is expected only of a ZooKeeper that has never processed a transaction.
+/// Returns the problem to report if no log was found. Returns `None` only for a ZooKeeper that has never processed a
+/// transaction. `seen` is the highest zxid in the snapshots, or zero if they contain no transaction.
 fn check_missing_log(log: LogDir<'_>, seen: Zxid) -> Option<String> {
     let or_elsewhere = match log.also_searched {
         Some(dir) => format!(" or in {}", dir.display()),
@@ -245,7 +248,8 @@ fn snapshot_sync_advice(seen: Zxid) -> String {
 
 /// Checks that the log reaches `seen`. `last` is the last zxid that the replay has read.
 fn check_log_end(logs: &[(u64, PathBuf)], mut last: Zxid, seen: Zxid) -> Result<Option<String>, UnreadableData> {
-    // The newest file may be empty.
+    // If the replay has read no transaction, as when the newest file is empty, take the last zxid from the newest file
+    // that has one.
     for (_, path) in logs.iter().rev() {
         if last > Zxid::ZERO {
             break;

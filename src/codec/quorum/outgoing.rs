@@ -198,7 +198,7 @@ fn of_zab(packet: &Packet) -> Outgoing<'_> {
             entry,
         } => Outgoing::entry(kind::INFORM_AND_ACTIVATE, *zxid, entry).with_data(|data| put_sid(*designated, data)),
         Packet::Ping { last } => Outgoing::bare(kind::PING, last.to_wire()),
-        // ZooKeeper's leader fails on null data.
+        // Send empty data instead of null, on which ZooKeeper's leader fails.
         Packet::Pong { last } => Outgoing::bare(kind::PING, last.to_wire()).with_data(|_| {}),
     }
 }

@@ -1,4 +1,7 @@
 //! `backup`: backs up a running server's snapshots and transaction log.
+//!
+//! The work is done in rounds. A round fetches what the backup still lacks from one server: a snapshot if one is
+//! needed, and the new transactions. The command runs one round, or with `--follow` one after another.
 
 use std::io;
 use std::path::{Path, PathBuf};

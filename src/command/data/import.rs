@@ -109,7 +109,8 @@ fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, Unre
     let is_data_dir = |dir: &Path| is_same_dir(&version_dir(dir), &version_dir(data_dir));
     let configured_data_dir = &config.local.data_dir;
     let configured_log_dir = &config.local.data_log_dir;
-    // If the configured dataDir holds another ZooKeeper's files, the configured dataLogDir has that ZooKeeper's log.
+    // The configured dataLogDir is considered only if the configured dataDir is the one being imported, or has no
+    // ZooKeeper files. Otherwise both directories belong to another ZooKeeper, and the log would be the wrong one.
     let may_use_configured_log = is_data_dir(configured_data_dir) || !java_dir::has_files(configured_data_dir);
     if !may_use_configured_log || is_data_dir(configured_log_dir) || !has_log(configured_log_dir) {
         return Ok(data_dir);

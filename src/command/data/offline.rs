@@ -38,7 +38,8 @@ pub fn run<T>(
         }
     };
 
-    // `run_with_files` uses epoll, so what the server's driver needs is irrelevant here.
+    // `run_with_files` always uses epoll. Select that driver, so that the host check does not fail on a requirement of
+    // the driver that the server is configured to use.
     config.local.driver = Some(Driver::Epoll);
     if let Err(error) = owner::switch(&config) {
         return fail(&config, &error);

@@ -266,7 +266,7 @@ impl Outputs {
             file.write(&as_json())?;
         }
         if let Some(file) = self.html {
-            // A single report needs no name to tell it from others.
+            // The report's name is empty, because names only serve to distinguish several reports on one page.
             file.write(&page(&[("", report)]))?;
         }
         printed

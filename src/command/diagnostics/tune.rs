@@ -84,7 +84,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let config = loaded.config;
 
     let unmet = preflight::unmet_requirements(&config, &plan);
-    // Skip the directories after a fatal host finding, which may make them unusable. The report includes that finding.
+    // Inspect the data directories only if the host has no fatal finding, which could make them unusable. The report
+    // includes such a finding.
     if preflight::exit_for(&unmet).is_none()
         && let Err(error) = preflight::inspect(&config)
     {

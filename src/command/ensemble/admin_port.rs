@@ -16,7 +16,8 @@ use crate::command::error::{exit_code, fail};
 use crate::command::exit::Exit;
 use crate::command::options::credentials::{Credentials, authorization};
 
-/// The timeout for a response. A command surveys the other members first, which takes at most a few seconds.
+/// The timeout for a response. Before it responds, the server may query the other members, which takes at most a few
+/// seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why a command failed. Each text begins with the server's address.

@@ -1,7 +1,8 @@
 //! `rebalance`: spreads the client connections evenly over the members, once.
 //!
-//! The command asks each member for one round at a time (`admin::balance`), and decides when to stop. The members
-//! decide what to close.
+//! The work is done in rounds. In a round, each selected member compares its number of connections with those of the
+//! other members, closes some if it has too many, and reports the counts (`admin::balance`). The members decide which
+//! connections to close. This command starts each round, and decides when to stop.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

@@ -138,7 +138,8 @@ async fn explain(client: &Client, change: &MembershipChange<'_>, code: i32) -> S
     if current.members().is_empty() {
         return members::explain(Code::Unimplemented.to_i32());
     }
-    // Assume that two voters must remain, unless there is only one.
+    // Validate the change locally, to find the reason for the refusal. The leader's minimum number of voters is not
+    // queried here, so assume two, or one if the ensemble has only one voter now.
     let voters_min = current.voters().len().min(2);
     match change.apply(&current, current.version(), voters_min) {
         Err(invalid) if code == Code::BadArguments.to_i32() => invalid.to_string(),

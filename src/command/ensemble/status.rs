@@ -88,7 +88,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         return print_status(arguments, seeds, responses, &roster);
     }
 
-    // Read the member list in a session. ZooKeeper always requires that, and Ringkeeper does if the list is protected.
+    // The member list was not available without a session, so open one to read it. ZooKeeper always requires a session
+    // for that, and Ringkeeper does if the list is protected.
     arguments.client.run(async |client| {
         roster.list = Some(members::current(client).await?);
         Ok(print_members(arguments, roster).await)
@@ -200,7 +201,7 @@ fn print_table(head: &[&str], servers: &[Address], responses: &[io::Result<Serve
     }
     for (index, line) in lines.enumerate() {
         match responses.get(index) {
-            // An error follows its row. In a cell, it would widen the column.
+            // Print the error after the end of its row. Inside a cell, the long text would widen the whole column.
             Some(Err(error)) => outln!("{line}: {error}"),
             _ => outln!("{line}"),
         }

@@ -150,7 +150,8 @@ async fn next_leader(client: &Client, epoch: i64, successor: i64, only_server: O
         Some(status.leader)
     };
 
-    // With leaderServes=no, the successor closes its connections on becoming the leader.
+    // With leaderServes=no, the successor closes its client connections on becoming the leader. A client that knows no
+    // other server then receives no status, so also check the successor's mode without a session.
     let closed_by_successor = async {
         let Some(server) = only_server else {
             return future::pending().await;

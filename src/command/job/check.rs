@@ -21,12 +21,14 @@ use crate::command::options::credentials::without_credentials;
 
 /// How long after the limit the supervisor may need to kill the command and report.
 const KILL_TIME_MAX: Duration = Duration::from_secs(1);
-/// Runs the script in `$0`. Its stderr becomes the supervisor's stdout, and its stdout is discarded.
+/// A shell command that runs the script, which is passed as `$0`, with its streams redirected. The script's stdout is
+/// discarded. Its stderr goes to the supervisor's stdout, which `run_check` connects to this process's stderr.
 const REDIRECTION: &str = r#"exec sh -c "$0" 2>&1 >/dev/null"#;
 
 /// Runs `script` with `sh`, and passes its exit code to `on_result`, or `None` if it ran longer than `limit`.
 ///
-/// Returns when all processes of the script have ended. If one cannot be killed, that is long after `on_result`.
+/// Returns only when all processes of the script have ended. If one of them cannot be killed, this function may return
+/// long after it has called `on_result`.
 pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i32>)) -> io::Result<()> {
     if processes::check_proc().is_err() {
         return run_in_group(script, limit).map(on_result);
@@ -36,7 +38,7 @@ pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i3
     let (mut command, socket) = supervisor_command(&words, deadline)?;
     socket.set_read_timeout(Some(limit + KILL_TIME_MAX))?;
 
-    // The supervisor's own messages are about locks, so they are discarded.
+    // Discard the supervisor's stderr. Its messages refer to a lock that was lost, which does not apply to a check.
     without_credentials(&mut command)
         .stdin(Stdio::null())
         .stdout(io::stderr())

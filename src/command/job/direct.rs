@@ -38,7 +38,8 @@ impl DirectChild {
     /// Kills the child, its process group if it has one, and the descendants that /proc lists.
     pub fn kill(&self) {
         let send = |signal: Signal| self.forward(ReceivedSignal::sent(signal.as_raw()));
-        // A stopped shell does not start its next command when the current one is killed.
+        // Stop the child first. If it is a shell, it would otherwise start its next command when the current one is
+        // killed.
         send(Signal::STOP);
         if processes::check_proc().is_ok() {
             for process in processes::descendants_of(self.pid, &[]) {

@@ -39,7 +39,7 @@ impl Process {
         let group: i32 = group.parse().ok()?;
         let terminal: i32 = terminal.parse().ok()?;
 
-        // A process that is being removed has the group -1.
+        // A process that is being removed has the group -1. Map negative ids to 0, for which `from_raw` returns `None`.
         let parent = Pid::from_raw(parent.max(0));
         let group = Pid::from_raw(group.max(0));
         Some(Process {

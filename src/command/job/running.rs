@@ -69,8 +69,8 @@ pub fn spawn(
     wait: impl FnOnce(Child) -> JobReport + Send + 'static,
 ) -> io::Result<(Pid, oneshot::Receiver<JobReport>)> {
     without_credentials(&mut command).envs(input.variables);
-    // Start the threads first. A failure after the command has started could make the holder release a lock while the
-    // job runs.
+    // Start the threads before the command. If starting a thread failed afterwards, the holder would handle the error
+    // by releasing its lock, although the job is already running.
     let (child_sender, child_receiver) = std::sync::mpsc::channel();
     let (sender, report) = oneshot::channel();
     let wait_and_report = move || {
@@ -105,8 +105,9 @@ fn loader_arguments() -> io::Result<Vec<OsString>> {
         .unwrap_or(&line)
         .split(|byte| *byte == 0)
         .collect();
-    // The loader removes its own name and options before the program sees its arguments. The loader's options and the
-    // program's path, which follow the loader's name, take the same number of words as were removed.
+    // /proc lists the whole command line, including the loader's name and options. The program's own arguments lack
+    // those words, so the difference in length is 1 plus the number of loader options, or 0 without a loader. That many
+    // words after the loader's name are its options and the program's path.
     let loader_word_count = words.len().saturating_sub(env::args_os().len());
     Ok(words
         .iter()
@@ -141,7 +142,8 @@ fn wait(mut supervisor: Child, socket: &UnixStream, unrelated: &[Pid]) -> JobRep
 fn kill_adopted(unrelated: &[Pid]) {
     while processes::reap(|_, _| {}) {
         let job = descendants(unrelated);
-        // While an unrelated child lives, `reap` always reports a child. Only the scan can then show the job's end.
+        // While an unrelated child is alive, `reap` always reports that a child is left, so the loop would never end.
+        // In that case, an empty scan of /proc is the only sign that the job has ended.
         if job.is_empty() && !unrelated.is_empty() {
             return;
         }

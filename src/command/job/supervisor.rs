@@ -36,11 +36,13 @@ pub const KILL_PAUSE: Duration = Duration::from_millis(20);
 
 /// The longer pause while the supervisor lacks permission to kill a process, and can only wait for it to exit.
 const SURVIVOR_PAUSE: Duration = Duration::from_millis(500);
-/// Signals that are caught but not forwarded. If the terminal stopped the supervisor just as it leaves the session,
-/// nothing would resume it.
+/// Signals that only wake the supervisor, and are not forwarded. SIGCHLD makes it reap its children. The terminal's
+/// stop signals are caught so that they cannot stop it: if one did so just as the supervisor leaves the terminal's
+/// session, nothing would resume it.
 const WAKE_ONLY: [i32; 4] = [SIGCHLD, SIGTSTP, SIGTTIN, SIGTTOU];
-/// The longest sleep between two checks of the deadline. It is short because timeouts do not advance while the host is
-/// suspended.
+/// The longest sleep between two checks of the deadline. A timeout does not advance while the host is suspended, but
+/// the deadline's clock does. Short sleeps ensure that a deadline that has passed is noticed soon after the host
+/// resumes.
 const SLEEP_MAX_MS: i64 = 250;
 /// How long processes may outlive the command before the supervisor reports that it is waiting for them.
 const WAIT_REPORT_DELAY_MS: i64 = 2_000;
@@ -129,7 +131,8 @@ impl Supervisor {
             match self.orders.recv_timeout(pause) {
                 Ok(SupervisorOrder::Deadline(deadline)) => self.deadline = deadline,
                 Ok(SupervisorOrder::Forward(signal)) if !WAKE_ONLY.contains(&signal.number) => self.forward(signal),
-                // The pause is over, or a signal has only woken this process.
+                // The deadline has passed, and no order has extended it: the receive has timed out, or has returned one
+                // of the `WAKE_ONLY` signals.
                 _ if left_ms <= 0 => {
                     self.kill();
                     return JobReport::Killed(self.exit_code());
@@ -163,7 +166,8 @@ impl Supervisor {
 
     /// Sends a signal to each process of the job that has not received it from the terminal.
     fn forward(&mut self, received: ReceivedSignal) {
-        // The command exited with 0, but this signal interrupts its remaining processes, so the job did not succeed.
+        // If the command has exited with 0 but has left processes running, this signal interrupts their work. Record
+        // it, so that the job is not reported as successful.
         if self.reap_and_check_running() && self.exit_code() == 0 {
             self.interruption = Some(received.number);
         }
@@ -172,7 +176,8 @@ impl Supervisor {
             return;
         };
         let job = descendants(&[]);
-        // A signal to the job's own group also reaches a process that was forked after the scan.
+        // If the job has a process group of its own, signal the group. Unlike the signals to single processes below,
+        // that also reaches a process that was forked after the scan of /proc.
         let has_own_group = self.group == Some(self.command) && job.iter().any(|process| process.group == self.group);
         let is_group_signalled = has_own_group && kill_process_group(self.command, signal).is_ok();
         let has_group_received = is_group_signalled || received.is_typed;

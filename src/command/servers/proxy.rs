@@ -71,7 +71,8 @@ fn serve(config: Config) -> Result<(), ServeError> {
     let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).map_err(ServeError::Signals)?;
     tracing::info!("ringkeeper {} starts as a proxy", env!("CARGO_PKG_VERSION"));
 
-    // Closing the signals wakes this thread, which waits for nothing else.
+    // This thread waits only for signals. When a thread of the proxy exits, it closes the signal iterator, which ends
+    // that wait with `None`.
     let signals_handle = signals.handle();
     let on_thread_exit = move || signals_handle.close();
     let mut proxy = Proxy::start(config, on_thread_exit).map_err(ServeError::Start)?;

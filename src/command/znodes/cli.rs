@@ -86,7 +86,7 @@ fn parse_zkcli_options(arguments: &Arguments) -> Result<Invocation, CommandError
                 client.session_timeout = u32::try_from(to_millis(timeout)).unwrap_or(u32::MAX);
             }
             "-r" => read_only = true,
-            // Commands always wait for the connection.
+            // Accept and ignore this option, because commands always wait for the connection.
             "-waitforconnection" => {}
             other => return Err(format!("unknown option: {other}").into()),
         }

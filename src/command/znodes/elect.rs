@@ -103,7 +103,8 @@ async fn campaign(arguments: &Arguments, job: &mut Job<'_>) -> Result<u8, Comman
             return outcome;
         }
 
-        // No timeout here: the next candidacy would wait for any znodes that remain.
+        // Unlike `clean_up`, wait for the removal without a timeout. If a znode of this leadership remained, this
+        // process's next candidacy would wait behind it.
         if let Err(code) = job.until_signalled(leadership.remove()).await {
             return Ok(code);
         }

@@ -151,7 +151,8 @@ impl Input {
         }
         let file = match self.path() {
             path if path == Path::new(STDIN) => File::from(io::stdin().as_fd().try_clone_to_owned().ok()?),
-            // Opening a named pipe would wait for its writer, and closing it would end that writer.
+            // Check the type before opening. Opening a named pipe would block until it has a writer, and closing it
+            // again would break that writer's pipe.
             path if path.is_file() => File::open(path).ok()?,
             _ => return None,
         };

@@ -45,7 +45,7 @@ impl LineStream {
 
     /// Waits for the next batch. Returns `None` at the end of the input.
     pub async fn next(&mut self) -> io::Result<Option<Batch>> {
-        // Endless input is always ready, and must not keep signals and the session waiting.
+        // Yield first. With endless input, a batch is always ready, and signals and the session would never be served.
         future::yield_now().await;
         self.0.next().await.transpose()
     }

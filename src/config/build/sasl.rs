@@ -217,7 +217,7 @@ fn client_users(settings: &mut Settings, logins: &LoginFile) -> Option<Users> {
     let name = settings.text("sasl.serverconfig");
     let options = match logins.section(&name) {
         Section::Passwords(options) => options,
-        // The file may be meant for members only.
+        // With SASL between members, the file may have only their sections, so a missing client section is no mistake.
         Section::Missing if settings.bool(QUORUM_SASL) => return None,
         Section::Missing => {
             settings.warning(

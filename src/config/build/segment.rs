@@ -21,7 +21,7 @@ const USUAL_FRAME_KIB: u64 = 1024;
 /// A configured segment must have room for this many of the largest requests. The number is generous, because half a
 /// segment must hold the queued writes, one more request, and a record of twice a request's length.
 const REQUESTS_PER_SEGMENT_MIN: u64 = 16;
-/// The room that is added to each of those requests.
+/// The margin that is added to the size of each request when the minimum segment size is computed.
 const REQUEST_MARGIN_KIB: u64 = 64;
 
 /// Returns the configured segment size, or the default for the volume. A size too small for the requests is a problem.

@@ -188,8 +188,8 @@ fn read_contents(
 
 /// Records a problem unless a TLS server can be built from `contents` and `rules`.
 fn check_usable(settings: &mut Settings, prefix: &str, contents: &StoreContents, rules: &TlsRules) {
-    // The configuration for clients with slow key exchange groups has the same keys and ciphers, so one check is
-    // enough.
+    // A port has a second TLS configuration, for clients with slow key exchange groups. It has the same keys and
+    // ciphers, so checking the normal one is enough.
     let is_slow = false;
     let Err(error) = server(contents, rules, is_slow) else {
         return;

@@ -98,7 +98,8 @@ impl Replacement {
 /// Compiles a pattern that must match a whole text, as for Java's `matches`.
 pub(crate) fn compile_anchored(pattern: &str) -> Result<Regex, PatternError> {
     let pattern = translate(pattern)?;
-    // Unbalanced parentheses must not pair up with the ones added here.
+    // Compile the pattern on its own first. Otherwise, unbalanced parentheses as in `a)(b` would pair up with those
+    // added below, and the pattern would be accepted.
     compile(&pattern)?;
     compile(&format!(r"\A(?:{pattern})\z"))
 }

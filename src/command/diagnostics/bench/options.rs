@@ -245,7 +245,8 @@ impl Options {
         let servers = env::var_os(SERVER_VARIABLE).unwrap_or_default();
         if self.server.is_empty() && !servers.is_empty() {
             let servers = servers.to_string_lossy().into_owned();
-            // The variable may have been set for other commands, and name a production ensemble.
+            // Print the servers, because the variable may have been set for other commands, and may name a production
+            // ensemble that the user does not intend to put under load.
             errln!("using {SERVER_VARIABLE}={servers}");
             self.server.push(servers);
         }

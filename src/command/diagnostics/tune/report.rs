@@ -189,7 +189,8 @@ impl fmt::Display for TuneReport {
 
         writeln!(f, "\npassed")?;
         let is_met = |subject: &FindingSubject| self.unmet.iter().all(|finding| finding.subject != *subject);
-        // These matter only for some drivers, so the lack of a finding does not mean that they were checked.
+        // These requirements apply only to some drivers, and may not have been checked. They are therefore never listed
+        // as passed.
         let optional = [
             FindingSubject::Kernel,
             FindingSubject::LockedMemory,

@@ -70,7 +70,8 @@ pub(super) fn any_port(server: Address) -> Locator {
         if is_admin_port.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        // After a failure, the admin client connects to the address itself, and reports the cause.
+        // A failed probe is treated as an empty response. The admin client then connects to `server` directly, and
+        // reports the cause if that fails too.
         let line = probe(&server).unwrap_or_default();
         if line.starts_with(b"Zookeeper version") || line.starts_with(b"This ZooKeeper") {
             return Err(LocateError::Unsupported);
@@ -121,7 +122,8 @@ pub(super) fn member(servers: &[Address], id: u64) -> Result<Location, LocateErr
     let ensemble = Ensemble::ask(servers)?;
     let listed = ensemble.listed_member(id);
     let named = ensemble.named.iter().filter(|(_, identity)| identity.id == Some(id));
-    // The listed address is preferred, because a named one may belong to a proxy on another host.
+    // Prefer the address in the member list, because an address that the user has named may belong to a proxy on
+    // another host.
     let mut found = listed.iter().chain(named);
     let Some((server, identity)) = found.next() else {
         return Err(listed.expect_err("a listed member would have been found"));

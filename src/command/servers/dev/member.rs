@@ -65,7 +65,7 @@ impl Member {
             .stderr(log)
             .env_remove("NOTIFY_SOCKET");
 
-        // The log is the only source for the reason of a failed start.
+        // Override any inherited log level, because the member's log is the only place that explains a failed start.
         command.env("RINGKEEPER_LOG", "info");
         // In a process group of its own, the member does not receive the terminal's Ctrl-C.
         kill_on_parent_exit(command.process_group(0));

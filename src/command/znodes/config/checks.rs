@@ -19,8 +19,8 @@ use minijinja::machinery::ast::{BinOp, BinOpKind, Call, CallArg, Expr, Filter, M
 
 /// The filter that fails if its input is undefined or too large. Its argument is an index into [`Checked::names`].
 pub const REQUIRED: &str = "__required";
-/// The filter that evaluates a sequence of operands with the name of a test between each two. The name is the
-/// operator without its spaces.
+/// The filter that evaluates a comparison. Its input alternates between operands and the names of tests, as in `(a,
+/// "<", b)`. The name of a test is the operator without spaces, so `not in` becomes `notin`.
 pub const COMPARE: &str = "__compare";
 /// The functions that a template can call.
 pub const FUNCTIONS: [&str; 4] = ["dict", "discover", "namespace", "range"];
@@ -175,9 +175,11 @@ impl Walk<'_> {
 
         let check = format!("|{REQUIRED}({})", self.names.len());
         match expression {
-            // Without parentheses, the filter would apply to the whole test in `a is eq b`.
+            // Enclose the lookup and its check in parentheses. Otherwise, in `a is eq b`, the check of `b` would apply
+            // to the whole test.
             Expr::Var(_) | Expr::GetAttr(_) | Expr::GetItem(_) => self.enclose(&range, check + ")"),
-            // These can produce a list of any size from operands that were small, or were not checked.
+            // The results of `*` and `or` are checked too. `*` can build a huge list from small operands, and `or` can
+            // return its left operand, which is optional and so was not checked.
             Expr::BinOp(binary) if matches!(binary.op, BinOpKind::Mul | BinOpKind::ScOr) => {
                 self.enclose(&range, format!("){check}"));
             }

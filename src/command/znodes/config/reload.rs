@@ -1,7 +1,8 @@
 //! Runs the command that follows a change of the rendered file, and repeats it after a failure.
 //!
-//! Invariant: a marker file exists from before the file is replaced until the command has succeeded. A later run finds
-//! the file up to date, and only the marker tells it that the command is still needed.
+//! Invariant: a marker file exists from before the rendered file is replaced until the command has succeeded. If this
+//! process ends in between, the next run of `config render` finds the rendered file up to date. Without the marker,
+//! that run would not know that the command is still needed.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use time_format::duration;
 use crate::command::error::CommandError;
 use crate::command::job::{CommandInput, Job, TimeLimit};
 
-/// How often the command runs for one version of the file.
+/// The maximum number of times that the command is run for one version of the file.
 const ATTEMPTS_MAX: u32 = 12;
 /// The delay doubles after each failure, up to this multiple of the first delay.
 const DELAY_FACTOR_MAX: u32 = 64;
@@ -27,9 +28,9 @@ pub struct Reload<'a> {
     marker: PathBuf,
     first_delay: Duration,
     timeout: Option<Duration>,
-    /// How often the command has failed since the file last changed.
+    /// The number of times that the command has failed since the file last changed.
     failures: u32,
-    /// When the command has to run next, if it has to.
+    /// When the command has to run next. `None` if no run is pending.
     due: Option<Millis>,
 }
 

@@ -12,7 +12,8 @@ use recipe::config::{RawSettings, from_snapshot};
 use recipe::services::ServiceListing;
 use recipe::view::Depth;
 
-/// How often the caches of several roots are synchronized while changes keep arriving.
+/// The maximum number of attempts to bring the caches of several roots to the same transaction. It ends the attempts if
+/// changes keep arriving.
 const SYNCS_MAX: usize = 100;
 
 /// One cache for each root of the settings, and one for each service that a template uses.
@@ -61,7 +62,9 @@ impl Sources {
         Ok(MergedSettings { settings, missing })
     }
 
-    /// Brings all roots to the same transaction. They are aligned once no event arrives while all caches sync.
+    /// Brings the caches of all roots to the same transaction. It syncs every cache, and repeats that until no event
+    /// has arrived in the meantime. After [`SYNCS_MAX`] attempts, it returns without an error even if events still
+    /// arrive.
     async fn align_roots(&self) -> Result<(), ClientError> {
         for _ in 0..SYNCS_MAX {
             let changes = self.client.change_count();
@@ -168,7 +171,8 @@ async fn is_outdated(client: &Client, root: &str, cache: &Cache, keys: &BTreeSet
         return Ok(false);
     }
 
-    // After the sync, every event has arrived. If a suspect is still unchanged in the cache, its event was never sent.
+    // A suspect may differ only because its event is still on its way. After the sync, every event has arrived. If a
+    // suspect is then still unchanged in the cache, the server has never sent its event.
     cache.sync().await?;
     let synced = cache.snapshot();
     synced.check_access()?;

@@ -148,7 +148,8 @@ impl Target {
             Some(old) if is_in_same_folder && access(&self.path, Access::WRITE_OK).is_err() => {
                 (InstallMethod::TakeOver, self.take_over(&file, old)?)
             }
-            // A file that is not renamed stays private, because its group or directory may differ from the target's.
+            // The content will be copied into the target, so the temporary file can stay private. With the target's
+            // mode, it could be readable by other users, because its group or directory may differ from the target's.
             Some(old) => (InstallMethod::Overwrite, NEW_MODE | (old.mode() & OWNER_EXECUTE)),
         };
         file.set_permissions(Permissions::from_mode(mode))?;
@@ -168,8 +169,9 @@ impl Target {
             return Ok(old.mode() & PERMISSION_BITS);
         }
 
-        // The group changes, so only the permissions that every user had are safe. If the target has an ACL, it may
-        // deny even those to some users, so none are kept.
+        // The new file gets another group, so users may move between the classes "group" and "others". To give no user
+        // more access, both classes keep only the permissions that both had. If the target has an ACL, that may deny
+        // even those to some users, so no permissions are kept.
         let shared_permissions = if self.attribute(ACL)?.is_some() {
             0
         } else {
@@ -185,7 +187,8 @@ impl Target {
     fn copy_attributes(&self, file: &File) -> io::Result<()> {
         let mut names = vec![0; ATTRIBUTE_LEN_MAX];
         let len = listxattr(&self.path, &mut names[..]).unwrap_or_default();
-        // The other security attributes, such as capabilities and signatures, belong to the old content.
+        // The ACL is copied separately below. Of the security attributes, only the SELinux label is kept. The others,
+        // such as capabilities and signatures, belong to the old content.
         let is_kept = |name: &&str| *name != ACL && (!name.starts_with("security.") || *name == "security.selinux");
         let names = String::from_utf8_lossy(&names[..len]);
         for name in names.split_terminator('\0').filter(is_kept) {

@@ -9,7 +9,8 @@ use recipe::config::{RawSettings, text};
 use recipe::instance::Instance;
 use recipe::services::ServiceListing;
 
-/// How deeply settings are nested. It bounds recursion; deeper keys keep their remaining dots.
+/// The maximum depth of nested settings, which bounds the recursion. At that depth, the rest of a key is one name that
+/// keeps its dots.
 const DEPTH_MAX: usize = 100;
 
 /// The existing keys that a template has looked up. Clones share the set.

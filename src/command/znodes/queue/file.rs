@@ -61,7 +61,7 @@ struct Lines {
     count: usize,
     /// Every line, unless together they exceed [`INPUT_LEN_MAX`].
     all: Option<Batch>,
-    /// The batch that makes the largest request.
+    /// The batch that would make the largest request if the file is sent in batches.
     largest: Batch,
 }
 
@@ -106,7 +106,8 @@ impl Lines {
             let items: Vec<&[u8]> = all.iter().map(Vec::as_slice).collect();
             match Queue::new(client, path, &owner()).push(&items, priority).await {
                 Ok(()) => return Ok(Outcome::Pushed),
-                // Batches can help only if there is more than one.
+                // The single request was too large. Fall back to batches, unless the whole file is only one batch,
+                // which would be just as large.
                 Err(error) if error.code() == REQUEST_TOO_LARGE && self.largest.len() < self.count => {}
                 Err(error) => return Err(error.into()),
             }
@@ -126,8 +127,8 @@ impl Lines {
     }
 }
 
-/// Checks that the server reads a request with this batch. A client cannot ask for the limit, so this sends a
-/// transaction of that size whose conditions contradict each other.
+/// Checks that a request with this batch does not exceed the server's size limit, without adding anything to the queue.
+/// A client cannot query that limit, so this sends a transaction of the same size that is certain to fail.
 async fn check_size(client: &Client, path: &str, batch: &Batch) -> Result<(), ClientError> {
     let entry = format!("{path}/entries/entry-000-");
     // A znode cannot have both versions, so the transaction always fails and changes nothing.
