@@ -140,7 +140,8 @@ impl Leader {
             .iter()
             .map(|follower| PollFd::new(follower, PollFlags::IN))
             .collect();
-        // Each follower acknowledges the end of a batch exactly once.
+        // The leader counts towards the majority, so it needs half of its followers, rounded up. Each follower
+        // acknowledges the end of a batch exactly once, so no follower is counted twice.
         let mut missing = self.followers.len().div_ceil(2);
         while missing > 0 {
             retry_on_intr(|| poll(&mut waits, None))?;
@@ -214,7 +215,7 @@ fn serve(listener: &TcpListener, mut leader: Leader) -> io::Result<()> {
 /// A client's connection. Its socket blocks, and is read only when epoll reports it as ready.
 struct Client {
     stream: TcpStream,
-    /// The session id, until the handshake has sent it.
+    /// The session id to send in the reply to the handshake. It is `None` once the handshake has been answered.
     new_session: Option<i64>,
     received: Box<[u8]>,
     received_len: usize,

@@ -179,6 +179,7 @@ fn append(log: &Log<OsDisk>, batch: usize) {
     let payload = [0x5A; 512];
     for _ in 0..batch {
         let seq = log.last_seq() + 1;
+        // There are 385 lengths from 128 to 512. 89 has no common factor with 385, so the records cycle through all.
         let len = 128 + (seq as usize * 89) % 385;
         log.append(seq, &payload[..len]).expect("room in the log");
     }

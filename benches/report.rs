@@ -14,7 +14,8 @@ use crate::server::Program;
 /// Above this steal time, the tail latencies of a round are mostly the hypervisor's.
 const STEAL_MAX_PERCENT: f64 = 1.0;
 
-/// Returns the rounds with little steal time. If there is none, returns all, and their steal time shows that.
+/// Returns the rounds whose steal time is at most `STEAL_MAX_PERCENT`. If every round exceeds that, returns all of
+/// them, and the reader can recognize this from the steal time that is printed with the result.
 pub fn undisturbed<T: Copy>(rounds: impl Iterator<Item = T> + Clone, steal_percent: impl Fn(T) -> f64) -> Vec<T> {
     let kept: Vec<T> = rounds
         .clone()
@@ -23,7 +24,8 @@ pub fn undisturbed<T: Copy>(rounds: impl Iterator<Item = T> + Clone, steal_perce
     if kept.is_empty() { rounds.collect() } else { kept }
 }
 
-/// Describes the steal times of the rounds that count, out of `rounds`.
+/// Formats the median steal time of the rounds that were kept. If some of the `rounds` were left out, the text also has
+/// the number that were kept, as in `[steal 0.5 % in 1 of 2]`.
 pub fn steal_note(kept: &[f64], rounds: usize) -> String {
     let count = if kept.len() < rounds {
         format!(" in {} of {rounds}", kept.len())

@@ -190,7 +190,9 @@ impl Trial<'_> {
         let cpu_time = || -> io::Result<Duration> { process_ids.iter().copied().map(process::cpu_time).sum() };
         let outcomes = self.run_observed(load, &|| phases.borrow_mut().push(cpu_time()))?;
         phases.borrow_mut().push(cpu_time());
-        // The phases are connecting and filling, then warming up and measuring for each mix.
+        // `phases` has the CPU time at the start of each phase, and once more at the end. The phases are connecting and
+        // filling, and then warming up and measuring for each mix. From the first measuring phase on, each pair of
+        // values is therefore the start and the end of one mix's measurement.
         let phases = phases.take().into_iter().collect::<io::Result<Vec<_>>>()?;
         let measured = phases[PHASES_BEFORE_MEASURING..]
             .chunks_exact(2)

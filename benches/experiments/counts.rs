@@ -149,6 +149,8 @@ impl Counter {
     /// Returns once `perf` has confirmed that it is counting, so that no request is missed.
     fn start(servers: &[Server], event: &str) -> Option<Counter> {
         let processes: Vec<_> = servers.iter().map(|server| server.process_id().to_string()).collect();
+        // `-x,` selects output that is separated by commas. `--delay=-1` starts with counting disabled, and `--control`
+        // makes `perf` read commands from its standard input and acknowledge them on its standard output.
         let mut perf = Command::new("perf")
             .args(["stat", "-x,", "--delay=-1", "--control=fd:0,1"])
             .args(["-e", event, "-p", &processes.join(",")])

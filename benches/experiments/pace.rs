@@ -28,7 +28,7 @@ use results::{COLUMNS, Column, Results, Row, Sample};
 const SESSIONS: usize = 32;
 /// The znodes of each load. They are few, because every short measurement creates its own.
 const NODES: u32 = 100;
-/// Each measurement follows an unrecorded load that lasts for the measurement time divided by this.
+/// Each measurement is preceded by an unrecorded warm-up. Its duration is the measurement time divided by this number.
 const WARM_UP_DIVISOR: u32 = 5;
 /// The pause in which servers finish the snapshots and log segments that the warm-up has caused.
 const SETTLE_PAUSE: Duration = Duration::from_secs(3);

@@ -61,6 +61,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 
 /// Measures new servers, and reports how fast the slowest of their scrubbers read during the measurement.
 fn measure(trial: &mut Trial<'_>, scrubber: Scrubber) -> io::Result<MixResult> {
+    // A pause of 0 turns the scrubber off, so 1 ms is the shortest pause with which it runs.
     let (name, pause_ms) = match scrubber {
         Scrubber::On => ("scrubber on", 1),
         Scrubber::Off => ("scrubber off", 0),
@@ -77,7 +78,8 @@ fn measure(trial: &mut Trial<'_>, scrubber: Scrubber) -> io::Result<MixResult> {
         keep: true,
         ..trial.load(&servers, "set")
     };
-    // The last phase is the measurement, because the znodes are kept.
+    // Record the time and the counters at the start of every phase. The load keeps its znodes, so no cleanup phase
+    // follows the measurement, and the last record is from the start of the measurement.
     let before = RefCell::new((Instant::now(), Ok(Vec::new())));
     let on_phase = || *before.borrow_mut() = (Instant::now(), bytes_read(&servers));
     let outcome = trial.run_observed(&load, &on_phase)?.remove(0);

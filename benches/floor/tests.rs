@@ -118,6 +118,8 @@ fn a_late_acknowledgement_does_not_commit_the_next_write() {
     fast.write_all(&first_ack).unwrap();
     assert_eq!(next_reply(&mut client), Some(1));
 
+    // The slow follower acknowledges only the first write, and does so while the leader waits for the second. It then
+    // disconnects, which ends the server. The second write must not have been answered.
     client.write_all(&set(2)).unwrap();
     for xid in [1, 2] {
         assert_eq!(read_frame(&mut slow).unwrap(), set(xid)[HEADER_LEN..]);

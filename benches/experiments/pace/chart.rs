@@ -109,7 +109,9 @@ mod tests {
         let svg = svg(&[example()]).unwrap();
         let bars = |height: &str, colour: &str| svg.matches(&format!(r#"height="{height}" fill="{colour}""#)).count();
         let [ours, theirs] = COLOURS;
-        // p50 is 0.48 ms against 0.96 ms, and once against 1.92 ms. p99 is 0.96 ms against 9.6 ms.
+        // The highest bar of a panel has 120 pixels. In the p50 panel, that is ZooKeeper's 1.92 ms at the last load, so
+        // its other four bars (0.96 ms) have 60 and our five (0.48 ms) have 30. In the p99 panel, ZooKeeper's five bars
+        // (9.6 ms) have 120, and ours (0.96 ms) have 12.
         assert_eq!(bars("30.0", ours), 5);
         assert_eq!(bars("60.0", theirs), 4);
         assert_eq!(bars("12.0", ours), 5);

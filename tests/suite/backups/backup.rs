@@ -470,6 +470,7 @@ fn a_backup_is_private_whatever_the_umask() {
     let parent = server.directory().join("parent");
     let mut command = Command::new("sh");
     command
+        // The shell clears the umask, and then executes the arguments after `-`, which is its `$0`.
         .args(["-c", "umask 0; exec \"$@\"", "-"])
         .arg(binary())
         .args(["backup", "--server", &admin.to_string()]);

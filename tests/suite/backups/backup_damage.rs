@@ -184,7 +184,7 @@ fn assert_kept(backups: &Path, bytes: &[u8], case: &str) {
     assert!(is_kept, "{case}: the damaged file was changed or removed");
 }
 
-/// Prunes everything that the newest state does not need, with a time limit that lies in the future.
+/// Prunes everything that the newest state does not need. The cutoff time lies in the future, so every state is old.
 fn prune_old_states(backups: &Path) {
     let store = BackupStore::open(backups).expect("no backup runs");
     let in_an_hour = SystemTime::now() + Duration::from_secs(3600);
@@ -366,10 +366,11 @@ fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     fixture.assert_restores(&fixture.backups, "pruned with a damaged snapshot");
 }
 
-/// Without a manifest, the only undetected damage is a missing end.
+/// Without a manifest, a backup that has lost its end looks complete. All other damage must still be found.
 #[test]
 fn damage_within_a_backup_without_a_manifest_is_found() {
-    // Each case has a file, its damage, and the value of `--at` for a state that needs the file.
+    // Each case has a file, its damage, and the value of `--at` for a state that needs the file. A file is named after
+    // its first zxid, and `unpack_saved_backup` lists the files.
     let cases = [
         ("log.af", Damage::ZeroedPage, "newest"),
         ("log.af", Damage::Missing, "0xb0"),
@@ -393,7 +394,9 @@ fn damage_within_a_backup_without_a_manifest_is_found() {
 /// `verify` used to stop at the oldest damage, and advised restoring the state before it.
 #[test]
 fn damage_in_an_old_file_leaves_the_later_states_of_its_timeline() {
-    // Each case has a file to damage, and the zxid from which all states must remain.
+    // Each case has a file to damage, and the zxid from which all states must remain. After a damaged log or first
+    // snapshot, that is the next snapshot from which the logs are intact. A damaged later snapshot loses no state,
+    // because the first snapshot and the logs can replace it.
     let cases = [
         ("log.19", "0x70"),
         ("log.5b", "0xba"),
@@ -451,7 +454,7 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
         restored.stderr.contains("shares no node")
     };
 
-    // The real node is only in the log.
+    // `/a` is created after the first backup, so the backup has it only in a log, and not in a snapshot.
     backup(admin, &backups).expect_success("a backup");
     long_session(server.address())
         .create("/a", b"real", PERSISTENT)
@@ -498,7 +501,8 @@ fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
     let words = ["backup", "--snapshot-every", "0s", "--server", &admin];
 
     let back_up_with_small_files = |options: &[&str]| {
-        // Files are limited to 32 KiB, which is less than a snapshot.
+        // Limit files to 64 blocks of 512 bytes, which is less than a snapshot. With SIGXFSZ ignored, a write beyond
+        // the limit fails instead of killing the command. The shell then executes the arguments after `-`.
         let mut command = Command::new("sh");
         command.args(["-c", "trap '' XFSZ; ulimit -f 64; exec \"$@\"", "-"]);
         command.arg(binary()).args(words).args(options).arg(&fixture.backups);

@@ -200,12 +200,13 @@ fn the_server_keeps_the_log_for_a_backup_until_it_is_fetched() {
     let lagging = LaggingBackup::new(Settings::new());
     assert_eq!(lagging.back_up().stderr, "");
 
-    // The second backup reports the position that the first one has reached.
+    // A backup reports its position only in its next request, so the server learns from this second run that it may
+    // purge the log.
     lagging.back_up();
     until("the log is purged", || {
         let mut segments = paths_below(&lagging.server.data_dir());
         segments.retain(|path| path.to_string_lossy().contains("/segment."));
-        // More than five segments were written.
+        // More than five segments were written, so at most three can remain only if some were purged.
         segments.len() <= 3
     });
 }

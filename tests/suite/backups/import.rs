@@ -160,7 +160,8 @@ fn an_export_needs_no_log_until_zookeeper_has_used_it() {
     assert_contains(&imported.stdout, &format!("nodes      {}\n", SYSTEM_NODES + 2));
 }
 
-/// The snapshot of such a server equals that of a ZooKeeper whose log volume is not mounted.
+/// A ZooKeeper without writes has the same snapshot as one whose log volume is not mounted. `import` distinguishes them
+/// by the log's `version-2` directory: an empty one is accepted, and a missing one is refused.
 #[test]
 fn a_zookeeper_that_was_never_written_to_needs_no_log() {
     let StoppedZooKeeper { mut server, log } = stopped_zookeeper(0, Digests::On);
@@ -235,6 +236,7 @@ fn check_last_log(snapshots: &[PathBuf], logs: &[PathBuf]) {
     let inside_the_entry = SECOND_ENTRY + 30;
     let inside_its_length = SECOND_ENTRY + 9;
 
+    // Zero the entry from its start, zero it from inside its transaction, or add 65,536 to its length.
     let overwrites: [(u64, &[u8]); 3] = [
         (SECOND_ENTRY, &[0; 512]),
         (inside_the_entry, &[0; 512]),
@@ -248,7 +250,8 @@ fn check_last_log(snapshots: &[PathBuf], logs: &[PathBuf]) {
         assert_failed(&refused, &format!("is damaged at byte {SECOND_ENTRY}"));
     }
 
-    // A torn write cuts the file within an entry. ZooKeeper ends each complete entry with the byte `B`.
+    // A torn write cuts the file within an entry. ZooKeeper ends each complete entry with the byte `B`, so the second
+    // variant puts that byte at the end of the torn data, where it must not be taken for the end of an entry.
     let tear = |dir: &Path| {
         open(dir).set_len(inside_the_entry).expect("the file is writable");
     };

@@ -63,7 +63,8 @@ fn restore_into_a_directory_of_root(server: &Server, restore: &str) {
     let uid = version_dir.metadata().expect("it exists").uid();
     remove(&version_dir);
 
-    // `install -d -o USER` gives only the last directory of a path to that user.
+    // `install -d -o USER` gives only the last directory of a path to that user. So `ringkeeper` belongs to the
+    // server's user, and its new parent `version-2` belongs to root.
     let mut install = Command::new("install");
     install
         .args(["-d", "-o", &uid.to_string()])

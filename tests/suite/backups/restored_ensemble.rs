@@ -30,7 +30,7 @@ fn three_of_ours() -> [Kind; 3] {
     [under_test(), under_test(), under_test()]
 }
 
-/// Small log segments keep copies quick.
+/// Returns settings with an admin port for backups, and with small log segments, which are quick to copy.
 fn settings() -> Settings {
     Settings::new()
         .admin_port()

@@ -147,7 +147,8 @@ fn overlapping_subtrees_are_refused_under_any_name() {
     assert_eq!(child_count(&mut session, "/apple"), Some(2));
 }
 
-/// The original and the copy have the same metadata in every znode.
+/// The original and the copy have the same metadata in every znode. `mv` must still recognize them as different
+/// ensembles, and must not refuse the move as one between overlapping subtrees.
 #[test]
 fn a_copy_of_an_ensemble_is_another_ensemble() {
     let mut original = start(Settings::new());

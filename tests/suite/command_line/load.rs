@@ -182,8 +182,8 @@ fn a_stall_counts_for_the_requests_that_it_delayed() {
     );
 }
 
-/// The stub handles at most 500 requests per second. At 600 per second for half a second, the last request would wait
-/// 100 ms.
+/// The stub takes 2 ms per request, so it handles at most 500 per second. At 600 per second for half a second, the last
+/// request would wait 100 ms, which is twice the latency limit. The search must therefore end below 600.
 #[test]
 fn the_rate_search_does_not_exceed_the_servers_capacity() {
     let stub = Stub::start(|_| Duration::from_millis(2));

@@ -19,7 +19,8 @@ use crate::start;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// A script that reports the numbers of rows and charts, and any element that is clipped.
+/// A script that appends the numbers of rows and charts to the page, with a list of the elements that are clipped. It
+/// counts the rows by their cells, of which each row has 11.
 const LAYOUT_CHECK: &str = "<script>
     const inside = (inner, outer) => inner.left >= outer.left - 1 && inner.right <= outer.right + 1
         && inner.top >= outer.top - 1 && inner.bottom <= outer.bottom + 1;

@@ -56,7 +56,7 @@ fn durations_have_units_or_the_unit_of_their_option() {
             "at least 1ms",
         ),
         (format!("{bench} --find-max 0"), "greater than 0"),
-        // A number in the wrong unit would delete backups.
+        // `--keep` requires a unit, because a bare number that is read in the wrong unit would delete backups.
         (
             format!("backup /dev/null/backup --server {nowhere} --keep 30"),
             "expected a duration",

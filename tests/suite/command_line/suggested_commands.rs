@@ -197,7 +197,8 @@ fn a_profile_quotes_paths_for_shells_and_systemd() {
     assert_eq!(commands.len(), 4, "a directory and three files: {advice}");
 
     for command in commands {
-        // Print the words as the shell splits them, one per line.
+        // Let the shell split the command into words without running it, and print one word per line. `&&` is replaced,
+        // because it would end the `set` command and run the rest.
         let script = format!("set -- {}; printf '%s\\n' \"$@\"", command.replace("&&", "AND"));
         let words = paste(&script).stdout;
         // A word with the temporary path must have the whole of `home`. Otherwise the shell has split or expanded it.

@@ -25,7 +25,9 @@ use crate::start;
 pub const LIMIT: Duration = Duration::from_secs(60);
 /// `sh work NAME` writes its process id to NAME.pid, and runs until the file `stop` exists or the test has ended.
 const WORK: &str = "echo $$ > $1.pid; while [ -e work ] && [ ! -e stop ]; do sleep 0.05; done";
-/// Starts a child, an orphan, a process in another session and one of another user, and waits.
+/// A script that runs `work` in five processes, each of which is hard to track in a different way: a background child,
+/// an orphan (its subshell exits at once), a process in another session, a process of another user, and the foreground
+/// command.
 const FAMILY: &str = "sh work child & (sh work orphan &); setsid sh work session &
     setpriv --reuid=65534 sh work user & sh work command";
 /// The names under which the processes of [`FAMILY`] write their ids.
@@ -181,6 +183,7 @@ fn a_signal_that_nohup_ignores_stays_ignored() {
     command
         .arg(env!("CARGO_BIN_EXE_ringkeeper"))
         .args(["lock", "/l", "--server", &server.connect_string()])
+        // The job sends SIGHUP to itself and to its parent. The exit code 3 shows that both have ignored it.
         .args(["--", "sh", "-c", "kill -HUP $$ $PPID; exit 3"])
         .current_dir(&dir.directory);
 
@@ -193,6 +196,8 @@ fn the_lock_is_held_until_a_child_has_shut_down() {
     let server = start(Settings::new());
     let dir = JobDir::new();
     let address = server.connect_string();
+    // On SIGTERM, the command ends at once. Its background child runs `work shutdown` first, which lasts until the test
+    // creates the file `stop`.
     let script = "sh -c 'trap \"sh work shutdown; exit\" TERM; sh work child' & exec sh work command";
     let mut holder = dir.spawn(&address, "lock /l", script);
     let command = dir.wait_for_pid("command");
@@ -396,8 +401,9 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
     ringkeeper(&server, "queue push /q item");
     for (words, parent) in [("elect /e --again", "/e"), ("queue take /q --each", "/q/taken")] {
         let dir = JobDir::new();
-        // The first run starts `first`, which ignores SIGHUP, and the second run starts `second`. The trap exits,
-        // because the signal may arrive before `wait` begins.
+        // The script runs twice. The first run starts `first`, which ignores SIGHUP. On SIGHUP, the script itself
+        // writes `reload.pid` and exits. The trap has to exit, because the signal may arrive before `wait` begins. The
+        // second run finds `first.pid`, and starts `second`.
         let script = "[ -e first.pid ] && exec sh work second
             trap 'echo $$ > reload.pid; exit 0' HUP; (trap '' HUP; sh work first) & wait";
         let holder = dir.spawn(&server.connect_string(), words, script);
@@ -418,6 +424,8 @@ fn commands_run_through_the_loader_and_without_proc_if_they_hold_nothing() {
     let server = start(Settings::new());
 
     let binary = env!("CARGO_BIN_EXE_ringkeeper");
+    // The first case starts the binary through the dynamic loader, whose path `ldd` prints. The second starts it in a
+    // new PID namespace without mounting `/proc` again, so `/proc` does not match its process ids.
     let libraries = run(needs::program("ldd").arg(binary), LIMIT).stdout;
     let loader = libraries
         .split_whitespace()

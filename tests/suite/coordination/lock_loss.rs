@@ -73,6 +73,7 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
     }
 
     let cut_at = Instant::now();
+    // A successor creates the file `overlap` if the process of the first job still exists when it starts.
     let _successors = start(other, "[ -e /proc/$(cat first.pid) ] && touch overlap; sh work next");
 
     for ((recipe, dir), mut holder) in dirs.iter().zip(holders) {
@@ -124,7 +125,7 @@ fn a_holder_at_our_follower_without_its_java_leader_stops_or_moves() {
     cut_off_a_follower(&under_test());
 }
 
-/// A deposed leader answers `sync` too.
+/// A ZooKeeper leader that has been replaced still answers `sync`, so a holder cannot rely on that reply either.
 #[test]
 fn a_holder_at_a_deposed_java_leader_stops() {
     network::within(3, |network| {

@@ -29,10 +29,13 @@ const PAUSE: Duration = Duration::from_millis(1_200);
 /// A short session timeout, so that a session expires soon after its process dies.
 const SHORT_SESSION: [&str; 2] = ["--session-timeout", "2000"];
 
-/// A script that reads or writes the counter, under a file lock that lasts for one access: `read` or `write VALUE`.
+/// A script that reads or writes the counter in the file `$R`. Its arguments are `read`, or `write VALUE`.
 ///
-/// Each access appends one line, `OPERATION TOKEN VALUE`, and the last line is the state. A holder that loses its lock
-/// is killed at any point, so rewriting the file could leave it empty.
+/// Each access appends one line, `OPERATION TOKEN VALUE`, and the last line is the state. The file is never rewritten,
+/// because a holder that loses its lock is killed at any point, and could leave it empty.
+///
+/// The script opens the file as descriptor 9, and locks it for this one access. `set --` then loads the last line, so
+/// `$2` is the latest token and `$3` is the current value. An access with a lower token exits with 9.
 const RESOURCE: &str = r#"#!/bin/sh
 exec 9>>"$R"; flock 9
 operation=$1 new=$2

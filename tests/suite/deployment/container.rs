@@ -520,6 +520,9 @@ fn the_health_check_follows_a_tls_only_server() {
 
 /// Writes a memory limit to the files of cgroup versions 1 and 2 that `server` reads. The server needs a private disk,
 /// whose mount namespace hides the real files. The kernel does not enforce the limit.
+///
+/// The first call mounts a tmpfs over `/sys/fs/cgroup`, and the directory `private` tells later calls that this is
+/// done. Each file is replaced by a rename, so that a running server never reads an empty one.
 pub(crate) fn limit_memory(server: &support::server::Server, mib: u64) {
     let bytes = mib << 20;
     let disk = server.disk().expect("the server has a mount namespace");

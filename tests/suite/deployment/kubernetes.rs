@@ -89,11 +89,13 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
     assert_eq!(&client_service["spec"]["selector"], labels);
     assert_eq!(spec["serviceName"], headless_service["metadata"]["name"]);
 
-    // Without either of these, no pod ever becomes ready.
+    // A pod becomes ready only once there is a quorum. So the pods must start in parallel, and their names must resolve
+    // before they are ready. If either setting is missing, no pod ever becomes ready.
     assert_eq!(spec["podManagementPolicy"], "Parallel");
     assert_eq!(headless_service["spec"]["publishNotReadyAddresses"], true);
 
-    // Regression: an update stopped the next pod while DNS still had the previous address of the last one.
+    // Regression: a rolling update stopped the next pod while DNS still had the old address of the pod that had just
+    // been replaced. The `preStop` hook therefore sleeps for longer than that address is cached.
     let hook = &pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"];
     let delay_s: u64 = text(&hook[1]).parse().unwrap();
     assert_eq!(hook[0], "sleep");

@@ -39,7 +39,8 @@ static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
     let repository = Path::new(env!("CARGO_MANIFEST_DIR"));
     let program = env!("CARGO_BIN_EXE_ringkeeper");
 
-    // Each test has a process of its own, and only one of them may build.
+    // Each test runs in its own process, and only one of them may build. The file `run-id` records the nextest run that
+    // has built the packages, so the other tests of that run reuse them.
     let lock_path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("package.lock");
     let lock = fs::File::create(lock_path).expect("the test owns the directory");
     lock.lock().expect("the file system supports locks");
@@ -124,7 +125,8 @@ impl Root {
     /// Returns a command that runs `line` with the unit's user and system call filter.
     fn as_service(&self, line: &str) -> Command {
         let mut command = Command::new("unshare");
-        // The mounts disappear with the namespace.
+        // In a new mount namespace, the shell mounts `/proc` and `/sys` into the root, whose path is its `$1`. It then
+        // drops that argument, and executes the remaining ones. The mounts disappear with the namespace.
         let script = r#"mount -t proc proc "$1/proc" && mount -t sysfs sys "$1/sys" && shift && exec "$@""#;
         command
             .args(["--mount", "sh", "-c", script, "sh"])

@@ -116,6 +116,7 @@ fn the_unit_may_write_the_audit_log() {
         .lines()
         .find_map(|line| line.strip_prefix("ReadWritePaths="))
         .unwrap();
+    // The leading `-` tells systemd to ignore the path if it does not exist.
     let optional_logs = format!("-{}", logs.display());
     assert!(writable.split(' ').any(|path| path == optional_logs), "{writable}");
 }

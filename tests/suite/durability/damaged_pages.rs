@@ -272,7 +272,8 @@ fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
         .find(|member| is_leader(&members[**member]))
         .expect("one of them leads");
     let mut session = Session::open(members[leader].address());
-    // Fill the disk only after the next segment is allocated. A failed allocation would free space for the lost page.
+    // Fill the disk only after the next segment is allocated. If that allocation failed later, it would release its
+    // space, and the lost page would become readable again.
     until("the next segment is allocated", || has_next_segment(&members[leader]));
     // The transactions that the learner lacks take more than 30 pages. Lose a page well inside that range.
     let lost_page = log_ends_at_kill[leader].next_multiple_of(PAGE_LEN) + 10 * PAGE_LEN;

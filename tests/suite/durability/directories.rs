@@ -191,7 +191,8 @@ fn a_disk_that_is_not_mounted_yet_prevents_the_start() {
         let output = expect_refusal(&mut server);
         assert!(output.contains("check that the disk is mounted"), "{output}");
 
-        // A mount would hide the files that the failed starts left.
+        // The refused starts may have left files in the empty mount point. Remove them, as mounting the disk would hide
+        // them.
         fs::remove_dir_all(&dir).expect("the test owns it");
         fs::rename(&set_aside, &dir).expect("the test owns it");
         server.restart();

@@ -105,6 +105,7 @@ fn one_failed_fdatasync_stops_a_server_on_epoll() {
 fn an_interrupted_write_is_retried() {
     needs::ptrace();
     let cpu = tuning::Machine::read().cpus()[0].id;
+    // The faults are in strace's syntax. `retval=512` makes the call report a short write of 512 bytes.
     for (strategy, fault) in [
         ("buffered", "error=EAGAIN"),
         ("blocking", "error=EINTR"),

@@ -120,7 +120,8 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
 
     assert_export_reports_damage(&ensemble, 0);
 
-    // The damaged member and the one that is behind must not serve, not even read-only or after a restart.
+    // Only the damaged member and the one that lacks `/kept` run. They must not serve, not even in read-only mode. The
+    // second round checks that a restart does not change this.
     ensemble.change_settings(0, |settings| settings.property("readonlymode.enabled", true));
     for _ in 0..2 {
         let count_waits = |ensemble: &Ensemble| ensemble.member(0).log().matches(WAITING).count();

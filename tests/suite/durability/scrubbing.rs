@@ -35,7 +35,8 @@ const PURGE_INTERVAL_KEY: &str = "autopurge.purgeInterval";
 const DAMAGE_FOUND: &str = "the scrubber found that";
 const DAMAGE_HEALED: &str = "the damage is healed";
 
-/// Adds small segments, and a scrubber that hardly pauses. Purging is off, so that a restart meets the damaged files.
+/// Adds small segments, and a scrubber that hardly pauses. Purging is off, so that the damaged files still exist when
+/// the server restarts.
 fn with_eager_scrubber(settings: Settings) -> Settings {
     settings
         .line(PURGE_INTERVAL_KEY, 0)
@@ -233,7 +234,8 @@ fn assert_finds_damage_below_the_cache(system: FileSystem) {
     drop(server.disk().expect("it has one").stall());
     let (segment, _) = find_in_log(&server, CLOSED_SEGMENT_ZNODE);
 
-    // The loop device stores the file system in an image, so a change there leaves the cached file intact.
+    // The file system is on a loop device. The script finds the device's image file, and overwrites each occurrence of
+    // the znode's path there. This damages the "disk", and leaves the segment intact in the page cache.
     let script = format!(
         r#"set -e; device=$(findmnt --noheadings --output SOURCE "$1")
         image=$(losetup --noheadings --output BACK-FILE "$device")

@@ -174,7 +174,8 @@ fn a_drain_closes_health_checks_first_and_proxied_connections_last() {
     thread::scope(|scope| {
         let command = scope.spawn(|| drain(admin, &["--force", "--rate", "10"]));
         until("all are closed", || {
-            // Each group is checked before the one that must be closed earlier, so a delay cannot fail the test.
+            // The groups are checked in the reverse of the order in which they must be closed. If a group is found
+            // closed, the earlier ones are then closed too when they are checked, however long this thread is delayed.
             let proxied_closed = proxied.iter_mut().map(is_open).filter(|is_open| !is_open).count();
             let direct_closed = direct.len() - count_open(&mut direct);
             let is_any_health_open = health.iter_mut().any(is_open);
@@ -275,7 +276,8 @@ fn a_server_without_snapshot_and_restore_routes_cannot_be_drained_unless_that_is
 fn leadership_ends_at_the_only_member_that_is_not_draining() {
     let ensemble = start_three(Settings::new());
     let old_leader = ensemble.wait_for_agreement();
-    // Without a preference, the leader would hand over to the higher of the two others.
+    // Without a preference for members that are not draining, the leader would hand over to the follower with the
+    // higher id. So the test drains that follower.
     let others: Vec<usize> = (0..3).filter(|index| *index != old_leader).collect();
     let lower = others[0];
     let higher = others[1];

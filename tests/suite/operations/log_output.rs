@@ -311,6 +311,7 @@ fn unwritable_command_output_is_an_error_and_not_a_panic() {
     assert_eq!(full.status.code(), Some(1), "{full:?}");
     assert!(full.stderr.contains("cannot write to standard output"), "{full:?}");
 
+    // `true` exits without reading, so the command writes to a closed pipe.
     let closed = shell(format!("({command}; echo $? >&2) | true"));
     assert!(!closed.stderr.contains("panicked"), "{closed:?}");
 

@@ -265,7 +265,7 @@ fn a_leader_has_metrics_for_each_learner_that_it_counts() {
         Settings::new().observers(1),
     );
     let leader = wait_for_member(&ensemble, Mode::Leader);
-    // The timer may fire between the two commands, but not in every iteration.
+    // The sampling timer may fire between the two commands and hide the bug, but not in all ten iterations.
     for _ in 0..10 {
         let text = ensemble.wait_for("two learners", |ensemble| {
             command_output(ensemble, leader, "srst");

@@ -127,7 +127,8 @@ fn connections_go_to_the_thread_with_the_fewest() {
     assert_eq!(proxy.metric("member_sessions"), 6);
 }
 
-/// The write and the close are held back until the read is answered, and by then the client has gone.
+/// The client sends a read, a write and a close while the proxy is suspended, and disconnects. The proxy holds back the
+/// write and the close until the read is answered. It must still forward them, although the client has gone.
 #[test]
 fn requests_that_precede_a_close_are_forwarded() {
     let (server, proxy) = start_behind_proxy(&[]);

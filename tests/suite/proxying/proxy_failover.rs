@@ -27,7 +27,8 @@ const LIBRARIES: u64 = 3;
 const PING_XID: i32 = -2;
 const AUTH_XID: i32 = -4;
 
-/// Starts three members and a proxy. The members replace a frozen leader, but not one that a busy host delays.
+/// Starts three members and a proxy. The members suspect a leader after 3 s, which is short enough to replace a frozen
+/// leader, and long enough to keep one that a busy host only delays.
 fn start(settings: Settings) -> Cluster {
     let settings = settings.property("ringkeeper.suspectAfterMs", 3_000);
     Cluster::start(&vec![under_test(); 3], settings)
@@ -250,7 +251,8 @@ fn a_ping_is_not_answered_while_all_members_are_frozen() {
     session.sync();
 }
 
-/// Regression: the new member replayed the earlier change too, because the session could read it by then.
+/// Regression: after a move, the new member also replayed the creation of `/before`. The session could not read that
+/// znode when it was created, but had authenticated by the time of the replay.
 #[test]
 fn a_move_reports_no_change_from_before_the_client_authenticated() {
     let mut cluster = start(Settings::new());

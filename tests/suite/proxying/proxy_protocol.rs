@@ -303,8 +303,9 @@ fn a_certificate_is_the_clients_unless_the_header_has_a_subject() {
     let server = start(settings);
     let port = server.proxy_protocol_address();
     let bob = "ip:192.0.2.7 x509:CN=bob,O=Example super:";
-    // Each case has the certificate that the sender presents, the subject in its header, and its mark as a proxy. An
-    // empty subject stands for a client without a certificate.
+    // Each case has the certificate that the sender presents, the subject in its header, whether its handshake marks it
+    // as a proxy, and the expected identities. An empty subject stands for a client without a certificate. A proxy
+    // whose header has no subject gets no identity at all.
     for (name, subject, hello, expected) in [
         ("bob", None, None, bob),
         ("bob", None, PROXY_HELLO, ""),

@@ -277,7 +277,8 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
     let after_zxid = old.zxid;
     assert_eq!(old.replays_after, after_zxid);
 
-    // A create's path is kept twice: in its reply and in its change.
+    // Overflow the result ring of 1 MiB. The ring keeps a create's path twice, in its reply and in its change, so six
+    // creates with a path of 100 kB take 1.2 MB.
     let long_path = format!("/busy/{}", "x".repeat(100_000));
     for _ in 0..6 {
         other.create(&long_path, b"", PERSISTENT_SEQUENTIAL).unwrap();

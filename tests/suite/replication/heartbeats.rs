@@ -18,7 +18,8 @@ use support::wire::ANY_VERSION;
 use crate::security::tls;
 use crate::under_test;
 
-/// Four times `ringkeeper.suspectAfterMs`, and twice the silence after which a leader used to give up a follower.
+/// How long a thread is stopped. This is four times `ringkeeper.suspectAfterMs`, and twice the silence after which a
+/// leader used to drop a follower.
 const STALL: Duration = Duration::from_secs(2);
 
 /// Stops the thread `argv[1]` until standard input is closed. The script retries until it catches the
@@ -161,7 +162,8 @@ fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
     );
 }
 
-/// Each copy or checksum of such a value is one long turn.
+/// Copying such a value, or computing its checksum, stalls an executor for one long turn. That must not cause an
+/// election.
 #[test]
 fn values_of_40_mb_cost_no_client_its_connection() {
     let settings = lenient_settings()

@@ -23,13 +23,14 @@ const VALUE_LEN: usize = 1_000_000;
 /// in memory.
 const WRITERS: usize = 20;
 const REQUESTS: usize = 5;
-/// A slow link pauses after each piece. A value then takes 1.5 s, three times as long as a leader may be silent.
+/// A slow link pauses after each piece of this length. A value of [`VALUE_LEN`] bytes has 61 full pieces, so it takes
+/// 1.5 s, which is three times as long as a leader may be silent.
 const PIECE_LEN: usize = 16 * 1024;
 const PIECE_PAUSE: Duration = Duration::from_millis(25);
 /// The ensemble size.
 const MEMBERS: usize = 3;
 
-/// Returns how many elections a member's log reports, after the first one has ended.
+/// Waits until a member has begun to serve clients, and returns how many elections its log reports.
 fn election_count(member: &Server) -> usize {
     member
         .wait_for_log("serving clients")

@@ -42,6 +42,10 @@ fn assert_accepts_write(ensemble: &Ensemble) {
 }
 
 /// Returns a server that resolves names with the file `hosts` in `dir`, and then with a name server on loopback.
+///
+/// The "server" is a shell script in `dir`. It runs the real binary in a private mount namespace, in which files from
+/// `dir` cover the resolver's files in `/etc`. The machine's own files stay unchanged, and a test can change what a
+/// name resolves to by rewriting `hosts`.
 fn with_own_resolver(dir: &Path) -> Kind {
     let Kind::Ringkeeper(binary) = under_test() else {
         panic!("this test is for Ringkeeper")
@@ -57,6 +61,10 @@ fn with_own_resolver(dir: &Path) -> Kind {
         mounts += &format!("mount --bind {} /etc/{name} && ", dir.join(name).display());
     }
 
+    // The script has two shells. The outer one passes the quoted text to the inner one without expanding it. The inner
+    // shell runs in the new namespace: it makes the mounts, and then executes its own arguments. The word `sh` after
+    // the quoted text becomes its `$0`, so those arguments are the binary and the arguments of the script. Both shells
+    // use `exec`, so the server keeps the process id that the test later kills.
     let script = format!(
         "#!/bin/sh\nexec unshare --mount sh -c '{mounts}exec \"$@\"' sh {} \"$@\"\n",
         binary.display()
@@ -95,7 +103,8 @@ fn members_listen_on_the_address_to_which_their_name_has_moved() {
         let dir = tempfile::tempdir().expect("there is room");
         let mut ensemble = start_listed_by_name(dir.path(), Settings::new());
 
-        // The third address belongs to no host, so that member must stay where it is.
+        // The names of the first two members move to other loopback addresses. The third name moves to an address that
+        // this host does not have, so the third member must keep listening on its old address.
         let moved_names = "127.0.0.11 m1.test\n127.0.0.12 m2.test\n192.0.2.13 m3.test\n";
         fs::write(dir.path().join("hosts"), moved_names).expect("the directory is ours");
         for (index, host) in [(0, "127.0.0.11"), (1, "127.0.0.12")] {
@@ -118,7 +127,9 @@ fn members_listen_on_the_address_to_which_their_name_has_moved() {
 
 /// What happens to a DNS query.
 enum Dns {
+    /// The query is refused at once, because no socket is bound to the name server's port.
     Refuses,
+    /// The query reaches a socket that never answers.
     Hangs,
 }
 
@@ -270,7 +281,7 @@ fn stopped_after_a_reconfig() -> (Ensemble, Vec<String>) {
     for index in 0..3 {
         ensemble.session(index).close();
     }
-    // A member can save a list before its own log has the change.
+    // A member can save a list before its own log has the change, so the members are shut down instead of killed.
     for index in 0..3 {
         ensemble.terminate(index);
     }
@@ -360,7 +371,8 @@ fn members_that_are_moved_in_their_files_keep_the_new_addresses() {
     }
 }
 
-/// A container writes the original zoo.cfg at every start.
+/// A container writes the original zoo.cfg at every start. The test removes the file, so that the harness writes the
+/// original one again.
 #[test]
 fn an_unedited_stale_file_does_not_undo_a_reconfig() {
     let (mut ensemble, lines) = stopped_after_a_reconfig();

@@ -74,6 +74,7 @@ fn clients_of_an_idle_java_leader_are_accepted() {
     session = ensemble.moved(&session, 0);
     let epoch_start = ping(&mut session);
     assert!(epoch_start > 0, "{epoch_start:#x}");
+    // The lower 32 bits of a zxid count the transactions of its epoch.
     let counter = epoch_start as u32;
     assert_eq!(counter, 0, "the epoch must have no writes: {epoch_start:#x}");
     assert!(
@@ -95,7 +96,7 @@ fn clients_of_an_idle_java_leader_are_accepted() {
         );
     }
 
-    // An isolated member also has everything from before that epoch.
+    // A member in read-only mode must also accept the epoch's first zxid, because it has every write before that epoch.
     kill_all_but(&mut ensemble, 1);
     assert!(accepts_read_only_client(&ensemble, 1, epoch_start));
     assert!(!accepts_read_only_client(&ensemble, 1, epoch_start + 1));

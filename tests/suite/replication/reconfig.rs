@@ -19,7 +19,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 const AUTH: [&str; 2] = ["--auth", "digest:super:secret"];
 
-/// Returns settings with which any client may change the members, and only a killed leader is replaced.
+/// Returns settings with which any client may change the members. The timeouts are so long that a leader is replaced
+/// only if it is killed.
 fn reconfigurable() -> Settings {
     Settings::new()
         .line("reconfigEnabled", true)

@@ -184,7 +184,8 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
     assert_eq!(read_epochs(&ensemble, 0), after, "{}", second_run.stdout);
 
     spawn_until_looking(&mut ensemble, 0);
-    // The lost member is further ahead, and takes part in the first election.
+    // The member at index 2 returns with its old data, which includes `/lost`. It is ahead of the survivor, and it runs
+    // before the first election. It must neither win nor change its epochs.
     let lost_member_epochs = read_epochs(&ensemble, 2);
     spawn_until_looking(&mut ensemble, 2);
     ensemble.restart(1);
@@ -347,7 +348,7 @@ fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() 
     for index in [1, 2] {
         ensemble.cont(index);
     }
-    // The option does not override an answer.
+    // `--assume-lost` has no effect on members that answer.
     let answered = dry_run_until(&ensemble, 0, &["--assume-lost", "2,3"], "a quorum is alive");
     assert_eq!(answered.status.code(), Some(EXIT_REFUSED));
 }
@@ -401,7 +402,8 @@ fn empty_members_vote_for_neither_of_two_recovered_survivors() {
     for index in [0, 1] {
         spawn_until_looking(&mut ensemble, index);
     }
-    // A survivor needs both empty members, so it cannot win before the first of them has heard its rival.
+    // A quorum is three of the four members, so a survivor needs the votes of both empty members. They start one at a
+    // time, so that the first has heard from both survivors before either survivor can win.
     for index in [2, 3] {
         ensemble.wipe(index);
         ensemble.spawn(index);

@@ -242,8 +242,8 @@ fn unread_replies_share_one_budget() {
     until("a client that reads its reply gets all of it", || {
         assert_served(&mut small_client);
         peak_mib = peak_mib.max(growth_mib(&server, baseline_mib));
-        // On a busy machine this client may become the heaviest before it reads anything. It is then closed and
-        // retries.
+        // On a busy machine, this client may come to use the most memory before it has read anything. The server then
+        // closes its connection, and the next attempt uses a new one.
         let mut reader = Session::open(server.address());
         reader
             .try_call(opcode::MULTI_READ, &body)
@@ -343,8 +343,9 @@ fn check_sessions_survive_a_stalled_disk(settings: Settings) {
     });
     blocked.send(opcode::SET_DATA, &body);
 
-    // This session's pings are queued after a request that the server does not read. Another session, with four times
-    // its timeout, sends nothing.
+    // The pings of `blocked` are queued after a write that the server does not read, so the server cannot see them.
+    // `_silent` sends nothing and has four times the timeout. Once it has expired, `blocked` has therefore been unheard
+    // for longer than its own timeout, and must still be alive.
     until("the silent session expires", || {
         let ping = wire::request(PING_XID, opcode::PING, &[]);
         blocked.connection().send_frame(&ping);

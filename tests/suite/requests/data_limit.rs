@@ -59,7 +59,8 @@ fn the_estimate_covers_the_memory_of_a_full_tree() {
         let grown = rss_mib(&server) - before;
         // The estimate may be up to twice the real use.
         let grown_min = LIMIT_MIB / 2;
-        // `auto` sets the limit to 70% of the memory. The real use must fit into the memory that gives this limit.
+        // By default, the limit is 70% of the available memory. The real use must fit into the amount of memory for
+        // which `LIMIT_MIB` would be the default.
         let grown_max = LIMIT_MIB * 100 / 70;
         assert!(
             (grown_min..=grown_max).contains(&grown),
@@ -96,7 +97,9 @@ fn the_limit_outlasts_a_restart_and_is_reloaded() {
 fn long_child_lists_are_counted_and_logged_once() {
     let server = start(Settings::new().logged());
     let mut session = Session::open(server.address());
-    // The first list is sent at once, and the second in slices.
+    // Each case has a parent, the length of its children's names, and their number. The list of `/long` is large
+    // because of its names, and is sent at once. That of `/many` is large because of its count, and is sent in slices.
+    // The list of `/short` must not be reported.
     for (parent, name_len, count) in [
         ("/long", 5_000, BATCH_LEN),
         ("/many", 30, 16_384),
@@ -115,7 +118,8 @@ fn long_child_lists_are_counted_and_logged_once() {
     // `/long` and `/many` were listed twice each. Only `/many` is also reported for its number of children.
     assert_eq!(metric(server.address(), "zk_long_child_list_count"), 4);
     assert_eq!(metric(server.address(), "zk_wide_znode_count"), 1);
-    // The list of `/many` has a count of 4 bytes, and 16,384 names of 44 bytes with their lengths.
+    // The list of `/many` has a count of 4 bytes, and 16,384 entries of 44 bytes: a length of 4 bytes, a prefix of 30,
+    // and a sequence number of 10.
     let log = server.wait_for_log("a child list has 720900 bytes");
     let warnings: Vec<&str> = log
         .lines()

@@ -290,7 +290,7 @@ fn hostile_bytes_do_not_stop_the_server() {
         let _ = session.exists(&path, true);
     }
 
-    // Malformed handshakes.
+    // Malformed handshakes. A normal handshake has 44 bytes, or 45 with its read-only flag.
     for bytes in [&[][..], &[0], &[0; 43], &[0xff; 45], &[0xff; 4096]] {
         let mut connection = Connection::open(server.address());
         connection.send_frame(bytes);

@@ -26,7 +26,8 @@ fn set_watches(count: usize, persistent: &[&str]) -> Vec<u8> {
     request.int(no_watches).done()
 }
 
-/// A persistent watch has no missed events, so a write that overtook its slice would never be reported.
+/// The server handles a long setWatches in slices, and the persistent watch is in the last one. Missed events are not
+/// replayed for such a watch, so the second write would never be reported if it overtook that slice.
 #[test]
 fn a_long_set_watches_keeps_its_place_between_two_writes() {
     let server = Server::start(&under_test(), server::Settings::new());

@@ -188,7 +188,8 @@ fn a_partial_frame_does_not_block_other_clients(driver: Driver) {
 fn unknown_opcodes_are_answered_and_end_the_connection(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
-    // The numbers include gaps between the opcodes, and `check` (13), which is valid only inside a multi.
+    // None of these numbers is the opcode of a request. They include gaps between the opcodes, and `check` (13), which
+    // is valid only inside a multi.
     for op in [0, -1, 10, 13, 23, 99, 108, i32::MAX, i32::MIN] {
         let body = Writer::new().string("/").int(ANY_VERSION).done();
         let reply = session.try_call(op, &body).expect("a header");

@@ -25,7 +25,8 @@ use crate::command_line::commands::ringkeeper;
 use crate::security::tls::{authority, with_stores};
 use crate::{start, under_test};
 
-/// The levels of docs/reference/admin-port.md.
+/// The access levels of docs/reference/admin-port.md, in ascending order. A caller that reaches a level also reaches
+/// all lower ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Level {
     Public,
@@ -34,6 +35,7 @@ enum Level {
     Root,
 }
 
+/// The routes that each level adds, as methods and paths separated by commas.
 const PATHS: [(Level, &str); 4] = [
     (Public, "GET /live, GET /ready, GET /metrics"),
     (Status, "GET /commands, GET /commands/, GET /commands/drain_status"),
@@ -50,6 +52,7 @@ const PATHS: [(Level, &str); 4] = [
     ),
 ];
 
+/// The commands that each level adds, separated by spaces. Each name stands for the route `GET /commands/NAME`.
 const COMMANDS: [(Level, &str); 2] = [
     (
         Status,
@@ -239,7 +242,7 @@ fn without_required_authentication_the_root_acl_decides() {
     Caller::with_auth("digest backup:pw")
         .with_host("alias.example")
         .assert_reaches(admin, Some(Root));
-    // A browser adds this header to requests that other sites cause.
+    // A browser also adds its Basic credentials to requests that other sites cause, so they must not grant `Root`.
     Caller::browser("backup:pw").assert_reaches(admin, Some(Data));
 }
 
@@ -262,6 +265,8 @@ fn an_unknown_host_name_reaches_only_public_routes() {
         .with_host("zookeeper:8080")
         .assert_reaches(admin, Some(Status));
 
+    // The line break ends the `Authorization` header, and adds the header with which a browser marks a request that
+    // another site has caused.
     let cross_site = Caller::with_auth("ip\r\nSec-Fetch-Site: cross-site");
     for route in [
         "GET /commands/stmk?traceMask=5",

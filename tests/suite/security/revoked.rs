@@ -184,7 +184,8 @@ fn revocation_is_checked_on_the_validated_path() {
         key.display()
     ));
 
-    // The root issues several certificates for the intermediate's one key.
+    // The root issues several certificates for the intermediate's one key. Each case has a name, a validity in days (-1
+    // makes it expired), and an optional extension.
     for (name, days, usage) in [
         ("good", 30, ""),
         ("revoked", 30, ""),
@@ -209,7 +210,8 @@ fn revocation_is_checked_on_the_validated_path() {
 
     let (settings, secure_address) = settings(&root);
     let server = Server::start(&under_test(), settings.line("ssl.crl", true));
-    // Each chain has one certificate that fails validation, and one that passes. Only the status of the second matters.
+    // Each chain has two certificates for the intermediate. The first fails path validation, because it has expired or
+    // is only for servers. The second passes, so its revocation status alone must decide whether carol is served.
     for (chain, must_be_served) in [
         (["expired-revoked", "good"], true),
         (["expired", "revoked"], false),

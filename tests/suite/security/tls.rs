@@ -254,6 +254,8 @@ fn the_documented_tls_setup_works() {
         std::env::var("PATH").expect("there is one")
     );
     let mut shell = Command::new("sh");
+    // The documented script leaves a server running in the background. The appended commands stop that server (`$!`),
+    // wait for it, and exit with the code of the script's last command.
     shell.args(["-c", &format!("{script}code=$?; kill $!; wait; exit $code")]);
     shell.current_dir(folder.path()).env("PATH", search_path);
     let finished = command::run(&mut shell, LIMIT).expect_success("the page");
@@ -323,7 +325,8 @@ fn connections_without_a_tls_handshake_are_closed() {
     let silent: Vec<TcpStream> = (0..40)
         .map(|_| TcpStream::connect(secure).expect("it listens"))
         .collect();
-    // A ClientHello that is never finished.
+    // Begin a ClientHello and never finish it. The bytes are the header of a handshake record (0x16) with the version
+    // 3.1 and the length 512, and the first two bytes of its body.
     let mut unfinished = Vec::new();
     for _ in 0..10 {
         let mut stream = TcpStream::connect(secure).expect("it listens");

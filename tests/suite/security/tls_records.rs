@@ -139,7 +139,8 @@ fn no_record_sequence_affects_more_than_its_own_connection() {
     config.enable_secret_extraction = true;
     let config = Arc::new(config);
 
-    // The first record may arrive with the handshake; the others are read by the thread that answers.
+    // A valid request in two records, followed by an incomplete KeyUpdate, must be answered. The server may read the
+    // first record together with the handshake, so the request is split to make the thread that answers read the rest.
     let split = [(ApplicationData, &b"ru"[..]), (ApplicationData, b"ok"), KEY_UPDATE_HEAD];
     assert_eq!(exchange(&config, secure, &split), b"imok", "{}", server.log());
 

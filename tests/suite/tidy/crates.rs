@@ -140,6 +140,8 @@ fn dependencies_follow_the_arrows() {
             row(name).unwrap().2.iter().map(|name| (*name).to_owned()).collect()
         });
         for used in dependencies(folder) {
+            // Of our own crates, a pure crate may use only `ids` and `probe`, and any other crate follows the arrows.
+            // External libraries are restricted only for pure crates.
             let is_allowed = match (is_ours(&used), PURE.contains(&folder)) {
                 (true, true) => ["ids", "probe"].contains(&used.as_str()),
                 (true, false) => allowed.contains(&used) || ["ids", "probe", "random"].contains(&used.as_str()),

@@ -13,6 +13,8 @@ const FILES_MAX: usize = 3;
 
 #[test]
 fn types_have_few_fields() {
+    // `structs` captures the name and the body of each top-level struct with named fields. `fields` matches the start
+    // of each field in such a body.
     let structs = Regex::new(r"(?m)^(?:pub\S* )?struct (\w+).*\{\n((?: .*\n|\n)*)\}").unwrap();
     let fields = Regex::new(r"(?m)^    (?:pub\S* )?\w+:").unwrap();
 
@@ -74,6 +76,7 @@ fn sources_in(folder: &str) -> BTreeMap<String, String> {
 
 /// Returns the files in `folder` that have an `impl` block for each type.
 fn files_by_type(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
+    // Captures the type's name, without its module path, in both `impl Type` and `impl Trait for Type`.
     let impls = Regex::new(r"(?m)^impl(?:<.*?>)? (?:.* for )?(?:\w+::)*(\w+)").expect("the pattern is valid");
     let mut files: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (path, text) in sources_in(folder) {

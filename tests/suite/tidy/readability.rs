@@ -6,7 +6,8 @@ use super::{assert_no_problems, rust_files, without_tests};
 
 #[test]
 fn values_are_bound_one_at_a_time() {
-    // A tuple pattern, and then a tuple expression or `Default::default()`.
+    // Matches a statement that binds several values at once: a tuple pattern, and after the `=` a tuple expression, the
+    // opening parenthesis of one that continues on the next line, or `Default::default()`.
     let packed = Regex::new(r"^ *(let )?\(.*,.*\)(: .*)? = (\(.*,.*\);|\(|Default::default\(\);)$").unwrap();
 
     let mut problems = Vec::new();

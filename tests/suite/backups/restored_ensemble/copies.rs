@@ -152,7 +152,8 @@ impl Standalone {
 fn run_advice(message: &str, start: &str) {
     let position = message.rfind(start).unwrap_or_else(|| panic!("{start} in {message}"));
     let command = &message[position..];
-    // The shell function runs the binary under test, which is `$0`, with the servers' `jute.maxbuffer`.
+    // The advice calls `ringkeeper`, so the script first defines a shell function of that name. The function runs the
+    // binary under test, which the shell gets as `$0`, and adds the servers' `jute.maxbuffer` to the arguments.
     let script = format!("ringkeeper() {{ \"$0\" \"$@\" {MAX_BUFFER}; }}; {command}");
     run(Command::new("sh").args(["-c", &script]).arg(binary()), LIMIT).expect_success(command);
 }
@@ -173,7 +174,8 @@ fn a_copy_starts_next_to_its_running_original() {
     }
 }
 
-/// The copy may be a stale one, so the later transactions are not abandoned without the operator's consent.
+/// The copy lacks `/after`, and may be out of date by mistake. It must not abandon the later transactions of the
+/// original until the operator confirms that with `detach`.
 #[test]
 fn an_older_copy_of_a_stopped_server_starts_after_detach() {
     for layout in [LogDir::Shared, LogDir::Separate] {

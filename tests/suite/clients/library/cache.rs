@@ -375,7 +375,8 @@ fn caches_and_queues_work_on_a_server_that_rejects_persistent_watches() {
     assert_eq!(next_changes(&earlier), ["+a"]);
     assert_eq!(next_changes(&later), ["+a"]);
 
-    // The server withholds the event for an unreadable znode, but the one-time watch is used up.
+    // The cache now relies on one-time watches. The server withholds the event for an unreadable znode, but the watch
+    // is used up nevertheless. `sync` must still find the new value.
     deny_reading(&client, "/c/a");
     block_on(client.set_data("/c/a", b"hidden", None)).unwrap();
     allow_reading(&client, "/c/a");

@@ -103,7 +103,8 @@ fn missing_parents_are_created_on_request() {
     );
 }
 
-/// `/app/wide` has more children than are listed at once. The paths below the long parent exceed one request together.
+/// The subtree has two difficult parents. `/app/wide` has more children than are listed at once. The other has a name
+/// of 12 kB, so the paths of its 250 children do not fit into one request.
 #[test]
 fn a_recursive_delete_removes_exactly_its_subtree() {
     let server = start(Settings::new());
@@ -172,7 +173,9 @@ fn a_watcher_outlasts_the_connect_timeout_unless_its_policy_gives_up() {
     let mut server = start(Settings::new());
     let brief = RetryPolicy::default().give_up_after(Duration::from_millis(50));
     let client = block_on(Client::connect(config(&server.connect_string()).retry_policy(brief))).unwrap();
-    // `retrying` makes the brief limit this handle's connect timeout, which the first connection did not have to meet.
+    // `retrying` turns the brief limit of the policy into the new handle's connect timeout. Setting it this way keeps
+    // the short timeout from applying to the first connection. The handle then gets the default policy, so its watcher
+    // must outlast that timeout.
     let with_default_policy = client.retrying().with_retry_policy(RetryPolicy::default());
     let mut limited = block_on(client.watch("/w", WatchScope::Znode)).unwrap();
     let mut unlimited = block_on(with_default_policy.watch("/w", WatchScope::Znode)).unwrap();

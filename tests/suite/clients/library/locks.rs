@@ -97,7 +97,8 @@ fn a_lock_is_lost_with_its_znode_or_its_client() {
 
     let guard = block_on(lock(&client).lock()).unwrap();
 
-    // The server may pass the lock on before its reply arrives, so a frozen server must not keep the guard valid.
+    // The server may give the lock to another client before the reply to the close arrives. The guard must therefore
+    // become invalid as soon as the close begins. Freezing the server holds back that reply.
     server.send_signal("STOP");
     let mut closing = pin!(client.close());
     assert!(block_on(poll_once(&mut closing)).is_none());

@@ -143,7 +143,8 @@ fn a_counter_is_restored_in_a_copy_that_fills_its_quota() {
     stdout_of(&server, &["rm", "/a/x"]);
     assert_eq!(create_next(&mut Session::open(server.address()), "/a"), "/a/0000000009");
 
-    // Advancing a counter needs room for a temporary child. An empty topic has no child whose place could be used.
+    // `import` advances a sequence counter by creating a temporary child, which needs room in the quota. `/b` and its
+    // empty topic fill the quota of 2, and the topic has no child whose place the temporary one could take.
     let topic = r#"{"path":"/messages","acl":["world:anyone:ra"],"next_sequence":9}"#;
     assert_refused(&import(&server, topic, "/b"), "Quota has exceeded");
 

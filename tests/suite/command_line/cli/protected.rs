@@ -110,6 +110,8 @@ fn start_slow_import(server: &Server, target: &str) -> Child {
     child
 }
 
+/// While a copy runs, protected parents have a temporary ACL entry for the user `ringkeeper-copy`. SIGKILL leaves that
+/// entry behind. It must not admit other clients, nor appear in an export or in a further copy.
 #[test]
 fn an_interrupted_copy_grants_nothing_and_its_entries_do_not_spread() {
     let server = start(Settings::new());

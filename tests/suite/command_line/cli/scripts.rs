@@ -94,7 +94,8 @@ fn endless_input_and_extreme_arguments_end_with_an_answer() {
 
 /// Checks that the history of a script drops its oldest command when its lines are very long.
 fn assert_history_is_bounded(server: &Server) {
-    // Two lines of 9 MiB evict command 0, so only command 2, `version`, can be repeated.
+    // The history numbers its commands from 0. Commands 0 and 1 have 9 MiB each, which evicts command 0, so `redo 0`
+    // must fail. `redo 2` repeats `version`, which gives the second line of output.
     let long_lines = format!("printwatches{}off\n", " ".repeat(9 << 20)).repeat(2);
     let finished = run_with_input(server, &[], format!("{long_lines}version\nredo 2\nredo 0\n").as_bytes());
     assert_refused(&finished, "redo: expected a command number");

@@ -105,12 +105,14 @@ fn endless_input_ends_at_a_limit_a_closed_pipe_or_a_signal() {
 #[test]
 fn values_are_read_from_files_as_editors_save_them() {
     let scripts = Scripts::new();
+    // The octal bytes are the byte order mark of UTF-8. The first two files have that mark and Windows line endings.
     scripts.stdout(r"printf '\357\273\277a\r\n\r\nb' > lines; printf '\357\273\277[1]\r\n' > json; printf c > text");
     let script = "$RK topic publish /t --lines --file lines; $RK topic publish /t --file text
         $RK topic subscribe /t --from first --count 4";
     // The two `publish` commands print the offsets 0 to 3, and `subscribe` prints the four messages.
     assert_eq!(scripts.stdout(script), "0\n1\n2\n3\na\n\nb\nc\n");
 
+    // This input starts with the byte order mark of UTF-16.
     scripts.assert_fails(r"printf '\377\376a\0' | $RK queue push /q --lines", "UTF-16");
     scripts.assert_fails("$RK queue push /q --file typo", "cannot read typo");
 
@@ -146,6 +148,8 @@ fn the_lines_of_a_file_are_pushed_in_one_transaction() {
 #[test]
 fn a_file_that_exceeds_one_request_is_pushed_only_if_every_line_fits() {
     let scripts = Scripts::new();
+    // `printf` pads with spaces. `large` has three lines of 600 kB, each of which fits into one request. The second
+    // line of `long` has 2 MB, and fits into none.
     scripts.stdout(r"printf '%600000s\n' header a b > large; printf 'a\n%2000000s\n' b > long");
     scripts.assert_fails("$RK queue push /q --lines < long", "too large");
     assert_eq!(scripts.stdout("$RK queue list /q"), "");

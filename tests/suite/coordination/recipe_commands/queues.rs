@@ -94,7 +94,8 @@ fn a_worker_lists_a_long_queue_once_and_still_takes_urgent_items_first() {
     // Another consumer takes item 2.
     assert_eq!(scripts.stdout("$RK queue pop /q"), "2\n");
 
-    // Each case pushes an item and finishes the current one. The worker must then take `next`.
+    // Each case pushes an item and finishes the current one. The worker must then take `next`. A lower priority number
+    // comes first, and the default is 100, so only `urgent` overtakes the waiting items.
     let mut current = "1".to_owned();
     let cases = [
         ("late", "3"),

@@ -72,6 +72,7 @@ fn round_robin_continues_across_commands_and_follows_the_weights() {
         $RK cli create /s/b '{"address":"b","weight":3}'; $RK cli create /s/c '{"address":"c"}'"#,
     );
 
+    // The weights are 2, 3 and the default 1, so six picks are one whole rotation.
     let pick = "$RK discover pick /s --by round-robin";
     let output = scripts.stdout(&format!("for _ in $(seq 6); do {pick} & done | sort"));
     assert_eq!(output, "a\na\nb\nb\nb\nc\n");

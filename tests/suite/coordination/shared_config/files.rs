@@ -156,7 +156,9 @@ fn a_file_of_another_user_is_replaced_without_widening_access() {
     needs::root();
     let shell = with_template();
 
-    // The command cannot keep group 1, so its own group must get no more access than others had. It can keep group 0.
+    // Each case has the old file's group, its mode, and the expected mode of the new file. The command runs in group 0,
+    // and cannot give the new file to group 1. The file's new group must then get no more access than other users had.
+    // A file of group 0 keeps its group and its mode.
     for (gid, old_mode, new_mode) in [(1, 0o644, 0o644), (1, 0o440, 0o400), (0, 0o440, 0o440)] {
         shell.write("out", "");
         chown(shell.folder.join("out"), Some(1234), Some(gid)).unwrap();
@@ -204,6 +206,8 @@ fn only_a_regular_file_is_replaced() {
 #[test]
 fn a_bind_mounted_file_is_overwritten() {
     let shell = with_template();
+    // Mount the file `for-rw` at `rw/f` in a writable directory, and `for-ro` at `ro/f` in a read-only one. A mount
+    // point cannot be replaced by a rename, so the command has to overwrite both files in place.
     let script = "cd \"$1\" && mkdir rw ro && touch rw/f ro/f && mount --bind -o ro ro ro \
                   && mount --bind for-rw rw/f && mount --bind for-ro ro/f";
     shell.write("for-rw", "a longer text\n");

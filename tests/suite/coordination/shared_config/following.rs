@@ -75,7 +75,8 @@ fn create_update_and_delete_instance(session: &mut Session, running: &Running) {
     running.wait_for_line("- z");
 }
 
-/// Regression: the file got the readable half of the change, because servers send no event for the other.
+/// Regression: one transaction changed a readable and an unreadable setting. The rendered file got only the readable
+/// half of that change, because servers send no event for a znode that the client may not read.
 #[test]
 fn a_change_that_is_partly_unreadable_is_not_rendered() {
     let shell = Shell::new();
@@ -184,7 +185,8 @@ fn a_setting_that_moves_to_the_defaults_is_never_missing() {
     let running = Running::start(&mut shell.command("config watch /both/host --defaults /both/all"));
     running.wait_for_line("+ b=1");
 
-    // The defaults take longer to read than the host's settings.
+    // One transaction moves `a` from the host's settings to the defaults. It also adds 500 other defaults, so that the
+    // defaults take longer to read. The command must not print `a` as removed in the meantime.
     let others: String = (0..500).map(|key| format!(" all.k{key}=1")).collect();
     shell.output(&format!("config set /both all.a=2{others} --unset host.a"));
     let earlier_lines = running.wait_for_line("a=2");

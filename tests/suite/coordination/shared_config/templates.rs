@@ -174,7 +174,9 @@ fn text_is_not_compared_with_a_number() {
     assert_rendered(&shell, &[(converted, "True")]);
 }
 
-/// The checks are inserted into the template's source, which must not change its meaning.
+/// `config render` inserts its checks into the template's source, which must not change the template's meaning. Each
+/// case has a template and its output. `map('int')|join` prints a list of conditions as one digit each, with 1 for
+/// true.
 #[test]
 fn expressions_keep_their_meaning() {
     let cases = [

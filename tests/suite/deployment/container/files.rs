@@ -76,7 +76,7 @@ fn the_server_starts_with_a_read_only_root_and_under_any_user_id() {
 #[test]
 fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
     let container = Container::new();
-    // The stub prints the file that its last argument names.
+    // The stub prints the file that its last argument names. The empty loop leaves that argument in `last`.
     install_script(
         &container.path("bin/ringkeeper"),
         r#"for last; do :; done; cat "$last""#,
@@ -180,6 +180,9 @@ fn backslashes_reach_zoo_cfg_unchanged() {
 #[test]
 fn bash_runs_each_environment_file_once_as_the_service_user() {
     let container = Container::new();
+    // The scripts append to `JVMFLAGS`, which shows how often and in which order they ran, and record their user. They
+    // also do things that must not disturb the entry point: they use bash syntax and an unset variable, end with a
+    // failing command, and change `ZOO_MY_ID`, `PATH` and the shell's arguments.
     let zookeeper_env =
         "[[ -z $UNSET ]] && SERVER_JVMFLAGS=-Duser=$(id -un)\nJVMFLAGS+=' -Db'\nZOOCFG=other.cfg\nfalse";
     write_conf_file(&container, "zookeeper-env.sh", 0o644, zookeeper_env);

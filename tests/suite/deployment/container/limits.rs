@@ -14,7 +14,8 @@ use super::{Container, LIMIT, limit_memory};
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::binary;
 
-// Each script gives the group `a` one CPU and 800 MiB. Our own group is `a/b/c`.
+// Each script gives the group `a` one CPU (a quota equal to its period) and 800 MiB. The server's own group is `a/b/c`,
+// as stated in the file `groups`, which the test mounts over the server's `/proc/<pid>/cgroup`.
 
 /// Sets up the files of cgroup version 2.
 const V2: &str = "echo 0::/a/b/c >groups && mkdir -p a/b/c && echo 838860800 >a/memory.max &&
@@ -67,8 +68,8 @@ fn the_data_limit_follows_the_memory_of_a_running_container() {
     server.restart();
 
     let limit_mib = |server: &Server| metric(server.address(), "zk_data_memory_limit_bytes") >> 20;
-    // The data gets 70 % of the memory, less the memory for connections and 32 MiB for recent results:
-    // 179 - 64 - 32 of 256 MiB, and 716 - 128 - 32 of 1024 MiB.
+    // The data limit is 70 % of the memory, minus the memory for connections, minus 32 MiB for recent results. That is
+    // 179 - 64 - 32 = 83 MiB with 256 MiB of memory, and 716 - 128 - 32 = 556 MiB with 1024 MiB.
     let small_limit_mib = 83;
     let large_limit_mib = 556;
     assert_eq!(limit_mib(&server), small_limit_mib);

@@ -71,7 +71,8 @@ impl Image {
         blocks
     }
 
-    /// Writes the files back. Existing ones are overwritten in place, so that the directory is not taken for a copy.
+    /// Writes the files back, and removes all others. Existing files are overwritten in place, so that the server does
+    /// not mistake its directory for a copy.
     pub fn restore(&self) {
         for path in files_below(&self.dir) {
             if !self.files.contains_key(&path) {

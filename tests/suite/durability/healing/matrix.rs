@@ -114,7 +114,7 @@ fn cases(image: &Image) -> Vec<(Block<'_>, Fault)> {
 
 /// Starts a member, and returns the zxid and epoch with which it votes, or `None` if it has found damage.
 fn start_and_read_vote(ensemble: &mut Ensemble, index: usize) -> Option<String> {
-    // A log with thousands of starts would take longer to read than a case takes to run.
+    // Empty the server's text log first. After thousands of starts, reading it would take longer than running a case.
     fs::write(ensemble.member(index).directory().join("server.log"), "").expect("it is ours");
     ensemble.spawn(index);
 
@@ -187,7 +187,8 @@ fn damage_to_any_block_of_one_member_heals_without_loss() {
     }
 }
 
-/// The only intact member lacks an acknowledged write.
+/// Members 0 and 1 get the same damage, and the only intact member lacks an acknowledged write. The ensemble must
+/// either serve all data or refuse to serve.
 #[test]
 fn damage_to_a_majority_never_loses_data_silently() {
     let mut ensemble = prepare_members();

@@ -16,7 +16,8 @@ use super::{HEALED, damage_log, settings, three_members};
 const INTACT_VALUE: &[u8] = b"a value that a faulty memory module changes";
 const CORRUPTED: &str = "a znode has been corrupted in memory";
 
-/// Creates `/node`, and writes more than a block after it, because the log keeps its last block in memory too.
+/// Creates `/node`, and then writes more than a block of other data. The log keeps its last block in memory, so without
+/// the padding [`flip_bit`] would also change the log's copy of the value.
 fn create_node(session: &mut Session) {
     session.create("/node", INTACT_VALUE, PERSISTENT).expect("it serves");
     session.create("/padding", &[7; 5000], PERSISTENT).expect("it serves");

@@ -115,7 +115,8 @@ fn a_write_of_the_killed_process_cannot_overwrite_acknowledged_data() {
     assert_acknowledged_write_survives(|_| {});
 }
 
-/// Version 0.2.0 locks no segments. Moving them to another directory hides the locks of this version.
+/// Version 0.2.0 locks no segments. To imitate a killed process of that version, the test moves the segments into a
+/// new directory of the same name, which hides the killed process's lock from the next process.
 #[test]
 fn a_write_without_a_lock_cannot_overwrite_acknowledged_data() {
     assert_acknowledged_write_survives(|log| {
@@ -152,8 +153,8 @@ fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
 
     server.spawn().expect("it ran before");
     let is_waiting = |server: &Server| server.log().contains(WAITING);
-    // A connection proves nothing: the killed server's ring keeps its listener open for some milliseconds.
-    // The log has one such line from the killed server, so a second one is from the new server.
+    // A successful connection does not show that the new server runs, because the killed server's io_uring keeps its
+    // listener open for some milliseconds. Instead, count the `SERVING` lines: the first is from the killed server.
     let is_serving = |server: &Server| server.log().matches(SERVING).count() == 2;
     until("the server waits or serves", || {
         is_waiting(&server) || is_serving(&server)

@@ -98,7 +98,7 @@ fn every_member_is_charted_or_has_a_note() {
     assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 
-/// Regression: every member's charts began with a red band.
+/// Regression: every member's charts began with the red band that marks an outage, because of the first election.
 #[test]
 fn the_first_election_is_not_drawn_as_an_outage() {
     let mut ensemble = prepare_three();

@@ -50,6 +50,9 @@ fn json_is_indented_without_changing_its_values() {
     let mut session = Session::open(server.address());
     let mut browser = open(&server, page, "");
     let deep = "[".repeat(30_000) + &"]".repeat(30_000);
+    // Parsing and printing this value in JavaScript would change it: the first number is too large for a double, `1.0`
+    // would lose its fraction, the key `"1"` would move to the front, and `id` occurs twice. The last string has an
+    // escaped quote, a comma and a bracket, which must not be taken for structure.
     let indented = "{\n  \"id\": 9007199254740993,\n  \"1\": [\n    1.0,\n    {}\n  ],\n  \"id\": \"a\\\",[\"\n}";
     let valid = r#"{"id":9007199254740993,"1":[1.0, {}],"id":"a\",["}"#;
 

@@ -79,7 +79,8 @@ fn a_proxy_protocol_header_reaches_the_probes_and_no_commands() {
     let proxy = Proxy::start(BINARY, &[server.address()], &[]);
     for address in [admin, metrics, proxy.metrics_address()] {
         wait_until_ready(address);
-        // An empty line before a request begins like a header.
+        // The last prefix is not a header but an empty line, which has the same first two bytes as a header's
+        // signature.
         for prefix in [
             header(LOCAL, AWS_BODY_LEN),
             header(LOCAL, 0),

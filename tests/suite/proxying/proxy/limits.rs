@@ -22,7 +22,8 @@ use crate::start;
 const MEGABYTE: usize = 1_000_000;
 /// More replies of a megabyte than the sockets can hold.
 const UNREAD_REPLIES: usize = 40;
-/// How much a proxy with a buffer limit of 32 MiB may grow. The rest is for memory other than buffers.
+/// How much the memory of a proxy with a buffer limit of 32 MiB may grow. The extra 4 MiB are for everything other than
+/// buffers.
 const GROWTH_MAX_MIB: u64 = 32 + 4;
 
 fn is_refused(proxy: &Proxy) -> bool {
@@ -123,6 +124,8 @@ fn the_proxy_survives_running_out_of_descriptors() {
 fn invalid_input_closes_only_its_own_connection() {
     let (_server, proxy) = start_behind_proxy(&["--max-request-bytes=2000", "--max-reply-bytes=1500"]);
     let mut bystander = Session::open(proxy.address());
+    // The cases are a negative length, a length that is too large for a handshake, an HTTP request (whose first four
+    // bytes are also such a length), an empty frame, and a frame that is too short for a handshake.
     for first_bytes in [
         &[0xff; 4][..],
         &1025_i32.to_be_bytes(),
@@ -157,6 +160,7 @@ fn invalid_input_closes_only_its_own_connection() {
     );
 
     bystander.sync();
+    // These are the first three cases of the loop, and the request of 2,001 bytes.
     assert_eq!(proxy.sum("rejections_total", "request_length"), 4);
     assert_eq!(proxy.sum("rejections_total", "reply_length"), 1);
 }

@@ -181,6 +181,8 @@ fn assert_list(arguments: &str, configs: &[Config], expected: &str) {
     });
 }
 
+/// `localhost:P` is the listed member on `A`, and keeps its configured name. The wildcard client address of the second
+/// member stands for its host `B`. The third member has the client address `B:P`, so the configured `C:P` is dropped.
 #[test]
 fn a_configured_member_keeps_its_name_and_the_others_follow_the_ensemble() {
     assert_list(
@@ -205,11 +207,16 @@ fn the_newest_configuration_wins() {
 
 #[test]
 fn members_without_a_client_port_get_the_port_that_all_servers_share() {
+    // The configured servers share the port `P`, so the listed members are assumed to use it too.
     assert_list("A:P,B:P", &[version(1, "A:1:2 C:1:2")], "A:P C:P");
+    // The configured servers have different ports, so the members' ports are unknown and the configured list stays.
     assert_list("A:P,B:Q", &[version(1, "A:1:2 C:1:2")], "A:P B:Q");
     assert_list("A:P,A:Q", &[version(1, "A:1:2 A:3:4 A:5:6")], "A:P A:Q");
 }
 
+/// With `--proxy-protocol=always`, the configured port may be a PROXY protocol port, which the member list does not
+/// contain. In the first case the configured `P` differs from the listed `Q`, so the proxy uses `P` for every member.
+/// In the second case the configured port is the listed one, so the proxy uses the listed ports.
 #[test]
 fn the_listed_ports_are_not_used_in_place_of_special_ones() {
     assert_list(

@@ -64,7 +64,8 @@ fn invalid_settings_are_named_and_exit_with_2() {
     let valid = format!("listen = '{}'\nserver = '{}'\n", free_address(), free_address());
     let missing = format!("{}: No such file", folder.path().join("missing.pem").display());
 
-    // A leading `+` stands for the valid lines.
+    // Each case has the text of a configuration file, and a part of the expected error. A leading `+` is replaced with
+    // the two lines in `valid`.
     for (text, problem) in [
         ("", "set --listen or --secure-listen"),
         ("listen = '127.0.0.1:0'", "no members"),

@@ -63,7 +63,8 @@ fn a_member_of_another_ensemble_that_takes_an_address_gets_no_session() {
         assert_ne!(session.granted.timeout_ms, 0, "the session has not expired");
     }
 
-    // A new proxy finds the same addresses, and follows their majority.
+    // A new proxy has no earlier knowledge of the ensemble. It must choose the ensemble that most of its addresses lead
+    // to.
     assert_sessions_find(&Proxy::start(binary(), &ours.addresses(), &options), "/ours");
 }
 

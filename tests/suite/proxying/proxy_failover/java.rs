@@ -20,7 +20,8 @@ use crate::under_test;
 
 /// The length of a value that stands out in a socket's queue, and still fits into its buffer.
 const LARGE_LEN: usize = 20_000;
-/// The follower with the higher id. If it wins the election, no other member can claim a session before it.
+/// The index of the member that the tests suspend. It is the Ringkeeper follower with the higher id. If it wins the
+/// election that follows, no other member can claim a session before it does.
 const FROZEN_MEMBER: usize = 1;
 /// The ZooKeeper member of [`start_with_java_leader`].
 const JAVA_LEADER: usize = 2;
@@ -233,7 +234,8 @@ fn a_write_that_was_repeated_under_a_java_leader_is_applied_once() {
     create_on_frozen_member(&mut cluster.ensemble, &mut session);
     assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(code::OK));
     assert_eq!(count_after_election(&mut cluster.ensemble), 1);
-    // The members have closed their connections, which the proxy hides.
+    // The members closed their connections during the election, but the client's connection to the proxy must still
+    // work.
     assert!(session.set("/", b"", ANY_VERSION).is_ok());
 }
 

@@ -49,7 +49,9 @@ fn the_documented_configuration_passes_on_client_addresses_and_avoids_a_dead_mem
     let haproxy = Haproxy::start(&configuration(listen, &ensemble));
     let open = |host: usize| Client::open(connect(&format!("127.0.1.{host}"), listen, &[]), None);
 
-    // One connection more than the three members allow for an address: from different addresses, and then from one.
+    // Open one connection more than the three members together allow for one address. From different addresses, all
+    // must be accepted, which shows that the members count the clients' addresses and not HAProxy's. From a single
+    // address, at least one must be refused.
     let connections = 3 * CONNECTIONS_PER_ADDRESS + 1;
     let mut clients: Vec<_> = (1..=connections)
         .map(|host| open(host).expect("it has its own limit"))

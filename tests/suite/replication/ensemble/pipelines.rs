@@ -69,7 +69,7 @@ fn configure(settings: server::Settings, host: Host, deployment: Deployment) -> 
         .property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
 }
 
-/// Starts three members, of which only a killed leader is replaced.
+/// Starts three members and a load for them. The timeouts are so long that a leader is replaced only if it is killed.
 fn start_ensemble(host: Host) -> (Ensemble, Load) {
     let settings = Settings::new()
         .line("syncLimit", 120)

@@ -13,7 +13,8 @@ use crate::under_test;
 
 /// More connections than may be unidentified on one port.
 const SILENT_CONNECTIONS: usize = 80;
-/// Longer than it takes to close all of these connections, and much shorter than the timeout for a silent one.
+/// How long a connection is watched to confirm that it stays open. This is longer than the member takes to close all
+/// excess connections, and much shorter than its timeout for a silent connection.
 const SHORT_WAIT: Duration = Duration::from_millis(500);
 
 /// Starts only the first of three members.

@@ -71,7 +71,8 @@ fn the_leader_accepts_members_that_share_a_client_address() {
     assert_eq!(served_list(&ensemble, 0).len(), 5);
 }
 
-/// The first list replaces `clientPort` in zoo.cfg, and the second one has no client ports.
+/// The first change lists the client ports, so the member removes `clientPort` from its zoo.cfg. The second change
+/// removes the ports from the list. The member must still know its client port when it restarts.
 #[test]
 fn a_member_restarts_after_its_client_port_has_left_the_list() {
     let mut ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
@@ -80,6 +81,8 @@ fn a_member_restarts_after_its_client_port_has_left_the_list() {
         let (peer_ports, _) = line.split_once(';').expect("the line has a client port");
         peer_ports.to_owned()
     });
+    // `saved` is a text that shows that the list has been saved. A line has a `;` before its client port, and ends with
+    // its role if it has no client port.
     for (lines, saved) in [(with_ports, ";"), (without_ports, "participant\n")] {
         ensemble
             .session(0)
@@ -191,6 +194,7 @@ fn random_line(random: &mut Random, sid: u64) -> String {
     } else {
         String::new()
     };
+    // Some ids get a leading zero, as in `server.01`.
     let padding = random.pick(&["", "", "0"]);
     let address = random_address(random, sid);
     format!("server.{padding}{sid}={address}{second}{role}{client}{port}")
@@ -252,7 +256,7 @@ fn every_accepted_change_loads_again() {
     let mut accepted = 0;
     for seed in 0..40 {
         let mut random = Random::new(seed);
-        // Each save syncs four times, which takes no time in memory.
+        // Each save syncs four times, so the files are on an in-memory file system, where a sync takes no time.
         let dir = tempfile::tempdir_in("/dev/shm").expect("there is room");
         let is_standalone_enabled = random.chance(50);
         let voters_min = if is_standalone_enabled { 2 } else { 1 };

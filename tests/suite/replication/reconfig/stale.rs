@@ -56,7 +56,8 @@ fn segment(ensemble: &Ensemble, index: usize) -> PathBuf {
 
 /// Starts three members, and adds two more. Each of those lists the first three and itself.
 fn start_grown(stale: StaleConfig) -> Ensemble {
-    // These are the smallest segments that such short requests allow. The tests search them repeatedly.
+    // A low limit on the request length allows small log segments, and 1152 KiB is the minimum for this limit. Small
+    // segments are faster to search, which the tests do repeatedly.
     let settings = reconfigurable()
         .property("jute.maxbuffer", 8192)
         .property("ringkeeper.log.segmentSizeKb", 1152);
@@ -265,12 +266,13 @@ fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
         });
     }
 
-    // The error gives this advice.
+    // Follow the advice in the error message: copy the file from another member.
     fs::copy(stored_list_path(&ensemble, 2), stored_list_path(&ensemble, 4)).expect("it is ours");
     restart(&mut ensemble, StaleConfig::Generated, &[4]);
 }
 
-/// Neither the file nor the last list in the log has the two new members.
+/// Neither zoo.cfg nor the last list in the survivor's log has members 4 and 5. If `recover` mentions member 5, it has
+/// therefore used the stored list.
 #[test]
 fn recover_uses_the_stored_list_and_an_edit_replaces_it() {
     let mut ensemble = start_grown(StaleConfig::ReadOnly);

@@ -30,7 +30,8 @@ fn ephemeral_path(session: &Session) -> String {
     format!("/session-{:x}", session.id())
 }
 
-/// Returns pairs whose bystanders have seen the very last write.
+/// Opens `COUNT` pairs of sessions. Each bystander then syncs, so its last seen zxid is that of the newest write. This
+/// tests the boundary: a session that has seen the last surviving write must not expire.
 fn open_pairs<const COUNT: usize>(address: SocketAddr) -> [ClientPair; COUNT] {
     let open = || {
         let mut session = Session::open(address);
@@ -65,6 +66,8 @@ impl ClientPair {
             .expect("it serves");
     }
 
+    /// Checks that the server at `address` ends the holder's session, which has seen a lost write, and keeps the
+    /// bystander's. The check closes the holder's session, so a pair can be checked only once.
     fn assert_only_the_holder_expires(&self, address: SocketAddr) {
         let as_holder = self.holder.resume_handshake();
         let as_bystander = self.bystander.resume_handshake();
@@ -74,6 +77,9 @@ impl ClientPair {
             ..as_bystander.clone()
         };
 
+        // This handshake names the bystander's session and claims a lost zxid, but has a wrong password. The server
+        // must reject it (the id 0 means "expired") without closing that session. Otherwise any client could end
+        // another client's session. The bystander's own handshake below shows that its session has survived.
         assert_eq!(resume(address, &wrong_password).id(), 0);
         assert_eq!(
             resume(address, &as_holder).id(),
@@ -244,7 +250,8 @@ fn wait_until_clock_reaches(epoch: i64) {
     });
 }
 
-/// Checks that a lock which `roll_back` has lost gets a higher token, and that its old holder learns of the loss.
+/// Takes `/lock` with `session`, and calls `roll_back`, which loses that write. Then checks that a second client can
+/// take the lock and gets a higher fencing token, and that the first holder's session has expired.
 fn assert_lock_passes_on(address: SocketAddr, session: &Handshake, roll_back: impl FnOnce()) {
     let (holder, token) = take_lock(address, session);
     // The token is a zxid, whose upper half is the epoch.
@@ -281,7 +288,8 @@ fn restore_all(ensemble: &mut Ensemble, backups: &Path) {
     ensemble.wait_for_agreement();
 }
 
-/// Regression: both restores used the same zxids. The second round restores data with epochs ahead of the clock.
+/// Regression: two restores of the same backup continued with the same zxids. The second round repeats the test with a
+/// backup of the restored ensemble, whose epochs are ahead of the clock.
 #[test]
 fn a_second_restore_of_an_ensemble_ends_the_locks_of_the_first() {
     let mut ensemble = start(3, settings().admin_port());
@@ -338,7 +346,7 @@ fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup(
         .find(|path| path.join("version-2").is_dir())
         .expect("a backup has a timeline");
 
-    // This state lacks the end of that timeline, so its backup begins a new one.
+    // The state in `older` lacks the last transaction of `timeline`, so the next backup begins a second timeline.
     restore_from(older.path());
     backup(admin, backups.path()).expect_success("backup");
     restore_from(backups.path());
@@ -440,7 +448,8 @@ fn a_proxy_follows_its_addresses_to_the_restored_ensemble() {
     assert!(session.exists("/kept", false).is_ok());
 }
 
-/// Overwrites the record of the first lock in a stopped server's log, and repairs the log.
+/// Flips a bit in the record of the first lock in a stopped server's log, and runs `repair --accept-loss`, which loses
+/// that record and all later ones.
 fn damage_and_repair(server: &Server) {
     let segment = server
         .data_dir()

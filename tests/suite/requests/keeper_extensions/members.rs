@@ -36,7 +36,9 @@ fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
     ensemble.check_digests();
     ensemble.check_equal();
 
-    // The write waits at the frozen leader, so its member would repeat it under the next one.
+    // Send a write with an extension while the leader is frozen, so that the session's member still holds it at the
+    // election. The member would normally repeat the write under the next leader. That leader is ZooKeeper, which does
+    // not know the opcode, so the member must close the connection instead.
     ensemble.wait_for_agreement();
     ensemble.stop(0);
     let (op, request) = create(CREATE_IF_NOT_EXISTS, "/lost", PERSISTENT);

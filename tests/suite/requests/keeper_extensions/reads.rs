@@ -124,8 +124,8 @@ fn only_a_multi_read_may_exceed_the_request_limit() {
         let no_node = ((opcode::EXISTS, Vec::new()), code::NO_NODE);
         assert!(reply == Ok(multi_with_codes(repeat_n(no_node, 100_000))));
 
-        // Each frame is one byte too long: for an ordinary request, for a multiRead with the extensions, and for one
-        // without them.
+        // Each frame is one byte too long. The limit is one byte less than 1 MiB for an ordinary request, 64 MiB for a
+        // multiRead in a session with the extensions, and again the ordinary limit for a multiRead without them.
         let too_long = [
             (open(address), 1 << 20, opcode::MULTI),
             (open(address), (64 << 20) + 1, opcode::MULTI_READ),

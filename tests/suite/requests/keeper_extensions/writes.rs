@@ -69,6 +69,9 @@ fn a_multi_has_one_result_for_each_request() {
 fn single_writes_have_keepers_results_and_are_audited() {
     let server = start(Settings::new().line("audit.enable", true).logged());
     let mut session = open(server.address());
+    // The requests run in this order on one tree. CheckNotExists fails only if the znode exists with the given version.
+    // The RemoveRecursive that is built from a path alone lacks its limit, and the limit 1 is too low for `/a` and its
+    // child.
     for (request, result) in [
         (path_op(CHECK_NOT_EXISTS, "/a/b", 0), Ok(Vec::new())),
         (remove_recursive("/a/b", 0), Ok(Vec::new())),

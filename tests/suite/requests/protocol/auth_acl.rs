@@ -70,7 +70,7 @@ fn a_multi_may_expand_to_what_every_member_accepts() {
 
     let mut java = ensemble.session(2);
     java.sync();
-    // A znode that exists is not readable for this session.
+    // This session has not authenticated, so it gets `NO_AUTH` for a znode that was created, and `NO_NODE` otherwise.
     assert_eq!(java.exists("/a4999", false), Err(code::NO_AUTH));
     assert_eq!(java.exists("/b0", false), Err(code::NO_NODE));
     assert_eq!(java.exists("/c4899", false), Err(code::NO_AUTH));

@@ -18,7 +18,7 @@ fn read(session: &mut Session, op: i32, path: &str, count: usize) -> Result<(), 
         .map(drop)
 }
 
-/// The larger limit is reached in a later slice of the reply.
+/// The server builds a long reply in slices. The limit 3 is reached in the first slice, and 1000 in a later one.
 #[test]
 fn the_number_of_reads_can_be_limited() {
     for limit in [3, 1000] {

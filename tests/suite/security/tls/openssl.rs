@@ -30,7 +30,8 @@ pub(super) fn openssl_request(
         client.args(["-cert", &format!("{name}.crt"), "-key", &format!("{name}.key")]);
     }
 
-    // Keep the client's input open, so that it exits only when the server closes the connection.
+    // The shell prints `request`, which is its `$1`, as a format string, so escapes such as `\r\n` are expanded. It
+    // then sleeps to keep the client's input open, so that the client exits only when the server closes the connection.
     let mut input = Command::new("sh");
     input
         .args(["-c", "printf \"$1\"; sleep 20", "sh", request])

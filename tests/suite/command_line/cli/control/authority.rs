@@ -20,7 +20,7 @@ fn a_follower_that_skips_acls_cannot_grant_a_change() {
         ensemble.spawn(index);
     }
 
-    // The member at index 2 becomes the leader, so the member that skips ACLs is a follower.
+    // Make the member at index 2 the leader, so that the member that skips ACLs (index 0) is a follower.
     transfer(&ensemble, 1, 2);
     ensemble.wait_for_agreement();
 

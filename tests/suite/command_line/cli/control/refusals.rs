@@ -45,7 +45,8 @@ fn a_member_that_is_draining_or_has_no_leader_is_reported_as_such() {
     });
 }
 
-/// Regression: the advice was to give credentials. A server accepts any digest password, as another identity.
+/// Regression: the error advised giving credentials, although the user had given some. A server does not reject a wrong
+/// digest password. It accepts it as another identity, which then lacks the permission.
 #[test]
 fn a_wrong_password_is_named_as_a_cause() {
     let ensemble = start_ensemble(settings().line("reconfigEnabled", true));

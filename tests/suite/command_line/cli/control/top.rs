@@ -60,7 +60,8 @@ fn a_new_busy_client_is_listed_although_the_list_is_cut() {
     let mut old: Vec<Session> = (0..20).map(|_| open_busy_session(100)).collect();
     let deadline = Instant::now() + LIMIT;
 
-    // A rate is an average since the client connected. The old clients' rates fall until the new client exceeds them.
+    // `top` ranks clients by their average rate since they connected. The new client sends fewer requests than the old
+    // ones did, but their rates fall while they are almost idle, so it must eventually appear in the list.
     loop {
         for session in &mut old {
             session.sync();
