@@ -48,6 +48,9 @@ const MEMBER_ZXID: i64 = 100;
 /// The default time between two health checks.
 const TICK_MS: i64 = 100;
 
+/// What a handshake has at the position of an xid: its protocol version.
+const HANDSHAKE_XID: i32 = 0;
+
 /// The frames that a session has sent, and the member to which it is connected.
 #[derive(Default)]
 struct RecordedLinks {
@@ -75,9 +78,12 @@ impl Links for RecordedLinks {
     }
 }
 
+/// How a member fails its health checks.
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
+    /// The member closes its health connection.
     Dead,
+    /// The member keeps its health connection open, but does not answer.
     Frozen,
 }
 
@@ -189,7 +195,7 @@ impl Fixture {
         self.session = Session::new(SessionKey(1), CLIENT_ADDRESS, &mut self.pool, self.now);
     }
 
-    /// Completes the client's handshake, and forgets its frames.
+    /// Completes the client's handshake, and clears the recorded frames.
     fn open(&mut self) {
         self.send(&encode(&ConnectRequest {
             protocol_version: 0,
@@ -225,8 +231,7 @@ impl Fixture {
     fn answer_check(&mut self, name: &str, frame: &[u8]) {
         let answer = match (self.faults.get(name), header(frame).xid) {
             (Some(Fault::Dead), _) => return self.pool.on_check_closed(name, self.now),
-            // A handshake has its protocol version, 0, instead of an xid.
-            (None, 0) => granted(self.welcome),
+            (None, HANDSHAKE_XID) => granted(self.welcome),
             (None, SYNC_XID) => reply(SYNC_XID, self.checked_zxid),
             (Some(Fault::Frozen) | None, _) => return,
         };
@@ -275,6 +280,14 @@ impl Fixture {
     fn kill_member(&mut self) {
         self.inject_fault(Fault::Dead);
         self.run(Session::on_member_closed);
+    }
+
+    /// Kills the session's member, and freezes the member to which the session then starts to move. The killed member
+    /// answers health checks again.
+    fn start_move_to_frozen_member(&mut self) {
+        self.kill_member();
+        self.faults.clear();
+        self.inject_fault(Fault::Frozen);
     }
 
     /// Answers the next member's handshake and sync. Returns the requests that follow.

@@ -2,34 +2,34 @@
 
 use super::*;
 
-/// Regression: a member's health check waited behind the handshakes of thousands of moves. All its sessions then moved
-/// again, which delayed the check of the next member, until their clients had waited too long.
+/// A delay that is one tick shorter than the default check timeout of 700 ms.
+const JUST_IN_TIME_MS: i64 = 600;
+
+/// Regression: a member's health check waited behind the handshakes of thousands of moves. All of that member's
+/// sessions then moved again, which delayed the check of the next member. This repeated until the clients timed out.
 #[test]
 fn a_member_that_is_answering_moves_keeps_its_sessions() {
     let mut fixture = Fixture::new(RINGKEEPER);
-    fixture.kill_member();
+    fixture.start_move_to_frozen_member();
     let busy = fixture.member();
-    fixture.faults.clear();
-    fixture.inject_fault(Fault::Frozen);
 
-    // Each answer arrives just within the check timeout of 700 ms.
-    fixture.advance(600);
+    fixture.advance(JUST_IN_TIME_MS);
     fixture.receive(&granted(RINGKEEPER));
-    fixture.advance(600);
+    fixture.advance(JUST_IN_TIME_MS);
     assert_eq!(
         fixture.member(),
         busy,
-        "its check is overdue, but it has just answered the handshake"
+        "the check is overdue, but the member has just answered the handshake"
     );
 
     fixture.receive(&reply(SYNC_XID, MEMBER_ZXID));
-    fixture.advance(600);
-    assert_eq!(fixture.member(), busy);
+    fixture.advance(JUST_IN_TIME_MS);
+    assert_eq!(fixture.member(), busy, "the member has just answered the sync");
 
-    fixture.advance(100);
+    fixture.advance(TICK_MS);
     assert!(
         fixture.member().is_some_and(|member| Some(member) != busy),
-        "it has answered nothing for the timeout"
+        "the member has answered nothing for the timeout"
     );
 }
 

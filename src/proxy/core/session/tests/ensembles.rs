@@ -78,7 +78,7 @@ fn a_fallback_address_is_used_only_if_it_names_the_ensemble() {
         let mut pool = new_pool(&EnsembleChoice::default());
         pool.mark_fallbacks(|name| name == NAMES[2]);
         answer(&mut pool, &[Some(A), Some(A), Some(id)], Millis::new(0));
-        assert_eq!(usable(&pool), expected);
+        assert_eq!(usable(&pool), expected, "the fallback names the ensemble {id}");
     }
 }
 
@@ -104,41 +104,78 @@ fn all_pools_use_the_first_choice() {
     assert_eq!(usable(&second), ONLY_THIRD);
 }
 
-/// The health connections still lead to the right members, but the names do not.
+/// The state of a member's health check when the member answers a client's handshake.
+#[derive(Clone, Copy, PartialEq)]
+enum HealthCheck {
+    Passing,
+    Failing,
+}
+
+/// Returns the response with which a member of the ensemble `id` refuses a handshake.
+fn refused_by(id: i64) -> Vec<u8> {
+    let refusal = ConnectResponse::refused(Some(false));
+    let with_welcome = RINGKEEPER.unwrap().append_to(refusal);
+    ProxyEnsemble { id }.append_to(with_welcome)
+}
+
+/// Returns a pool that has chosen the ensemble [`A`], and has no pending actions.
+fn pool_of_ensemble_a(now: Millis) -> Pool {
+    let mut pool = new_pool(&EnsembleChoice::default());
+    answer(&mut pool, &[Some(A); 3], now);
+    discard_actions(&mut pool);
+    pool
+}
+
+/// Drops the pool's pending health checks. A [`Fixture`] would answer them without naming an ensemble.
+fn discard_actions(pool: &mut Pool) {
+    while pool.next_action().is_some() {}
+}
+
+/// Returns a fixture of the ensemble [`A`] whose client has asked to resume its session, and waits for the answer.
+fn fixture_awaiting_handshake() -> Fixture {
+    let mut fixture = Fixture::new(RINGKEEPER);
+    fixture.pool = pool_of_ensemble_a(fixture.now);
+    fixture.replace_session();
+
+    let handshake = ConnectRequest {
+        protocol_version: 0,
+        last_zxid_seen: 0,
+        timeout_ms: TIMEOUT_MS,
+        session_id: SESSION_ID,
+        password: None,
+        read_only: None,
+    };
+    fixture.send(&encode(&handshake));
+    fixture
+}
+
+/// The existing health connections still reach the chosen ensemble, but a new connection to the same name reaches
+/// another ensemble.
 #[test]
 fn a_client_receives_no_answer_of_another_ensemble() {
-    let refused = ConnectResponse::refused(Some(false));
-    let refused_by_other = ProxyEnsemble { id: B }.append_to(RINGKEEPER.unwrap().append_to(refused));
-    // A refusal that names no ensemble is distrusted only if the member's health check is failing.
-    let check_passes = true;
-    let check_fails = false;
-    for (frame, is_checked) in [
-        (granted_by(B), check_passes),
-        (refused_by_other, check_passes),
-        (encode(&refused), check_fails),
-    ] {
-        let mut fixture = Fixture::new(RINGKEEPER);
-        fixture.pool = new_pool(&EnsembleChoice::default());
-        answer(&mut fixture.pool, &[Some(A); 3], fixture.now);
-        while fixture.pool.next_action().is_some() {}
-        fixture.replace_session();
-        fixture.send(&encode(&ConnectRequest {
-            protocol_version: 0,
-            last_zxid_seen: 0,
-            timeout_ms: TIMEOUT_MS,
-            session_id: SESSION_ID,
-            password: None,
-            read_only: None,
-        }));
+    // The proxy distrusts a refusal that names no ensemble only if the member's health check is failing.
+    let anonymous_refusal = encode(&ConnectResponse::refused(Some(false)));
+    let cases = [
+        ("granted by another ensemble", granted_by(B), HealthCheck::Passing),
+        ("refused by another ensemble", refused_by(B), HealthCheck::Passing),
+        ("refused without an ensemble", anonymous_refusal, HealthCheck::Failing),
+    ];
 
+    for (case, response, health_check) in cases {
+        let mut fixture = fixture_awaiting_handshake();
         let first = fixture.member().unwrap();
-        if !is_checked {
+        if health_check == HealthCheck::Failing {
             fixture.pool.on_check_closed(&first, fixture.now);
         }
-        fixture.receive(&frame);
 
-        assert!(fixture.links.to_client.is_empty());
-        assert!(fixture.member().is_some_and(|next| next != first));
+        fixture.receive(&response);
+
+        assert!(
+            fixture.links.to_client.is_empty(),
+            "{case}: the client got the response"
+        );
+        let tries_another_member = fixture.member().is_some_and(|next| next != first);
+        assert!(tries_another_member, "{case}: the session did not try another member");
     }
 }
 
@@ -154,13 +191,20 @@ fn up(ensemble: i64, sid: i64) -> Option<Server> {
     Some(Server { ensemble, sid })
 }
 
+/// What happens to a health connection to an address without a server.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum VacantAddress {
+    RefusesConnections,
+    DropsPackets,
+}
+
 /// The pools of a proxy that has chosen the ensemble [`A`].
 struct Threads {
     pools: [Pool; 2],
     now: Millis,
+    /// How often a pool has asked for [`Action::ForgetConfig`].
     forgotten_configs: usize,
-    /// Whether an address without a server is silent instead of refusing connections.
-    drops_packets: bool,
+    vacant_address: VacantAddress,
 }
 
 impl Threads {
@@ -175,15 +219,22 @@ impl Threads {
             pools,
             now: Millis::new(0),
             forgotten_configs: 0,
-            drops_packets: false,
+            vacant_address: VacantAddress::RefusesConnections,
         };
-        assert_eq!(threads.run_seconds(&[up(A, 1), up(A, 2), up(A, 3)], 1), ALL_USABLE);
+        let original = [up(A, 1), up(A, 2), up(A, 3)];
+        assert_eq!(
+            threads.run_seconds(&original, 1),
+            ALL_USABLE,
+            "setup with {configured:?}"
+        );
         threads
     }
 
-    /// Breaks all health connections, and lets the addresses lead to `servers`. Returns which are usable afterwards.
+    /// Lets the addresses lead to `servers` for `seconds`, and returns which addresses are usable afterwards.
+    ///
+    /// All health connections break first, unless vacant addresses drop packets.
     fn run_seconds(&mut self, servers: &[Option<Server>; 3], seconds: i64) -> [bool; 3] {
-        if !self.drops_packets {
+        if self.vacant_address == VacantAddress::RefusesConnections {
             for pool in &mut self.pools {
                 for name in NAMES {
                     pool.on_check_closed(name, self.now);
@@ -197,10 +248,15 @@ impl Threads {
                 self.tick(index, servers);
             }
         }
-        assert_eq!(usable(&self.pools[0]), usable(&self.pools[1]));
+        assert_eq!(
+            usable(&self.pools[0]),
+            usable(&self.pools[1]),
+            "the pools disagree about {servers:?}"
+        );
         usable(&self.pools[0])
     }
 
+    /// Runs one tick of the pool at `index`, and lets `servers` answer its health checks.
     fn tick(&mut self, index: usize, servers: &[Option<Server>; 3]) {
         let pool = &mut self.pools[index];
         let now = self.now;
@@ -212,8 +268,10 @@ impl Threads {
             let Action::Send(name, frame) = action else { continue };
             let address = NAMES.iter().position(|known| **known == *name).unwrap();
             match (servers[address], header(&frame).xid) {
-                (None, _) if !self.drops_packets => pool.on_check_closed(&name, now),
-                (Some(server), 0) => pool.on_check_frame(&name, &granted_by_server(server), now),
+                (None, _) if self.vacant_address == VacantAddress::RefusesConnections => {
+                    pool.on_check_closed(&name, now);
+                }
+                (Some(server), HANDSHAKE_XID) => pool.on_check_frame(&name, &granted_by_server(server), now),
                 (Some(_), SYNC_XID) => pool.on_check_frame(&name, &reply(SYNC_XID, 0), now),
                 _ => {}
             }
@@ -238,15 +296,19 @@ fn the_proxy_follows_most_of_its_addresses_once_its_ensemble_has_been_absent_for
     for configured in [&NAMES[..], &NAMES[..2], &NAMES[..1]] {
         let mut threads = Threads::new(configured);
         let restored = [up(B, 1), up(B, 2), None];
+        let case = format!("--server has {configured:?}");
 
         // The proxy follows after 10 s.
-        assert_eq!(threads.run_seconds(&restored, 9), NONE_USABLE);
-        assert_eq!(threads.run_seconds(&restored, 3), FIRST_AND_SECOND);
-        assert_eq!(threads.forgotten_configs, threads.pools.len());
-        assert_eq!(
-            threads.run_seconds(&[up(B, 1), up(B, 2), up(A, 3)], 30),
-            FIRST_AND_SECOND
-        );
+        let after_9_s = threads.run_seconds(&restored, 9);
+        assert_eq!(after_9_s, NONE_USABLE, "{case}");
+
+        let after_12_s = threads.run_seconds(&restored, 3);
+        assert_eq!(after_12_s, FIRST_AND_SECOND, "{case}");
+        assert_eq!(threads.forgotten_configs, threads.pools.len(), "{case}");
+
+        // The proxy stays with the new ensemble when a server of the old one returns.
+        let with_old_server = [up(B, 1), up(B, 2), up(A, 3)];
+        assert_eq!(threads.run_seconds(&with_old_server, 30), FIRST_AND_SECOND, "{case}");
     }
 }
 
@@ -265,21 +327,23 @@ fn the_proxy_stays_unless_its_ensemble_is_absent_and_several_servers_at_most_add
         (&NAMES, [up(B, 1), up(B, 2), up(UNKNOWN, 3)], ONLY_THIRD),
     ];
     for (configured, servers, expected) in cases {
-        assert_eq!(
-            Threads::new(configured).run_seconds(&servers, 60),
-            expected,
-            "{configured:?} {servers:?}"
-        );
+        let mut threads = Threads::new(configured);
+        let after_a_minute = threads.run_seconds(&servers, 60);
+        assert_eq!(after_a_minute, expected, "{configured:?} {servers:?}");
     }
 }
 
 #[test]
 fn an_address_that_no_longer_answers_does_not_support_another_ensemble() {
-    for drops_packets in [false, true] {
-        let mut threads = Threads::new(&NAMES);
-        assert_eq!(threads.run_seconds(&[up(B, 1), up(B, 2), None], 5), NONE_USABLE);
+    let two_servers = [up(B, 1), up(B, 2), None];
+    let one_server = [up(B, 1), None, None];
 
-        threads.drops_packets = drops_packets;
-        assert_eq!(threads.run_seconds(&[up(B, 1), None, None], 60), NONE_USABLE);
+    for vacant_address in [VacantAddress::RefusesConnections, VacantAddress::DropsPackets] {
+        let mut threads = Threads::new(&NAMES);
+        // The second server disappears before the 10 s after which the proxy would follow.
+        assert_eq!(threads.run_seconds(&two_servers, 5), NONE_USABLE, "{vacant_address:?}");
+
+        threads.vacant_address = vacant_address;
+        assert_eq!(threads.run_seconds(&one_server, 60), NONE_USABLE, "{vacant_address:?}");
     }
 }

@@ -48,14 +48,15 @@ fn zookeeper_gets_the_one_shot_watches_and_a_deletion_is_reported_once() {
     fixture.call(&read(2, OpCode::GetChildren, "/found"), REPLY_ZXID);
     fixture.call(&read(3, OpCode::GetData, "/fired"), REPLY_ZXID);
     fixture.send(&read(4, OpCode::Exists, "/missing"));
-    fixture.receive(&error_reply(4, 21, Code::NoNode));
-    fixture.receive(&event(22, CHANGED, "/fired"));
+    let last_reply_zxid = REPLY_ZXID + 1;
+    fixture.receive(&error_reply(4, last_reply_zxid, Code::NoNode));
+    fixture.receive(&event(last_reply_zxid + 1, CHANGED, "/fired"));
     fixture.links.to_client.clear();
     fixture.kill_member();
 
     let list = |path: &'static str| Some(vec![Some(path.into())]);
     let watches = SetWatches {
-        relative_zxid: 21,
+        relative_zxid: last_reply_zxid,
         data_watches: list("/found"),
         exist_watches: list("/missing"),
         child_watches: list("/found"),
@@ -63,6 +64,7 @@ fn zookeeper_gets_the_one_shot_watches_and_a_deletion_is_reported_once() {
     let expected = frames::request(xid::SET_WATCHES, OpCode::SetWatches.to_wire(), &watches);
     assert_eq!(fixture.attach(), [expected]);
 
+    // The member reports the deletion for the data watch, and again for the child watch.
     for _ in 0..2 {
         fixture.receive(&event(NO_ZXID, DELETED, "/found"));
     }
@@ -94,27 +96,31 @@ fn many_watches_are_restored_in_batches() {
     );
 }
 
+/// Returns a fixture with a recursive watch, whose member has accepted an auth packet but not yet answered the probe
+/// that follows it.
+fn fixture_after_auth() -> Fixture {
+    let mut fixture = Fixture::new(RINGKEEPER);
+    fixture.call(&watch_recursively(), REPLY_ZXID);
+    fixture.send(&auth(b"a"));
+    fixture.receive(&reply(xid::AUTH, 0));
+    fixture
+}
+
 /// Regression: the replay began before the auth packet, and reported changes that the client had no right to see.
 #[test]
 fn a_replay_begins_after_the_last_auth_packet_or_the_connection_closes() {
+    // The reply to the probe gives the proxy a zxid after the auth packet.
     let probe_zxid = REPLY_ZXID + 10;
-    for is_probe_answered in [true, false] {
-        let mut fixture = Fixture::new(RINGKEEPER);
-        fixture.call(&watch_recursively(), REPLY_ZXID);
-        fixture.send(&auth(b"a"));
-        fixture.receive(&reply(xid::AUTH, 0));
-        if is_probe_answered {
-            fixture.receive(&reply(PROBE_XID, probe_zxid));
-        }
+    let mut probed = fixture_after_auth();
+    probed.receive(&reply(PROBE_XID, probe_zxid));
+    probed.kill_member();
+    assert_eq!(probed.links.to_client, [reply(xid::AUTH, 0)]);
+    let sent = probed.attach();
+    assert_eq!(resume_request(&sent[0]).watches.relative_zxid, probe_zxid);
 
-        fixture.kill_member();
-        assert_eq!(fixture.links.to_client, [reply(xid::AUTH, 0)]);
-
-        if is_probe_answered {
-            let sent = fixture.attach();
-            assert_eq!(resume_request(&sent[0]).watches.relative_zxid, probe_zxid);
-        } else {
-            assert_eq!(fixture.session.close_reason(), Some(CloseReason::NoHistory));
-        }
-    }
+    // Without that reply, the proxy knows no zxid at which a replay may begin.
+    let mut unprobed = fixture_after_auth();
+    unprobed.kill_member();
+    assert_eq!(unprobed.links.to_client, [reply(xid::AUTH, 0)]);
+    assert_eq!(unprobed.session.close_reason(), Some(CloseReason::NoHistory));
 }

@@ -31,7 +31,8 @@ fn a_close_that_arrives_after_the_member_has_recovered_moves_the_session() {
     let mut fixture = Fixture::new(RINGKEEPER);
     let first = fixture.member().unwrap();
     fixture.pool.on_check_closed(&first, fixture.now);
-    fixture.advance(500);
+    // The member passes several health checks in this time.
+    fixture.advance(5 * TICK_MS);
     fixture.run(Session::on_member_closed);
     assert!(fixture.member().is_some_and(|member| member != first));
 }
@@ -54,6 +55,7 @@ fn sessions_leave_a_frozen_member_only_if_another_answers() {
     let mut fixture = Fixture::new(RINGKEEPER);
     let first = fixture.member();
     fixture.faults.extend(MEMBERS.map(|name| (name.into(), Fault::Frozen)));
+    // This is several times the check timeout.
     fixture.advance(3_000);
     assert_eq!(fixture.member(), first);
 }
@@ -80,11 +82,11 @@ fn a_planned_move_waits_for_the_outstanding_replies() {
     fixture.advance(RECONSIDER_MS);
 
     let xids = [fixture.send(&write(1, "/a")), fixture.send(&write(2, "/b"))];
-    fixture.receive(&reply(xids[0], 11));
+    fixture.receive(&reply(xids[0], WELCOME_ZXID + 1));
     assert_eq!(fixture.offer(&write(3, "/c")), Offer::Later);
     assert_eq!(fixture.member(), Some(first));
 
-    fixture.receive(&reply(xids[1], 12));
+    fixture.receive(&reply(xids[1], WELCOME_ZXID + 2));
     fixture.attach();
     fixture.advance(TICK_MS);
     assert_eq!(fixture.offer(&write(3, "/c")), Offer::Taken);
@@ -95,29 +97,33 @@ fn a_planned_move_waits_for_the_outstanding_replies() {
     assert_eq!(members[0].sessions, 1);
 }
 
-/// Regression: rebalancing disconnected local sessions, which no other member accepts.
-#[test]
-fn a_session_whose_planned_move_is_rejected_returns_and_stays() {
-    let mut fixture = Fixture::new(RINGKEEPER);
-    let first = fixture.member().unwrap();
-
-    // Three more sessions overload the member.
+/// Connects three more sessions to the member `name`, so that the pool wants to move a session away from it.
+fn overload_member(fixture: &mut Fixture, name: &str) {
     let mut links = RecordedLinks::default();
-    for key in 1..4 {
-        let mut other = Session::new(SessionKey(key), CLIENT_ADDRESS, &mut fixture.pool, fixture.now);
+    for key in 1..=3 {
+        let mut session = Session::new(SessionKey(key), CLIENT_ADDRESS, &mut fixture.pool, fixture.now);
         let mut cx = Context {
             pool: &mut fixture.pool,
             links: &mut links,
             now: fixture.now,
         };
-        other.connect(&[], &mut cx, |member| member.name == first);
+        session.connect(&[], &mut cx, |member| *member.name == *name);
     }
+}
+
+/// Regression: rebalancing disconnected local sessions, which no other member accepts.
+#[test]
+fn a_session_whose_planned_move_is_rejected_returns_and_stays() {
+    let mut fixture = Fixture::new(RINGKEEPER);
+    let first = fixture.member().unwrap();
+    overload_member(&mut fixture, &first);
 
     fixture.advance(RECONSIDER_MS);
     fixture.call(&read(1, OpCode::GetData, "/a"), REPLY_ZXID);
     assert_ne!(fixture.member().unwrap(), first);
 
-    fixture.receive(&encode(&ConnectResponse::refused(Some(false))));
+    let refusal = ConnectResponse::refused(Some(false));
+    fixture.receive(&encode(&refusal));
     fixture.attach();
     fixture.receive(&reply(xid::SET_WATCHES, MEMBER_ZXID));
     assert_eq!(fixture.member().unwrap(), first);
@@ -134,7 +140,8 @@ fn a_session_whose_planned_move_is_rejected_returns_and_stays() {
 #[test]
 fn a_session_that_was_answered_after_a_lost_health_connection_is_not_taken_back() {
     let mut fixture = Fixture::new(RINGKEEPER);
-    fixture.pool.on_check_closed(&fixture.member().unwrap(), fixture.now);
+    let member = fixture.member().unwrap();
+    fixture.pool.on_check_closed(&member, fixture.now);
     fixture.advance(RECONSIDER_MS);
     fixture.call(&read(1, OpCode::GetData, "/a"), REPLY_ZXID);
     fixture.run(Session::on_member_closed);
@@ -144,17 +151,19 @@ fn a_session_that_was_answered_after_a_lost_health_connection_is_not_taken_back(
 /// Regression: a frozen member acted on an abandoned handshake later, which disconnected the client.
 #[test]
 fn a_session_that_its_own_abandoned_handshake_may_have_displaced_moves_again() {
-    for (welcome, expected) in [(RINGKEEPER, None), (ZOOKEEPER, Some(CloseReason::ClosedByMember))] {
+    let cases = [
+        ("Ringkeeper", RINGKEEPER, None),
+        ("ZooKeeper", ZOOKEEPER, Some(CloseReason::ClosedByMember)),
+    ];
+    for (case, welcome, close_reason) in cases {
         let mut fixture = Fixture::new(welcome);
-        fixture.kill_member();
-        fixture.faults.clear();
-        fixture.inject_fault(Fault::Frozen);
-        // Long enough for the frozen member to fail its check, so that the move abandons it.
+        fixture.start_move_to_frozen_member();
+        // The frozen member fails its check within this time, so the move abandons the handshake with it.
         fixture.advance(1_200);
         fixture.attach();
-        assert_eq!(fixture.session.deadline(), None, "the move has ended");
+        assert_eq!(fixture.session.deadline(), None, "{case}: the move has ended");
 
         fixture.run(Session::on_member_closed);
-        assert_eq!(fixture.session.close_reason(), expected);
+        assert_eq!(fixture.session.close_reason(), close_reason, "{case}");
     }
 }

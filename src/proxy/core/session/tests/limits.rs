@@ -34,7 +34,7 @@ fn a_sasl_session_stays_on_a_frozen_member_until_it_must_close() {
     let sasl = frames::request(1, OpCode::Sasl.to_wire(), &empty_token);
     fixture.call(&sasl, 0);
     fixture.inject_fault(Fault::Frozen);
-    // The session is held for 2 s from when the member has failed its check, which takes 800 ms.
+    // The member fails its check after 800 ms. The proxy then holds the session for another 2 s.
     fixture.advance(2_000);
     assert_eq!(fixture.member(), first);
 
@@ -48,23 +48,35 @@ fn a_session_beyond_a_memory_limit_is_served_but_does_not_move() {
         watch_bytes_max: 100,
         ..Settings::default()
     };
-    for request in [auth(&[0; AUTH_BYTES_MAX]), read(1, OpCode::GetData, &"/a".repeat(50))] {
+    let long_path = "/a".repeat(50);
+    let cases = [
+        ("a large auth packet", auth(&[0; AUTH_BYTES_MAX])),
+        ("a watch on a long path", read(1, OpCode::GetData, &long_path)),
+    ];
+
+    for (case, request) in cases {
         let mut fixture = Fixture::with_settings(RINGKEEPER, settings.clone());
         fixture.call(&request, REPLY_ZXID);
-        fixture.call(&write(2, "/a"), 21);
+        fixture.call(&write(2, "/a"), REPLY_ZXID + 1);
         fixture.kill_member();
-        assert!(fixture.session.close_reason().is_some());
+        assert!(fixture.session.close_reason().is_some(), "{case}");
     }
 }
 
 #[test]
 fn unanswered_requests_are_bounded_in_number_and_size() {
-    for (path_len, expected) in [(1, REQUESTS_MAX), (BYTES_MAX / 2, 2)] {
+    let small_write = write(1, "/");
+    let large_write = write(1, &"/".repeat(BYTES_MAX / 2));
+    let cases = [
+        ("the limit on the number", small_write, REQUESTS_MAX),
+        ("the limit on the size", large_write, 2),
+    ];
+
+    for (case, request, accepted_count) in cases {
         let mut fixture = Fixture::new(RINGKEEPER);
-        let request = write(1, &"/".repeat(path_len));
-        for _ in 0..expected {
-            assert_eq!(fixture.offer(&request), Offer::Taken);
+        for index in 0..accepted_count {
+            assert_eq!(fixture.offer(&request), Offer::Taken, "{case}: request {index}");
         }
-        assert_eq!(fixture.offer(&request), Offer::Later);
+        assert_eq!(fixture.offer(&request), Offer::Later, "{case}");
     }
 }
