@@ -17,6 +17,8 @@ mod failovers;
 mod isolation;
 pub mod lasting;
 pub mod leader;
+mod mix;
+pub(crate) mod ranges;
 mod rolling;
 pub mod timeline;
 mod wipes;
@@ -56,7 +58,7 @@ pub enum Profile {
     Wipes,
     /// Each member in turn is killed, restarted and frozen, while the others are healthy.
     Rolling,
-    /// Faults stay until the run is nearly over, but a quorum can reach one of its members.
+    /// Faults stay until the run is nearly over, but one member can still reach a quorum.
     Lasting,
     /// All kinds of faults, with static membership.
     Chaos,
@@ -132,7 +134,7 @@ pub enum CrashPoint {
 pub enum Remedy {
     /// `recover` runs on the only member that has kept its disk. The others start empty when the fault ends.
     Recover {
-        /// That member.
+        /// The member that has kept its disk.
         survivor: NodeId,
     },
     /// No disk is left, and every member is restored from the same backup.
@@ -158,11 +160,11 @@ pub enum Fault {
         /// The exact point of the crash.
         when: CrashPoint,
     },
-    /// A fault of the member that leads at its beginning, or else of the last server.
+    /// A fault of the member that leads when the fault begins. If no member leads, it hits the last server.
     OnLeader {
         /// The number of servers.
         servers: usize,
-        /// What happens to it.
+        /// What happens to the leader.
         fault: LeaderFault,
     },
     /// A process is paused while its connections stay open (SIGSTOP).
@@ -194,7 +196,8 @@ pub enum Fault {
         /// The node whose address is outdated.
         target: NodeId,
     },
-    /// A machine gets a new address, and its name follows. Its connections break, and the old address gets no answer.
+    /// A machine gets a new address, to which its name then resolves. Its connections break, and packets to the old
+    /// address get no answer.
     NewAddress {
         /// The node.
         node: NodeId,
@@ -274,8 +277,8 @@ pub enum Fault {
         /// The number of writes that succeed first.
         skip: usize,
     },
-    /// The next call of one kind on one kind of file fails. The log has so many calls that other faults rarely hit
-    /// these.
+    /// The next call of one kind on one kind of file fails. Most calls go to the log, so the other disk faults rarely
+    /// hit the calls on other files.
     FailingCall {
         /// The node.
         node: NodeId,

@@ -17,6 +17,7 @@ pub mod workload;
 use support::random::Random;
 
 use super::{Process, Setup};
+use crate::faults::ranges::RandomRanges;
 use crate::model::Data;
 use crate::model::acl::User;
 use crate::model::request::{ANY_VERSION, Action, Request};
@@ -38,7 +39,7 @@ const OPERATOR_PERCENT: usize = 60;
 /// The percentage of steps in which a client with room for more requests sends some.
 const SEND_PERCENT: usize = 70;
 /// The percentage of clients, other than the first, that only sync and read. A write at a deposed leader is never
-/// committed and holds up all later syncs, so clients that write rarely notice a stale one.
+/// committed and holds up all later syncs, so a client that writes rarely sees a stale sync.
 const READER_PERCENT: usize = 25;
 /// The number of replies that a client must receive after the last fault, before its last write.
 const REPLIES_TO_FINISH: usize = 5;
@@ -154,7 +155,9 @@ impl Behaviour {
 impl Client {
     /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Client {
-        context.timer(1 + context.steady() % FIRST_STEP_MAX, STEP_TIMER);
+        // The clock spreads the first steps of the clients over `1..=FIRST_STEP_MAX`.
+        let first_pause = 1 + context.steady() % FIRST_STEP_MAX;
+        context.timer(first_pause, STEP_TIMER);
         Client {
             setup: setup.clone(),
             behaviour: Behaviour::draw(setup, context),
@@ -213,7 +216,7 @@ impl Client {
         let pause = if self.setup.workload.steps_in_lockstep {
             time_to_next_lockstep(context.world_time(), think_time_max / 2)
         } else {
-            1 + context.random().bits() % think_time_max
+            context.random().micros_up_to(think_time_max)
         };
         context.timer(pause, STEP_TIMER);
 
@@ -221,7 +224,7 @@ impl Client {
             && time <= pause
             && context.random().chance(PRE_FAULT_PERCENT)
         {
-            let lead = context.random().bits() % PRE_FAULT_LEAD_MAX;
+            let lead = context.random().micros_in(0..PRE_FAULT_LEAD_MAX);
             context.timer(time.saturating_sub(lead), PRE_FAULT_TIMER);
         }
     }
@@ -265,7 +268,7 @@ impl Client {
             return true;
         }
 
-        if context.random().below(1000) < self.setup.workload.silence_permille {
+        if context.random().chance_permille(self.setup.workload.silence_permille) {
             self.fall_silent(context);
             return true;
         }
@@ -369,7 +372,8 @@ impl Client {
             self.behaviour.outstanding_max / 2
         };
 
-        for _ in 0..1 + context.random().below(burst_max) {
+        let burst_len = context.random().number_in(1..=burst_max);
+        for _ in 0..burst_len {
             let request = self.choose_request(context);
             let closes_session = request == Request::Close;
             // The session ends while changes to its ephemerals are in flight.
@@ -408,7 +412,11 @@ impl Client {
         if context.random().chance(DISCONNECTED_SILENCE_PERCENT) {
             self.abandon_link(context);
         }
-        let duration = timeout / 2 + context.random().bits() % (timeout + SECOND / 2);
+
+        // The session survives the shortest silences, and expires during the longest.
+        let shortest = timeout / 2;
+        let spread = timeout + SECOND / 2;
+        let duration = context.random().micros_in(shortest..shortest + spread);
         self.sleeps_until = context.steady() + duration;
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Timeouts are short and limits are small, so that a run of a few seconds has many terms, segments and snapshots.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use config::{AddedSettings, Config, Define, LoadedConfig};
@@ -15,6 +16,7 @@ use zab::settings::ZabLimits;
 
 use super::CLIENT_PORT;
 use crate::check::rules::{ServiceSettings, Timing};
+use crate::faults::ranges::RandomRanges;
 use crate::model::acl::User;
 use crate::model::limits::Limits;
 use crate::model::request::Dialect;
@@ -51,6 +53,17 @@ const SETTINGS: [&str; 13] = [
     "-Dznode.container.maxNeverUsedIntervalMs=200",
 ];
 
+/// The size of a log segment.
+const SEGMENT_KIB: RangeInclusive<u64> = 64..=256;
+/// The values of [`FixedLimits::election_settle_ms`].
+const ELECTION_SETTLE_MS: RangeInclusive<usize> = 50..=149;
+/// The number of zxids in a term whose counter starts near its limit. With fewer, no round of a recipe would complete.
+const ZXIDS_BEFORE_ROLL_OVER: RangeInclusive<usize> = 20..=319;
+/// The percentage of runs in which a leader synchronizes only one learner at a time.
+const SINGLE_SYNC_PERCENT: usize = 25;
+/// The percentage of runs whose zxid counter starts near its limit.
+const EARLY_ROLL_OVER_PERCENT: usize = 25;
+
 /// The deployment of all servers of a run.
 #[derive(Clone, Debug)]
 pub struct Deployment {
@@ -81,7 +94,7 @@ pub struct Deployment {
 impl Deployment {
     /// Draws a deployment.
     pub fn draw(random: &mut Random) -> Deployment {
-        let segment_kib = 64 << random.below(3);
+        let segment_kib = random.doubling_in(SEGMENT_KIB) as u32;
         let settings = draw_settings(random);
         let limits = FixedLimits {
             // Keep little history in memory, so that large values evict the rest.
@@ -89,7 +102,7 @@ impl Deployment {
             // Even short logs are read in several parts.
             log_part_bytes: segment_kib as usize * 1024 / 64,
             short_log_bytes: 4 << 20,
-            election_settle_ms: 50 + random.below(100) as i64,
+            election_settle_ms: random.number_in(ELECTION_SETTLE_MS) as i64,
             priority_wait_ms: ZabLimits::default().priority_wait_ms,
             result_buffer_bytes_max: 0,
             load_threads: LoadThreads::One,
@@ -255,11 +268,14 @@ impl Deployment {
 /// Returns [`SETTINGS`], followed by the settings that differ between runs.
 fn draw_settings(random: &mut Random) -> Vec<String> {
     // Some runs let a leader sync only one learner at a time, so that observers must retry.
-    let (snap_syncs, diff_syncs) = if random.chance(25) { (1, 1) } else { (10, 100) };
-    // A zxid counter that starts near its limit causes frequent handovers. A term still has at least 20 zxids, because
-    // no round of a recipe would complete otherwise.
-    let first_counter = if random.chance(25) {
-        ROLL_OVER_AT - 20 - random.below(300) as u32
+    let (snap_syncs, diff_syncs) = if random.chance(SINGLE_SYNC_PERCENT) {
+        (1, 1)
+    } else {
+        (10, 100)
+    };
+    // A zxid counter that starts near its limit causes frequent handovers.
+    let first_counter = if random.chance(EARLY_ROLL_OVER_PERCENT) {
+        ROLL_OVER_AT - random.number_in(ZXIDS_BEFORE_ROLL_OVER) as u32
     } else {
         0
     };

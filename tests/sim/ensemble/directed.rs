@@ -54,7 +54,7 @@ impl DirectedRun {
             Profile::Members if voters == 3 && params.joiners > 0 => (DirectedRun::JoinerAhead, JOINER_AHEAD_PERCENT),
             _ => return None,
         };
-        // A generator of its own keeps this choice independent of the seed's other choices.
+        // A separate generator keeps this choice independent of the seed's other choices.
         Random::new(seed.rotate_left(16)).chance(percent).then_some(run)
     }
 

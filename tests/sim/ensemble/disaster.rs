@@ -3,6 +3,7 @@
 //! The profile's faults occur before the disaster, and again after the ensemble is back. Clients run throughout, so
 //! some of them have seen writes that are lost.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use support::random::Random;
@@ -11,6 +12,7 @@ use super::client::workload::Workload;
 use super::remedy::Backup;
 use super::trial::{EnsembleTrial, RunParams};
 use super::voters;
+use crate::faults::ranges::RandomRanges;
 use crate::faults::{Fault, FaultPlan, PlanLimits, PlannedFault, Profile, Remedy};
 use crate::network::{NetworkQuality, only};
 use crate::run::{Outcome, Trial};
@@ -20,7 +22,7 @@ use crate::trace::Detail;
 /// The time without faults in which an ensemble starts, both at first and after the disaster.
 const START_TIME: Micros = 1500 * MILLI;
 /// The time until the lost members are replaced. It covers the operator's reaction, the 5 s for which `recover` tries
-/// to reach them, and the start of the survivor.
+/// to reach the lost members, and the start of the survivor.
 const OUTAGE: Micros = 10 * SECOND;
 /// The longest time for which the survivor is cut off before the disaster.
 const LAG_MAX: Micros = SECOND;
@@ -29,6 +31,13 @@ const LAG_MAX: Micros = SECOND;
 /// Two restores are ordered only if at most one election per second happened between them. A run has many more, because
 /// its zxid counter overflows early.
 const SECOND_RESTORE_JUMP_MS: i64 = 600_000;
+
+/// The number of updates in the backup.
+const BACKUP_UPDATES: RangeInclusive<usize> = 1..=200;
+/// The percentage of disasters that end with `recover`. The others end with `restore`.
+const RECOVER_PERCENT: usize = 60;
+/// The percentage of restores that a second disaster and restore follow.
+const SECOND_RESTORE_PERCENT: usize = 50;
 
 /// Runs ensembles through a disaster, with the faults of one profile.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +56,7 @@ impl DisasterTrial {
         params.setup.deployment.is_standalone = false;
         // Without writes there would be nothing to recover.
         params.setup.workload.request_weights = Workload::default().request_weights;
-        params.setup.backup = Backup::with_updates(1 + random.below(200));
+        params.setup.backup = Backup::with_updates(random.number_in(BACKUP_UPDATES));
         RunParams {
             nodes: servers + clients,
             span: params.span / 2,
@@ -78,10 +87,10 @@ impl Trial for DisasterTrial {
         // The survivor falls behind just before the disaster, so that it misses committed writes.
         let survivor = random.below(servers);
         let end = plan.quiet_from;
-        let cut_off_at = end - 1 - random.bits() % LAG_MAX;
+        let cut_off_at = end - random.micros_up_to(LAG_MAX);
         plan.add(cut_off_at, end, Fault::isolate(only(survivor), servers));
 
-        let remedy = if random.chance(60) {
+        let remedy = if random.chance(RECOVER_PERCENT) {
             Remedy::Recover { survivor }
         } else {
             Remedy::Restore
@@ -92,7 +101,7 @@ impl Trial for DisasterTrial {
             FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits),
         );
 
-        if remedy == Remedy::Restore && random.chance(50) {
+        if remedy == Remedy::Restore && random.chance(SECOND_RESTORE_PERCENT) {
             plan.append(START_TIME, second_restore(servers));
         }
         plan

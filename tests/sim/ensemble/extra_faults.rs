@@ -1,5 +1,7 @@
 //! The faults that depend on the members of an ensemble, and are added to those of a profile.
 
+use std::ops::Range;
+
 use support::random::Random;
 
 use super::Setup;
@@ -7,6 +9,7 @@ use super::trial::RunParams;
 use crate::check::housekeeping::repair_time;
 use crate::choice::pick_weighted;
 use crate::faults::damage::Damage;
+use crate::faults::ranges::RandomRanges;
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, Profile};
 use crate::network::{NodeId, NodeSet, only};
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -22,6 +25,16 @@ const DOWN_PERCENT: usize = 70;
 /// The percentage of [`DamageStyle::Mixed`] damage after which the server is cut off.
 const DELAYED_HEALING_PERCENT: usize = 25;
 
+/// The percentage of single wipes that hit a voter, if the ensemble also has observers.
+const WIPED_VOTER_PERCENT: usize = 60;
+/// The percentage of runs with [`DamageStyle::Mixed`] damage that enable read-only mode.
+const READ_ONLY_MODE_PERCENT: usize = 60;
+/// The percentage of damaged servers that restart while they are cut off.
+const RESTART_WHILE_CUT_OFF_PERCENT: usize = 50;
+
+/// The downtime of a machine that restarts at once.
+const SHORT_DOWNTIME: Micros = 10 * MILLI;
+
 /// Returns whether the other voters are certain to be a quorum without any single one. With weights, they may not be.
 fn can_spare_voter(params: &RunParams) -> bool {
     let voters = params.setup.servers - params.observers;
@@ -32,16 +45,18 @@ fn can_spare_voter(params: &RunParams) -> bool {
 pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     let servers = params.setup.servers;
     for node in servers - params.joiners..servers {
-        let end = 1 + random.bits() % params.span;
+        let end = random.micros_up_to(params.span);
         plan.add(0, end, Fault::crash(node, Crash::Wiped));
     }
 }
 
-/// Cuts the power of all servers after the other faults, so that each must recover from what those have left on its
-/// disk.
+/// Cuts the power of all servers after the other faults, so that each must recover from what those faults have left
+/// on its disk.
 pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
-    let begin = plan.quiet_from + random.bits() % (600 * MILLI);
-    let end = begin + 10 * MILLI;
+    const DELAY: Range<Micros> = 0..600 * MILLI;
+
+    let begin = plan.quiet_from + random.micros_in(DELAY);
+    let end = begin + SHORT_DOWNTIME;
     for node in 0..params.setup.servers {
         plan.add(begin, end, Fault::crash(node, Crash::Power));
     }
@@ -50,8 +65,12 @@ pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, params: &RunParams
 
 /// Wipes one voter or observer after the other faults, when all other members are in sync and remain so.
 pub fn wipe(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+    /// The time in which all members catch up after the other faults.
+    const SYNC_TIME: Micros = 4 * SECOND;
+    const DOWNTIME: Micros = 1500 * MILLI;
+
     let servers = params.setup.servers;
-    let is_voter = params.observers == 0 || random.chance(60);
+    let is_voter = params.observers == 0 || random.chance(WIPED_VOTER_PERCENT);
     if is_voter && !can_spare_voter(params) {
         return;
     }
@@ -61,8 +80,8 @@ pub fn wipe(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     } else {
         servers - 1
     };
-    let begin = plan.quiet_from + 4 * SECOND;
-    let end = begin + 1500 * MILLI;
+    let begin = plan.quiet_from + SYNC_TIME;
+    let end = begin + DOWNTIME;
     plan.add(begin, end, Fault::crash(node, Crash::Wiped));
     plan.quiet_from = end;
 }
@@ -111,7 +130,8 @@ impl DamageStyle {
         setup.workload.large_writer_percent = random.pick(&[30, 100, 100]);
         match self {
             DamageStyle::Mixed => {
-                deployment.set(&format!("readonlymode.enabled={}", random.chance(60)));
+                let has_read_only_mode = random.chance(READ_ONLY_MODE_PERCENT);
+                deployment.set(&format!("readonlymode.enabled={has_read_only_mode}"));
                 // Recovery reads only the segments after the newest snapshot.
                 deployment.set(&format!("snapCount={}", random.pick(&[20, 200, 1000, 1000])));
             }
@@ -156,10 +176,13 @@ impl DamageStyle {
 
     /// Damages a file of `node` once, and keeps the server down meanwhile if the style requires that.
     fn damage_once(self, random: &mut Random, node: NodeId, plan: &mut FaultPlan, params: &RunParams) {
-        // Late in the run, so that there are snapshots and old segments.
+        // The damage spares the first third of the fault phase, so that there are snapshots and old segments.
+        let earliest = params.span / 3;
+        let window = params.span / 2;
+        let last_moment = params.span - 1;
         let begin = match self {
-            DamageStyle::Late => params.span - 1,
-            _ => params.span / 3 + random.bits() % (params.span / 2),
+            DamageStyle::Late => last_moment,
+            _ => random.micros_in(earliest..earliest + window),
         };
         let is_down = match self {
             DamageStyle::Mixed => random.chance(DOWN_PERCENT),
@@ -174,14 +197,21 @@ impl DamageStyle {
         };
 
         if is_down {
-            let restarts_at = begin + 1 + random.bits() % (params.span / 6);
-            plan.add(begin - MILLI, restarts_at, Fault::crash(node, Crash::Process));
+            let killed_at = begin - MILLI;
+            let restarts_at = begin + random.micros_up_to(downtime_after_damage_max(params));
+            plan.add(killed_at, restarts_at, Fault::crash(node, Crash::Process));
         }
+        // Damage is instantaneous, but every planned fault must end after it begins.
         plan.add(begin, begin + 1, Fault::Damage { node, damage });
         if self == DamageStyle::Mixed && random.chance(DELAYED_HEALING_PERCENT) {
             delay_healing(random, node, begin, plan, params);
         }
     }
+}
+
+/// Returns the longest time for which a server stays down after its files were damaged.
+fn downtime_after_damage_max(params: &RunParams) -> Micros {
+    params.span / 6
 }
 
 /// Restarts a damaged server after all other faults, once its scrubber must have repaired the files.
@@ -197,20 +227,26 @@ fn restart_after_repair(node: NodeId, plan: &mut FaultPlan) {
 
 /// Cuts a damaged server off from `begin` on, so that it cannot heal for a while. It may restart meanwhile.
 fn delay_healing(random: &mut Random, node: NodeId, begin: Micros, plan: &mut FaultPlan, params: &RunParams) {
-    if random.chance(50) {
-        let restarts_at = begin + params.span / 6 + SECOND / 2;
-        plan.add(restarts_at, restarts_at + MILLI, Fault::crash(node, Crash::Process));
+    /// The shortest time for which the server runs with its damage before that restart.
+    const UPTIME_MIN: Micros = SECOND / 2;
+    const CUT_DURATION_MIN: Micros = 2500 * MILLI;
+
+    if random.chance(RESTART_WHILE_CUT_OFF_PERCENT) {
+        let killed_at = begin + downtime_after_damage_max(params) + UPTIME_MIN;
+        let restarts_at = killed_at + MILLI;
+        plan.add(killed_at, restarts_at, Fault::crash(node, Crash::Process));
     }
 
-    plan.quiet_from = plan.quiet_from.max(begin + 5 * SECOND / 2);
+    plan.quiet_from = plan.quiet_from.max(begin + CUT_DURATION_MIN);
     plan.add(begin, plan.quiet_from, Fault::isolate(only(node), params.setup.servers));
 }
 
-/// Corrupts the trees of some members in memory. They can reload them, so any number may be affected at once.
+/// Corrupts the trees of some members in memory. A member can reload its tree from its disk, so any number of
+/// members may be affected at once.
 pub fn corrupt_trees(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     for _ in 0..2 * params.setup.servers {
         let node = random.below(params.setup.servers);
-        let begin = random.bits() % params.span;
+        let begin = random.micros_in(0..params.span);
         plan.add(begin, params.span, Fault::CorruptTree { node });
     }
 }
@@ -218,12 +254,21 @@ pub fn corrupt_trees(random: &mut Random, plan: &mut FaultPlan, params: &RunPara
 /// Repeatedly wipes the observers and crashes them while they receive a snapshot. This is safe, because no commit
 /// depends on an observer.
 pub fn replace_observers(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+    /// The time from one wipe of an observer to the next.
+    const WIPE_INTERVAL: Range<Micros> = 600 * MILLI..1600 * MILLI;
+    /// The start and the end of the aimed crash, counted from the wipe.
+    const CRASH_AFTER_WIPE: Range<Micros> = 20 * MILLI..520 * MILLI;
+    /// No wipe begins within this time before the end of the fault phase.
+    const END_MARGIN: Micros = SECOND;
+
     let servers = params.setup.servers;
+    let quarter = params.span / 4;
     for node in servers - params.observers..servers {
-        // Start late enough that the leader must send a snapshot instead of its log.
-        let mut begin = params.span / 4 + random.bits() % (params.span / 4);
-        while begin + SECOND < params.span {
-            plan.add(begin, begin + 10 * MILLI, Fault::crash(node, Crash::Wiped));
+        // The first wipe is in the second quarter of the fault phase. By then, the leader must send a snapshot instead
+        // of its log.
+        let mut begin = random.micros_in(quarter..2 * quarter);
+        while begin + END_MARGIN < params.span {
+            plan.add(begin, begin + SHORT_DOWNTIME, Fault::crash(node, Crash::Wiped));
 
             // The observer restarts empty, and then loses power while it installs the snapshot.
             let when = CrashPoint::Aimed(random.below(SNAPSHOT_OPERATIONS_MAX) as u64);
@@ -232,9 +277,9 @@ pub fn replace_observers(random: &mut Random, plan: &mut FaultPlan, params: &Run
                 how: Crash::Power,
                 when,
             };
-            plan.add(begin + 20 * MILLI, begin + 520 * MILLI, crash);
+            plan.add(begin + CRASH_AFTER_WIPE.start, begin + CRASH_AFTER_WIPE.end, crash);
 
-            begin += 600 * MILLI + random.bits() % SECOND;
+            begin += random.micros_in(WIPE_INTERVAL);
         }
     }
 }

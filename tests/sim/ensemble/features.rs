@@ -1,11 +1,14 @@
 //! Switches optional settings and kinds of clients on, each in some runs.
 
+use std::ops::RangeInclusive;
+
 use support::random::Random;
 
 use super::Setup;
 use super::client::workload::{ControlWeights, Focus, Workload};
 use super::deployment::Deployment;
 use crate::faults::Profile;
+use crate::faults::ranges::RandomRanges;
 
 /// The weights of an operator who sends `transfer-leader`, `drain` and `close-session`.
 const ALL_CONTROLS: ControlWeights = ControlWeights {
@@ -20,6 +23,32 @@ const ONLY_CLOSES: ControlWeights = ControlWeights {
     close_session: 1,
 };
 
+/// The values of a low `ringkeeper.maxEphemeralsPerSession`.
+const EPHEMERALS_LIMIT: RangeInclusive<usize> = 1..=4;
+/// The values of a low `maxClientCnxns`.
+const CONNECTIONS_LIMIT: RangeInclusive<usize> = 1..=2;
+
+/// The percentage of runs that enforce quotas.
+const QUOTA_PERCENT: usize = 80;
+/// The percentage of runs that throttle requests early.
+const THROTTLE_PERCENT: usize = 15;
+/// The percentage of runs that skip ACL checks, unless they concentrate on access control.
+const SKIP_ACL_PERCENT: usize = 10;
+/// The percentage of runs that switch `closeSessionTxn.enabled` off.
+const NO_CLOSE_SESSION_TXN_PERCENT: usize = 20;
+/// The percentage of runs in which sliced work is slow.
+const SLOW_WORK_PERCENT: usize = 40;
+/// The percentage of suitable runs in which clients act as an operator.
+const OPERATOR_PERCENT: usize = 33;
+/// The percentage of suitable runs that break links while a learner synchronizes.
+const SYNC_BREAK_PERCENT: usize = 40;
+/// The percentage of runs that enable read-only mode.
+const READ_ONLY_MODE_PERCENT: usize = 50;
+/// The percentage of runs with a visitor, among those that do not concentrate on sessions or limits.
+const VISITOR_PERCENT: usize = 70;
+/// The percentage of runs whose clients take their steps at the same moments.
+const LOCKSTEP_PERCENT: usize = 25;
+
 /// Draws the limits and the pace of the servers, which apply with and without proxies.
 pub fn draw_limits(random: &mut Random, setup: &mut Setup) {
     draw_service_limits(random, setup.workload.focus, &mut setup.deployment);
@@ -29,11 +58,14 @@ pub fn draw_limits(random: &mut Random, setup: &mut Setup) {
 /// Draws the limits and the options that clients can observe.
 fn draw_service_limits(random: &mut Random, focus: Focus, deployment: &mut Deployment) {
     let percent = limit_percent(focus);
-    if random.chance(80) {
+    if random.chance(QUOTA_PERCENT) {
         deployment.set("enforceQuota=true");
     }
     if random.chance(percent) {
-        deployment.set(&format!("ringkeeper.maxEphemeralsPerSession={}", 1 + random.below(4)));
+        deployment.set(&format!(
+            "ringkeeper.maxEphemeralsPerSession={}",
+            random.number_in(EPHEMERALS_LIMIT)
+        ));
     }
 
     if random.chance(percent) {
@@ -44,17 +76,19 @@ fn draw_service_limits(random: &mut Random, focus: Focus, deployment: &mut Deplo
         deployment.set(&format!("multiRead.maxResponseBytes={bytes}"));
     }
 
-    if random.chance(percent + 10) {
+    // The data limit is low in more runs than the other limits.
+    let data_limit_percent = percent + 10;
+    if random.chance(data_limit_percent) {
         deployment.data_limit_bytes = random.pick(&[3_000, 6_000, 20_000]);
     }
-    if random.chance(15) {
+    if random.chance(THROTTLE_PERCENT) {
         deployment.set(&format!("request_throttle_max_requests={}", random.pick(&[2, 10])));
     }
 
-    if random.chance(10) && focus != Focus::Access {
+    if random.chance(SKIP_ACL_PERCENT) && focus != Focus::Access {
         deployment.set("skipACL=yes");
     }
-    if random.chance(20) {
+    if random.chance(NO_CLOSE_SESSION_TXN_PERCENT) {
         deployment.set("closeSessionTxn.enabled=false");
     }
 }
@@ -67,7 +101,7 @@ fn draw_pace(random: &mut Random, setup: &mut Setup) {
     deployment.limits.short_log_bytes = random.pick(&[0, 4 << 10, 4 << 20, 4 << 20]);
     // Requests and faults meet transactions in flight only if a commit takes some time.
     deployment.disk_slowness = random.pick(&[1, 1, 10, 40]);
-    setup.has_slow_work = random.chance(40);
+    setup.has_slow_work = random.chance(SLOW_WORK_PERCENT);
     if setup.workload.focus == Focus::Scans {
         deployment.limits.slice_halvings = random.pick(&[7, 9]);
         deployment.set(&format!("snapCount={}", random.pick(&[20, 60])));
@@ -86,7 +120,7 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
     let clients = nodes - setup.servers;
 
     draw_limits(random, setup);
-    if random.chance(33) && !keeps_leader {
+    if random.chance(OPERATOR_PERCENT) && !keeps_leader {
         draw_operator(random, &mut setup.workload);
     }
     draw_session_features(random, setup, nodes);
@@ -96,7 +130,7 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
         clients,
         &mut setup.deployment,
     );
-    if random.chance(40) && !keeps_leader && profile != Profile::Calm {
+    if random.chance(SYNC_BREAK_PERCENT) && !keeps_leader && profile != Profile::Calm {
         setup.sync_break_percent = random.pick(&[5, 20]);
     }
     draw_priorities(random, profile, setup);
@@ -117,18 +151,18 @@ fn draw_session_features(random: &mut Random, setup: &mut Setup, nodes: usize) {
         setup.deployment.set("localSessionsEnabled=true");
         setup.deployment.set("localSessionsUpgradingEnabled=true");
     }
-    if random.chance(50) {
+    if random.chance(READ_ONLY_MODE_PERCENT) {
         setup.deployment.set("readonlymode.enabled=true");
     }
 
     let clients = nodes - setup.servers;
-    let wants_visitor = random.chance(70) || stresses_sessions;
+    let wants_visitor = random.chance(VISITOR_PERCENT) || stresses_sessions;
     if wants_visitor && clients > 2 {
         setup.visitor = Some(nodes - 1);
     }
 
     // `close-session` meets requests in flight only if the session's client and the operator act at the same moment.
-    if random.chance(25) || setup.workload.control_weights == ONLY_CLOSES {
+    if random.chance(LOCKSTEP_PERCENT) || setup.workload.control_weights == ONLY_CLOSES {
         setup.workload.steps_in_lockstep = true;
         setup.preemption_percent = random.pick(&[3, 10, 30]);
     }
@@ -156,7 +190,7 @@ fn draw_priorities(random: &mut Random, profile: Profile, setup: &mut Setup) {
 /// has abandoned.
 fn draw_client_limits(random: &mut Random, percent: usize, clients: usize, deployment: &mut Deployment) {
     if random.chance(percent) {
-        deployment.set(&format!("maxClientCnxns={}", 1 + random.below(2)));
+        deployment.set(&format!("maxClientCnxns={}", random.number_in(CONNECTIONS_LIMIT)));
     } else if random.chance(percent) {
         deployment.set(&format!("maxCnxns={clients}"));
     }

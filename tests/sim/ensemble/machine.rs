@@ -1,7 +1,7 @@
 //! The machine on which a server or a proxy runs: the [`Environment`] and the [`Host`] that replace the operating
 //! system.
 //!
-//! The server's code calls the machine while [`threads`] runs it. What it does to the outside is queued as [`Output`]s,
+//! The server's code calls the machine while [`threads`] runs it. Its effects on the outside are queued as [`Output`]s,
 //! which the [program](super::program) passes to the world at the end of the event.
 //!
 //! Invariant: time passes only between events, or through work. Each thread sees the time at which its step began, plus

@@ -41,9 +41,9 @@ const TURNS_TO_CORRUPTION: usize = 12;
 /// The most turns in which a member ends its term, once it knows that its tree is wrong.
 const TURNS_TO_LEAVE: u32 = 30;
 
-/// If sliced work is slow: the longest delay of a turn while the server writes a snapshot or synchronizes a learner.
+/// The longest delay of a turn while the server writes a snapshot or synchronizes a learner, in runs with slow work.
 const COPY_DELAY_MAX: usize = 2000;
-/// If sliced work is slow: the longest delay of a learner that joins its next leader while its clients wait.
+/// The longest delay of a learner that joins its next leader while its clients wait, in runs with slow work.
 const REJOIN_DELAY_MAX: usize = 80_000;
 
 /// The monitor of one server process.
@@ -77,7 +77,8 @@ struct State {
     is_looking: bool,
     /// What was committed after the last turn, if the member was catching up then.
     caught_up_to: Option<ids::Zxid>,
-    /// Whether clients wait for the next leader. They see what is applied meanwhile, so it must be committed.
+    /// Whether clients wait for the next leader. They see every transaction that is applied meanwhile, so each of those
+    /// transactions must be committed.
     is_suspended: bool,
     /// The last epoch that the member has asked its log to adopt.
     epoch: u32,

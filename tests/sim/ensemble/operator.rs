@@ -39,7 +39,7 @@ pub struct Operator {
     current: Arc<EnsembleConfig>,
     /// The configurations proposed since the current one took effect.
     proposed: Vec<EnsembleConfig>,
-    /// For the version of each proposed configuration: the one that its leader had committed.
+    /// For the version of each proposed configuration: the configuration that the proposing leader had committed.
     bases: BTreeMap<u64, Arc<EnsembleConfig>>,
     /// The configuration with which each server first started on its current disk.
     initial_configs: BTreeMap<NodeId, Arc<EnsembleConfig>>,
@@ -227,7 +227,7 @@ impl Operator {
     /// Follows a member after each of its turns: its learners, its committed configuration, and what it votes with.
     ///
     /// # Panics
-    /// If it votes without a configuration that may be in effect.
+    /// If the member votes without a configuration that may be in effect.
     pub fn on_turn(&mut self, node: NodeId, member: &Member) {
         let peer = member.peer();
         self.learners[node] = peer.handlers().map(|(_, handler)| handler.sid).collect();

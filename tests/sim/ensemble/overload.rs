@@ -15,6 +15,7 @@ use support::random::Random;
 use super::trial::EnsembleTrial;
 use super::{Process, Report, voters};
 use crate::check::event::{Change, CheckEvent};
+use crate::faults::ranges::RandomRanges;
 use crate::faults::{FaultPlan, Profile};
 use crate::network::NodeId;
 use crate::run::{Outcome, Trial};
@@ -42,12 +43,12 @@ impl Trial for OverloadTrial {
         let mut params = EnsembleTrial { profile: Profile::Calm }.draw(&mut random);
         let burst = if seed.is_multiple_of(2) {
             Burst::Expiry {
-                sessions: 100 + random.below(50),
-                ephemerals: 200 + random.below(100),
+                sessions: random.number_in(100..=149),
+                ephemerals: random.number_in(200..=299),
             }
         } else {
             Burst::Rewatch {
-                sessions: 40 + random.below(20),
+                sessions: random.number_in(40..=59),
                 watches: random.pick(&[1000, 7000]),
                 server: random.below(SERVERS),
             }

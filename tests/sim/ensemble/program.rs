@@ -43,7 +43,7 @@ pub struct Program {
     threads: Threads,
     /// Why the process exits, once it does.
     exit_reason: Rc<RefCell<Option<String>>>,
-    /// The time of the earliest timer that has not fired. It is also its token.
+    /// The time of the earliest timer that has not fired. That time is also the timer's token.
     timer: Option<Micros>,
     streams: BTreeMap<SocketId, StreamId>,
     sockets: BTreeMap<StreamId, SocketId>,
@@ -85,7 +85,7 @@ impl Program {
         &self.machine
     }
 
-    /// Begins or ends a stall or a failure of name lookups. It takes effect at the next event.
+    /// Begins or ends a stall or a failure of name lookups. The change takes effect at the next event.
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         let change = if begins { 1 } else { -1 };
         match fault {
@@ -177,7 +177,7 @@ impl Program {
         }
     }
 
-    /// Runs the threads until all are idle or busy. Returns when one can run next.
+    /// Runs the threads until all are idle or busy. Returns the time at which a thread can run next.
     fn run_threads(&mut self, context: &mut Context<'_, Process>) -> Option<Micros> {
         let now = context.steady();
         self.machine.set_clocks(now, context.wall_ms());

@@ -89,7 +89,7 @@ impl QuorumTap {
     /// Processes bytes from the learner, and returns the promises and acknowledgements in them.
     ///
     /// # Panics
-    /// If it acknowledges a proposal that this connection has not delivered.
+    /// If the learner acknowledges a proposal that this connection has not delivered.
     pub fn on_learner_bytes(&mut self, bytes: &[u8]) -> Vec<CheckEvent> {
         self.from_learner.received.extend_from_slice(bytes);
         let mut events = Vec::new();

@@ -34,7 +34,7 @@ pub struct Backup {
 #[derive(Debug, Default)]
 struct BackupState {
     tree: Option<Tree>,
-    /// How often a newer state still replaces it.
+    /// How many more times a newer state replaces the backup.
     updates_left: usize,
 }
 

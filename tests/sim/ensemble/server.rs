@@ -160,7 +160,7 @@ impl Server {
         }
     }
 
-    /// Begins or ends a fault. It takes effect at the next event.
+    /// Begins or ends a fault. The change takes effect at the next event.
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         match fault {
             // If the server is already stopping, the earlier reason stays.
@@ -185,7 +185,7 @@ impl Server {
 /// Waits until the server on `node` exits, and returns the reason.
 ///
 /// # Panics
-/// If it fails although no fault of the run explains that.
+/// If the server fails although no fault of the run explains that.
 async fn check_exit(serving: impl Future<Output = Result<(), String>>, node: NodeId, setup: Setup) -> String {
     let Err(error) = serving.await else {
         return STOPPED.to_owned();
@@ -233,7 +233,7 @@ impl ServerTap {
         }
     }
 
-    /// Reads the files if they may have changed, and reports their state if it has.
+    /// Reads the files if they may have changed, and reports their state if that state is new.
     fn read_files(&mut self, context: &mut Context<'_, Process>) {
         let steps = context.disk().steps();
         if self.read_at_step == Some(steps) {

@@ -1,6 +1,7 @@
 //! Derives an ensemble and its faults from a seed.
 
 use std::cell::RefCell;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use super::{Process, ServerBug, Setup, features, line, log_capture};
 use crate::check::progress::STEADY;
 use crate::choice::RandomDuration;
 use crate::faults::leader::LeaderFault;
+use crate::faults::ranges::RandomRanges;
 use crate::faults::{Fault, FaultPlan, PlanLimits, Profile};
 use crate::network::NetworkQuality;
 use crate::run::{Outcome, Trial};
@@ -54,6 +56,24 @@ const DIVERGENCE_PERCENT: usize = 50;
 const LARGE_WRITES_PERCENT: usize = 70;
 /// The percentage of suitable runs whose servers have a small volume.
 const SMALL_VOLUME_PERCENT: usize = 20;
+
+/// The number of servers that are not members initially, if the membership can change.
+const JOINERS: RangeInclusive<usize> = 0..=2;
+/// The number of clients.
+const CLIENTS: RangeInclusive<usize> = 2..=4;
+/// The number of observers, if the ensemble has any.
+const OBSERVERS: RangeInclusive<usize> = 1..=2;
+/// The weight of a voter in a group.
+const VOTER_WEIGHT: RangeInclusive<usize> = 0..=2;
+
+/// The percentage of suitable runs that have a rough network.
+const ROUGH_NETWORK_PERCENT: usize = 25;
+/// The percentage of suitable runs that end with a power failure of all servers.
+const RESTART_ALL_PERCENT: usize = 35;
+/// The percentage of suitable runs that end with the wipe of one member.
+const WIPE_PERCENT: usize = 10;
+/// The percentage of suitable runs in which members find their trees corrupt.
+const CORRUPT_TREES_PERCENT: usize = 30;
 
 /// Runs ensembles with random clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
@@ -128,10 +148,10 @@ impl EnsembleTrial {
         let is_dynamic = self.profile == Profile::Members;
         let voters = self.draw_voters(random);
         let observers = self.draw_observers(random);
-        let joiners = if is_dynamic { random.below(3) } else { 0 };
+        let joiners = if is_dynamic { random.number_in(JOINERS) } else { 0 };
         let members = voters + observers;
         let servers = members + joiners;
-        let clients = 2 + random.below(3);
+        let clients = random.number_in(CLIENTS);
 
         let needs_majorities = matches!(
             self.profile,
@@ -178,6 +198,7 @@ impl EnsembleTrial {
                 min: servers as Micros * SPAN_PER_MEMBER,
                 spread: SECOND,
             },
+            // A spread of 1 makes the duration fixed.
             Profile::Lasting => RandomDuration {
                 min: STEADY.end,
                 spread: 1,
@@ -189,7 +210,7 @@ impl EnsembleTrial {
 
     fn draw_quality(&self, random: &mut Random) -> NetworkQuality {
         let may_be_rough = !matches!(self.profile, Profile::Calm | Profile::Rolling | Profile::Lasting);
-        if may_be_rough && random.chance(25) {
+        if may_be_rough && random.chance(ROUGH_NETWORK_PERCENT) {
             NetworkQuality::ROUGH
         } else {
             NetworkQuality::LOCAL
@@ -219,7 +240,7 @@ impl EnsembleTrial {
         };
 
         if random.chance(observer_percent) {
-            1 + random.below(2)
+            random.number_in(OBSERVERS)
         } else {
             0
         }
@@ -245,10 +266,10 @@ impl EnsembleTrial {
 
         let stresses_recovery = matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos);
         let may_restart_all = stresses_recovery || self.profile == Profile::Elections;
-        if may_restart_all && random.chance(35) {
+        if may_restart_all && random.chance(RESTART_ALL_PERCENT) {
             restart_all(random, &mut plan, params);
         }
-        if stresses_recovery && random.chance(10) {
+        if stresses_recovery && random.chance(WIPE_PERCENT) {
             wipe(random, &mut plan, params);
         }
 
@@ -291,7 +312,7 @@ fn draw_group_lines(random: &mut Random, voters: usize) -> String {
 
     for node in 0..voters {
         // The first voter always has a weight, so that there is a quorum.
-        let weight = if node == 0 { 1 } else { random.below(3) };
+        let weight = if node == 0 { 1 } else { random.number_in(VOTER_WEIGHT) };
         text += &format!("weight.{}={weight}\n", node + 1);
     }
     text
@@ -310,7 +331,7 @@ impl Trial for EnsembleTrial {
         }
 
         let may_corrupt_trees = matches!(self.profile, Profile::Failovers | Profile::Elections | Profile::Chaos);
-        if may_corrupt_trees && random.chance(30) {
+        if may_corrupt_trees && random.chance(CORRUPT_TREES_PERCENT) {
             corrupt_trees(&mut random, &mut plan, &params);
         }
         plan

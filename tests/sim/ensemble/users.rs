@@ -113,7 +113,7 @@ pub enum RecipeEvent {
     Works {
         /// The item.
         item_id: i64,
-        /// The fencing token with which it was taken.
+        /// The fencing token with which the item was taken.
         token: i64,
     },
     /// The client tried to complete an item, and the outcome is unknown.

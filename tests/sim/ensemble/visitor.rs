@@ -12,6 +12,7 @@ use super::client::requests::{Kind, Requests};
 use super::client::workload::OpenedSessions;
 use super::{CLIENT_PORT, Process, Setup};
 use crate::choice::pick_weighted;
+use crate::faults::ranges::RandomRanges;
 use crate::model::request::{ANY_VERSION, Action, Request};
 use crate::model::wire::decode::UNKNOWN_OPCODE;
 use crate::model::wire::encode::{Handshake, encode};
@@ -48,6 +49,21 @@ const LONG_PATH_LEN: usize = 10_000;
 /// The session timeouts that the visitor requests. The first and the last are outside the servers' limits.
 const TIMEOUTS_MS: [i32; 6] = [50, 400, 500, 700, 1200, 9000];
 
+/// The percentage of visitors whose leaked watches stay below the limit.
+const TOLERATED_LEAK_PERCENT: usize = 40;
+/// The percentage of visits that leak watches, while a leak is pending.
+const LEAK_PERCENT: usize = 40;
+/// The percentage of resumed sessions that send nothing after the handshake.
+const IDLE_RESUME_PERCENT: usize = 50;
+/// The percentage of visits that draw a server. The others go to the server of the last visit.
+const REDRAWN_SERVER_PERCENT: usize = 50;
+/// The percentage of resumes that go to the session's previous server.
+const SAME_SERVER_PERCENT: usize = 70;
+/// The percentage of handshakes that accept a read-only server.
+const READ_ONLY_PERCENT: usize = 70;
+/// The percentage of short visits that send a request of a given kind.
+const REQUEST_PERCENT: usize = 60;
+
 /// The session that a visit asks for, unless it resumes one of its own.
 #[derive(Clone, Copy)]
 enum SessionKind {
@@ -72,17 +88,17 @@ pub struct Visitor {
     opened_sessions: OpenedSessions,
     requests: Requests,
     visits: VecDeque<Link>,
-    /// The open visits that it keeps in use.
+    /// The open visits that the visitor keeps in use.
     active: BTreeSet<StreamId>,
     /// The server of the last visit.
     server: NodeId,
     /// The server of each visit that has not been answered, and its handshake.
     dialed: BTreeMap<StreamId, (NodeId, Handshake)>,
-    /// The sessions that it has got, oldest first.
+    /// The sessions that servers have granted, oldest first.
     sessions: Vec<KnownSession>,
 }
 
-/// A session that a visit has got.
+/// A session that a server has granted to a visit.
 struct KnownSession {
     conn: StreamId,
     server: NodeId,
@@ -96,7 +112,7 @@ impl Visitor {
         let pending_leak_sizes = match setup.deployment.service().watch_bytes {
             None => Vec::new(),
             // These watches stay below the limit, so the server must keep the connection.
-            Some(limit) if context.random().chance(40) => vec![limit * 2 / 3],
+            Some(limit) if context.random().chance(TOLERATED_LEAK_PERCENT) => vec![limit * 2 / 3],
             // These watches exceed the limit.
             Some(limit) => vec![2 * limit; LEAKS],
         };
@@ -151,11 +167,11 @@ impl Visitor {
 
             // After some resumes, the handshake is the last contact.
             let is_resume = requested.session != 0;
-            if is_resume && context.random().chance(50) {
+            if is_resume && context.random().chance(IDLE_RESUME_PERCENT) {
                 continue;
             }
 
-            if !self.pending_leak_sizes.is_empty() && context.random().chance(40) {
+            if !self.pending_leak_sizes.is_empty() && context.random().chance(LEAK_PERCENT) {
                 let bytes = self.pending_leak_sizes.pop().expect("it is not empty");
                 leak_watches(link, bytes, context);
             } else if context.random().chance(ACTIVE_PERCENT) {
@@ -186,7 +202,7 @@ impl Visitor {
     }
 
     fn begin_visit(&mut self, context: &mut Context<'_, Process>) {
-        if context.random().chance(50) {
+        if context.random().chance(REDRAWN_SERVER_PERCENT) {
             self.server = context.random().below(self.servers);
         }
         let mut handshake = self.choose_handshake(context.random());
@@ -214,7 +230,7 @@ impl Visitor {
             context.abort(conn);
         }
 
-        if context.random().chance(70) {
+        if context.random().chance(SAME_SERVER_PERCENT) {
             self.server = server;
         }
         Handshake {
@@ -238,19 +254,19 @@ impl Visitor {
             password,
             timeout_ms: random.pick(&TIMEOUTS_MS),
             seen: 0,
-            accepts_read_only: Some(random.chance(70)),
+            accepts_read_only: Some(random.chance(READ_ONLY_PERCENT)),
         }
     }
 }
 
 /// Sets the timer for the next visit, which is sometimes just before the next fault.
 fn schedule_next_visit(context: &mut Context<'_, Process>) {
-    let mut pause = 1 + context.random().bits() % PAUSE_MAX;
+    let mut pause = context.random().micros_up_to(PAUSE_MAX);
     if let Some(time) = context.time_to_next_fault()
         && (PRE_FAULT_LEAD_MAX..pause).contains(&time)
         && context.random().chance(PRE_FAULT_PERCENT)
     {
-        pause = time - context.random().bits() % PRE_FAULT_LEAD_MAX;
+        pause = time - context.random().micros_in(0..PRE_FAULT_LEAD_MAX);
     }
     context.timer(pause, VISIT_TIMER);
 }
@@ -258,17 +274,19 @@ fn schedule_next_visit(context: &mut Context<'_, Process>) {
 /// Sends all requests of a visit at once.
 fn use_session(link: &mut Link, requests: &mut Requests, request_len_max: usize, context: &mut Context<'_, Process>) {
     for kind in [Kind::Create, Kind::Read, Kind::Sync, Kind::SetData, Kind::List] {
-        if context.random().chance(60) {
+        if context.random().chance(REQUEST_PERCENT) {
             link.send(requests.choose_of(kind), context);
         }
     }
+
+    // Five of eight visits end in one of these ways.
     match context.random().below(8) {
         0 => link.send(Request::Close, context),
         1 => context.shut_down(link.conn),
         2 => link.send(Request::Unknown(UNKNOWN_OPCODE), context),
         3 => link.send(write_of_len(request_len_max + 1), context),
         4 => link.send(write_of_len(request_len_max), context),
-        // The session expires.
+        // The other visits fall silent, so their sessions expire.
         _ => {}
     }
 }

@@ -15,14 +15,15 @@ use support::random::Random;
 use crate::choice::pick_weighted;
 use crate::files::{self, Segment};
 
-/// The number of batches at the end of a log that are spared. The last one may be torn, and then proves nothing.
+/// The number of batches at the end of a log that are spared. The last batch may be torn, and then does not prove
+/// that the batch before it was durable.
 const TAIL_BATCHES: usize = 2;
 /// [`Damage::WrongRecentByte`] hits one of this many batches before the spared ones.
 const RECENT_BATCHES: usize = 20;
 /// The number of segments at the end of a log that may hold its last batch. The very last one can still be empty.
 const TAIL_SEGMENTS: usize = 2;
 
-/// One in this many damaged bytes may be padding.
+/// In one of this many cases, damage hits the selected byte even if that byte is padding.
 const ANY_BYTE_PERIOD: u32 = 5;
 
 /// The bits that are inverted in a damaged byte.
@@ -152,6 +153,7 @@ impl Damage {
     pub fn draw_scrubbable(random: &mut Random) -> Damage {
         let file_or_batch_choice = random.bits() as u16;
         let byte_choice = random.bits() as u32;
+        // Of eight cases, the first three kinds get two each.
         match random.below(8) {
             0 | 1 => Damage::WrongByte {
                 file_choice: file_or_batch_choice,
@@ -319,7 +321,8 @@ fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
     Some(previous)
 }
 
-/// Selects the newest snapshot, if its directory has an older one. The log is kept from the oldest one on.
+/// Selects the newest snapshot, if its directory has an older one. The older one can replace it, because the log is
+/// kept from the oldest snapshot on.
 fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
     match &files_named(disk, "snapshot")[..] {
         [first, .., newest] if first.parent() == newest.parent() => Some(newest.clone()),

@@ -1,7 +1,11 @@
 //! Generates a random fault plan. The profile determines which faults occur and how often.
 
+use std::ops::RangeInclusive;
+
 use support::random::Random;
 
+use super::mix::{KINDS, Kind, weights};
+use super::ranges::RandomRanges;
 use super::{
     Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, elections, failovers, isolation, lasting, leader,
     rolling, wipes,
@@ -9,6 +13,68 @@ use super::{
 use crate::disk::Calls;
 use crate::network::{NodeId, NodeSet, first_nodes, only};
 use crate::schedule::{MILLI, Micros, SECOND};
+
+/// The threads that can stall. An executor is named after its roles.
+const THREADS: [&str; 6] = ["replica", "replica", "link", "log", "serve", "heartbeat"];
+
+/// The percentage of suitable plans in which the packets of one server are late throughout.
+const DELAYED_SERVER_PERCENT: usize = 20;
+/// The percentage of plans of the `disks` profile in which all disks fill up.
+const ALL_DISKS_FULL_PERCENT: usize = 15;
+/// The percentage of faults that may last for the whole fault phase.
+const LONG_FAULT_PERCENT: usize = 15;
+/// The percentage of crashes, pauses and clock faults that choose among all nodes, including the clients.
+const ANY_NODE_PERCENT: usize = 15;
+/// The percentage of killed processes and failed syncs that a power failure follows.
+const LATER_POWER_FAILURE_PERCENT: usize = 30;
+/// The percentage of address changes that come with a restart.
+const RESTART_WITH_ADDRESS_PERCENT: usize = 60;
+/// The percentage of failing syncs among the failing syncs and writes.
+const FAILING_SYNC_PERCENT: usize = 60;
+/// The percentage of cuts that have a single node on one side.
+const SINGLE_NODE_SIDE_PERCENT: usize = 40;
+/// The percentage of cuts that may leave some nodes connected to both sides.
+const PARTIAL_CUT_PERCENT: usize = 30;
+
+/// A leader loses whole segments only in a fault phase that is longer than this.
+const LOST_SEGMENTS_SPAN_MIN: Micros = 2 * SECOND;
+/// The percentage of such plans in which a leader loses whole segments.
+const LOST_SEGMENTS_PERCENT: usize = 15;
+/// The percentage of plans of the `members` profile in which a leader fails while one learner is ahead.
+const FAVOURED_LEARNER_PERCENT: usize = 50;
+/// The percentage of suitable plans in which the link from the leader to a learner is slow.
+const DELAYED_LEARNER_PERCENT: usize = 25;
+/// How often the leader stalls in a plan of the `clocks` profile.
+const LEADER_STALLS: RangeInclusive<usize> = 0..=2;
+
+/// The additional loss of datagrams.
+const EXTRA_LOSS_PERCENT: RangeInclusive<usize> = 5..=64;
+/// The additional latency of a slow link.
+const SLOW_LINK_DELAY: RangeInclusive<Micros> = MILLI..=256 * MILLI;
+/// The additional latency of a server whose packets are late throughout.
+const LATE_SERVER_DELAY: RangeInclusive<Micros> = 4 * MILLI..=32 * MILLI;
+/// The factor by which a slow disk is slower.
+const DISK_SLOWNESS: RangeInclusive<u64> = 4..=1024;
+/// The number of syncs or writes that succeed before one fails.
+const CALLS_BEFORE_FAILURE: RangeInclusive<usize> = 0..=9;
+/// The size of a jump of the wall clock: from a millisecond to about 25 days.
+const WALL_JUMP_MS: RangeInclusive<u64> = 1..=1 << 31;
+/// The number of outputs that take effect before a crash in the middle of a turn.
+pub(super) const OUTPUTS_BEFORE_CRASH: RangeInclusive<usize> = 0..=3;
+/// The disk operation during which a server crashes, counted from the start of the fault.
+const CRASHING_OPERATION: RangeInclusive<usize> = 1..=12;
+/// How often a crash loop kills its process.
+const CRASH_LOOP_ROUNDS: RangeInclusive<usize> = 2..=7;
+
+/// The bound of an ordinary drift. A poor oscillator is off by 200 ppm.
+const DRIFT_PPM_MAX: i64 = 500;
+/// The bound of a severe drift, which a virtual machine's clock can have for a while.
+const SEVERE_DRIFT_PPM_MAX: i64 = 100_000;
+/// The percentage of drifts that may be severe.
+const SEVERE_DRIFT_PERCENT: usize = 30;
+
+/// The shortest downtime. A crash must end after it begins, even if a fraction of the fault phase rounds to zero.
+const DOWNTIME_MIN: Micros = 1;
 
 /// The limits within which a plan is generated.
 #[derive(Clone, Copy, Debug)]
@@ -25,158 +91,13 @@ pub struct PlanLimits {
     pub wipes_max: usize,
 }
 
-/// A category of fault.
-#[derive(Clone, Copy, Debug)]
-enum Kind {
-    Crash,
-    Pause,
-    OneWay,
-    Partition,
-    Loss,
-    SlowLink,
-    Break,
-    SlowDisk,
-    FailingDisk,
-    FullDisk,
-    WallJump,
-    Drift,
-    Stall,
-    Stop,
-    NoDns,
-    NewAddress,
-}
-
-/// Every kind, in the order of its declaration.
-const KINDS: [Kind; 16] = [
-    Kind::Crash,
-    Kind::Pause,
-    Kind::OneWay,
-    Kind::Partition,
-    Kind::Loss,
-    Kind::SlowLink,
-    Kind::Break,
-    Kind::SlowDisk,
-    Kind::FailingDisk,
-    Kind::FullDisk,
-    Kind::WallJump,
-    Kind::Drift,
-    Kind::Stall,
-    Kind::Stop,
-    Kind::NoDns,
-    Kind::NewAddress,
-];
-
-/// The threads that can stall. An executor is named after its roles.
-const THREADS: [&str; 6] = ["replica", "replica", "link", "log", "serve", "heartbeat"];
-
-/// The kinds of faults in the `crashes` profile, each with its relative frequency.
-const CRASHES_MIX: &[(Kind, u32)] = &[
-    (Kind::Crash, 10),
-    (Kind::Pause, 1),
-    (Kind::Loss, 1),
-    (Kind::Break, 1),
-    (Kind::SlowDisk, 1),
-    (Kind::Stall, 1),
-    (Kind::Stop, 4),
-    (Kind::NewAddress, 1),
-];
-
-/// The kinds of faults in the `partitions` profile, each with its relative frequency.
-const PARTITIONS_MIX: &[(Kind, u32)] = &[
-    (Kind::Crash, 1),
-    (Kind::OneWay, 5),
-    (Kind::Partition, 6),
-    (Kind::Loss, 2),
-    (Kind::SlowLink, 3),
-    (Kind::Break, 4),
-    (Kind::NoDns, 2),
-    (Kind::NewAddress, 2),
-];
-
-/// The kinds of faults in the `disks` profile, each with its relative frequency.
-const DISKS_MIX: &[(Kind, u32)] = &[
-    (Kind::Crash, 3),
-    (Kind::SlowDisk, 3),
-    (Kind::FailingDisk, 7),
-    (Kind::FullDisk, 2),
-    (Kind::Stop, 1),
-];
-
-/// The kinds of faults in the `clocks` profile, each with its relative frequency.
-const CLOCKS_MIX: &[(Kind, u32)] = &[
-    (Kind::Crash, 1),
-    (Kind::Pause, 6),
-    (Kind::Partition, 1),
-    (Kind::SlowLink, 1),
-    (Kind::WallJump, 4),
-    (Kind::Drift, 5),
-    (Kind::Stall, 6),
-    (Kind::Stop, 1),
-];
-
-/// The kinds of faults in the `members` profile, each with its relative frequency.
-const MEMBERS_MIX: &[(Kind, u32)] = &[
-    (Kind::Crash, 8),
-    (Kind::Pause, 2),
-    (Kind::OneWay, 2),
-    (Kind::Partition, 5),
-    (Kind::Loss, 1),
-    (Kind::SlowLink, 1),
-    (Kind::Break, 2),
-    (Kind::SlowDisk, 1),
-    (Kind::Stall, 1),
-    (Kind::Stop, 2),
-    (Kind::NoDns, 1),
-    (Kind::NewAddress, 1),
-];
-
-/// The kinds of faults in the `chaos` profile, each with its relative frequency.
-const CHAOS_MIX: &[(Kind, u32)] = &[
-    (Kind::Crash, 10),
-    (Kind::Pause, 4),
-    (Kind::OneWay, 4),
-    (Kind::Partition, 5),
-    (Kind::Loss, 2),
-    (Kind::SlowLink, 3),
-    (Kind::Break, 3),
-    (Kind::SlowDisk, 3),
-    (Kind::FailingDisk, 2),
-    (Kind::FullDisk, 1),
-    (Kind::WallJump, 2),
-    (Kind::Drift, 2),
-    (Kind::Stall, 4),
-    (Kind::Stop, 3),
-    (Kind::NoDns, 1),
-    (Kind::NewAddress, 1),
-];
-
-/// Returns the kinds of faults that a profile mixes, each with its relative frequency.
-fn frequencies(profile: Profile) -> &'static [(Kind, u32)] {
-    match profile {
-        // These profiles have no faults, or plan them in a module of their own.
-        Profile::Calm
-        | Profile::Elections
-        | Profile::Failovers
-        | Profile::Isolation
-        | Profile::Wipes
-        | Profile::Rolling
-        | Profile::Lasting => &[],
-        Profile::Crashes => CRASHES_MIX,
-        Profile::Partitions => PARTITIONS_MIX,
-        Profile::Disks => DISKS_MIX,
-        Profile::Clocks => CLOCKS_MIX,
-        Profile::Members => MEMBERS_MIX,
-        Profile::Chaos => CHAOS_MIX,
+impl PlanLimits {
+    /// Draws the start of a fault that needs a working ensemble. The fault spares the first eighth of the fault phase,
+    /// and begins within `window` after that warm-up.
+    pub(super) fn draw_begin_after_warm_up(&self, random: &mut Random, window: Micros) -> Micros {
+        let warm_up = self.span / 8;
+        random.micros_in(warm_up..warm_up + window)
     }
-}
-
-/// Returns the relative frequency of every kind in a profile, in the order of [`KINDS`].
-fn weights(profile: Profile) -> [u32; KINDS.len()] {
-    let mut weights = [0; KINDS.len()];
-    for &(kind, weight) in frequencies(profile) {
-        weights[kind as usize] = weight;
-    }
-    weights
 }
 
 /// Sets a random subset of `weights` to zero in half of the runs, but never all of them. A uniform mix hides bugs that
@@ -198,10 +119,12 @@ impl FaultPlan {
     pub fn draw_for_ensemble(random: &mut Random, profile: Profile, limits: &PlanLimits) -> Self {
         let mut plan = FaultPlan::draw(random, profile, limits);
         plan.faults.extend(aim_at_leader(random, profile, limits));
-        if matches!(profile, Profile::Partitions | Profile::Failovers | Profile::Chaos) && random.chance(20) {
+        if matches!(profile, Profile::Partitions | Profile::Failovers | Profile::Chaos)
+            && random.chance(DELAYED_SERVER_PERCENT)
+        {
             plan.faults.extend(delay_one_server(random, limits));
         }
-        if profile == Profile::Disks && random.chance(15) {
+        if profile == Profile::Disks && random.chance(ALL_DISKS_FULL_PERCENT) {
             plan.faults.extend(fill_disks(random, limits));
         }
         plan.faults.sort_by_key(|planned| planned.begin);
@@ -232,7 +155,7 @@ impl FaultPlan {
 /// Draws faults at independent times, whose kinds have these relative frequencies.
 fn draw_mix(random: &mut Random, weights: [u32; KINDS.len()], limits: &PlanLimits) -> Vec<PlannedFault> {
     let weights = disable_random_subset(weights, random);
-    let count = 1 + random.below(limits.faults_max);
+    let count = random.number_in(1..=limits.faults_max);
     let mut wipes_left = limits.wipes_max;
 
     let mut faults = Vec::new();
@@ -249,14 +172,17 @@ fn draw_mix(random: &mut Random, weights: [u32; KINDS.len()], limits: &PlanLimit
 /// Places `fault` within the fault phase. Most faults are short, so that many combinations occur. A few may last for
 /// the whole phase.
 fn draw_time(random: &mut Random, fault: Fault, span: Micros) -> PlannedFault {
-    let begin = random.bits() % span;
+    let short_duration_max = span / 5;
+
+    let begin = random.micros_in(0..span);
     let waits_for_call = matches!(fault, Fault::FailingCall { .. });
-    let longest = if waits_for_call || random.chance(15) {
+    let duration_max = if waits_for_call || random.chance(LONG_FAULT_PERCENT) {
         span
     } else {
-        span / 5
+        short_duration_max
     };
-    let end = (begin + 1 + random.bits() % longest).min(span);
+    let duration = random.micros_up_to(duration_max);
+    let end = (begin + duration).min(span);
     PlannedFault::new(begin, end, fault)
 }
 
@@ -266,20 +192,21 @@ fn draw_related(random: &mut Random, planned: &PlannedFault, limits: &PlanLimits
     let mut related = Vec::new();
     match planned.fault {
         Fault::Crash { node, how, .. } => {
+            // One crash in five is part of an outage, and one in five starts a crash loop.
             match random.below(10) {
                 0 | 1 => related.extend(outage(random, limits, begin, end)),
                 2 | 3 => related.extend(crash_loop(random, limits, node, end)),
                 _ => {}
             }
-            if how == Crash::Process && random.chance(30) {
+            if how == Crash::Process && random.chance(LATER_POWER_FAILURE_PERCENT) {
                 related.extend(later_power_failure(random, limits, node, end));
             }
         }
-        Fault::FailingSync { node, .. } if random.chance(30) => {
+        Fault::FailingSync { node, .. } if random.chance(LATER_POWER_FAILURE_PERCENT) => {
             related.extend(later_power_failure(random, limits, node, end));
         }
         // A container gets its new address when it restarts.
-        Fault::NewAddress { node } if random.chance(60) => {
+        Fault::NewAddress { node } if random.chance(RESTART_WITH_ADDRESS_PERCENT) => {
             related.push(PlannedFault::new(begin, end, Fault::crash(node, Crash::Process)));
         }
         _ => {}
@@ -295,15 +222,19 @@ fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> 
         Profile::Members => (3, 10),
         Profile::Crashes | Profile::Partitions | Profile::Elections => (2, 10),
         Profile::Disks | Profile::Chaos => (1, 30),
-        Profile::Clocks => return (0..random.below(3)).map(|_| leader::stall(random, limits)).collect(),
+        Profile::Clocks => {
+            let stalls = random.number_in(LEADER_STALLS);
+            return (0..stalls).map(|_| leader::stall(random, limits)).collect();
+        }
         _ => return Vec::new(),
     };
 
     let mut faults = Vec::new();
-    if limits.span > 2 * SECOND && random.chance(15) {
+    if limits.span > LOST_SEGMENTS_SPAN_MIN && random.chance(LOST_SEGMENTS_PERCENT) {
         faults.extend(leader::lose_segments(random, limits));
     } else {
-        for _ in 0..random.below(losses_max + 1) {
+        let losses = random.number_in(0..=losses_max);
+        for _ in 0..losses {
             faults.extend(leader::lose_proposals(random, limits));
         }
     }
@@ -313,11 +244,11 @@ fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> 
     } else if random.chance(slow_percent) {
         faults.extend(leader::rejoin_early(random, limits));
     }
-    if profile == Profile::Members && random.chance(50) {
+    if profile == Profile::Members && random.chance(FAVOURED_LEARNER_PERCENT) {
         faults.extend(leader::favour_learner(random, limits));
     }
 
-    if random.chance(25) {
+    if random.chance(DELAYED_LEARNER_PERCENT) {
         faults.push(leader::delay_learner(random, limits));
     }
     faults
@@ -327,7 +258,7 @@ fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> 
 fn draw_fault(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes_left: &mut usize) -> Fault {
     let server = random.below(limits.servers);
     // Clients also crash and pause, but less often, because that only affects their own state.
-    let any_node = if random.chance(15) {
+    let any_node = if random.chance(ANY_NODE_PERCENT) {
         random.below(limits.nodes)
     } else {
         server
@@ -357,11 +288,11 @@ fn draw_fault(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes_left: 
             Fault::Partition { one, other }
         }
         Kind::Loss => Fault::Loss {
-            percent: 5 + random.below(60),
+            percent: random.number_in(EXTRA_LOSS_PERCENT),
         },
         Kind::SlowLink => {
             let (from, to) = two_nodes(random, limits.nodes);
-            let extra_us = MILLI << random.below(9);
+            let extra_us = random.doubling_in(SLOW_LINK_DELAY);
             Fault::SlowLink { from, to, extra_us }
         }
         Kind::Break => {
@@ -370,7 +301,7 @@ fn draw_fault(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes_left: 
         }
         Kind::SlowDisk => Fault::SlowDisk {
             node: server,
-            times: 4 << random.below(9),
+            times: random.doubling_in(DISK_SLOWNESS),
         },
         Kind::FailingDisk => disk_failure(random, server),
         Kind::FullDisk => Fault::FullDisk { node: server },
@@ -385,8 +316,8 @@ fn disk_failure(random: &mut Random, node: NodeId) -> Fault {
         return Fault::FailingCall { node, calls };
     }
 
-    let is_sync = random.chance(60);
-    let skip = random.below(10);
+    let is_sync = random.chance(FAILING_SYNC_PERCENT);
+    let skip = random.number_in(CALLS_BEFORE_FAILURE);
     if is_sync {
         Fault::FailingSync { node, skip }
     } else {
@@ -395,22 +326,25 @@ fn disk_failure(random: &mut Random, node: NodeId) -> Fault {
 }
 
 fn wall_jump(random: &mut Random, node: NodeId) -> Fault {
-    let size = 1_i64 << random.below(32);
-    let by_ms = if random.chance(50) { size } else { -size };
+    let size_ms = random.doubling_in(WALL_JUMP_MS) as i64;
+    let by_ms = if random.chance(50) { size_ms } else { -size_ms };
     Fault::WallJump { node, by_ms }
 }
 
 fn drift(random: &mut Random, node: NodeId) -> Fault {
-    // A poor oscillator is off by 200 ppm. A virtual machine's clock can temporarily be far worse.
-    let ppm_max: i64 = if random.chance(30) { 100_000 } else { 500 };
-    // The clock is fast or slow with equal probability.
+    let ppm_max = if random.chance(SEVERE_DRIFT_PERCENT) {
+        SEVERE_DRIFT_PPM_MAX
+    } else {
+        DRIFT_PPM_MAX
+    };
+    // The drift is in `-ppm_max..ppm_max`, so the clock is as likely to be fast as slow.
     let ppm = random.below(2 * ppm_max as usize) as i64 - ppm_max;
     Fault::Drift { node, ppm }
 }
 
 fn server_crash(random: &mut Random, node: NodeId, wipes_left: &mut usize) -> Fault {
+    // Of ten crashes, six are power failures. Two of those six also wipe the disk, if a wipe is left.
     let how = match random.below(10) {
-        // Without a wipe left, these two cases are plain power failures.
         0 | 1 if *wipes_left > 0 => {
             *wipes_left -= 1;
             Crash::Wiped
@@ -419,10 +353,11 @@ fn server_crash(random: &mut Random, node: NodeId, wipes_left: &mut usize) -> Fa
         _ => Crash::Process,
     };
 
+    // Half of the crashes interrupt a disk operation.
     let when = match random.below(4) {
         0 => CrashPoint::Now,
-        1 => CrashPoint::MidTurn(random.below(4)),
-        _ => CrashPoint::AtOperation(1 + random.below(12) as u64),
+        1 => CrashPoint::MidTurn(random.number_in(OUTPUTS_BEFORE_CRASH)),
+        _ => CrashPoint::AtOperation(random.number_in(CRASHING_OPERATION) as u64),
     };
     Fault::Crash { node, how, when }
 }
@@ -438,41 +373,66 @@ fn outage(random: &mut Random, limits: &PlanLimits, begin: Micros, end: Micros) 
     faults
 }
 
-/// Plans that one server's packets to the others are slightly late, so that a client's next connection overtakes its
-/// last writes.
+/// Delays one server's packets to the other servers for the whole fault phase. A client that leaves this server can
+/// then reach the next one before its last writes reach the leader.
 fn delay_one_server(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let from = random.below(limits.servers);
-    let extra_us = (4 * MILLI) << random.below(4);
-    let slow_link = |to| PlannedFault::new(0, limits.span, Fault::SlowLink { from, to, extra_us });
-    (0..limits.servers).filter(|to| *to != from).map(slow_link).collect()
+    let sender = random.below(limits.servers);
+    let extra_us = random.doubling_in(LATE_SERVER_DELAY);
+
+    let mut faults = Vec::new();
+    for receiver in (0..limits.servers).filter(|node| *node != sender) {
+        let slow_link = Fault::SlowLink {
+            from: sender,
+            to: receiver,
+            extra_us,
+        };
+        faults.push(PlannedFault::new(0, limits.span, slow_link));
+    }
+    faults
 }
 
-/// Plans that all disks are full for long, so that no other member can take over the writes.
+/// Fills all disks from early in the fault phase to its end, so that no other member can take over the writes.
 fn fill_disks(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = limits.span / 8 + random.bits() % (limits.span / 4);
+    let begin_window = limits.span / 4;
+    let begin = limits.draw_begin_after_warm_up(random, begin_window);
     let full_disk = |node| PlannedFault::new(begin, limits.span, Fault::FullDisk { node });
     (0..limits.servers).map(full_disk).collect()
 }
 
-/// Plans a power failure for a server that may have restarted with unsynced data in the page cache.
-fn later_power_failure(random: &mut Random, limits: &PlanLimits, node: NodeId, from: Micros) -> Option<PlannedFault> {
-    let begin = from + random.bits() % (limits.span / 3);
-    let end = begin + 1 + limits.span / 50;
+/// Plans a short power failure for a server that may have restarted with unsynced data in the page cache.
+///
+/// Returns `None` if `node` is a client, or if the power failure would outlast the fault phase.
+fn later_power_failure(
+    random: &mut Random,
+    limits: &PlanLimits,
+    node: NodeId,
+    restarted_at: Micros,
+) -> Option<PlannedFault> {
+    let uptime_max = limits.span / 3;
+    let downtime = DOWNTIME_MIN + limits.span / 50;
+
+    let begin = restarted_at + random.micros_in(0..uptime_max);
+    let end = begin + downtime;
     if node >= limits.servers || end > limits.span {
         return None;
     }
     Some(PlannedFault::new(begin, end, Fault::crash(node, Crash::Power)))
 }
 
-/// Plans a crash loop, in which a process is killed repeatedly, soon after each start.
-fn crash_loop(random: &mut Random, limits: &PlanLimits, node: NodeId, from: Micros) -> Vec<PlannedFault> {
-    let period = limits.span / 80 + random.bits() % (limits.span / 10);
-    let rounds = 2 + random.below(6) as u64;
+/// Plans a crash loop, in which a process is killed at regular intervals from `first_kill_at` on. Rounds that would
+/// outlast the fault phase are left out.
+fn crash_loop(random: &mut Random, limits: &PlanLimits, node: NodeId, first_kill_at: Micros) -> Vec<PlannedFault> {
+    // A round takes about 1 to 11 % of the fault phase, and the process is down for the first eighth of each round.
+    let period_min = limits.span / 80;
+    let period_spread = limits.span / 10;
+    let period = random.micros_in(period_min..period_min + period_spread);
+    let downtime = DOWNTIME_MIN + period / 8;
+    let rounds = random.number_in(CRASH_LOOP_ROUNDS) as u64;
 
     let mut faults = Vec::new();
     for round in 0..rounds {
-        let begin = from + period * round;
-        let end = begin + 1 + period / 8;
+        let begin = first_kill_at + period * round;
+        let end = begin + downtime;
         if end <= limits.span {
             faults.push(PlannedFault::new(begin, end, Fault::crash(node, Crash::Process)));
         }
@@ -486,21 +446,22 @@ fn two_nodes(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
         return (0, 0);
     }
     let one = random.below(nodes);
-    let distance = 1 + random.below(nodes - 1);
+    let distance_max = nodes - 1;
+    let distance = random.number_in(1..=distance_max);
     (one, (one + distance) % nodes)
 }
 
 /// Picks two disjoint sets of nodes: one node against the rest, or a random split. Some nodes may be in neither set.
 fn disjoint_sets(random: &mut Random, nodes: usize) -> (NodeSet, NodeSet) {
     let all = first_nodes(nodes);
-    let mut one = if random.chance(40) {
+    let mut one = if random.chance(SINGLE_NODE_SIDE_PERCENT) {
         only(random.below(nodes))
     } else {
         random.bits() & all
     };
 
     let mut other = all & !one;
-    if random.chance(30) {
+    if random.chance(PARTIAL_CUT_PERCENT) {
         other &= random.bits();
     }
     if random.chance(50) {
@@ -529,13 +490,14 @@ mod tests {
                 let plan = FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &LIMITS);
                 let redrawn = FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &LIMITS);
 
-                assert_eq!(plan, redrawn);
-                assert_eq!(plan.faults.is_empty(), profile == Profile::Calm);
+                let case = format!("{profile:?}, seed {seed}");
+                assert_eq!(plan, redrawn, "{case}");
+                assert_eq!(plan.faults.is_empty(), profile == Profile::Calm, "{case}");
                 let wipes = plan.faults.iter().filter(|planned| planned.fault.is_wipe()).count();
-                assert!(wipes <= LIMITS.wipes_max);
+                assert!(wipes <= LIMITS.wipes_max, "{case}");
                 for planned in &plan.faults {
-                    assert!(planned.begin < planned.end, "{planned}");
-                    assert!(planned.end <= plan.quiet_from, "{planned}");
+                    assert!(planned.begin < planned.end, "{case}: {planned}");
+                    assert!(planned.end <= plan.quiet_from, "{case}: {planned}");
                 }
             }
         }

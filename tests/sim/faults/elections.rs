@@ -5,8 +5,11 @@
 //! The crashes are aimed at the few disk operations that promise an epoch, adopt or truncate a history, or install a
 //! snapshot. A crash at a random time would hit these only once in a few thousand runs.
 
+use std::ops::RangeInclusive;
+
 use support::random::Random;
 
+use super::ranges::RandomRanges;
 use super::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault};
 use crate::choice::{RandomDuration, shuffled_nodes};
 use crate::network::{NodeId, set_of};
@@ -17,16 +20,30 @@ const ROUND: RandomDuration = RandomDuration {
     min: 150 * MILLI,
     spread: 700 * MILLI,
 };
-/// The end of the fault phase cuts the last round short. It has no faults unless it is longer than this.
+/// The end of the fault phase cuts the last round short. That round has faults only if it is longer than this.
 const LAST_ROUND_MIN: Micros = 10 * MILLI;
 
 /// An aimed crash happens within this many disk operations of the start of a critical disk update.
 const AIMED_OPERATIONS_MAX: usize = 10;
 
+/// The additional latency of a slow link.
+const SLOW_LINK_DELAY: RangeInclusive<Micros> = MILLI..=128 * MILLI;
+
+/// The percentage of rounds in which only a bare majority is connected.
+const BARE_MAJORITY_PERCENT: usize = 80;
+/// The percentage of connected members that get an aimed crash in a round.
+const AIMED_CRASH_PERCENT: usize = 40;
+/// The percentage of aimed crashes that are power failures. The others kill the process.
+const POWER_FAILURE_PERCENT: usize = 70;
+/// The percentage of chosen links that are slow during the round.
+const SLOW_LINK_PERCENT: usize = 40;
+/// The percentage of chosen links that break in the middle of the round.
+const BROKEN_LINK_PERCENT: usize = 30;
+
 /// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let mut plan = FaultPlan::default();
-    let mut begin = random.bits() % ROUND.spread;
+    let mut begin = random.micros_in(0..ROUND.spread);
     while begin < limits.span {
         let end = (begin + ROUND.draw(random)).min(limits.span);
         if end - begin > LAST_ROUND_MIN {
@@ -48,12 +65,16 @@ impl Round<'_> {
     fn draw(&self, random: &mut Random, plan: &mut FaultPlan) {
         let members = shuffled_nodes(random, self.limits.servers);
         let minority = (members.len() - 1) / 2;
-        let absent_len = if random.chance(80) { minority } else { 0 };
+        let absent_len = if random.chance(BARE_MAJORITY_PERCENT) {
+            minority
+        } else {
+            0
+        };
         let (absent, present) = members.split_at(absent_len);
 
         self.disconnect(random, absent, present, plan);
         for &node in present {
-            if random.chance(40) {
+            if random.chance(AIMED_CRASH_PERCENT) {
                 self.aim_crash(random, node, plan);
             }
         }
@@ -62,6 +83,7 @@ impl Round<'_> {
 
     /// Makes the `absent` members unreachable, through a partition, a pause or a power failure.
     fn disconnect(&self, random: &mut Random, absent: &[NodeId], present: &[NodeId], plan: &mut FaultPlan) {
+        // Half of the cases are partitions.
         match random.below(4) {
             _ if absent.is_empty() => {}
             0 | 1 => {
@@ -84,16 +106,19 @@ impl Round<'_> {
 
     /// Crashes `node` during its next critical disk update.
     fn aim_crash(&self, random: &mut Random, node: NodeId, plan: &mut FaultPlan) {
-        let how = if random.chance(70) {
+        let how = if random.chance(POWER_FAILURE_PERCENT) {
             Crash::Power
         } else {
             Crash::Process
         };
         let when = CrashPoint::Aimed(random.below(AIMED_OPERATIONS_MAX) as u64);
 
-        let len = self.end - self.begin;
-        let begin = self.begin + random.bits() % (len / 2);
-        let end = (begin + len / 4 + random.bits() % len).min(self.limits.span);
+        // The fault begins in the first half of the round, and lasts from a quarter of a round to five quarters.
+        let round_len = self.end - self.begin;
+        let duration_min = round_len / 4;
+        let begin = self.begin + random.micros_in(0..round_len / 2);
+        let duration = random.micros_in(duration_min..duration_min + round_len);
+        let end = (begin + duration).min(self.limits.span);
         plan.add(begin, end, Fault::Crash { node, how, when });
     }
 
@@ -105,12 +130,12 @@ impl Round<'_> {
             return;
         }
 
-        if random.chance(40) {
-            // Make one member learn of commits slightly later than the others, without noticing.
-            let extra_us = MILLI << random.below(8);
+        if random.chance(SLOW_LINK_PERCENT) {
+            // The receiver learns of commits slightly later than the others, but does not suspect the sender.
+            let extra_us = random.doubling_in(SLOW_LINK_DELAY);
             plan.add(self.begin, self.end, Fault::SlowLink { from, to, extra_us });
         }
-        if random.chance(30) {
+        if random.chance(BROKEN_LINK_PERCENT) {
             let middle = self.begin + (self.end - self.begin) / 2;
             plan.add(middle, self.end, Fault::Break { one: from, other: to });
         }

@@ -24,11 +24,17 @@ const PAUSE: RandomDuration = RandomDuration {
 /// The time before each cut, in which members join and clients connect.
 const RECOVERY_TIME: Micros = 500 * MILLI;
 
+/// The percentage of cuts that isolate a learner together with the leader, if there are more than three servers.
+const ISOLATED_LEARNER_PERCENT: usize = 30;
+/// The percentage of cuts that begin with a pause of the isolated member.
+const PAUSE_PERCENT: usize = 70;
+
 /// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let mut faults = Vec::new();
     let mut begin = RECOVERY_TIME;
-    // The first election favours the highest id, and each later one the highest of the others.
+    // The first election favours the highest id. Each later election favours the highest id that is not cut off, so
+    // the two highest ids lead in turn.
     for node in (0..limits.servers).rev().take(2).cycle() {
         if begin + CUT.min > limits.span {
             break;
@@ -36,13 +42,13 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
         let end = (begin + CUT.draw(random)).min(limits.span);
 
         let mut isolated = only(node);
-        // Sometimes a learner stays with it, and forwards syncs to it.
-        if limits.servers > 3 && random.chance(30) {
+        // Sometimes a learner stays connected to the isolated leader, and forwards syncs to that leader.
+        if limits.servers > 3 && random.chance(ISOLATED_LEARNER_PERCENT) {
             isolated |= only(0);
         }
         faults.push(PlannedFault::new(begin, end, Fault::isolate(isolated, limits.servers)));
 
-        if random.chance(70) {
+        if random.chance(PAUSE_PERCENT) {
             let resumes_at = begin + PAUSE.draw(random);
             faults.push(PlannedFault::new(begin, resumes_at, Fault::Pause { node }));
         }

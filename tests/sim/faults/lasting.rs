@@ -4,6 +4,7 @@
 
 use support::random::Random;
 
+use super::ranges::RandomRanges;
 use super::{Crash, Fault, PlanLimits, PlannedFault};
 use crate::choice::shuffled_nodes;
 use crate::network::{NodeId, NodeSet, only, set_of};
@@ -14,14 +15,17 @@ pub const BEGUN_BY: Micros = 1500 * MILLI;
 /// The factor that gives every operation of a disk its maximum latency.
 const FROZEN_DISK: u64 = 1_000_000;
 
+/// The percentage of plans that always disable as many members as the ensemble can spare.
+const BARE_MAJORITY_PERCENT: usize = 70;
+
 /// Generates the faults. They affect at least one member or link.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let members = shuffled_nodes(random, limits.servers);
     let minority = (members.len() - 1) / 2;
-    let victim_count = if random.chance(70) {
+    let victim_count = if random.chance(BARE_MAJORITY_PERCENT) {
         minority
     } else {
-        random.below(minority + 1)
+        random.number_in(0..=minority)
     };
     let (victims, healthy) = members.split_at(victim_count);
 
@@ -29,7 +33,8 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
     for &victim in victims {
         faults.extend(disable(random, victim, limits));
     }
-    // The first healthy member keeps all its links.
+    // The first healthy member keeps all its links. If no member is disabled, all links between the others are cut.
+    // Otherwise, either none or about half of them are cut.
     let cut_percent = if victims.is_empty() { 100 } else { random.pick(&[0, 50]) };
     for (index, &one) in healthy.iter().enumerate().skip(1) {
         for &other in &healthy[index + 1..] {
@@ -43,15 +48,18 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
     faults
 }
 
-/// Draws the time at which a fault begins. The runs of Paxos are shorter than [`BEGUN_BY`].
+/// Draws the time at which a fault begins: before [`BEGUN_BY`], and in the first half of the fault phase. The second
+/// bound is for the runs of Paxos, which are shorter than [`BEGUN_BY`].
 fn draw_begin(random: &mut Random, limits: &PlanLimits) -> Micros {
-    random.bits() % BEGUN_BY.min(limits.span / 2)
+    let begun_by = BEGUN_BY.min(limits.span / 2);
+    random.micros_in(0..begun_by)
 }
 
 /// Makes a member useless in one of many ways.
 fn disable(random: &mut Random, node: NodeId, limits: &PlanLimits) -> Vec<PlannedFault> {
     let others = (0..limits.servers).filter(|other| *other != node);
     let begin = draw_begin(random, limits);
+    // Each way has one of ten cases, except for the cut from all other servers, which has three.
     let faults = match random.below(10) {
         0 => vec![Fault::crash(node, random.pick(&[Crash::Process, Crash::Power]))],
         1 => vec![Fault::Pause { node }],
@@ -78,7 +86,7 @@ fn disable(random: &mut Random, node: NodeId, limits: &PlanLimits) -> Vec<Planne
     faults.into_iter().map(until_end).collect()
 }
 
-/// Kills a member once a second from `begin` to `end`. It stays down for half of that time.
+/// Kills a member once a second from `begin` to `end`. The member stays down for half a second each time.
 fn kill_every_second(node: NodeId, begin: Micros, end: Micros) -> Vec<PlannedFault> {
     let times = (begin..end.saturating_sub(SECOND)).step_by(SECOND as usize);
     let kill = |at| PlannedFault::new(at, at + SECOND / 2, Fault::crash(node, Crash::Process));

@@ -2,10 +2,11 @@
 //!
 //! A random fault seldom leaves a leader with proposals that no other member has. Only then must a log be truncated.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use support::random::Random;
 
+use super::ranges::RandomRanges;
 use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
 use crate::choice::RandomDuration;
 use crate::disk::Calls;
@@ -29,47 +30,67 @@ const STALL: RandomDuration = RandomDuration {
     spread: 550 * MILLI,
 };
 
+/// The additional latency from the leader to a learner that falls behind.
+const SLOW_LINK_DELAY_MS: Range<u64> = 50..200;
+/// The factor by which the leader's disk is slower while a follower catches up.
+const LEADER_DISK_SLOWNESS: RangeInclusive<u64> = 32..=512;
+/// The factor by which disks are slower while a learner rejoins.
+const REJOIN_DISK_SLOWNESS: RangeInclusive<u64> = 256..=1024;
+/// The factor by which all disks are slower before a leader favours one learner.
+const COMMIT_DELAY_SLOWNESS: u64 = 512;
+/// How often a rejoining learner's link to the leader breaks.
+const REJOINS: usize = 3;
+
+/// The percentage of muted leaders whose packets still reach one server.
+const SPARED_SERVER_PERCENT: usize = 25;
+/// The percentage of muted leaders that then crash.
+const CRASH_PERCENT: usize = 70;
+/// The percentage of truncations that a power failure interrupts.
+const TRUNCATION_CRASH_PERCENT: usize = 30;
+/// The percentage of the other truncations in which a call fails.
+const FAILING_TRUNCATION_PERCENT: usize = 30;
+
 /// What happens to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LeaderFault {
-    /// Its packets to the other servers are lost.
+    /// The leader's packets to the other servers are lost.
     Muted {
         /// The server that still receives them, if any.
         except: Option<NodeId>,
     },
-    /// It is cut off from the other servers.
+    /// The leader is cut off from the other servers.
     Isolated {
-        /// The server that stays connected to it.
+        /// The server that stays connected to the leader.
         except: NodeId,
     },
-    /// It crashes.
+    /// The leader crashes.
     Crash(Crash),
-    /// It gets SIGTERM.
+    /// The leader gets SIGTERM.
     Stop,
     /// The replica of this server stalls.
     StallOther(NodeId),
-    /// It loses power during its next truncation.
+    /// The leader loses power during its next truncation.
     CrashInTruncation {
         /// The number of disk operations from the start of the truncation to the crash.
         operations: u64,
     },
-    /// The first one of these calls fails in its next truncation.
+    /// The first one of these calls fails in the leader's next truncation.
     FailingTruncation(Calls),
-    /// Its packets to one server are slow.
+    /// The leader's packets to one server are slow.
     SlowLink {
         /// The receiver.
         to: NodeId,
         /// The additional latency.
         extra_us: Micros,
     },
-    /// Its disk is slow, so that its followers can commit without it.
+    /// The leader's disk is slow, so that its followers can commit without it.
     SlowDisk {
         /// The factor by which every operation's latency is multiplied.
         times: u64,
     },
-    /// Its connections to this server are reset.
+    /// The leader's connections to this server are reset.
     Break(NodeId),
-    /// Its thread with this role stalls.
+    /// The leader's thread with this role stalls.
     Stall(&'static str),
 }
 
@@ -119,12 +140,13 @@ impl LeaderFault {
 
 /// Generates the faults with which a leader loses its last proposals.
 pub(super) fn lose_proposals(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = limits.span / 8 + random.bits() % (limits.span * 3 / 4);
+    let begin_window = limits.span * 3 / 4;
+    let begin = limits.draw_begin_after_warm_up(random, begin_window);
     let fails_at = begin + MUTED.draw(random);
-    let returns_at = fails_at + 1 + random.bits() % DOWN_MAX;
+    let returns_at = fails_at + random.micros_up_to(DOWN_MAX);
     let end = returns_at.min(limits.span);
 
-    let spared = if random.chance(25) {
+    let spared = if random.chance(SPARED_SERVER_PERCENT) {
         Some(random.below(limits.servers))
     } else {
         None
@@ -132,7 +154,7 @@ pub(super) fn lose_proposals(random: &mut Random, limits: &PlanLimits) -> Vec<Pl
     let muted = LeaderFault::Muted { except: spared }.among(limits.servers);
     let mut faults = vec![PlannedFault::new(begin, end, muted)];
 
-    if random.chance(70) {
+    if random.chance(CRASH_PERCENT) {
         let how = random.pick(&[Crash::Process, Crash::Power]);
         let crash = LeaderFault::Crash(how).among(limits.servers);
         faults.push(PlannedFault::new(fails_at, end, crash));
@@ -148,10 +170,10 @@ pub(super) fn lose_proposals(random: &mut Random, limits: &PlanLimits) -> Vec<Pl
 
 /// Draws the fault that hits a leader's next truncation, in about half of the cases.
 fn draw_truncation_fault(random: &mut Random) -> Option<LeaderFault> {
-    if random.chance(30) {
+    if random.chance(TRUNCATION_CRASH_PERCENT) {
         let operations = random.below(TRUNCATION_OPERATIONS) as u64;
         Some(LeaderFault::CrashInTruncation { operations })
-    } else if random.chance(30) {
+    } else if random.chance(FAILING_TRUNCATION_PERCENT) {
         let rarer_calls = random.pick(&[Calls::Opens, Calls::Allocations, Calls::DirectorySyncs]);
         let calls = random.pick(&[Calls::Removals, rarer_calls]);
         Some(LeaderFault::FailingTruncation(calls))
@@ -162,7 +184,8 @@ fn draw_truncation_fault(random: &mut Random) -> Option<LeaderFault> {
 
 /// Generates faults that make a leader lose many proposals, and that disturb the removal of their segments.
 pub(super) fn lose_segments(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = limits.span / 8 + random.bits() % (limits.span / 8);
+    let begin_window = limits.span / 8;
+    let begin = limits.draw_begin_after_warm_up(random, begin_window);
     let operations = random.below(TRUNCATION_OPERATIONS) as u64;
     let calls = random.pick(&[Calls::Removals, Calls::Removals, Calls::Opens]);
     let in_truncation = random.pick(&[
@@ -188,11 +211,17 @@ pub fn disturb_truncation(servers: usize, within: Range<Micros>, in_truncation: 
 /// Generates the faults with which a leader crashes while slow disks delay its commits, and one learner is ahead of the
 /// others.
 pub(super) fn favour_learner(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = limits.span / 8 + random.bits() % (limits.span / 4);
-    let isolated_at = begin + limits.span / 8;
+    let begin_window = limits.span / 4;
+    let begin = limits.draw_begin_after_warm_up(random, begin_window);
+    let slow_duration = limits.span / 8;
+    let isolated_at = begin + slow_duration;
+
     let mut faults = favour_last_server(random, limits.servers, isolated_at..limits.span);
     for node in 0..limits.servers {
-        let slow_disk = Fault::SlowDisk { node, times: 512 };
+        let slow_disk = Fault::SlowDisk {
+            node,
+            times: COMMIT_DELAY_SLOWNESS,
+        };
         faults.push(PlannedFault::new(begin, isolated_at, slow_disk));
     }
     faults
@@ -204,7 +233,8 @@ pub(super) fn favour_learner(random: &mut Random, limits: &PlanLimits) -> Vec<Pl
 pub fn favour_last_server(random: &mut Random, servers: usize, within: Range<Micros>) -> Vec<PlannedFault> {
     let last_server = servers - 1;
     let fails_at = within.start + MUTED.draw(random);
-    let end = (fails_at + 1 + random.bits() % DOWN_MAX).min(within.end);
+    let returns_at = fails_at + random.micros_up_to(DOWN_MAX);
+    let end = returns_at.min(within.end);
     vec![
         PlannedFault::new(
             within.start,
@@ -217,39 +247,49 @@ pub fn favour_last_server(random: &mut Random, servers: usize, within: Range<Mic
 
 /// Generates a slow link, on which a learner falls behind the commits.
 pub(super) fn delay_learner(random: &mut Random, limits: &PlanLimits) -> PlannedFault {
-    let begin = limits.span / 8 + random.bits() % (limits.span / 4);
+    let begin_window = limits.span / 4;
+    let begin = limits.draw_begin_after_warm_up(random, begin_window);
     let learner = random.below(limits.servers);
-    let extra_us = (50 + random.bits() % 150) * MILLI;
+    let extra_us = random.whole_millis_in(SLOW_LINK_DELAY_MS);
     let fault = LeaderFault::SlowLink { to: learner, extra_us }.among(limits.servers);
-    PlannedFault::new(begin, begin + limits.span / 2, fault)
+    let duration = limits.span / 2;
+    PlannedFault::new(begin, begin + duration, fault)
 }
 
 /// Generates the faults with which a follower falls behind, and catches up while the leader's disk is slow.
 pub(super) fn outrun_disk(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = random.bits() % (limits.span / 2);
-    let returns_at = begin + 1 + random.bits() % (limits.span / 4);
-    let times = 32 << random.below(5);
+    // The three fractions add up to less than the fault phase, so both faults end in time.
+    let begun_by = limits.span / 2;
+    let pause_max = limits.span / 4;
+    let catch_up_time = limits.span / 5;
+
+    let begin = random.micros_in(0..begun_by);
+    let returns_at = begin + random.micros_up_to(pause_max);
+    let times = random.doubling_in(LEADER_DISK_SLOWNESS);
     let slow_disk = LeaderFault::SlowDisk { times }.among(limits.servers);
     let follower = random.below(limits.servers);
     vec![
-        PlannedFault::new(begin, returns_at + limits.span / 5, slow_disk),
+        PlannedFault::new(begin, returns_at + catch_up_time, slow_disk),
         PlannedFault::new(begin, returns_at, Fault::Pause { node: follower }),
     ]
 }
 
 /// Generates the faults with which learners rejoin their leader while its proposals wait for slow disks.
 pub(super) fn rejoin_early(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = random.bits() % (limits.span / 2);
-    let end = begin + limits.span / 3;
+    let begun_by = limits.span / 2;
+    let duration = limits.span / 3;
+    let begin = random.micros_in(0..begun_by);
+    let end = begin + duration;
+
     let spared = random.below(limits.servers);
     let mut faults = Vec::new();
     for node in (0..limits.servers).filter(|node| *node != spared) {
-        let times = 256 << random.below(3);
+        let times = random.doubling_in(REJOIN_DISK_SLOWNESS);
         faults.push(PlannedFault::new(begin, end, Fault::SlowDisk { node, times }));
     }
 
-    for _ in 0..3 {
-        let breaks_at = begin + random.bits() % (end - begin);
+    for _ in 0..REJOINS {
+        let breaks_at = random.micros_in(begin..end);
         let fault = LeaderFault::Break(spared).among(limits.servers);
         faults.push(PlannedFault::new(breaks_at, end, fault));
     }
@@ -258,7 +298,8 @@ pub(super) fn rejoin_early(random: &mut Random, limits: &PlanLimits) -> Vec<Plan
 
 /// Generates a stall that the leader survives.
 pub(super) fn stall(random: &mut Random, limits: &PlanLimits) -> PlannedFault {
-    let begin = limits.span / 8 + random.bits() % (limits.span / 2);
+    let begin_window = limits.span / 2;
+    let begin = limits.draw_begin_after_warm_up(random, begin_window);
     let end = (begin + STALL.draw(random)).min(limits.span);
     let role = random.pick(&["replica", "link"]);
     PlannedFault::new(begin, end, LeaderFault::Stall(role).among(limits.servers))

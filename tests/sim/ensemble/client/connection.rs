@@ -4,6 +4,7 @@ use super::link::{Link, Received};
 use super::watches::Watches;
 use super::{Client, FirstXid, HANDSHAKE_TIMEOUT, ORDINARY_USERS, USERS, last_write};
 use crate::ensemble::{CLIENT_PORT, Process, Report};
+use crate::faults::ranges::RandomRanges;
 use crate::model::request::{Action, Dialect, FLAGS_PATH, OpResult, Request};
 use crate::model::wire::encode::Handshake;
 use crate::schedule::{MILLI, Micros};
@@ -100,7 +101,7 @@ impl Client {
             FirstXid::Reuse => (link.next_xid - link.outstanding().len() as i32).max(1),
         };
 
-        let retries_at = context.steady() + context.random().bits() % BACKOFF_MAX;
+        let retries_at = context.steady() + context.random().micros_in(0..BACKOFF_MAX);
         self.sleeps_until = self.sleeps_until.max(retries_at);
     }
 

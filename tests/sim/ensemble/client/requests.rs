@@ -14,6 +14,7 @@ use support::wire::code::{NO_NODE, NODE_EXISTS};
 use super::workload::{Focus, Workload};
 use crate::choice::pick_weighted;
 use crate::ensemble::Setup;
+use crate::faults::ranges::RandomRanges;
 use crate::model::acl::Acl;
 use crate::model::limits::{QUOTA_LIMITS, QUOTA_ROOT, QUOTA_USAGE, quota_path};
 use crate::model::request::{
@@ -74,6 +75,15 @@ const IF_NOT_EXISTS_PERCENT: usize = 30;
 const ANCESTOR_IF_NOT_EXISTS_PERCENT: usize = 100;
 /// The value of a quota that is not set.
 const NO_QUOTA: i32 = -1;
+
+/// The percentage of checks that expect a znode to be absent, if Keeper's extensions are in use.
+const ABSENCE_CHECK_PERCENT: usize = 50;
+/// The percentage of listings in a multiRead that list the parent of the chosen znode.
+const PARENT_LISTING_PERCENT: usize = 50;
+/// The percentage of sequential znodes that are made ephemeral. Containers always are.
+const EPHEMERAL_SEQUENTIAL_PERCENT: usize = 50;
+/// The percentage of persistent watches that are recursive.
+const RECURSIVE_WATCH_PERCENT: usize = 50;
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug)]
@@ -308,7 +318,8 @@ impl Requests {
     fn create_with_ancestors(&mut self, path: &str) -> Request {
         let mut paths: Vec<&str> = ancestry(path).filter(|path| *path != "/").collect();
         if self.dialect != Dialect::All {
-            paths.truncate(1 + self.random.below(paths.len()));
+            let kept = self.random.number_in(1..=paths.len());
+            paths.truncate(kept);
         }
 
         let mut ops = Vec::new();
@@ -324,7 +335,7 @@ impl Requests {
 
     /// Chooses a multi. Operations on the `shared` znode are frequent, because they depend on each other.
     fn multi(&mut self, shared: &Path) -> Request {
-        let count = 1 + self.random.below(OPS_MAX);
+        let count = self.random.number_in(1..=OPS_MAX);
         Request::Multi((0..count).map(|_| self.multi_op(shared)).collect())
     }
 
@@ -337,7 +348,7 @@ impl Requests {
         } else {
             self.likely_existing_path()
         };
-        let checks_absence = self.dialect == Dialect::All && self.random.chance(50);
+        let checks_absence = self.dialect == Dialect::All && self.random.chance(ABSENCE_CHECK_PERCENT);
 
         match kind {
             MultiOp::Create => self.create(&path),
@@ -408,7 +419,7 @@ impl Requests {
     /// Chooses a multiRead. Some take several turns. With Keeper's extensions, some exceed `jute.maxbuffer`, and their
     /// reply may be streamed.
     fn multi_read(&mut self) -> Request {
-        let count = 1 + self.random.below(OPS_MAX);
+        let count = self.random.number_in(1..=OPS_MAX);
         let ops: Vec<Op> = (0..count).map(|_| self.read_op()).collect();
 
         let short_weight = if self.workload.focus == Focus::Scans { 2 } else { 20 };
@@ -450,7 +461,7 @@ impl Requests {
         };
 
         let path = self.likely_existing_path();
-        if matches!(action, Action::GetChildren { .. }) && self.random.chance(50) {
+        if matches!(action, Action::GetChildren { .. }) && self.random.chance(PARENT_LISTING_PERCENT) {
             let (parent, _) = split(&path);
             return Op::new(parent, action);
         }
@@ -469,7 +480,7 @@ impl Requests {
     fn create_sequential(&mut self) -> Op {
         let mut create = self.new_znode("/s");
         create.is_sequential = true;
-        if create.mode == Mode::Container || self.random.chance(50) {
+        if create.mode == Mode::Container || self.random.chance(EPHEMERAL_SEQUENTIAL_PERCENT) {
             create.mode = Mode::Ephemeral;
         }
         let prefix = self.random.pick(&["/s", "/s", "/p0/s", "/q/s", "/q/"]);
@@ -515,9 +526,10 @@ impl Requests {
 
     fn change_watches(&mut self, path: &str) -> Op {
         let selector = self.random.pick(&WatchSelector::ALL);
+        // Half of the changes are removals.
         let action = match self.random.below(4) {
             0 => Action::AddWatch {
-                is_recursive: self.random.chance(50),
+                is_recursive: self.random.chance(RECURSIVE_WATCH_PERCENT),
             },
             1 => Action::CheckWatches(selector),
             _ => Action::RemoveWatches(selector),

@@ -1,4 +1,4 @@
-//! What the clients of a run do. The seed draws it, so that each run concentrates on a few things.
+//! What the clients of a run do. The workload is drawn from the seed, so that each run concentrates on a few things.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,6 +9,7 @@ use support::random::Random;
 use super::requests::{KINDS, Kind};
 use crate::choice::pick_weighted;
 use crate::ensemble::{PORT_SHIFT, line, shifted_line};
+use crate::faults::ranges::RandomRanges;
 use crate::faults::{Profile, disable_random_subset};
 use crate::model::Session;
 use crate::model::request::Request;
@@ -41,6 +42,17 @@ const FOCUSES: [(Focus, u32); 6] = [
     (Focus::Limits, 2),
     (Focus::Scans, 2),
 ];
+
+/// The percentage of reconfigs that change several members.
+const SEVERAL_CHANGES_PERCENT: usize = 50;
+/// The percentage of reconfigs that only remove members.
+const ONLY_REMOVES_PERCENT: usize = 35;
+/// The percentage of the other reconfigs that add their server as an observer.
+const OBSERVER_PERCENT: usize = 25;
+/// The percentage of the other reconfigs that also remove a member.
+const ALSO_REMOVES_PERCENT: usize = 15;
+/// The percentage of additions of the first server that give it other ports.
+const SHIFTED_PORTS_PERCENT: usize = 50;
 
 /// The behaviour of all clients with random requests.
 #[derive(Clone, Debug)]
@@ -251,7 +263,7 @@ impl Workload {
                 self.reconnect_percent = match self.focus {
                     Focus::Sessions => random.pick(&[2, 25]),
                     _ => {
-                        let percent_min = random.below(2);
+                        let percent_min = random.number_in(0..=1);
                         let percent_max = 4;
                         self.reconnect_percent.clamp(percent_min, percent_max)
                     }
@@ -335,7 +347,7 @@ impl Workload {
 
     /// Chooses the request of `transfer-leader --to`, `drain` or `close-session`.
     pub fn choose_control(&self, servers: usize, random: &mut Random) -> Request {
-        let member = random.below(servers) as i64 + 1;
+        let member = random.number_in(1..=servers) as i64;
         let transfer = |successor, draining| ControlRequest::TransferLeader {
             successor,
             draining,
@@ -390,8 +402,8 @@ pub fn choose_reconfig(servers: usize, random: &mut Random) -> Request {
     let node = random.below(servers);
     let sid = node + 1;
     let next_sid = sid + 1;
-    let changes_several = random.chance(50);
-    let only_removes = random.chance(35);
+    let changes_several = random.chance(SEVERAL_CHANGES_PERCENT);
+    let only_removes = random.chance(ONLY_REMOVES_PERCENT);
     if only_removes {
         let leaving = if changes_several {
             format!("{sid},{next_sid}")
@@ -404,16 +416,25 @@ pub fn choose_reconfig(servers: usize, random: &mut Random) -> Request {
         };
     }
 
-    let role = if random.chance(25) { "observer" } else { "participant" };
-    // Only one server ever moves. Two that have missed each other's move could never meet again.
-    let shift = if node == 0 && random.chance(50) { PORT_SHIFT } else { 0 };
+    let role = if random.chance(OBSERVER_PERCENT) {
+        "observer"
+    } else {
+        "participant"
+    };
+    // Only the first server ever changes its ports. Two servers that missed each other's change could never connect
+    // again.
+    let shift = if node == 0 && random.chance(SHIFTED_PORTS_PERCENT) {
+        PORT_SHIFT
+    } else {
+        0
+    };
     let mut joining = Vec::new();
     if changes_several {
         joining.extend((0..node).map(|earlier| line(earlier, "participant")));
     }
     joining.push(shifted_line(node, role, shift));
 
-    let also_removes = random.chance(15);
+    let also_removes = random.chance(ALSO_REMOVES_PERCENT);
     let leaving = also_removes.then(|| next_sid.to_string());
     Request::Reconfig {
         joining: Some(joining.join(",")),

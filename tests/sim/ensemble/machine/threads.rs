@@ -25,7 +25,7 @@ const LOOKUP_POOLS: [&str; 2] = ["names", "dns"];
 const SLOW_LOOKUP_MAX: usize = 1_500_000;
 /// The longest time, in microseconds, for which the kernel runs something else instead of an executor.
 const PREEMPTION_MAX: usize = 3000;
-/// If sliced work is slow: the percentage of its steps after which the executor also waits for a CPU.
+/// The percentage of steps after which an executor also waits for a CPU, while it does slow sliced work.
 const SLOW_STEP_PERCENT: usize = 20;
 
 /// A thread or a call that the server has started, and that [`Threads`] does not run yet.
@@ -67,7 +67,7 @@ struct Call {
 }
 
 impl Thread {
-    /// Returns when it can take its next step, unless something wakes it earlier.
+    /// Returns the time at which the executor can take its next step, unless something wakes it earlier.
     fn next_step(&self, stalled: &[&str]) -> Option<Micros> {
         if stalled.iter().any(|role| self.name.contains(role)) {
             return None;
@@ -98,7 +98,8 @@ impl Threads {
         }
     }
 
-    /// Runs everything that can run at the time `now`. Returns when something can run next. `machine` must be entered.
+    /// Runs everything that can run at the time `now`. Returns the time at which something can run next. `machine` must
+    /// be entered.
     pub fn run(&mut self, machine: &Machine, now: Micros) -> Option<Micros> {
         loop {
             self.adopt_submitted(machine, now);

@@ -66,9 +66,9 @@ pub struct Tamperer {
 
 struct Unanswered {
     xid: i32,
-    /// Whether it was sent on the current connection.
+    /// Whether the request was sent on the current connection.
     is_sent: bool,
-    /// Its reply, if that has overtaken an earlier request.
+    /// The request's reply, if that reply has overtaken an earlier request.
     withheld: Option<Vec<u8>>,
 }
 
@@ -87,7 +87,7 @@ impl Tamperer {
             request.is_sent = false;
         }
         match (self.bug, ProxyHello::find(&frame), decode(&frame)) {
-            // Without the record that declares a move, the leader cannot refuse it.
+            // Without the record that declares a move, the leader cannot refuse the move.
             (Some(ProxyBug::TakesSessionBack), Some(hello), Ok(request)) => hello.append_to(request),
             // The last byte names the client's extensions, and is 0 while the client can still ask for them.
             (Some(ProxyBug::ForgetsFlags), Some(_), _) if frame.last() != Some(&0) => frame[..frame.len() - 1].to_vec(),

@@ -19,6 +19,7 @@ use super::wires::{FrameKind, Wires};
 use crate::ensemble::program::{Program, WAKE_UP};
 use crate::ensemble::{CLIENT_PORT, Process, Setup, host, machine};
 use crate::faults::Fault;
+use crate::faults::ranges::RandomRanges;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
 use crate::world::{Context, Event};
@@ -37,6 +38,9 @@ const STARTED_BY: Micros = SECOND;
 const SEAMLESS_PAUSE: Micros = 400 * MILLI;
 /// The longest time for which a member is out in `rolling`. A proxy need not hide a break on another member meanwhile.
 const OUTAGE_MAX: Micros = 1400 * MILLI;
+
+/// The percentage of breaks at a reply or an event that begin with a silence.
+const SILENCE_PERCENT: usize = 50;
 
 /// A simulated proxy.
 pub struct Proxy {
@@ -118,13 +122,14 @@ impl Proxy {
             self.is_seamless && context.time_since_last_fault().is_some_and(|time| time < OUTAGE_MAX);
         let may_break = !context.is_quiet() && context.world_time() >= self.spared_until && !is_second_failure;
         while let Some((bytes, kind)) = self.wires.next_frame(conn, context) {
-            let breaks = may_break && context.random().below(1000) < self.break_permille(kind);
+            let breaks = may_break && context.random().chance_permille(self.break_permille(kind));
             if breaks && self.is_seamless {
                 self.spared_until = context.world_time() + SEAMLESS_PAUSE;
             }
 
-            // The member still gets requests, so the move must find many results and events.
-            if breaks && matches!(kind, FrameKind::Reply | FrameKind::Event) && context.random().chance(50) {
+            // A silent connection still carries requests to the member, so the move must find many results and events.
+            if breaks && matches!(kind, FrameKind::Reply | FrameKind::Event) && context.random().chance(SILENCE_PERCENT)
+            {
                 self.fall_silent(conn, context);
                 return;
             }
@@ -143,7 +148,7 @@ impl Proxy {
         } else {
             SILENCE_MAX
         };
-        let silence = context.random().bits() % silence_max;
+        let silence = context.random().micros_in(0..silence_max);
         context.note(|| format!("FAULT the connection c{} falls silent", conn.0));
         context.timer(silence + MILLI, WAKE_UP);
         self.silent.insert(conn, context.world_time() + silence);

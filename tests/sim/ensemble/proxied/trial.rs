@@ -1,5 +1,6 @@
 //! Derives an ensemble, its proxies, its clients and its faults from a seed.
 
+use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 use client::balance::POLICIES;
@@ -12,19 +13,29 @@ use crate::ensemble::checker::NoProtocolChecker;
 use crate::ensemble::client::workload::Focus;
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
 use crate::ensemble::{Process, Setup, features};
+use crate::faults::ranges::RandomRanges;
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile};
 use crate::network::{NodeId, only};
 use crate::run::{Outcome, Trial};
-use crate::schedule::{MILLI, SECOND};
+use crate::schedule::{MILLI, Micros, SECOND};
 use crate::trace::Detail;
 use crate::world::World;
 
 const PROXIES: usize = 2;
 const PIPELINE_WRITES: &str = "--pipeline-writes";
-/// The size of a server's ring of results that holds those of a whole run.
+/// A size at which a server's ring of results holds all results of a run.
 const RING_BYTES_MAX: usize = 4 << 20;
 /// The most faults of proxies in a run, in addition to those of the profile.
 const PROXY_FAULTS_MAX: usize = 3;
+
+/// The longest duration of a fault of a proxy.
+const PROXY_FAULT_DURATION_MAX: Micros = 3 * SECOND;
+/// The number of outputs that take effect before a proxy crashes in the middle of a turn.
+const OUTPUTS_BEFORE_CRASH: RangeInclusive<usize> = 0..=2;
+/// The percentage of runs whose members have a port for the PROXY protocol.
+const HEADER_PORT_PERCENT: usize = 50;
+/// The percentage of runs whose proxies pipeline writes, among those in which clients may notice faults.
+const PIPELINE_WRITES_PERCENT: usize = 50;
 
 /// Runs ensembles behind proxies under one fault profile.
 #[derive(Debug)]
@@ -63,7 +74,7 @@ impl ProxyTrial {
                 format!("--policy={policy_name}"),
                 format!("--threads={}", random.pick(&[1, 1, 2])),
             ],
-            has_header_port: random.chance(50),
+            has_header_port: random.chance(HEADER_PORT_PERCENT),
             direct_percent: 15,
             break_percent: 0,
             is_seamless: self.is_seamless(),
@@ -131,7 +142,7 @@ impl ProxyTrial {
         let (interval_ms, timeout_ms) = random.pick(&[(100, 700), (40, 150)]);
         proxies.flags.push(format!("--check-interval-ms={interval_ms}"));
         proxies.flags.push(format!("--check-timeout-ms={timeout_ms}"));
-        if random.chance(50) || self.bug == Some(ProxyBug::RepeatsReads) {
+        if random.chance(PIPELINE_WRITES_PERCENT) || self.bug == Some(ProxyBug::RepeatsReads) {
             proxies.flags.push(PIPELINE_WRITES.to_owned());
         }
 
@@ -212,7 +223,8 @@ impl Trial for ProxyTrial {
         let (params, proxies) = self.draw(&mut random);
         let mut plan = self.ensemble.draw_plan(&mut random, &params);
         if !self.is_seamless() && self.ensemble.profile != Profile::Lasting {
-            for _ in 0..random.below(PROXY_FAULTS_MAX + 1) {
+            let fault_count = random.number_in(0..=PROXY_FAULTS_MAX);
+            for _ in 0..fault_count {
                 let proxy = proxies.nodes.start + random.below(PROXIES);
                 plan.faults.push(proxy_fault(&mut random, proxy, &params));
             }
@@ -258,12 +270,13 @@ impl ProxyTrial {
 /// Pauses or kills a proxy, fails its name lookups, or resets or cuts its connections to another node.
 fn proxy_fault(random: &mut Random, node: NodeId, params: &RunParams) -> PlannedFault {
     let other = random.below(params.nodes - PROXIES);
+    // Pauses and resets are twice as likely as each of the other faults.
     let fault = match random.below(7) {
         0 | 1 => Fault::Pause { node },
         2 => Fault::Crash {
             node,
             how: Crash::Process,
-            when: CrashPoint::MidTurn(random.below(3)),
+            when: CrashPoint::MidTurn(random.number_in(OUTPUTS_BEFORE_CRASH)),
         },
         3 => Fault::Partition {
             one: only(node),
@@ -272,7 +285,9 @@ fn proxy_fault(random: &mut Random, node: NodeId, params: &RunParams) -> Planned
         4 => Fault::NoDns { node },
         _ => Fault::Break { one: node, other },
     };
-    let begin = random.bits() % params.span;
-    let end = (begin + 1 + random.bits() % (3 * SECOND)).min(params.span);
+
+    let begin = random.micros_in(0..params.span);
+    let duration = random.micros_up_to(PROXY_FAULT_DURATION_MAX);
+    let end = (begin + duration).min(params.span);
     PlannedFault::new(begin, end, fault)
 }

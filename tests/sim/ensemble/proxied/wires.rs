@@ -49,7 +49,7 @@ struct Link {
     member: NodeId,
     /// The client's connection, if a header has named it.
     client: Option<StreamId>,
-    /// Whether it goes to the PROXY protocol port.
+    /// Whether the connection goes to the PROXY protocol port.
     has_header: bool,
     /// Whether the proxy has yet to send the PROXY protocol header.
     awaits_header: bool,
@@ -238,7 +238,8 @@ impl Tap for Wires {
             link.awaits_header = false;
             link.client = header.addresses.map(|(client, _)| stream_from(client));
             let header_bytes = link.sent.drain(..len);
-            // Without such a port, the proxy sends the header only for this tap, and the member must not get it.
+            // Without such a port, the proxy sends the header only for this tap, and the member must not get the
+            // header.
             if self.has_header_port {
                 forwarded_bytes.extend(header_bytes);
             }

@@ -43,7 +43,7 @@ pub async fn advance(client: &Client, may_hide: bool) -> Result<i64, ClientError
 
     match transaction.commit().await {
         Ok(_) => Ok(generation_before + 1),
-        // Another client has written it first.
+        // Another client has written this generation first.
         Err(error) if error.is(Code::NoNode) || error.is(Code::NodeExists) => Ok(generation_before),
         Err(error) => Err(error),
     }

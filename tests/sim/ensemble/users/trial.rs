@@ -7,6 +7,7 @@ use super::checker::RecipeChecker;
 use super::{ClientBug, ROOT, Recipe, RecipeSetup};
 use crate::ensemble::Process;
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
+use crate::faults::ranges::RandomRanges;
 use crate::faults::{FaultPlan, PlanLimits, Profile};
 use crate::run::{Outcome, Trial};
 use crate::trace::Detail;
@@ -30,7 +31,7 @@ impl RecipeTrial {
         let recipe = self.recipe.unwrap_or(random.pick(&Recipe::ALL));
         let recipes = RecipeSetup {
             recipe,
-            users: 2 + random.below(3),
+            users: random.number_in(2..=4),
             bug: self.bug,
         };
         (params, recipes)

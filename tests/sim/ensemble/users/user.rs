@@ -1,5 +1,7 @@
 //! Drives a client session over simulated streams, as `client::sockets` does over real sockets.
 
+use std::ops::RangeInclusive;
+
 use client::balance::Policy;
 use client::connect_string::Address;
 use client::core::{Action, Core, SessionConfig};
@@ -10,6 +12,7 @@ use ids::Millis;
 use super::workload::{EventSink, run_workload};
 use super::{ClientBug, RecipeSetup};
 use crate::ensemble::{CLIENT_PORT, Process, Report, Setup, host, node_of};
+use crate::faults::ranges::RandomRanges;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
 use crate::tasks::Tasks;
@@ -17,6 +20,9 @@ use crate::world::{Context, Event};
 
 /// The connect timeout. The session's own timeout is shorter.
 const CONNECT_TIMEOUT: Micros = 5 * SECOND;
+
+/// The session timeout that a user requests.
+const SESSION_TIMEOUT_MS: RangeInclusive<usize> = 1000..=3999;
 
 /// A simulated process that uses a recipe.
 pub struct User {
@@ -39,7 +45,7 @@ impl User {
         };
         let servers = (0..setup.servers).map(address).collect();
         let servers = Servers::new(servers, Policy::Random, context.random().bits());
-        let timeout_ms = 1000 + context.random().below(3000) as i32;
+        let timeout_ms = context.random().number_in(SESSION_TIMEOUT_MS) as i32;
         let config = SessionConfig::with_timeout(timeout_ms);
         let client = Client::new(servers, config, now(context), context.random().bits());
         if let Some(ClientBug::Session(bug)) = recipes.bug {

@@ -258,7 +258,7 @@ async fn read_topic(client: &Client, sink: &EventSink) -> Outcome {
     Ok(())
 }
 
-/// Keeps one cache until the faults have ended. After each write, waits until the cache has it.
+/// Keeps one cache until the faults have ended. After each write, waits until the cache has that write.
 async fn follow_cache(setup: RecipeSetup, client: &Client, sink: &EventSink) -> Outcome {
     let cached = Cache::start(client, ROOT, Depth::All).await?;
     let mut copy = cached.snapshot().view().clone();

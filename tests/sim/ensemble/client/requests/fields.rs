@@ -3,6 +3,7 @@
 use super::{BRANCH, LIMITED, NESTED, Requests};
 use crate::choice::pick_weighted;
 use crate::ensemble::client::workload::PathWeights;
+use crate::faults::ranges::RandomRanges;
 use crate::model::acl::{self, Acl, AclEntry, User};
 use crate::model::request::{ANY_VERSION, Action, Create, Dialect, ListForm, Mode};
 use crate::model::{Data, Path, join, split};
@@ -114,6 +115,7 @@ impl Requests {
         }
 
         let depth = last.matches('/').count();
+        // A quarter of the cases go up to the parent, and a quarter go down to a child, if the depth allows that.
         Some(match self.random.below(4) {
             0 if depth > 1 => {
                 let (parent, _) = split(&last);
@@ -178,7 +180,7 @@ impl Requests {
             ModeKind::Ephemeral => Mode::Ephemeral,
             ModeKind::Container => Mode::Container,
             ModeKind::Ttl => Mode::Ttl {
-                ms: 1 + self.random.below(TTL_MAX_MS) as i64,
+                ms: self.random.number_in(1..=TTL_MAX_MS) as i64,
             },
         };
 
