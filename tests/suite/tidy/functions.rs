@@ -34,10 +34,20 @@ fn function_len(lines: &[&str]) -> usize {
     // rustfmt indents the last line like the first. It is a closing brace, or the end of a signature without a body.
     let indent = &signature[..signature.len() - signature.trim_start().len()];
     let is_last = |line: &str| {
-        line.strip_prefix(indent)
-            .is_some_and(|rest| rest == "}" || rest.ends_with(");"))
+        let Some(rest) = line.strip_prefix(indent) else {
+            return false;
+        };
+        let ends_signature = rest.starts_with(')') && rest.ends_with(';');
+        rest == "}" || ends_signature
     };
     lines.iter().take_while(|line| !is_last(line)).count() + 1
+}
+
+/// Regression: any statement that ended with `);` was taken for the end of its function.
+#[test]
+fn a_call_does_not_end_a_function() {
+    let function = ["fn twice() {", "    once();", "    once();", "}"];
+    assert_eq!(function_len(&function), function.len());
 }
 
 #[test]
