@@ -66,29 +66,33 @@ impl Heartbeats {
     pub fn on_tick(&mut self, member: &mut Member, election: &mut ElectionPort, now: Millis) {
         self.observe_stall(member, now);
         let partners = partners(member);
-        let handled_at = self.prepared.pulse.get();
-        let timing = self.prepared.timing;
-        let lag_ms = self.ticked_at.to_i64() - handled_at.to_i64();
+        let previous_tick = self.ticked_at;
+        // Read this before the new tick is posted, because the link role may handle that at once.
+        let last_handled_tick = self.prepared.pulse.get();
         self.ticked_at = now;
         member.link().post(ToLink::Tick(self.prepared.pulse.clone(), now));
 
-        // If this member's link role runs on another executor and has not handled the recent ticks, it is not reading
-        // the sockets either, so the learners only seem silent. Only a leader postpones suspicion for this reason. A
-        // learner that did so would keep serving clients whose sessions the leader is expiring.
-        let is_link_stalled = !member.link().is_near() && (timing.after_ms..timing.until_ms).contains(&lag_ms);
-        if is_link_stalled && member.leader_link().is_none() {
+        // A stalled link role is not reading the sockets either, so the learners only seem silent. Only a leader
+        // postpones suspicion for this reason. A learner that did so would keep serving clients whose sessions the
+        // leader is expiring.
+        let link_lag_ms = previous_tick.to_i64() - last_handled_tick.to_i64();
+        let is_learner = member.leader_link().is_some();
+        if self.is_link_stalled(member, link_lag_ms) && !is_learner {
             for (_, link) in &partners {
-                self.postpone_suspicion(member, *link, Stalled::OwnLink, handled_at);
+                self.postpone_suspicion(member, *link, Stalled::OwnLink, last_handled_tick);
             }
         }
 
-        let mut sockets = Vec::new();
-        for (sid, _) in partners {
-            if let Some(conn) = election.drive(member, |manager, clock, out| manager.keep_connected(sid, clock, out)) {
-                sockets.push(SocketId::from_u64(conn.0));
-            }
-        }
+        let sockets = keep_connected(member, election, &partners);
         self.prepare(member, sockets);
+    }
+
+    /// Returns whether the link role, which is `lag_ms` late in handling the ticks, is in a stall that postpones
+    /// suspicion. A link role on the replica's executor cannot stall by itself.
+    fn is_link_stalled(&self, member: &Member, lag_ms: i64) -> bool {
+        let timing = &self.prepared.timing;
+        let shares_executor = member.link().is_near();
+        !shares_executor && (timing.after_ms..timing.until_ms).contains(&lag_ms)
     }
 
     /// Gives the heartbeat thread a new heartbeat for `sockets`, if anything has changed. Between terms the heartbeat
@@ -145,6 +149,18 @@ impl Heartbeats {
 /// Returns the leader and the epoch, while this member serves.
 fn current_term(member: &Member) -> Option<(Sid, Epoch)> {
     Some((member.peer().leader()?, member.peer().epochs().current))
+}
+
+/// Keeps an election connection to each partner, and returns the sockets of those that are connected.
+fn keep_connected(member: &mut Member, election: &mut ElectionPort, partners: &[(Sid, LinkId)]) -> Vec<SocketId> {
+    let mut sockets = Vec::new();
+    for (sid, _) in partners {
+        let conn = election.drive(member, |manager, clock, out| manager.keep_connected(*sid, clock, out));
+        if let Some(conn) = conn {
+            sockets.push(SocketId::from_u64(conn.0));
+        }
+    }
+    sockets
 }
 
 /// Returns the members that expect this one to respond within `suspectAfterMs`, with their quorum connections.
