@@ -117,13 +117,13 @@ pub enum FindError {
     Io(#[from] io::Error),
     /// The directory contains no backup.
     #[error("there is no backup in {}", .0.display())]
-    Nothing(PathBuf),
+    NoBackup(PathBuf),
     /// The requested point is before the start of the backup.
     #[error("the requested point is before the start of the backup, which is {0}")]
-    Before(String),
+    BeforeStart(String),
     /// The zxid is after the end of the backup.
     #[error("the backup ends with {0}: use that zxid, or newest")]
-    Behind(Zxid),
+    AfterEnd(Zxid),
     /// The requested point is in a gap between two timelines, or after the time up to which the backup is known to be
     /// complete.
     #[error("{0}")]
@@ -139,16 +139,16 @@ pub enum FindError {
 /// See [`FindError`].
 pub fn find(backups: &Path, point: PointInTime) -> Result<StateLocation, FindError> {
     read_consistently(backups, |catalog| {
-        let (listing, upto) = locate(catalog, point)?;
-        let upto = upto.min(end_of(listing));
+        let (timeline, upto) = locate(catalog, point)?;
+        let upto = upto.min(end_of(timeline));
         if !matches!(point, PointInTime::Zxid(_)) {
             catalog
                 .check_extent()
-                .map_err(|damage| damage.with_advice(&listing.dir, Some(upto)))?;
+                .map_err(|damage| damage.with_advice(&timeline.dir, Some(upto)))?;
         }
         let last = catalog.timelines.iter().map(end_of).max().unwrap_or(upto);
         Ok(StateLocation {
-            dir: listing.dir.clone(),
+            dir: timeline.dir.clone(),
             upto,
             last,
         })
@@ -162,7 +162,7 @@ pub(super) fn locate(catalog: &Catalog, point: PointInTime) -> Result<(&Timeline
         catalog
             .check_manifest()
             .map_err(|damage| damage.with_advice(&catalog.dir, None))?;
-        return Err(FindError::Nothing(catalog.dir.clone()));
+        return Err(FindError::NoBackup(catalog.dir.clone()));
     };
     match point {
         PointInTime::Newest => Ok((newest, Zxid::MAX)),
@@ -173,64 +173,66 @@ pub(super) fn locate(catalog: &Catalog, point: PointInTime) -> Result<(&Timeline
 
 /// Returns the timeline that contains `zxid`, or the newest of several.
 fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles, FindError> {
-    let first = |listing: &TimelineFiles| listing.snapshots.first().map_or(Zxid::MAX, |snapshot| snapshot.zxid);
-    // The timelines that span `zxid`, newest first.
-    let mut spanning = Vec::new();
-    // The end and the index of each timeline that ends before `zxid`.
-    let mut earlier = Vec::new();
-    for (index, listing) in timelines.iter().enumerate().rev() {
-        if first(listing) > zxid {
-            continue;
-        }
-        let end = end_of(listing);
-        if zxid <= end {
-            spanning.push(listing);
-        } else {
-            earlier.push((end, index));
-        }
+    let spans_zxid = |timeline: &&TimelineFiles| first_zxid(timeline) <= zxid && zxid <= end_of(timeline);
+    let newest_first: Vec<&TimelineFiles> = timelines.iter().rev().filter(spans_zxid).collect();
+    match newest_first[..] {
+        [] => Err(explain_missing_zxid(timelines, zxid)),
+        [only] => Ok(only),
+        [newest, ..] => Ok(choose_timeline(&newest_first, zxid).unwrap_or(newest)),
     }
-    match spanning[..] {
-        [] => {}
-        [only] => return Ok(only),
-        [newest, ..] => return Ok(choose_timeline(&spanning, zxid).unwrap_or(newest)),
-    }
+}
 
-    // No timeline has the zxid, so it is before the backup, after it, or in a gap.
-    match earlier.into_iter().max() {
-        None => {
-            let start = timelines.iter().map(first).min().unwrap_or_default();
-            Err(FindError::Before(start.to_string()))
-        }
-        Some((end, index)) if index + 1 == timelines.len() => Err(FindError::Behind(end)),
-        Some((_, index)) => Err(uncovered(timelines, index, &zxid.to_string())),
+/// Returns the error for a zxid that no timeline spans. It is before the backup, after it, or in a gap.
+fn explain_missing_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> FindError {
+    // Of the timelines that end before the zxid, this one ends last.
+    let closest = timelines
+        .iter()
+        .enumerate()
+        .filter(|(_, timeline)| first_zxid(timeline) <= zxid)
+        .max_by_key(|(_, timeline)| end_of(timeline));
+    let Some((index, timeline)) = closest else {
+        let start = timelines.iter().map(first_zxid).min().unwrap_or_default();
+        return FindError::BeforeStart(start.to_string());
+    };
+
+    let is_newest = index + 1 == timelines.len();
+    if is_newest {
+        FindError::AfterEnd(end_of(timeline))
+    } else {
+        uncovered(timelines, index, &zxid.to_string())
     }
+}
+
+/// Returns the zxid of a timeline's oldest snapshot, or [`Zxid::MAX`] if it has none.
+fn first_zxid(timeline: &TimelineFiles) -> Zxid {
+    timeline.snapshots.first().map_or(Zxid::MAX, |snapshot| snapshot.zxid)
 }
 
 /// Returns the first of `timelines` that really contains the state `zxid`. Spanning the zxid is not enough: the
 /// timeline of a restored server spans the zxids that the restore has discarded, but lacks their transactions.
 fn choose_timeline<'t>(timelines: &[&'t TimelineFiles], zxid: Zxid) -> Option<&'t TimelineFiles> {
-    let mut matching = timelines.iter().filter(|listing| may_contain(listing, zxid));
-    let listing = matching.next()?;
+    let mut matching = timelines.iter().filter(|timeline| may_contain(timeline, zxid));
+    let timeline = matching.next()?;
     // A wiped server reuses zxids, so another timeline may have a different state with the same zxid. Warn about that.
     if let Some(other) = matching.find(|other| zxid < other.recorded_end()) {
-        let used = listing.dir.display();
+        let used = timeline.dir.display();
         let other = other.dir.display();
         tracing::warn!(
             "using {zxid} from the timeline {used}. It also occurs in {other}: pass that directory to use it instead"
         );
     }
-    Some(listing)
+    Some(timeline)
 }
 
 /// Returns false if the timeline skips this zxid. Damage is left to the replay, which reports it.
-fn may_contain(listing: &TimelineFiles, zxid: Zxid) -> bool {
-    if listing.snapshots.iter().any(|snapshot| snapshot.zxid == zxid) {
+fn may_contain(timeline: &TimelineFiles, zxid: Zxid) -> bool {
+    if timeline.snapshots.iter().any(|snapshot| snapshot.zxid == zxid) {
         return true;
     }
     // A zxid with counter 0 marks the start of an epoch, and has no transaction.
     let matches = |next: Zxid| next == zxid || (zxid.counter() == 0 && next.epoch() == zxid.epoch());
     let previous = Zxid::from_u64(zxid.to_u64().saturating_sub(1));
-    match LogReader::after(listing, previous).next_txn() {
+    match LogReader::after(timeline, previous).next_txn() {
         Ok(txn) => txn.is_some_and(|txn| matches(txn.zxid)),
         Err(_) => true,
     }
@@ -238,7 +240,7 @@ fn may_contain(listing: &TimelineFiles, zxid: Zxid) -> bool {
 
 /// Returns the timeline that covers `time`, and its last transaction at or before that time.
 fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles, Zxid), FindError> {
-    let begun_count = timelines.partition_point(|listing| listing.begun_ms <= time);
+    let begun_count = timelines.partition_point(|timeline| timeline.begun_ms <= time);
     let current = begun_count.checked_sub(1);
     // The neighbors may cover the time too. A timeline's start is rounded to seconds and comes from another clock than
     // its transactions, and its first snapshot can be older than that start.
@@ -247,11 +249,11 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
     let candidates = [current, previous, next];
     let mut first_damage = None;
     for index in candidates.into_iter().flatten() {
-        let Some(listing) = timelines.get(index) else {
+        let Some(timeline) = timelines.get(index) else {
             continue;
         };
-        match state_at(listing, time) {
-            Ok(Some(upto)) => return Ok((listing, upto)),
+        match state_at(timeline, time) {
+            Ok(Some(upto)) => return Ok((timeline, upto)),
             Ok(None) => {}
             Err(damage) => _ = first_damage.get_or_insert(damage),
         }
@@ -261,47 +263,52 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
     }
 
     // No timeline covers the time: it is either in a gap, or before the first one.
-    let taken_ms = |listing: &TimelineFiles| listing.snapshots.first().map_or(listing.begun_ms, BackupFile::taken_ms);
-    let has_started = |listing: &TimelineFiles| {
-        taken_ms(listing) <= time || complete_until(listing).is_some_and(|until| until < time)
+    let taken_ms = |timeline: &TimelineFiles| {
+        timeline
+            .snapshots
+            .first()
+            .map_or(timeline.begun_ms, BackupFile::taken_ms)
+    };
+    let has_started = |timeline: &TimelineFiles| {
+        taken_ms(timeline) <= time || complete_until(timeline).is_some_and(|until| until < time)
     };
     match timelines[..begun_count].iter().rposition(has_started) {
         Some(index) => Err(uncovered(timelines, index, &format_time_exact(time))),
-        None => Err(FindError::Before(format_time_exact(taken_ms(&timelines[0])))),
+        None => Err(FindError::BeforeStart(format_time_exact(taken_ms(&timelines[0])))),
     }
 }
 
 /// Returns the error for a point after the end of the timeline at `index`.
 fn uncovered(timelines: &[TimelineFiles], index: usize, point: &str) -> FindError {
-    let listing = &timelines[index];
-    let end = end_of(listing);
+    let timeline = &timelines[index];
+    let end = end_of(timeline);
     let place = match timelines.get(index + 1) {
         Some(next) => format!("in a gap of the backup, before the timeline {}", next.name),
         None => "after the end of the backup".to_owned(),
     };
-    let until = complete_until(listing)
+    let until = complete_until(timeline)
         .map(|time| format!(", current at {}", format_time_exact(time)))
         .unwrap_or_default();
     FindError::Uncovered(format!(
         "{point} is {place}. The last state before it is {end}{until}. To use that state, name its zxid: {}",
-        restore_command(&listing.dir, end)
+        restore_command(&timeline.dir, end)
     ))
 }
 
 /// Returns the time until which the last state of a timeline is known to have been current.
-fn complete_until(listing: &TimelineFiles) -> Option<i64> {
-    listing.record.as_ref()?.complete_until_ms
+fn complete_until(timeline: &TimelineFiles) -> Option<i64> {
+    timeline.record.as_ref()?.complete_until_ms
 }
 
 /// Returns the last transaction at or before `time`, or `None` if the timeline does not prove that it is the last one.
-fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedFile> {
-    let advised = |damage: DamagedFile, intact| damage.with_advice(&listing.dir, intact);
-    let first = listing.first_snapshot().map_err(|damage| advised(damage, None))?;
+fn state_at(timeline: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedFile> {
+    let advised = |damage: DamagedFile, intact| damage.with_advice(&timeline.dir, intact);
+    let first = timeline.first_snapshot().map_err(|damage| advised(damage, None))?;
     let starts_in_time =
-        |&index: &usize| matches!(LogReader::at_file(listing, index).next_txn(), Ok(Some(txn)) if txn.time <= time);
-    let first_log = (0..listing.logs.len()).rfind(starts_in_time).unwrap_or(0);
+        |&index: &usize| matches!(LogReader::at_file(timeline, index).next_txn(), Ok(Some(txn)) if txn.time <= time);
+    let first_log = (0..timeline.logs.len()).rfind(starts_in_time).unwrap_or(0);
 
-    let mut reader = LogReader::at_file(listing, first_log);
+    let mut reader = LogReader::at_file(timeline, first_log);
     // `upto` is the latest state that is known to precede `time`, and `known_until` is the time of its transaction.
     let mut upto = (first.taken_ms() <= time).then_some(first.zxid);
     let mut known_until = None;
@@ -318,9 +325,9 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
     }
 
     // No later transaction follows. `upto` is then valid only if it is the timeline's end, and was current at `time`.
-    let covered_until = known_until.max(complete_until(listing));
+    let covered_until = known_until.max(complete_until(timeline));
     let is_covered = covered_until.is_some_and(|until| time <= until);
-    Ok(upto.filter(|upto| is_covered && *upto >= listing.recorded_end()))
+    Ok(upto.filter(|upto| is_covered && *upto >= timeline.recorded_end()))
 }
 
 #[cfg(test)]
