@@ -229,8 +229,8 @@ pub(crate) fn create_dir_durably(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let synced = sync_parents(&missing).and_then(|()| sync_parent(dir));
     match synced {
-        // `dir` already existed, and this process may not open its parent. Whoever created `dir` is responsible for
-        // syncing its name.
+        // `dir` already existed, and this process may not open its parent. The process that created `dir` must
+        // sync its name.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && missing.is_empty() => Ok(()),
         // This process created `dir` in a parent that it may write but not read. Such a parent cannot be opened for a
         // sync, so sync the whole file system instead.

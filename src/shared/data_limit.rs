@@ -2,7 +2,7 @@
 //! reached it.
 //!
 //! With the value `auto`, the server derives the limit from the size of its memory or its volume. An upgrade or a
-//! migration must not make the server reject writes because of a limit that nobody chose. The automatic limit is
+//! migration must not make the server reject writes because of a limit that was not configured. The automatic limit is
 //! therefore *suspended* (not enforced) if the first tree that the server serves already exceeds it. The suspension
 //! ends when the tree shrinks below [`WARN_PERCENT`] of the limit.
 //!

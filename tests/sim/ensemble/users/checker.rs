@@ -228,7 +228,7 @@ impl RecipeChecker {
         let is_open = count(BarrierPosition::Admitted) > 0 || count(BarrierPosition::Inside) > 0;
         let away = count(BarrierPosition::Away);
 
-        // Each recent crash may have left a session that still counts as present, in place of a client that is away.
+        // Each recent crash may have left a session that still counts as present, instead of a client that is away.
         self.crash_times.retain(|crashed_at| crashed_at + SESSION_LINGER > at);
         if !is_open && away > self.crash_times.len() {
             return Err(format!(
