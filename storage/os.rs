@@ -45,8 +45,11 @@ pub use file::{AlignedBuffer, OsBuffer, OsFile};
 use space::SpaceTracker;
 
 /// The space of a removed large file is freed in steps of this size, at the interval below: 400 MB/s.
-const RECLAIM_STEP_BYTES: u64 = 4 << 20;
-const RECLAIM_INTERVAL: Duration = Duration::from_millis(10);
+///
+/// With the `discard` mount option, a step can occupy the disk for a millisecond per MiB, and a sync of the log waits
+/// for it. The steps are therefore small and frequent.
+const RECLAIM_STEP_BYTES: u64 = 512 << 10;
+const RECLAIM_INTERVAL: Duration = Duration::from_micros(1_250);
 
 /// The permissions of a new file: its owner may write it, and its group may read it.
 const FILE_MODE: u32 = 0o640;
