@@ -1,4 +1,10 @@
 //! Configures and runs glommio executors, and works around their lost wake-ups.
+//!
+//! Even a polling executor makes three `io_uring_enter` calls for each wake-up. Before it runs any task, glommio
+//! cancels its preemption timer, replaces the timer that counts completions, and sets a new preemption timer. It
+//! submits each of these separately, and has no option to omit them. A request takes a fourth call, because glommio's
+//! polls of sockets are one-shot. A task that never sleeps could avoid these calls, but glommio would then not check
+//! its timers, its files, or the wake-ups from other threads.
 
 pub(crate) mod timers;
 
