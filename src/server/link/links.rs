@@ -1,8 +1,8 @@
 //! Manages all connections to other members and executes the replica's commands for them.
 //!
 //! The link appends the bytes of the replica's messages to the sockets, flushes each socket once, and reports
-//! `Drained`. Each socket, outgoing connection attempt and listening port has a task, which sends `FromLink` messages
-//! immediately.
+//! `Drained` if the replica wants it. Each socket, outgoing connection attempt and listening port has a task, which
+//! sends `FromLink` messages immediately.
 //!
 //! If the replica is on the same executor, the flush waits for the tasks that are already runnable. Writes that arrived
 //! together are then proposed with one send, and the leader answers its own clients before it sends the COMMITs.
@@ -256,6 +256,7 @@ impl Links {
                 self.dial(socket, member_port, DialTarget { host, port, timeout });
             }
             ToLink::Send { socket, bytes } => self.send(socket, bytes),
+            ToLink::SendUnreported { socket, bytes } => self.send_unreported(socket, bytes),
             ToLink::Taken { socket, len } => match self.sockets.get_open(socket) {
                 Some(socket) => socket.on_taken(len),
                 None => self.forward_to_heartbeat(message),
@@ -366,6 +367,7 @@ impl Links {
             for bytes in waiting {
                 socket.push(bytes);
             }
+            socket.owes_drained.set(true);
             self.flush(&socket);
         }
         self.to_replica.dispatch();

@@ -137,8 +137,17 @@ pub enum ToLink {
         /// The connect timeout in ms.
         timeout_ms: u32,
     },
-    /// Send bytes, after those sent earlier. If the connection is not established yet, they are queued.
+    /// Send bytes, after those sent earlier, and then report `Drained`. If the connection is not established yet, they
+    /// are queued.
     Send {
+        /// The connection.
+        socket: SocketId,
+        /// The bytes to send.
+        bytes: Bytes,
+    },
+    /// Like `Send`, but causes no `Drained`, which would cost the replica a turn. A `Drained` that is due for an earlier
+    /// `Send` is still reported.
+    SendUnreported {
         /// The connection.
         socket: SocketId,
         /// The bytes to send.
@@ -181,8 +190,8 @@ pub enum FromLink {
     Opened(SocketId),
     /// Bytes were received.
     Bytes(SocketId, Bytes),
-    /// All queued bytes have been sent. Reported after each turn that sent something, or later, when the socket has
-    /// accepted the rest.
+    /// All queued bytes have been sent. Reported after each turn with a `Send`, or later, when the socket has accepted
+    /// the rest.
     Drained(SocketId),
     /// The connection was lost or could not be established. Not reported for connections that the replica closed.
     Closed {
@@ -196,7 +205,7 @@ pub enum FromLink {
 impl Weigh for ToLink {
     fn weight_bytes(&self) -> usize {
         match self {
-            ToLink::Send { bytes, .. } => bytes.len(),
+            ToLink::Send { bytes, .. } | ToLink::SendUnreported { bytes, .. } => bytes.len(),
             _ => 0,
         }
     }

@@ -41,6 +41,8 @@ pub(super) struct Socket {
     pub(super) is_listed: Cell<bool>,
     /// Whether a task is sending the bytes left over from an earlier flush.
     pub(super) is_flushing: Cell<bool>,
+    /// Whether `Drained` must be reported once all queued bytes have been sent.
+    pub(super) owes_drained: Cell<bool>,
     /// The reason of the first failed send.
     send_error: RefCell<Option<LinkError>>,
 }
@@ -78,6 +80,7 @@ impl Socket {
             wake_reader: Notify::default(),
             is_listed: Cell::new(false),
             is_flushing: Cell::new(false),
+            owes_drained: Cell::new(false),
             send_error: RefCell::new(None),
         }
     }

@@ -108,9 +108,10 @@ impl SocketTable {
         !self.unsent.borrow().is_empty()
     }
 
-    /// Empties the list of unsent sockets, and calls `flush` for those that are still open.
+    /// Empties the list of unsent sockets, and calls `flush` for those that are still open. `flush` must not queue
+    /// bytes.
     pub(super) fn flush_unsent(&self, flush: impl Fn(&Rc<Socket>)) {
-        for socket in self.unsent.take() {
+        for socket in self.unsent.borrow_mut().drain(..) {
             socket.is_listed.set(false);
             if socket.is_open() {
                 flush(&socket);

@@ -301,6 +301,15 @@ impl Member {
         self.connections.send(link, packet);
     }
 
+    /// Posts this turn's outgoing bytes to the link role. Only a leader ever waits for a link to drain.
+    pub(super) fn flush_connections(&mut self) {
+        let peer = &self.peer;
+        self.connections.flush(|link| {
+            let mut learners = peer.handlers();
+            learners.any(|(other, learner)| other == link && learner.needs_drained(peer.history()))
+        });
+    }
+
     /// Returns this leader's view of the learner on `link`.
     pub(super) fn learner(&self, link: LinkId) -> Option<&LearnerHandler> {
         self.peer

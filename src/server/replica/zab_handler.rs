@@ -144,7 +144,7 @@ impl ZabHandler<'_> {
         if matches!(self.state, ReplicaState::Leader(.., fences) if fences.has_replies()) {
             self.with_requests(|requests, _| requests.answer_learners());
         }
-        self.member.connections.flush();
+        self.member.flush_connections();
         self.member.link().dispatch();
     }
 

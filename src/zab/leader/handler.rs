@@ -30,6 +30,9 @@ const SYNCS_MAX: usize = 1 << 16;
 /// The overhead charged per packet, for its header and its queue memory.
 const PACKET_COST_BYTES: usize = 64;
 
+/// The leader asks for the link to report that it has drained once a quarter of the window is used.
+const WINDOW_REOPEN_DIVISOR: usize = 4;
+
 /// A learner's progress, as seen by the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HandlerStage {
@@ -295,6 +298,13 @@ impl LearnerHandler {
     /// Returns whether the window is full.
     pub fn is_window_full(&self) -> bool {
         self.is_window_full
+    }
+
+    /// Returns whether the leader must learn when the link has sent the packets that are queued now. A transfer
+    /// continues only then. The window is reopened well before it is full, so that a fast learner never waits for it.
+    pub fn needs_drained(&self, history: &History) -> bool {
+        let is_in_transfer = self.stage != HandlerStage::Streaming || self.is_reading();
+        is_in_transfer || self.window_bytes_used >= history.window_bytes() / WINDOW_REOPEN_DIVISOR
     }
 
     /// Charges a packet with `len` payload bytes to the window.

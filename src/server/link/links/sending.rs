@@ -1,6 +1,7 @@
 //! Sends the replica's bytes, and reports `Drained` when a socket has accepted all of them.
 //!
-//! Invariant: a flush never blocks. At most one task per socket sends the bytes that did not fit.
+//! Invariant: a flush never blocks. At most one task per socket sends the bytes that did not fit. Every `Send` is
+//! followed by a `Drained`, unless the connection ends first. Several may share one.
 
 use std::rc::Rc;
 
@@ -15,8 +16,18 @@ use crate::link::socket::{READ_GRACE, Socket};
 impl Links {
     /// Queues bytes for the next flush, or passes them to the heartbeat thread if the socket is not this link's.
     pub(super) fn send(&self, id: SocketId, bytes: Bytes) {
+        if let Some(socket) = self.sockets.get_open(id) {
+            socket.owes_drained.set(true);
+        }
         if let Err(bytes) = self.sockets.push(id, bytes) {
             self.forward_to_heartbeat(ToLink::Send { socket: id, bytes });
+        }
+    }
+
+    /// Like [`send`](Links::send), but causes no `Drained`.
+    pub(super) fn send_unreported(&self, id: SocketId, bytes: Bytes) {
+        if let Err(bytes) = self.sockets.push(id, bytes) {
+            self.forward_to_heartbeat(ToLink::SendUnreported { socket: id, bytes });
         }
     }
 
@@ -26,10 +37,7 @@ impl Links {
             && socket.connection.pending_bytes() == 0
         {
             socket.push(bytes.clone());
-            // Normally skip `Drained`, which would only fill the mailbox of a stalled replica.
-            if !matches!(socket.flush(), Some(Ok(Flushed::All))) {
-                self.flush(&socket);
-            }
+            self.flush(&socket);
         }
     }
 
@@ -71,9 +79,10 @@ impl Links {
         self.to_replica.dispatch();
     }
 
-    /// Reports `Drained` if the socket has nothing left to send.
+    /// Reports `Drained` if the replica waits for it, and the socket has nothing left to send.
     fn report_if_drained(&self, socket: &Socket) {
-        if socket.is_open() && socket.connection.pending_bytes() == 0 {
+        if socket.owes_drained.get() && socket.is_open() && socket.connection.pending_bytes() == 0 {
+            socket.owes_drained.set(false);
             self.to_replica.post(FromLink::Drained(socket.id));
         }
     }

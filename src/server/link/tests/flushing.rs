@@ -41,3 +41,32 @@ fn turns_that_are_ready_together_share_one_flush() {
         left.expect_nothing().await;
     });
 }
+
+#[test]
+fn an_unreported_send_causes_no_drained() {
+    run(|| async {
+        let mut pair = connected_pair().await;
+        pair.left.command([ToLink::SendUnreported {
+            socket: pair.dialled,
+            bytes: "ack".into(),
+        }]);
+        assert_eq!(pair.right.expect_bytes(pair.accepted, 3).await, b"ack");
+        pair.left.expect_nothing().await;
+    });
+}
+
+#[test]
+fn an_unreported_send_does_not_cancel_a_drained_that_is_due() {
+    run(|| async {
+        let mut pair = connected_pair().await;
+        let len = 12 << 20;
+        pair.left.send(pair.dialled, vec![7; len]);
+        pair.left.command([ToLink::SendUnreported {
+            socket: pair.dialled,
+            bytes: "ack".into(),
+        }]);
+        pair.right.expect_bytes(pair.accepted, len + 3).await;
+        pair.left.expect_drained(pair.dialled).await;
+        pair.left.expect_nothing().await;
+    });
+}

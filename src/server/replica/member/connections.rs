@@ -183,7 +183,7 @@ impl QuorumConnections {
     pub fn close(&mut self, link: LinkId, finish: bool) -> Option<QuorumConnection> {
         let socket = self.by_link.remove(&link)?;
         if finish {
-            self.flush();
+            self.flush(|_| true);
         }
         self.link.post(ToLink::Close { socket, finish });
         self.by_socket.remove(&socket)
@@ -302,8 +302,9 @@ impl QuorumConnections {
         connection.send_queue.push(bytes);
     }
 
-    /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices.
-    pub fn flush(&mut self) {
+    /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices. The link role reports
+    /// `Drained` only for the links for which `needs_drained` returns true.
+    pub fn flush(&mut self, needs_drained: impl Fn(LinkId) -> bool) {
         for connection in self.by_socket.values_mut() {
             connection.work_slice = None;
         }
@@ -312,8 +313,14 @@ impl QuorumConnections {
                 continue;
             };
             connection.seal_encoded();
+            let is_reported = needs_drained(connection.link);
             for bytes in connection.send_queue.drain(..) {
-                self.link.post(ToLink::Send { socket: id, bytes });
+                let command = if is_reported {
+                    ToLink::Send { socket: id, bytes }
+                } else {
+                    ToLink::SendUnreported { socket: id, bytes }
+                };
+                self.link.post(command);
             }
         }
     }

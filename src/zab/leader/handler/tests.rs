@@ -240,3 +240,20 @@ fn a_learner_waiting_for_the_leaders_disk_is_not_stuck() {
         "the learner is stuck now: {reasons:?}"
     );
 }
+
+#[test]
+fn a_drained_link_matters_only_to_a_filling_window_or_a_transfer() {
+    let needs_drained = |term: &Term| term.leader.handlers[&SLOW].needs_drained(&term.history);
+    let mut term = Term::new();
+    assert!(!needs_drained(&term));
+
+    term.write(1);
+    assert!(needs_drained(&term), "a quarter of the window is used");
+    term.drain();
+    assert!(!needs_drained(&term));
+
+    term.write(10 * PROPOSALS_PER_WINDOW);
+    assert!(needs_drained(&term), "the window is full");
+    assert!(term.drain().is_some());
+    assert!(needs_drained(&term), "the log is read in parts");
+}

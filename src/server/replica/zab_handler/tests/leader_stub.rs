@@ -200,7 +200,9 @@ impl Harness {
         let connection = connections.get_mut(peer).expect("just added");
         while let Some(message) = self.to_link.pop() {
             match message {
-                ToLink::Send { socket, bytes } if socket == peer => connection.receive(&bytes),
+                ToLink::Send { socket, bytes } | ToLink::SendUnreported { socket, bytes } if socket == peer => {
+                    connection.receive(&bytes)
+                }
                 _ => {}
             }
         }
