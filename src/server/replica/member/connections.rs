@@ -9,11 +9,13 @@
 //!
 //! A connection returns packets for one slice of work per turn. The rest is *deferred*.
 
+mod outgoing;
+
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use codec::quorum::{self, Direction, PacketError, PeerPacket};
-use ids::{Millis, Sid};
+use ids::{Millis, Sid, Zxid};
 use output::cause::with_cause;
 use output::logging::log_throttle::LogThrottle;
 use proto::quorum::payload::Capabilities;
@@ -25,11 +27,8 @@ use crate::link::LinkError;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::link::stalls::StallFilter;
 use crate::mailbox::Outlet;
+use outgoing::{SendQueue, SharedProposals};
 
-/// Payloads of at least this size are sent without copying.
-const SHARED_LEN_MIN: usize = 8 * 1024;
-/// The most memory that a connection keeps for encoding its next packets.
-const ENCODED_KEPT_MAX_BYTES: usize = 256 * 1024;
 /// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
 /// connection is closed first.
 pub const UNIDENTIFIED_MAX: usize = 64;
@@ -74,10 +73,8 @@ pub struct QuorumConnection {
     is_deferred: bool,
     /// The link's report that the connection has closed, if it arrived while packets were deferred.
     deferred_close: Option<FromLink>,
-    /// Encoded packets that follow the pieces in `send_queue`.
-    encoded: Vec<u8>,
-    /// The pieces to send at the end of this turn.
-    send_queue: Vec<Bytes>,
+    /// The packets to send at the end of this turn.
+    send_queue: SendQueue,
 }
 
 /// An outgoing connection that has not been passed to the link role yet.
@@ -112,6 +109,7 @@ pub struct QuorumConnections {
     pub dial_failures: LogThrottle,
     /// Connections with bytes to send in this turn.
     dirty: Vec<SocketId>,
+    proposals: SharedProposals,
     /// The number of outgoing connections so far, from which each gets its id.
     dials: u64,
 }
@@ -127,6 +125,7 @@ impl QuorumConnections {
             by_link: BTreeMap::new(),
             dial_failures: LogThrottle::of_members(),
             dirty: Vec::new(),
+            proposals: SharedProposals::default(),
             dials: 0,
         }
     }
@@ -171,8 +170,7 @@ impl QuorumConnections {
             work_slice: None,
             is_deferred: false,
             deferred_close: None,
-            encoded: Vec::new(),
-            send_queue: Vec::new(),
+            send_queue: SendQueue::default(),
         };
         let previous = self.by_link.insert(link, id);
         assert!(previous.is_none(), "ids are never reused");
@@ -282,24 +280,24 @@ impl QuorumConnections {
 
     /// Encodes a packet, to be sent at the end of the turn.
     pub fn send(&mut self, link: LinkId, packet: &PeerPacket) {
-        let Some(connection) = self.mark_dirty(link) else {
-            return;
-        };
-        if let Some(rest) = quorum::encode_around(packet, SHARED_LEN_MIN, &mut connection.encoded) {
-            connection.seal_encoded();
-            connection.send_queue.push(rest.payload);
-            connection.encoded.extend(rest.tail);
+        if let Some((queue, _)) = self.mark_dirty(link) {
+            queue.push(packet);
+        }
+    }
+
+    /// Like [`send`](QuorumConnections::send) for a proposal, which is encoded once for all followers that keep up.
+    pub fn send_proposal(&mut self, link: LinkId, zxid: Zxid, entry: Bytes) {
+        if let Some((queue, proposals)) = self.mark_dirty(link) {
+            queue.push_proposal(zxid, entry, proposals);
         }
     }
 
     /// Queues bytes that are not a packet, such as a piece of a snapshot.
     pub fn send_raw(&mut self, link: LinkId, bytes: Bytes) {
-        let Some(connection) = self.mark_dirty(link) else {
-            return;
-        };
-        work::charge(work::units_of_item(bytes.len()));
-        connection.seal_encoded();
-        connection.send_queue.push(bytes);
+        if let Some((queue, _)) = self.mark_dirty(link) {
+            work::charge(work::units_of_item(bytes.len()));
+            queue.push_raw(bytes);
+        }
     }
 
     /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices. The link role reports
@@ -308,13 +306,17 @@ impl QuorumConnections {
         for connection in self.by_socket.values_mut() {
             connection.work_slice = None;
         }
+        if self.dirty.is_empty() {
+            return;
+        }
+
+        let proposals = self.proposals.take();
         for id in self.dirty.drain(..) {
             let Some(connection) = self.by_socket.get_mut(&id) else {
                 continue;
             };
-            connection.seal_encoded();
             let is_reported = needs_drained(connection.link);
-            for bytes in connection.send_queue.drain(..) {
+            for bytes in connection.send_queue.drain(&proposals) {
                 let command = if is_reported {
                     ToLink::Send { socket: id, bytes }
                 } else {
@@ -325,28 +327,18 @@ impl QuorumConnections {
         }
     }
 
-    /// Returns the connection of a link, and lists it for the next flush.
-    fn mark_dirty(&mut self, link: LinkId) -> Option<&mut QuorumConnection> {
+    /// Lists a link for the next flush. Returns its queue, and the proposals to which that can refer.
+    fn mark_dirty(&mut self, link: LinkId) -> Option<(&mut SendQueue, &mut SharedProposals)> {
         let id = self.by_link.get(&link)?;
         let connection = self.by_socket.get_mut(id).expect("links have connections");
-        if connection.encoded.is_empty() && connection.send_queue.is_empty() {
+        if connection.send_queue.is_empty() {
             self.dirty.push(*id);
         }
-        Some(connection)
+        Some((&mut connection.send_queue, &mut self.proposals))
     }
 }
 
 impl QuorumConnection {
-    /// Moves the encoded packets to `send_queue`, so that bytes queued later cannot overtake them.
-    fn seal_encoded(&mut self) {
-        if !self.encoded.is_empty() {
-            // Copy the bytes, so that `encoded` keeps its capacity. Growing a new buffer in each turn would copy more.
-            self.send_queue.push(Bytes::copy_from_slice(&self.encoded));
-            self.encoded.clear();
-            self.encoded.shrink_to(ENCODED_KEPT_MAX_BYTES);
-        }
-    }
-
     /// Adds received bytes.
     pub fn receive(&mut self, bytes: &Bytes) {
         self.unacknowledged_bytes += bytes.len();

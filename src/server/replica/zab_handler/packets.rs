@@ -112,6 +112,7 @@ impl ZabHandler<'_> {
     /// Queues a packet of the peer. A pong also carries the sessions that were active since the last one.
     pub(super) fn send(&mut self, link: LinkId, packet: Packet) {
         let packet = match packet {
+            Packet::Proposal { zxid, entry } => return self.member.connections.send_proposal(link, zxid, entry),
             Packet::Sync => PeerPacket::Sync,
             Packet::Pong { last } => PeerPacket::Pong {
                 last,
