@@ -61,6 +61,8 @@ pub struct Near<T> {
     posted: Notify,
     /// Whether a task receives the messages. Only then can the queue build up.
     has_task: Cell<bool>,
+    /// Whether that task has asked for more, and has thus handled all the messages that it got.
+    is_task_waiting: Cell<bool>,
     /// Notified when that task has emptied a full queue.
     mailbox_room: Rc<Notify>,
 }
@@ -85,6 +87,7 @@ pub fn near<T: Send + 'static>(mailbox_room: Rc<Notify>) -> (Outlet<T>, Inlet<T>
         waiting_bytes: Cell::new(0),
         posted: Notify::default(),
         has_task: Cell::new(false),
+        is_task_waiting: Cell::new(false),
         mailbox_room,
     });
     (Outlet(Sending::Near(Rc::clone(&near))), Inlet::Near(near))
@@ -139,10 +142,13 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
     pub fn post(&self, message: T) {
         match &self.0 {
             Sending::Near(near) => {
-                near.waiting_bytes
-                    .set(near.waiting_bytes.get() + message.weight_bytes());
+                // A mailbox that is drained in every turn has no limit and no task to wake.
+                if near.has_task.get() {
+                    near.waiting_bytes
+                        .set(near.waiting_bytes.get() + message.weight_bytes());
+                    near.posted.notify();
+                }
                 near.queue.borrow_mut().push_back(message);
-                near.posted.notify();
             }
             Sending::Far(far) => {
                 far.waiting_bytes.set(far.waiting_bytes.get() + message.weight_bytes());
@@ -171,6 +177,15 @@ impl<T: Send + 'static> Outlet<T> {
     /// Whether the receiver is on the same executor.
     pub fn is_near(&self) -> bool {
         matches!(self.0, Sending::Near(_))
+    }
+
+    /// Whether a task on this executor has finished handling all posted messages, so that a direct call to its role
+    /// overtakes none of them.
+    pub fn is_receiver_idle(&self) -> bool {
+        match &self.0 {
+            Sending::Near(near) => near.is_task_waiting.get() && near.queue.borrow().is_empty(),
+            Sending::Far(_) => false,
+        }
     }
 
     /// Whether all posted messages have been sent. Any others are lost if the executor stops.
@@ -313,6 +328,7 @@ impl<T: Send + 'static> Inlet<T> {
         match self {
             Inlet::Near(near) => loop {
                 let messages = near.take_all();
+                near.is_task_waiting.set(messages.is_empty());
                 if !messages.is_empty() {
                     return Some(messages.into());
                 }

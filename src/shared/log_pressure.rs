@@ -52,7 +52,7 @@ impl LogPressure {
         }
     }
 
-    /// Publishes whether the log can take writes, and returns whether that has changed. Called by the log.
+    /// Publishes whether the log can take writes, and returns whether that has changed.
     pub fn set_room(&self, room: LogRoom) -> bool {
         let is_new = self.room() != room;
         if is_new {

@@ -134,11 +134,12 @@ impl<H: Host> ExecutorState<H> {
         let mut prep = settings.prep();
         prep.txn_len_max = prep.txn_len_max.min(data.record_len_max);
 
-        let direct_log = match &self.log {
-            Some(role) if !self.context.has_peers => Some(Rc::clone(&role.log) as Rc<dyn DirectLog>),
-            _ => None,
+        let direct_log = self.log.as_ref().map(|role| Rc::clone(&role.log) as Rc<dyn DirectLog>);
+        let log = if self.context.has_peers {
+            LogPort::of_member(ends.to_log, direct_log, Arc::clone(shared), prep.txn_len_max)
+        } else {
+            LogPort::new(ends.to_log, direct_log, Arc::clone(shared), prep.txn_len_max)
         };
-        let log = LogPort::new(ends.to_log, direct_log, Arc::clone(shared), prep.txn_len_max);
         let member = ends.to_link.and_then(|link| self.member_parts(data.member, link));
 
         let parts = ReplicaParts {

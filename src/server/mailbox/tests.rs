@@ -192,3 +192,19 @@ fn a_near_mailbox_that_a_task_empties_has_a_bound() {
         assert!(!outlet.is_full());
     });
 }
+
+#[test]
+fn a_receiver_is_idle_only_after_it_has_asked_for_more() {
+    let (outlet, inlet) = near(Rc::default());
+    let try_receive = || futures_lite::future::block_on(futures_lite::future::poll_once(inlet.receive()));
+    assert!(!outlet.is_receiver_idle(), "its task has not started");
+    assert!(try_receive().is_none());
+    assert!(outlet.is_receiver_idle());
+
+    outlet.post(weighed(1, 0));
+    assert!(!outlet.is_receiver_idle(), "a message is queued");
+    assert!(try_receive().is_some());
+    assert!(!outlet.is_receiver_idle(), "the message is being handled");
+    assert!(try_receive().is_none());
+    assert!(outlet.is_receiver_idle());
+}

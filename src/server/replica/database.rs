@@ -180,7 +180,7 @@ impl Database {
     /// Whether writes must be rejected. A log on another executor may have become temporarily full since `lacks_room`
     /// was checked; the write is then ordered anyway and waits at the log.
     pub fn refuses_writes(&self) -> bool {
-        !self.is_accepting || self.log.room() == LogRoom::Out
+        !self.is_accepting || self.log.is_out_of_room()
     }
 
     /// Whether too many bytes wait for a sync. The bound is a quarter of the log's own, so that requests already

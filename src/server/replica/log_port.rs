@@ -1,9 +1,12 @@
 //! The replica's interface to the log.
 //!
-//! A standalone server appends directly if the log is on the same executor, which is the fastest write path. Otherwise,
-//! and always in an ensemble, the replica posts messages to the log role.
+//! A standalone server appends directly if the log is on the same executor, which is the fastest write path. So does a
+//! learner, while the log role has no earlier message left to handle. Otherwise the replica posts messages to the log
+//! role. A leader always does, so that the link sends its proposals before the log starts their sync.
+//!
+//! Invariant: entries and commands reach the log in the order in which they were given to the port.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -31,6 +34,10 @@ pub trait DirectLog {
     fn append_or_queue(&self, zxid: Zxid, entry: &[u8]);
     /// See [`ServerLog::room`].
     fn room(&self) -> LogRoom;
+    /// See [`ServerLog::is_out_of_room`].
+    fn is_out_of_room(&self) -> bool;
+    /// Appends an entry and returns true, unless the log has no space for it.
+    fn try_append(&self, zxid: Zxid, entry: &[u8]) -> bool;
 }
 
 impl<D: Disk> DirectLog for ServerLog<D> {
@@ -41,12 +48,24 @@ impl<D: Disk> DirectLog for ServerLog<D> {
     fn room(&self) -> LogRoom {
         self.room()
     }
+
+    fn is_out_of_room(&self) -> bool {
+        self.is_out_of_room()
+    }
+
+    fn try_append(&self, zxid: Zxid, entry: &[u8]) -> bool {
+        self.append(zxid, entry).is_ok()
+    }
 }
 
 /// Passes transactions and commands from the replica to the log.
 pub struct LogPort {
-    /// The log, if it is appended to directly.
+    /// The log of a standalone server, if it is on this executor. It is always appended to directly.
     log: Option<Rc<dyn DirectLog>>,
+    /// The log of a member, if it is on this executor.
+    member_log: Option<Rc<dyn DirectLog>>,
+    /// Whether this turn has appended to `member_log`.
+    has_appended: Cell<bool>,
     to_log: Outlet<ToLog>,
     shared: Arc<Shared>,
     record_len_max: usize,
@@ -69,12 +88,27 @@ impl LogPort {
     ) -> LogPort {
         LogPort {
             log,
+            member_log: None,
+            has_appended: Cell::new(false),
             to_log,
             shared,
             record_len_max,
             scratch: RefCell::default(),
             block: RefCell::default(),
             gathered: RefCell::default(),
+        }
+    }
+
+    /// Like [`new`](LogPort::new), for a member of an ensemble. `member_log` is given if it is on this executor.
+    pub fn of_member(
+        to_log: Outlet<ToLog>,
+        member_log: Option<Rc<dyn DirectLog>>,
+        shared: Arc<Shared>,
+        record_len_max: usize,
+    ) -> LogPort {
+        LogPort {
+            member_log,
+            ..LogPort::new(to_log, None, shared, record_len_max)
         }
     }
 
@@ -91,6 +125,20 @@ impl LogPort {
         encode_within(self.record_len_max, txn, scratch);
         log.append_or_queue(txn.zxid, scratch);
         scratch.len()
+    }
+
+    /// Appends an entry that a learner has received. It is posted instead if it would overtake a message, or if it has
+    /// to wait for space.
+    pub fn append_received(&self, zxid: Zxid, bytes: Bytes) {
+        if let Some(log) = &self.member_log
+            && self.to_log.is_receiver_idle()
+            && log.try_append(zxid, &bytes)
+        {
+            self.has_appended.set(true);
+            monitor::notify(|monitor| monitor.on_log_command(&ToLog::Entry { zxid, bytes }));
+        } else {
+            self.post(ToLog::Entry { zxid, bytes });
+        }
     }
 
     /// Encodes a transaction as a log entry.
@@ -141,6 +189,14 @@ impl LogPort {
         }
     }
 
+    /// Returns whether [`room`](LogPort::room) is `Out`.
+    pub fn is_out_of_room(&self) -> bool {
+        match &self.log {
+            Some(log) => log.is_out_of_room(),
+            None => self.shared.log_pressure.room() == LogRoom::Out,
+        }
+    }
+
     /// Whether the mailbox to the log is full.
     pub fn is_full(&self) -> bool {
         self.to_log.is_full()
@@ -155,6 +211,20 @@ impl LogPort {
     pub fn dispatch(&self) {
         self.post_gathered();
         self.to_log.dispatch();
+        if self.has_appended.take() {
+            self.publish_lack_of_room();
+        }
+    }
+
+    /// Publishes that this turn's entries have used up the room, as the log role does for posted entries. All other
+    /// changes are left to that role, because it must report them.
+    fn publish_lack_of_room(&self) {
+        let pressure = &self.shared.log_pressure;
+        if let Some(log) = &self.member_log
+            && pressure.room() == LogRoom::Free
+        {
+            pressure.set_room(log.room());
+        }
     }
 }
 
@@ -174,9 +244,70 @@ fn encode_within(record_len_max: usize, txn: &mut Txn, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use futures_lite::future;
     use ids::{SessionId, Xid, Zxid};
 
     use super::*;
+    use crate::mailbox::near;
+
+    /// A log that has space for two entries.
+    #[derive(Default)]
+    struct ShortLog(RefCell<Vec<u64>>);
+
+    impl DirectLog for ShortLog {
+        fn append_or_queue(&self, _: Zxid, _: &[u8]) {
+            unreachable!("a member does not queue entries in the log");
+        }
+
+        fn room(&self) -> LogRoom {
+            if self.0.borrow().len() < 2 {
+                LogRoom::Free
+            } else {
+                LogRoom::Soon
+            }
+        }
+
+        fn is_out_of_room(&self) -> bool {
+            false
+        }
+
+        fn try_append(&self, zxid: Zxid, _: &[u8]) -> bool {
+            let has_room = self.room() == LogRoom::Free;
+            if has_room {
+                self.0.borrow_mut().push(zxid.to_u64());
+            }
+            has_room
+        }
+    }
+
+    #[test]
+    fn a_received_entry_is_posted_only_after_a_command_or_without_space() {
+        let (to_log, inlet) = near(Rc::default());
+        let log = Rc::new(ShortLog::default());
+        let direct_log = Rc::clone(&log) as Rc<dyn DirectLog>;
+        let port = LogPort::of_member(to_log, Some(direct_log), Arc::new(Shared::new(1, 0)), 1_000);
+        let append = |number| port.append_received(Zxid::from_u64(number), Bytes::new());
+        let receive = || future::block_on(future::poll_once(inlet.receive())).flatten();
+        assert!(receive().is_none());
+
+        append(1);
+        port.post(ToLog::Reload);
+        append(2);
+        assert!(matches!(
+            receive().as_deref(),
+            Some([ToLog::Reload, ToLog::Entry { .. }])
+        ));
+        append(3);
+        assert!(matches!(receive().as_deref(), Some([ToLog::Entry { .. }])));
+        assert!(receive().is_none());
+
+        append(4);
+        port.dispatch();
+        assert_eq!(port.room(), LogRoom::Soon);
+        append(5);
+        assert!(matches!(receive().as_deref(), Some([ToLog::Entry { .. }])));
+        assert_eq!(*log.0.borrow(), [1, 4]);
+    }
 
     /// ZOOKEEPER-4306: closing a session with many ephemerals produced a transaction too large to read back.
     #[test]

@@ -366,7 +366,11 @@ impl ZabHandler<'_> {
             self.member.save_committed_config(self.db.log(), SaveUrgency::Required);
         }
         let entry_len = entry.len();
-        self.db.log().post(ToLog::Entry { zxid, bytes: entry });
+        if self.state.leads() {
+            self.db.log().post(ToLog::Entry { zxid, bytes: entry });
+        } else {
+            self.db.log().append_received(zxid, entry);
+        }
         self.db.on_logged(entry_len);
     }
 
