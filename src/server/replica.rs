@@ -443,7 +443,7 @@ impl Replica {
 
     /// Whether any work is left that could be done now, and only waits for the next slice.
     fn has_backlog(&self) -> bool {
-        self.db.committed_txns().next().is_some()
+        self.db.has_committed()
             || self.state.is_preparing()
             || self.can_resume_held()
             || self.can_close_expired()

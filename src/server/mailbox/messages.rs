@@ -94,12 +94,25 @@ impl Committed {
     }
 
     /// Returns the units of work for applying the transaction, without its notifications.
+    #[inline]
     pub fn work_units(&self) -> u64 {
         work_units(&self.txn.op)
     }
 }
 
+/// Returns the units of work of an operation. The common cases are inlined, because each stage of a write asks.
+#[inline]
 fn work_units(op: &TxnOp) -> u64 {
+    match op {
+        TxnOp::Create(CreateTxn { data: Some(data), .. }) | TxnOp::SetData(SetDataTxn { data: Some(data), .. }) => {
+            work::units_of_item(data.len())
+        }
+        _ => work_units_without_data(op),
+    }
+}
+
+#[inline(never)]
+fn work_units_without_data(op: &TxnOp) -> u64 {
     match op {
         TxnOp::CloseSession { paths: Some(paths) } => {
             1 + paths.iter().map(|path| work::units_of_item(path.len())).sum::<u64>()
@@ -108,9 +121,6 @@ fn work_units(op: &TxnOp) -> u64 {
         // unknown here, so a fixed estimate is charged.
         TxnOp::CloseSession { paths: None } => work::SLICE_UNITS / 8,
         TxnOp::Multi(ops) => 1 + ops.iter().map(work_units).sum::<u64>(),
-        TxnOp::Create(CreateTxn { data: Some(data), .. }) | TxnOp::SetData(SetDataTxn { data: Some(data), .. }) => {
-            work::units_of_item(data.len())
-        }
         _ => 1,
     }
 }

@@ -84,10 +84,9 @@ impl Announcer {
         let mut count = 0_usize;
         let mut units = 0;
         let mut run: Option<TimingRun> = None;
-        while (count < ANNOUNCE_TURN_MAX || is_catching_up)
-            && !work::fills_slice(units)
-            && let Some(mut committed) = requests.db.pop_committed()
+        while (count < ANNOUNCE_TURN_MAX || is_catching_up) && !work::fills_slice(units) && requests.db.has_committed()
         {
+            let mut committed = requests.db.pop_committed();
             units += committed.work_units();
             requests.before_announcing(&mut committed);
             monitor::notify(|monitor| monitor.on_announced(&committed.txn));

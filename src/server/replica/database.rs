@@ -256,30 +256,40 @@ impl Database {
         }
     }
 
+    /// Whether a transaction is committed but not yet announced.
+    #[inline]
+    pub fn has_committed(&self) -> bool {
+        let next = self.outstanding.front();
+        next.is_some_and(|next| next.txn.zxid <= self.committed)
+    }
+
     /// Iterates over the transactions that are committed but not yet announced.
     pub fn committed_txns(&self) -> impl Iterator<Item = &Committed> + Clone {
-        self.outstanding
-            .iter()
-            .take_while(|next| next.txn.zxid <= self.committed)
+        self.outstanding.range(..self.committed_len())
     }
 
     /// Returns the zxid of the last transaction that is committed but not yet announced.
     pub fn last_committed_outstanding(&self) -> Option<Zxid> {
-        let count = self.outstanding.partition_point(|next| next.txn.zxid <= self.committed);
-        let last = count.checked_sub(1)?;
+        let last = self.committed_len().checked_sub(1)?;
         Some(self.outstanding[last].txn.zxid)
     }
 
-    /// Takes the next transaction to announce.
+    fn committed_len(&self) -> usize {
+        self.outstanding.partition_point(|next| next.txn.zxid <= self.committed)
+    }
+
+    /// Takes the next transaction to announce. It is checked in place and returned without an `Option`, because each
+    /// move of a transaction copies it.
+    ///
+    /// # Panics
+    /// Unless [`has_committed`](Database::has_committed) returns true.
     #[inline]
-    pub fn pop_committed(&mut self) -> Option<Committed> {
-        let next = self.outstanding.pop_front_if(|next| next.txn.zxid <= self.committed)?;
-        assert!(
-            next.txn.zxid > self.announced,
-            "transactions are announced in order, once"
-        );
-        self.announced = next.txn.zxid;
-        Some(next)
+    pub fn pop_committed(&mut self) -> Committed {
+        let zxid = self.outstanding[0].txn.zxid;
+        assert!(zxid <= self.committed, "only committed transactions are announced");
+        assert!(zxid > self.announced, "transactions are announced in order, once");
+        self.announced = zxid;
+        self.outstanding.pop_front().expect("it was just read")
     }
 
     /// Releases the memory of a long queue of outstanding transactions, once it is empty.

@@ -249,7 +249,7 @@ impl Leading<'_> {
             self.metrics.time(Latency::ClosePrep, runtime::since(began));
         }
 
-        if txn.op == TxnOp::Error(Code::QuotaExceeded.to_i32()) {
+        if matches!(txn.op, TxnOp::Error(code) if code == Code::QuotaExceeded.to_i32()) {
             self.metrics.over_quota(path_of(source).unwrap_or_default());
         }
         self.propose_or_append(&mut txn);
@@ -304,6 +304,7 @@ impl Leading<'_> {
     ///
     /// During shutdown no error is sent. The client would treat an error as final, but after a closed connection it
     /// tries the next server.
+    #[inline]
     pub fn reject_if_unavailable(&self, reply_to: ReplyTo) -> bool {
         let is_rejected = self.db.refuses_writes();
         if is_rejected && self.db.is_accepting() {
@@ -486,8 +487,11 @@ pub fn with_decoded<R>(
     body: &[u8],
     act: impl FnOnce(&Request<'_>, Option<&ReconfigRequest<'_>>) -> R,
 ) -> Result<R, Code> {
-    let decoded = wire::Request::decode(op, body).ok_or(Code::Unimplemented)?;
-    let request = match &decoded {
+    // The record is borrowed where it was decoded, because it is large and moving it is a copy.
+    let Some(decoded) = &wire::Request::decode(op, body) else {
+        return Err(Code::Unimplemented);
+    };
+    let request = match decoded {
         Ok(record) => codec::request::to_tree(record).ok_or(Code::Unimplemented)?,
         // In ZooKeeper a malformed multi consumes a zxid, which clients can observe. Other malformed requests do not,
         // and neither does a multi with a null ACL list (`CreateOptions` throws an exception that its caller does not
@@ -495,7 +499,7 @@ pub fn with_decoded<R>(
         Err(error) if op == OpCode::Multi && *error != DecodeError::NullAcl => Request::MultiUndecodable,
         Err(_) => return Err(Code::MarshallingError),
     };
-    let reconfig = match &decoded {
+    let reconfig = match decoded {
         Ok(wire::Request::Reconfig(record)) => Some(record),
         _ => None,
     };
