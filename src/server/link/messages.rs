@@ -145,8 +145,8 @@ pub enum ToLink {
         /// The bytes to send.
         bytes: Bytes,
     },
-    /// Like `Send`, but causes no `Drained`, which would cost the replica a turn. A `Drained` that is due for an earlier
-    /// `Send` is still reported.
+    /// Like `Send`, but causes no `Drained`, which would cost the replica a turn. A `Drained` that is due for an
+    /// earlier `Send` is still reported.
     SendUnreported {
         /// The connection.
         socket: SocketId,

@@ -201,7 +201,7 @@ impl Harness {
         while let Some(message) = self.to_link.pop() {
             match message {
                 ToLink::Send { socket, bytes } | ToLink::SendUnreported { socket, bytes } if socket == peer => {
-                    connection.receive(&bytes)
+                    connection.receive(&bytes);
                 }
                 _ => {}
             }
