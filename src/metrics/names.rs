@@ -235,7 +235,7 @@ names! {
         LogWait = "sync_processor_queue_time_ms",
         /// How long the oldest write of a batch waited to be prepared, ms.
         PrepWait = "prep_processor_queue_time_ms",
-        /// One turn of reading a connection: framing and dispatching all received requests and answering reads, us.
+        /// Framing and dispatching a connection's received requests and answering its reads, averaged over a turn, us.
         StageDecode = "stage_decode_us",
         /// Validating and encoding one write, us.
         StagePrepare = "stage_prepare_us",

@@ -84,7 +84,7 @@ use responder::stats::ReplyStats;
 use watch_budget::WatchBudget;
 use watching::watcher;
 
-/// What a connection's reader task does next.
+/// What a connection's reader does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReaderAction {
     /// Receive more bytes.
@@ -218,21 +218,28 @@ impl Frontend {
         }
     }
 
-    /// Prefetches the nodes that the received requests will look up; see [`Tree::prefetch`]. Called once per receive.
-    /// It is not called when a paused connection resumes, which would scan the same bytes repeatedly.
-    pub fn prefetch_received(&self, inbox: &ReceiveBuffer) {
-        let frames = inbox.upcoming(self.context.settings.frame_len_max_bytes);
+    /// Prefetches the nodes that the requests in `inboxes` will look up; see [`Tree::prefetch`]. Called once per
+    /// receive. It is not called when a paused connection resumes, which would scan the same bytes repeatedly.
+    pub fn prefetch_received<'b>(&self, inboxes: impl Iterator<Item = &'b ReceiveBuffer>) {
+        let frame_len_max_bytes = self.context.settings.frame_len_max_bytes;
+        let frames = inboxes.flat_map(|inbox| inbox.upcoming(frame_len_max_bytes));
         let paths = frames.filter_map(|frame| codec::request::peek_path(frame.get(HEADER_LEN..)?));
         self.tree().borrow().prefetch(paths);
     }
 
-    /// Handles all frames in `inbox`, or as many as backpressure and one slice of work allow.
+    /// Makes a *pass* over `inbox`: handles all its frames, or as many as backpressure and one slice of work allow. The
+    /// last pass of a turn must be followed by [`record_passes`](Frontend::record_passes).
     pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> ReaderAction {
         self.long_replies.unpark(&self.context, |parked| parked == id);
         match self.dispatcher(id, now) {
             Some(mut dispatcher) => dispatcher.on_bytes(inbox),
             None => ReaderAction::Close,
         }
+    }
+
+    /// Records the latencies of the passes that have been made since `now`.
+    pub fn record_passes(&mut self, now: Now) {
+        self.stats.record_passes(now, &mut self.metrics);
     }
 
     /// Answers one slice of the deferred reads, and writes one slice each of the next few long replies. Returns false
@@ -291,7 +298,7 @@ impl Frontend {
         self.replica_stall.check(&mut self.conns, &mut self.context);
 
         self.deferred.retry_waiting(&self.context);
-        // Retry every streamed reply that waits for its client to read. `on_bytes` does that too, but a reader task
+        // Retry every streamed reply that waits for its client to read. `on_bytes` does that too, but a reader
         // that waits for bytes does not notice that its outbox has drained.
         self.long_replies.unpark(&self.context, |_| true);
         self.intake
@@ -329,7 +336,7 @@ impl Frontend {
         false
     }
 
-    /// Closes every connection and wakes its task, because the server is stopping.
+    /// Closes every connection and wakes its reader, because the server is stopping.
     pub fn finish_all(&mut self) {
         for conn in self.conns.iter_mut() {
             conn.close();

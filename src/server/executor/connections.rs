@@ -1,5 +1,5 @@
 //! The tasks of a frontend's connections: one accepts connections for all frontends, one adopts the connections handed
-//! to this frontend, one per connection reads, and one expires slow handshakes.
+//! to this frontend, one reads all connections (`turn/readers.rs`), and one expires slow handshakes.
 //!
 //! Each address has one listening socket, and every connection goes to the frontend that has the fewest. With a socket
 //! per frontend (SO_REUSEPORT), the kernel would distribute connections by hash, which is uneven for a few long-lived
@@ -30,16 +30,13 @@ use runtime::sleep;
 use shared::Shared;
 
 use super::turn::Roles;
-use crate::frontend::ReaderAction;
+use super::turn::readers::{CLOSE_TIMEOUT, Readers, disconnect};
 use crate::frontend::auth::add_certificate;
 use crate::frontend::connection::incoming::{IncomingConnection, PortTlsMode};
 use crate::frontend::connection::proxy_port::{self, HeaderReader};
 use crate::frontend::connection::tls::{ClientTlsAcceptor, TlsRejection};
 use crate::mailbox::messages::ConnId;
 use crate::mailbox::{Inlet, Outlet};
-
-/// How long a client has to read its last reply and close its side.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to retry binding a port that is in use, and the pause between attempts.
 const BIND_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,6 +58,7 @@ pub type ClientListener = (Listener, Option<PortTlsMode>);
 /// The state that a frontend's connection tasks share.
 pub struct Connections {
     roles: Rc<Roles>,
+    readers: Rc<Readers>,
     shared: Arc<Shared>,
     frontend_index: u16,
     pool: Rc<Pool>,
@@ -71,7 +69,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Creates the shared state, with no connections.
+    /// Creates the shared state, with no connections, and spawns the task that reads them.
     pub fn new(
         roles: Rc<Roles>,
         shared: Arc<Shared>,
@@ -79,8 +77,11 @@ impl Connections {
         pool: Rc<Pool>,
         acceptor: Option<ClientTlsAcceptor>,
     ) -> Connections {
+        let readers = Rc::new(Readers::new(Rc::clone(&roles)));
+        runtime::spawn(Rc::clone(&readers).run()).detach();
         Connections {
             roles,
+            readers,
             shared,
             frontend_index,
             pool,
@@ -193,7 +194,7 @@ impl Connections {
         }
     }
 
-    /// Admits a connection within the limits, and starts its reader task. `inbox` has the bytes received so far.
+    /// Admits a connection within the limits, and starts to read it. `inbox` has the bytes received so far.
     /// `forwarded` is the load balancer's address and its PROXY protocol header, if there is one.
     fn register(
         self: &Rc<Self>,
@@ -224,12 +225,12 @@ impl Connections {
             self.shared.counters.count_plain(connection.peer_addr().ip());
         }
 
-        let this = Rc::clone(self);
-        let roles = &self.roles;
         match tls_mode {
-            None => roles.spawn_client(move || serve(Rc::clone(&this.roles), connection, id, resume_reader, inbox)),
+            None => self.readers.add(id, connection, resume_reader, inbox),
             Some(tls_mode) => {
-                roles.spawn_client(move || this.serve_tls(connection, id, resume_reader, inbox, tls_mode));
+                let this = Rc::clone(self);
+                self.roles
+                    .spawn_client(move || this.serve_tls(connection, id, resume_reader, inbox, tls_mode));
             }
         }
     }
@@ -248,7 +249,7 @@ impl Connections {
         }
     }
 
-    /// Serves a connection on a port that requires or allows TLS.
+    /// Starts to read a connection on a port that requires or allows TLS, after its TLS handshake.
     async fn serve_tls(
         self: Rc<Self>,
         connection: Rc<Connection>,
@@ -267,7 +268,7 @@ impl Connections {
             }
             return disconnect(&self.roles, id).await;
         }
-        serve(Rc::clone(&self.roles), connection, id, resume_reader, inbox).await;
+        self.readers.add(id, connection, resume_reader, inbox);
     }
 
     /// Performs the TLS handshake, and adds the client's certificate to its identities.
@@ -292,43 +293,6 @@ impl Connections {
             add_certificate(client, certificate, acceptor.checks_addresses())
         });
         added.unwrap_or(Err(TlsRejection::Gone))
-    }
-}
-
-/// Passes a connection's bytes to the frontend until it closes. `resume_reader` is notified when a paused reader may
-/// continue.
-async fn serve(
-    roles: Rc<Roles>,
-    connection: Rc<Connection>,
-    id: ConnId,
-    resume_reader: Rc<Notify>,
-    mut inbox: ReceiveBuffer,
-) {
-    loop {
-        let now = Now::read();
-        let next = roles.serve_client(now, |frontend| frontend.on_bytes(id, &mut inbox, now));
-        match next {
-            ReaderAction::Receive => match connection.receive(&mut inbox).await {
-                Ok(0) | Err(_) => break,
-                Ok(_) => roles.frontend().prefetch_received(&inbox),
-            },
-            ReaderAction::Wait => resume_reader.wait().await,
-            ReaderAction::Yield => runtime::yield_now().await,
-            ReaderAction::Finish => {
-                connection.finish(&mut inbox, CLOSE_TIMEOUT).await;
-                break;
-            }
-            ReaderAction::Close => break,
-        }
-    }
-    drop((connection, inbox));
-    disconnect(&roles, id).await;
-}
-
-/// Removes a connection from the frontend, in as many slices as that takes.
-async fn disconnect(roles: &Roles, id: ConnId) {
-    while roles.serve_client(Now::read(), |frontend| frontend.disconnect(id)) {
-        runtime::yield_now().await;
     }
 }
 

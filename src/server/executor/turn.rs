@@ -1,8 +1,8 @@
 //! The roles on one executor, and the turn: all messages caused by an event are handled before the next event.
 //!
-//! An event is received bytes, a message from another executor, a completed sync or a timer. One role handles it.
-//! [`Roles::settle`] then drains the near mailboxes until they are all empty, flushes the replies, and sends the
-//! batches for other executors.
+//! An event is the bytes of the clients that are ready (`readers.rs`), a message from another executor, a completed
+//! sync or a timer. One role handles it. [`Roles::settle`] then drains the near mailboxes until they are all empty,
+//! flushes the replies, and sends the batches for other executors.
 //!
 //! Invariant: the near mailboxes between frontend, replica and link are empty between turns. With one executor, a write
 //! is therefore prepared in the turn that received it, and answered in the turn that committed it. No role stays
@@ -13,6 +13,7 @@
 
 pub mod client_gate;
 pub mod inspector;
+pub(super) mod readers;
 mod timing;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -115,7 +116,7 @@ impl Roles {
         runtime::spawn(Rc::clone(&self.gate).run(make)).detach();
     }
 
-    /// Like [`serve`](Roles::serve), for the task of a client connection.
+    /// Like [`serve`](Roles::serve), for a task that works for clients.
     pub(crate) fn serve_client<R>(&self, now: Now, action: impl FnOnce(&mut Frontend) -> R) -> R {
         self.turn(Cause::Client, now, || action(&mut self.frontend()))
     }

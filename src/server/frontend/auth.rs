@@ -150,7 +150,7 @@ impl Authenticator {
         }
     }
 
-    /// Handles the result of verifying a Kerberos ticket. The reader task learns its next action from the connection's
+    /// Handles the result of verifying a Kerberos ticket. The reader learns its next action from the connection's
     /// phase.
     pub fn on_verified(&mut self, client: &mut Responder<'_>, result: VerifyResult) {
         *client.conn.credentials_mut().login_mut() = match result.exchange {

@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A connection has a session from the time at which it begins serving, and keeps that session.
-//! - A closed connection is removed by its reader task, which is woken if it is waiting.
+//! - A closed connection is removed by its reader, which is woken if it is waiting.
 //! - When the client gains an identity, the events that were withheld for lack of permission are checked again.
 
 pub mod backpressure;
@@ -71,9 +71,9 @@ pub enum Phase {
 /// One connection.
 pub(crate) struct Conn {
     id: ConnId,
-    /// The socket, shared with the task that reads it.
+    /// The socket, shared with its reader.
     link: Rc<dyn ClientLink>,
-    /// Wakes the reader task when it may be able to continue.
+    /// Wakes the reader when it may be able to continue.
     reader: Rc<Notify>,
     phase: Phase,
     session: ClientSession,
@@ -135,7 +135,7 @@ impl Conn {
         self.session.negotiate(handshake, timeout_ms);
     }
 
-    /// Starts serving the session that the replica has granted, and wakes the reader task.
+    /// Starts serving the session that the replica has granted, and wakes the reader.
     pub fn begin_serving(&mut self, session: SessionId) {
         self.phase = Phase::Serving;
         self.session.grant(session);
@@ -149,7 +149,7 @@ impl Conn {
         }
     }
 
-    /// Makes the reader task send the remaining replies and close the connection.
+    /// Makes the reader send the remaining replies and close the connection.
     pub fn finish(&mut self) {
         self.phase = Phase::Finished;
         self.reader.notify();
@@ -163,7 +163,7 @@ impl Conn {
     }
 }
 
-// The socket and its reader task.
+// The socket and its reader.
 impl Conn {
     /// Returns the sending side of the socket.
     pub fn link(&self) -> &dyn ClientLink {
@@ -175,17 +175,17 @@ impl Conn {
         self.link.peer_addr()
     }
 
-    /// Returns the notification that the reader task waits for while it is paused.
+    /// Returns the notification that the reader waits for while it is paused.
     pub fn reader(&self) -> &Rc<Notify> {
         &self.reader
     }
 
-    /// Makes the reader task check whether it can continue.
+    /// Makes the reader check whether it can continue.
     pub fn wake_reader(&self) {
         self.reader.notify();
     }
 
-    /// Sends the rest of the outbox in a separate task, which wakes the reader task when it is done.
+    /// Sends the rest of the outbox in a separate task, which wakes the reader when it is done.
     pub fn flush_rest(&self) {
         let link = Rc::clone(&self.link);
         link.flush_rest(Rc::clone(&self.reader));

@@ -85,7 +85,7 @@ impl Intake {
 /// The handler of one connection's received bytes.
 ///
 /// A method that returns `Option<ReaderAction>` returns `None` to continue with the next frame. An action ends the
-/// pass, and the reader task takes it.
+/// pass, and the reader takes it.
 pub struct Dispatcher<'a> {
     pub client: Responder<'a>,
     pub intake: &'a mut Intake,
@@ -98,7 +98,7 @@ impl Dispatcher<'_> {
     pub fn on_bytes(&mut self, inbox: &mut ReceiveBuffer) -> ReaderAction {
         let mut pass = self.intake.backpressure.leave(self.client.conn);
         let slice = Slice::begin();
-        self.client.stats.immediate_reads = Some(0);
+        self.client.stats.begin_pass();
 
         let next = loop {
             match self.next_frame(inbox, &mut pass, slice) {
@@ -108,7 +108,6 @@ impl Dispatcher<'_> {
         };
 
         self.end_pass(pass, next, inbox);
-        self.record_latencies();
         next
     }
 
@@ -128,19 +127,6 @@ impl Dispatcher<'_> {
             }
         }
         self.intake.copier.clear();
-    }
-
-    /// Records the duration of a pass, which is also the latency of the reads that it has answered at once.
-    #[inline]
-    fn record_latencies(&mut self) {
-        let client = &mut self.client;
-        let took = runtime::since(client.now.instant);
-        client.metrics.time(Latency::StageDecode, took);
-
-        let immediate_reads = client.stats.immediate_reads.take();
-        if let Some(reads @ 1..) = immediate_reads {
-            client.metrics.time_many(Latency::Read, took, reads);
-        }
     }
 
     /// Handles the next frame in `inbox`, unless the connection's state or backpressure makes it wait.
@@ -474,7 +460,7 @@ impl Dispatcher<'_> {
 fn action_if_unreadable(conn: &Conn) -> Option<ReaderAction> {
     match conn.phase() {
         Phase::Finished => Some(ReaderAction::Finish),
-        // The connection may have been closed while its task was waiting for something other than the socket.
+        // The connection may have been closed while its reader was waiting for something other than the socket.
         _ if conn.link().is_closed() => Some(ReaderAction::Close),
         Phase::Closing | Phase::Establishing => Some(ReaderAction::Wait),
         _ if conn.credentials().is_verifying() => Some(ReaderAction::Wait),

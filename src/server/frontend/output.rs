@@ -149,7 +149,7 @@ impl Output {
                 self.sending.push(conn.id());
             }
             Err(_broken) => {
-                // The reader task will notice too, and clean up.
+                // The reader will notice too, and clean up.
                 conn.link().close();
                 return;
             }

@@ -240,7 +240,10 @@ impl Harness {
 
     /// Runs the connection's reader once, without flushing its replies.
     fn read(&mut self, client: &mut Client) -> ReaderAction {
-        self.frontend.on_bytes(client.id, &mut client.inbox, Now::read())
+        let now = Now::read();
+        let next = self.frontend.on_bytes(client.id, &mut client.inbox, now);
+        self.frontend.record_passes(now);
+        next
     }
 
     fn send(&mut self, client: &mut Client, xid: i32, request: &Request<'_>) {

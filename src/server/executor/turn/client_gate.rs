@@ -13,8 +13,8 @@
 //! Invariants: waiting tasks continue in the order in which they arrived. Only client tasks use up a round, so other
 //! work cannot starve them.
 //!
-//! A task's work between its turns is not counted, because it is small: one receive, which decrypts about one TLS
-//! record. The cryptography of TLS handshakes runs on another thread.
+//! A task's work between its turns is not counted, because it is small: one receive for each connection, which
+//! decrypts about one TLS record. The cryptography of TLS handshakes runs on another thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -38,6 +38,9 @@ const CLIENT_SHARE: u32 = 16;
 /// The most waiting tasks that are woken together. Those that do not fit in the round have been woken in vain.
 const WOKEN_TOGETHER_MAX: usize = 128;
 
+/// The position before all that are given out, for the task whose series of turns the end of a round has interrupted.
+const FRONT: u64 = 0;
+
 /// Admits the client tasks of one executor.
 #[derive(Default)]
 pub struct ClientGate {
@@ -45,9 +48,10 @@ pub struct ClientGate {
     client_time: Cell<Duration>,
     /// The number of those turns.
     turns: Cell<usize>,
-    /// The duration of all other turns in this round, and in the previous one.
+    /// The duration of all other turns in this round.
     other_time: Cell<Duration>,
-    previous_other_time: Cell<Duration>,
+    /// The time that the other turns of the previous round have earned the clients.
+    share: Cell<Duration>,
     /// Whether a client task is being polled.
     is_client_running: Cell<bool>,
     /// The tasks that wait for a later round, by position.
@@ -65,12 +69,33 @@ impl ClientGate {
             if !self.admit_or_enqueue(&mut position, cx.waker()) {
                 return Poll::Pending;
             }
-            let was_running = self.is_client_running.replace(true);
-            let polled = task.as_mut().poll(cx);
-            self.is_client_running.set(was_running);
-            polled
+            self.as_client(|| task.as_mut().poll(cx))
         })
         .await
+    }
+
+    /// Calls `turn` for clients until it returns false. The series waits in the queue only once, as the tasks of its
+    /// connections would have: if the round ends, it continues first in the next. Only one task may use this.
+    pub async fn run_turns(&self, mut turn: impl FnMut() -> bool) {
+        let mut position = None;
+        poll_fn(|cx| {
+            while self.admit_or_enqueue(&mut position, cx.waker()) {
+                let has_more = self.as_client(&mut turn);
+                if !has_more {
+                    return Poll::Ready(());
+                }
+                position = Some(FRONT);
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Returns how many pieces of work that take `each` may start in the rest of this round. It is at least one.
+    pub fn count_fitting(&self, each: Duration) -> usize {
+        let rest = self.round_length().saturating_sub(self.client_time.get());
+        let fitting = rest.as_nanos().div_ceil(each.as_nanos().max(1));
+        (fitting as usize).max(1)
     }
 
     /// Records a turn. Returns whether that closed the gate.
@@ -95,7 +120,7 @@ impl ClientGate {
         loop {
             self.round_wanted.wait().await;
             runtime::yield_now().await;
-            self.previous_other_time.set(self.other_time.take());
+            self.share.set(self.other_time.take() * CLIENT_SHARE);
 
             // Estimate from the last round how many turns fit into the next one.
             let turns = self.turns.take() as f64;
@@ -110,9 +135,17 @@ impl ClientGate {
         }
     }
 
+    /// Runs `work`, and charges its turns to the clients.
+    fn as_client<R>(&self, work: impl FnOnce() -> R) -> R {
+        let was_running = self.is_client_running.replace(true);
+        let result = work();
+        self.is_client_running.set(was_running);
+        result
+    }
+
     /// Returns the length of the current round.
     fn round_length(&self) -> Duration {
-        (self.previous_other_time.get() * CLIENT_SHARE).clamp(ROUND_MIN, ROUND_MAX)
+        self.share.get().clamp(ROUND_MIN, ROUND_MAX)
     }
 
     fn is_open(&self) -> bool {
@@ -211,6 +244,38 @@ mod tests {
             let each_client_twice: Vec<usize> = (0..CLIENTS).chain(0..CLIENTS).collect();
             assert_eq!(turns, each_client_twice, "{driver}");
         }
+    }
+
+    #[test]
+    fn a_series_of_turns_keeps_its_place_between_rounds_but_not_after_its_end() {
+        Executor::new(None).unwrap().run(async {
+            let gate = Rc::new(ClientGate::default());
+            let _rounds = runtime::spawn(Rc::clone(&gate).start_rounds());
+            let history = RefCell::new(Vec::new());
+            let use_round = |name| {
+                history.borrow_mut().push(name);
+                gate.on_turn(ROUND_MIN);
+                history.borrow().len() < 3
+            };
+
+            let series = async {
+                gate.run_turns(|| use_round("first")).await;
+                gate.run_turns(|| use_round("second")).await;
+            };
+            let other = Rc::clone(&gate).run(async || use_round("other"));
+            future::zip(series, other).await;
+            assert_eq!(history.take(), ["first", "first", "first", "other", "second"]);
+        });
+    }
+
+    #[test]
+    fn the_work_that_fits_shrinks_as_the_round_is_used() {
+        let gate = ClientGate::default();
+        let each = ROUND_MIN / 10;
+        assert_eq!(gate.count_fitting(each), 10);
+        gate.as_client(|| gate.on_turn(each * 7));
+        assert_eq!(gate.count_fitting(each), 3);
+        assert_eq!(gate.count_fitting(ROUND_MAX), 1);
     }
 
     #[test]

@@ -21,7 +21,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// What started a turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
-    /// A client's requests, or the end of its connection.
+    /// Requests from clients, or the end of a connection.
     Client,
     /// Other work of the frontend, such as a long reply or a status query.
     Frontend,

@@ -109,7 +109,7 @@ pub(crate) struct Pause {
     held_since: Option<Instant>,
     /// Set while reading is paused.
     place: Option<Place>,
-    /// The connection has been woken to write, but its task has not run yet.
+    /// The connection has been woken to write, but its reader has not run yet.
     is_woken_to_write: bool,
     admission: Admission,
     /// The number of requests that the connection is expected to send once admitted: the size of its last burst, or the
@@ -271,7 +271,7 @@ impl Backpressure {
         }
     }
 
-    /// Pauses a connection for `cause`. Its task is woken when it may be able to continue.
+    /// Pauses a connection for `cause`. Its reader is woken when it may be able to continue.
     pub(crate) fn pause(
         &mut self,
         conn: &mut Conn,
@@ -392,7 +392,7 @@ impl Backpressure {
         }
     }
 
-    /// Wakes the connection that has waited longest for `cause`. It stays in the queue until its task runs.
+    /// Wakes the connection that has waited longest for `cause`. It stays in the queue until its reader runs.
     fn wake_first(&self, cause: PauseCause, conns: &mut ConnTable) {
         if let Some(id) = self.queue(cause).values().next()
             && let Some(conn) = conns.get(*id)

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no method waits. Bytes that the client does not accept immediately are sent by a separate task.
 //!
-//! Receiving is not part of the interface: the reader task passes received bytes to the frontend. Unit tests have their
+//! Receiving is not part of the interface: the reader passes received bytes to the frontend. Unit tests have their
 //! own implementation.
 
 use std::cell::RefMut;
@@ -31,7 +31,7 @@ pub trait ClientLink {
     /// Sends as much as the client accepts without waiting.
     ///
     /// # Errors
-    /// If the connection is broken. The reader task will also notice that.
+    /// If the connection is broken. The reader will also notice that.
     fn try_flush(&self) -> io::Result<Flushed>;
 
     /// Sends the remaining bytes in the background, including replies added meanwhile. Notifies `reader` when done, or

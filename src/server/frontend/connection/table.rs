@@ -84,7 +84,7 @@ impl ConnTable {
     /// Removes a connection. Its slot stays reserved until [`free`](ConnTable::free).
     pub fn remove(&mut self, id: ConnId) -> Option<Conn> {
         let conn = self.slots[id.slot as usize].take()?;
-        assert_eq!(conn.id(), id, "only its own task removes a connection");
+        assert_eq!(conn.id(), id, "only its own reader removes a connection");
         self.len -= 1;
         if self.by_session.get(&conn.session()) == Some(&id) {
             self.by_session.remove(&conn.session());

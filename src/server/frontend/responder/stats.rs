@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ids::Millis;
 use metrics::{Counter, Latency, Metrics, Summary};
+use runtime::clock::Now;
 use status::roles::Mode;
 use status::top::RequestSampler;
 
@@ -19,14 +20,21 @@ use crate::frontend::sizes::SizeWarnings;
 pub struct ReplyStats {
     /// Reads answered in this turn.
     reads: u64,
-    /// The reads that the current call of `on_bytes` has answered at once, and times together when it ends. `None`
-    /// outside such a call.
-    pub immediate_reads: Option<u64>,
+    /// Set from the first pass of a turn until the passes are recorded.
+    passes: Option<Passes>,
     /// Samples requests to find the busiest clients and paths.
     pub sampler: RequestSampler,
     pub slow: SlowLog,
     pub sizes: SizeWarnings,
     pub last: Option<LastReply>,
+}
+
+/// The passes over received bytes in one turn, which share one clock reading at their end.
+#[derive(Default)]
+struct Passes {
+    count: u32,
+    /// The reads that they have answered at once.
+    immediate_reads: u64,
 }
 
 /// A frontend's last reply, for the thread dump.
@@ -37,6 +45,25 @@ pub struct LastReply {
 }
 
 impl ReplyStats {
+    /// Counts a pass over a connection's received bytes.
+    #[inline]
+    pub fn begin_pass(&mut self) {
+        self.passes.get_or_insert_default().count += 1;
+    }
+
+    /// Records the passes that began at `now`, each with their average duration. The reads that they have answered at
+    /// once are recorded with the total, because their replies are sent only after the last pass.
+    pub fn record_passes(&mut self, now: Now, metrics: &mut Metrics) {
+        let Some(Passes { count, immediate_reads }) = self.passes.take() else {
+            return;
+        };
+        let took = runtime::since(now.instant);
+        metrics.time_many(Latency::StageDecode, took / count, count.into());
+        if immediate_reads > 0 {
+            metrics.time_many(Latency::Read, took, immediate_reads);
+        }
+    }
+
     /// Records how many reads this turn has answered, if any.
     pub fn end_turn(&mut self, mode: Mode, metrics: &mut Metrics) {
         let reads = std::mem::take(&mut self.reads);
@@ -65,9 +92,9 @@ pub(super) fn on_replied(client: &mut Responder<'_>, request: RequestContext, zx
         client.metrics.time(Latency::Update, took);
     } else {
         client.stats.reads += 1;
-        match &mut client.stats.immediate_reads {
+        match &mut client.stats.passes {
             // `now` is the time at which this read arrived, so its latency is known only later.
-            Some(reads) if took.is_zero() => *reads += 1,
+            Some(passes) if took.is_zero() => passes.immediate_reads += 1,
             _ => client.metrics.time(Latency::Read, took),
         }
     }
