@@ -3,6 +3,9 @@
 //! One request in [`SAMPLE_INTERVAL`] is chosen at random. Its path, parent path and session are each counted in a
 //! [`TopSketch`]. The page collects the sketches and sums them over a minute.
 //!
+//! When there are many samples, further ones are taken less often, and each counts several times. A busy frontend, or
+//! one whose samples are not collected, then spends little time on them.
+//!
 //! Invariant (Space-Saving algorithm): a key with more than 1/[`ENTRIES_MAX`] of the sampled load is in the sketch.
 //! Other keys may be there with an overestimated weight.
 //!
@@ -17,8 +20,12 @@ use std::net::SocketAddr;
 
 use ids::SessionId;
 
-/// On average, one request in this many is sampled.
+/// On average, one request in this many is sampled at first.
 pub const SAMPLE_INTERVAL: u32 = 16;
+/// The interval doubles after this many samples, until they are collected.
+const SAMPLES_PER_DOUBLING: u32 = 256;
+/// The most times that the interval doubles.
+const DOUBLINGS_MAX: u32 = 4;
 /// Maximum number of entries per sketch.
 const ENTRIES_MAX: usize = 64;
 /// Maximum stored path length in bytes. Longer paths are truncated.
@@ -67,8 +74,8 @@ impl<K> Default for TopSketch<K> {
 }
 
 impl<K> TopSketch<K> {
-    /// Counts a request and returns the index of its entry.
-    fn record<Q>(&mut self, key: &Q, bytes: u64) -> usize
+    /// Counts a request of `len` bytes `times` times, and returns the index of its entry.
+    fn record<Q>(&mut self, key: &Q, len: u64, times: u64) -> usize
     where
         K: Borrow<Q>,
         Q: ToOwned<Owned = K> + PartialEq + ?Sized,
@@ -77,8 +84,8 @@ impl<K> TopSketch<K> {
             Some(index) => index,
             None => self.insert(key.to_owned()),
         };
-        self.0[index].requests += 1;
-        self.0[index].bytes += bytes;
+        self.0[index].requests += times;
+        self.0[index].bytes += len * times;
         index
     }
 
@@ -162,6 +169,10 @@ pub struct RequestSampler {
     samples: TopSamples,
     /// Requests remaining until the next sample.
     until_next_sample: u32,
+    /// The number of samples since they were last collected.
+    sample_count: u32,
+    /// The interval that ends with the current sample, as a multiple of [`SAMPLE_INTERVAL`]. It counts that many times.
+    stride: u32,
     random: u32,
     /// The entries of the sampled request that is currently being answered.
     answering: Option<EntryIndexes>,
@@ -172,6 +183,8 @@ impl Default for RequestSampler {
         RequestSampler {
             samples: TopSamples::default(),
             until_next_sample: SAMPLE_INTERVAL,
+            sample_count: 0,
+            stride: 1,
             // The state of xorshift must not be 0.
             random: random::bits() as u32 | 1,
             answering: None,
@@ -181,26 +194,40 @@ impl Default for RequestSampler {
 
 impl RequestSampler {
     /// Returns whether the current request should be sampled.
+    #[inline]
     pub fn is_due(&mut self) -> bool {
         self.until_next_sample -= 1;
         if self.until_next_sample > 0 {
             return false;
         }
+        self.stride = self.next_stride();
+        self.sample_count = self.sample_count.saturating_add(1);
+        self.begin_interval();
+        true
+    }
+
+    /// Returns the interval until the next sample, as a multiple of [`SAMPLE_INTERVAL`].
+    fn next_stride(&self) -> u32 {
+        1 << (self.sample_count / SAMPLES_PER_DOUBLING).min(DOUBLINGS_MAX)
+    }
+
+    /// Chooses the next request to sample.
+    fn begin_interval(&mut self) {
         // Randomise with xorshift. A fixed interval would always hit the same request of a client with a repeating
         // pattern.
         self.random ^= self.random << 13;
         self.random ^= self.random >> 17;
         self.random ^= self.random << 5;
-        self.until_next_sample = 1 + self.random % (2 * SAMPLE_INTERVAL - 1);
-        true
+        self.until_next_sample = 1 + self.random % (2 * SAMPLE_INTERVAL * self.next_stride() - 1);
     }
 
     /// Records a sampled request of `len` bytes. `path` is `None` if it has no path, and the first path if it has
     /// several.
     pub fn record(&mut self, client: SampledClient, path: Option<&[u8]>, len: usize) {
         let len = len as u64;
+        let times = u64::from(self.stride);
         let mut indexes = EntryIndexes {
-            client: self.samples.clients.record(&client, len),
+            client: self.samples.clients.record(&client, len, times),
             path: None,
             parent: None,
         };
@@ -209,19 +236,20 @@ impl RequestSampler {
         {
             let path = strip_sequence(&path[..path.len().min(PATH_LEN_MAX)]);
             if let Some(parent) = parent(path) {
-                indexes.parent = Some(self.samples.parents.record(parent, len));
+                indexes.parent = Some(self.samples.parents.record(parent, len, times));
             }
-            indexes.path = Some(self.samples.paths.record(path, len));
+            indexes.path = Some(self.samples.paths.record(path, len, times));
         }
         self.answering = Some(indexes);
     }
 
     /// Adds a reply's bytes, if it belongs to the sampled request.
+    #[inline]
     pub fn answered(&mut self, len: usize) {
         let Some(EntryIndexes { client, path, parent }) = self.answering.take() else {
             return;
         };
-        let len = len as u64;
+        let len = len as u64 * u64::from(self.stride);
         self.samples.clients.0[client].bytes += len;
         if let Some(index) = path {
             self.samples.paths.0[index].bytes += len;
@@ -239,6 +267,8 @@ impl RequestSampler {
     /// Returns and clears the samples.
     pub fn take(&mut self) -> TopSamples {
         self.answering = None;
+        self.sample_count = 0;
+        self.begin_interval();
         mem::take(&mut self.samples)
     }
 }
@@ -269,12 +299,12 @@ mod tests {
 
         for number in 0..10_000 {
             let quiet = 1_000 + number;
-            sketch.record(&quiet, 10);
+            sketch.record(&quiet, 10, 1);
             if number % 20 == 0 {
-                sketch.record(&FREQUENT, 10);
+                sketch.record(&FREQUENT, 10, 1);
             }
             if number % 500 == 0 {
-                sketch.record(&LARGE, 1 << 20);
+                sketch.record(&LARGE, 1 << 20, 1);
             }
         }
 
@@ -285,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn one_request_in_sixteen_is_sampled() {
+    fn a_sampled_request_stands_for_sixteen_although_the_interval_grows() {
         let mut sampler = RequestSampler::default();
         let client = SampledClient {
             session: SessionId::new(7),
@@ -300,7 +330,11 @@ mod tests {
             sampler.end_request();
         }
 
+        assert_eq!(sampler.stride, 1 << DOUBLINGS_MAX);
+        assert!(sampler.sample_count < 2_000);
+
         let samples = sampler.take();
+        assert_eq!(sampler.next_stride(), 1);
         let [path] = samples.paths.entries() else {
             panic!("{samples:?}")
         };
