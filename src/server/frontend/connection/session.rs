@@ -16,8 +16,8 @@ pub(super) struct ClientSession {
     id: SessionId,
     timeout_ms: i32,
     knows_read_only: bool,
-    /// The `touch_interval` in which the session was last touched, or `i64::MIN` before the first touch.
-    touched_interval: i64,
+    /// The time from which a touch is reported again.
+    next_touch: Millis,
 }
 
 impl ClientSession {
@@ -27,7 +27,7 @@ impl ClientSession {
             id: SessionId::NONE,
             timeout_ms: 0,
             knows_read_only: false,
-            touched_interval: i64::MIN,
+            next_touch: Millis::new(i64::MIN),
         }
     }
 
@@ -60,25 +60,27 @@ impl ClientSession {
     /// Records a touch. Returns whether it is the first in its interval, and must be reported to the replica.
     #[inline]
     pub fn take_touch(&mut self, now: Millis, tick_time_ms: i64) -> bool {
-        let interval = touch_interval(now.to_i64(), self.timeout_ms.into(), tick_time_ms);
-        let is_first = interval != self.touched_interval;
-        self.touched_interval = interval;
-        is_first
+        if now < self.next_touch {
+            return false;
+        }
+        self.next_touch = next_touch_interval(now, self.timeout_ms.into(), tick_time_ms);
+        true
     }
 }
 
-/// Returns a value that identifies the touch interval that contains `now_ms`. Only an interval's first touch is
-/// reported.
+/// Returns the start of the touch interval after the one that contains `now`.
 ///
 /// The leader rounds a session's expiry time up to a tick. For its own clients, one touch per tick would therefore lose
 /// no precision. A follower's ticks are not aligned with the leader's, so a skipped touch can make a session expire
 /// early, by up to one interval. Each tick is divided into intervals of 1/64 of the timeout, to keep that error well
 /// below the safety margin of a client's lease, which is 1/20 of the timeout.
-fn touch_interval(now_ms: i64, timeout_ms: i64, tick_time_ms: i64) -> i64 {
-    let expiry_ms = now_ms + timeout_ms;
+fn next_touch_interval(now: Millis, timeout_ms: i64, tick_time_ms: i64) -> Millis {
+    let expiry_ms = now.to_i64() + timeout_ms;
     let offset_in_tick_ms = expiry_ms.rem_euclid(tick_time_ms);
     let interval_ms = (timeout_ms / TOUCHES_PER_TIMEOUT).max(1);
-    expiry_ms - offset_in_tick_ms % interval_ms
+    let rest_of_interval_ms = interval_ms - offset_in_tick_ms % interval_ms;
+    let rest_of_tick_ms = tick_time_ms - offset_in_tick_ms;
+    now.plus(rest_of_interval_ms.min(rest_of_tick_ms))
 }
 
 #[cfg(test)]
@@ -92,10 +94,11 @@ mod tests {
         const TIMEOUT_MS: i64 = 4_000;
         const TICK_MS: i64 = 2_000;
         const INTERVAL_MS: i64 = 62;
-        let interval = |now_ms| touch_interval(now_ms, TIMEOUT_MS, TICK_MS);
+        let next = |now_ms| next_touch_interval(Millis::new(now_ms), TIMEOUT_MS, TICK_MS).to_i64();
 
-        assert_eq!(interval(0), interval(INTERVAL_MS - 1));
-        assert_ne!(interval(0), interval(INTERVAL_MS));
-        assert_ne!(interval(TICK_MS - 1), interval(TICK_MS));
+        assert_eq!(next(0), INTERVAL_MS);
+        assert_eq!(next(INTERVAL_MS - 1), INTERVAL_MS);
+        assert_eq!(next(INTERVAL_MS), 2 * INTERVAL_MS);
+        assert_eq!(next(TICK_MS - 1), TICK_MS);
     }
 }
