@@ -126,6 +126,7 @@ impl Namespaces {
         all
     }
 
+    #[inline]
     fn write(&mut self, path: &str, data: Option<&[u8]>) {
         if let Some(traffic) = self.traffic_of_path(path) {
             traffic.writes.add(path.len() + data.map_or(0, <[u8]>::len));
@@ -133,30 +134,35 @@ impl Namespaces {
     }
 
     /// Returns the traffic of a path's namespace, or `None` for the root, which is in no namespace.
+    #[inline]
     fn traffic_of_path(&mut self, path: &str) -> Option<&mut Traffic> {
         let rest = path.as_bytes().get(1..)?;
+        let last = self.by_name.get(self.last_index);
+        if last.is_some_and(|(name, _)| starts_with_component(rest, name)) {
+            return Some(&mut self.by_name[self.last_index].1);
+        }
         let len = rest.iter().take(NAME_LEN_MAX).take_while(|byte| **byte != b'/').count();
         (len > 0).then(|| self.traffic_of_namespace(&rest[..len]))
     }
 
     /// Returns the traffic of a namespace, and adds the namespace if there is room.
     fn traffic_of_namespace(&mut self, name: &[u8]) -> &mut Traffic {
-        let is_last = self
-            .by_name
-            .get(self.last_index)
-            .is_some_and(|(known, _)| **known == *name);
-        if !is_last {
-            self.last_index = match self.by_name.binary_search_by(|(known, _)| (**known).cmp(name)) {
-                Ok(index) => index,
-                Err(_) if self.by_name.len() == NAMESPACES_MAX => return &mut self.overflow,
-                Err(index) => {
-                    self.by_name.insert(index, (name.into(), Traffic::default()));
-                    index
-                }
-            };
-        }
+        self.last_index = match self.by_name.binary_search_by(|(known, _)| (**known).cmp(name)) {
+            Ok(index) => index,
+            Err(_) if self.by_name.len() == NAMESPACES_MAX => return &mut self.overflow,
+            Err(index) => {
+                self.by_name.insert(index, (name.into(), Traffic::default()));
+                index
+            }
+        };
         &mut self.by_name[self.last_index].1
     }
+}
+
+/// Returns whether `name` is the first component of a relative path.
+#[inline]
+fn starts_with_component(path: &[u8], name: &[u8]) -> bool {
+    matches!(path.strip_prefix(name), Some([] | [b'/', ..]))
 }
 
 impl Traffic {
@@ -199,5 +205,24 @@ impl OperationSizes {
             max,
             at,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_is_not_taken_for_the_last_one_whose_name_it_begins_with() {
+        let mut namespaces = Namespaces::default();
+        for path in ["/app", "/app/a", "/apple", "/ap", "/"] {
+            namespaces.read(path, 0);
+        }
+        let summaries = namespaces.summaries();
+        let counts: Vec<_> = summaries
+            .iter()
+            .map(|(_, key, stats)| (&key[..], stats.count))
+            .collect();
+        assert_eq!(counts, [("ap", 1), ("app", 2), ("apple", 1)]);
     }
 }
