@@ -8,6 +8,7 @@
 //! names      the list of metrics
 //! namespaces reads and writes by top-level znode
 //! stats      histograms and their summary statistics
+//! elapsed    a duration in the recorded units
 //! families   all metrics by name, for the exporters
 //! catalog    descriptions of all metrics, for the reference
 //! interval   differences between two readings
@@ -20,6 +21,7 @@
 
 mod aliases;
 pub mod catalog;
+mod elapsed;
 pub mod families;
 pub mod interval;
 mod names;
@@ -29,10 +31,10 @@ mod stats;
 pub mod window;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use ids::Sid;
 
+pub use elapsed::Elapsed;
 pub use names::{Counter, Latency, Summary};
 use namespaces::Namespaces;
 use stats::LATENCY_MAX_US;
@@ -114,7 +116,7 @@ impl Metrics {
 
     /// Returns the duration of the longest turn, in ms.
     pub fn longest_turn_ms(&self) -> u64 {
-        self.summaries[Summary::TurnTime as usize].stats().max
+        self.summaries[Summary::TurnTime as usize].max()
     }
 
     /// Records a learner's lag.
@@ -133,19 +135,22 @@ impl Metrics {
     }
 
     /// Records one duration of `latency`.
-    pub fn time(&mut self, latency: Latency, took: Duration) {
+    #[inline]
+    pub fn time(&mut self, latency: Latency, took: impl Into<Elapsed>) {
         self.time_many(latency, took, 1);
     }
 
     /// Records `count` requests that each took `took`. The requests of one batch share a clock reading.
-    pub fn time_many(&mut self, latency: Latency, took: Duration, count: u64) {
-        let us = took.as_micros().min(u128::from(LATENCY_MAX_US)) as u64;
+    #[inline]
+    pub fn time_many(&mut self, latency: Latency, took: impl Into<Elapsed>, count: u64) {
+        let us = took.into().us().min(LATENCY_MAX_US);
         self.latencies[latency as usize].add(us, count);
     }
 
-    /// Records `count` requests answered after `took`, for the latencies in `srvr`.
-    pub fn answered(&mut self, took: Duration, count: u64) {
-        self.requests.add(took.as_millis() as u64, count);
+    /// Records a request that was answered after `took`, for the latencies in `srvr`.
+    #[inline]
+    pub fn answered(&mut self, took: Elapsed) {
+        self.requests.add(took.ms());
     }
 
     /// Records one reply of `bytes`, including the header.
@@ -196,6 +201,8 @@ impl Metrics {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -214,7 +221,7 @@ mod tests {
         frontend.record(Summary::Fsync, 2);
         frontend.record(Summary::Fsync, 9);
         frontend.time(Latency::StageSync, Duration::from_micros(120));
-        frontend.answered(Duration::from_millis(3), 2);
+        frontend.answered(Duration::from_millis(3).into());
 
         merged.merge(&frontend);
 
@@ -229,6 +236,21 @@ mod tests {
             assert!(text.contains(expected), "{expected} is missing in\n{text}");
         }
         assert_eq!(merged.requests.average_text(), "3.0");
+    }
+
+    #[test]
+    fn repeated_values_count_in_the_quantiles_at_once() {
+        let mut values = ValueHistogram::default();
+        for value in [1, 7, 7, 7] {
+            values.add(value);
+        }
+        let mut merged = ValueHistogram::default();
+        merged.merge(&values);
+
+        for stats in [values.stats(), merged.stats()] {
+            assert_eq!(stats.recent, 4);
+            assert_eq!(stats.quantile(0.5), 7);
+        }
     }
 
     #[test]

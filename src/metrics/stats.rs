@@ -1,5 +1,7 @@
 //! The data behind a metric: histograms of values and durations, their summary statistics, and message sizes.
 
+use std::borrow::Cow;
+
 use hdrhistogram::Histogram;
 
 /// The longest duration that a latency histogram distinguishes. Longer ones are recorded as this value.
@@ -75,6 +77,14 @@ fn record(histogram: &mut Histogram<u64>, value: u64, count: u64) {
     let _ = histogram.record_n(value, count);
 }
 
+/// Removes the values of `before` from `histogram`, unless that lacks some of them.
+pub(super) fn subtract(histogram: &mut Histogram<u64>, before: &Histogram<u64>) {
+    let mut difference = histogram.clone();
+    if difference.subtract(before).is_ok() {
+        *histogram = difference;
+    }
+}
+
 /// Computes all quantiles in one pass.
 fn quantiles(histogram: &Histogram<u64>) -> [u64; QUANTILES.len()] {
     let mut values = [0; QUANTILES.len()];
@@ -139,15 +149,15 @@ pub struct RequestLatency {
 }
 
 impl RequestLatency {
-    /// Records `count` requests of `ms` each.
-    pub fn add(&mut self, ms: u64, count: u64) {
-        if count == 0 {
-            return;
+    /// Records a request that took `ms`.
+    #[inline]
+    pub fn add(&mut self, ms: u64) {
+        if ms < self.min_ms || self.count == 0 {
+            self.min_ms = ms;
         }
-        self.min_ms = if self.count == 0 { ms } else { self.min_ms.min(ms) };
         self.max_ms = self.max_ms.max(ms);
-        self.sum_ms += ms * count;
-        self.count += count;
+        self.sum_ms += ms;
+        self.count += 1;
     }
 
     /// Adds the requests of another frontend.
@@ -187,7 +197,11 @@ pub fn decimal_text(value: f64) -> String {
 #[derive(Clone, Debug)]
 pub struct ValueHistogram {
     extremes: Extremes,
-    pub(super) histogram: Histogram<u64>,
+    histogram: Histogram<u64>,
+    /// The latest value and how often it repeated, not yet added to `histogram`. Under a light load, most summaries
+    /// get the same value in every turn.
+    last: u64,
+    repeats: u64,
 }
 
 impl Default for ValueHistogram {
@@ -195,6 +209,8 @@ impl Default for ValueHistogram {
         ValueHistogram {
             extremes: Extremes::default(),
             histogram: auto_resizing(1),
+            last: 0,
+            repeats: 0,
         }
     }
 }
@@ -205,22 +221,55 @@ impl ValueHistogram {
         self.extremes.sum
     }
 
+    /// Returns the largest value.
+    pub(super) fn max(&self) -> u64 {
+        self.extremes.max
+    }
+
     /// Records one value. The quantiles treat a value above [`VALUE_MAX`] as that limit.
     pub(super) fn add(&mut self, value: u64) {
         self.extremes.add(value);
-        record(&mut self.histogram, value.min(VALUE_MAX), 1);
+        if value != self.last {
+            self.flush_repeats();
+            self.last = value;
+        }
+        self.repeats += 1;
     }
 
     /// Records all values of `other`.
     pub(super) fn merge(&mut self, other: &ValueHistogram) {
         self.extremes.merge(&other.extremes);
         // Cannot fail, because the histogram resizes.
-        let _ = self.histogram.add(&other.histogram);
+        let _ = self.histogram.add(&*other.complete_histogram());
+    }
+
+    /// Removes the values of `before` from the quantiles, unless they lack some of them.
+    pub(super) fn subtract(&mut self, before: &ValueHistogram) {
+        self.flush_repeats();
+        subtract(&mut self.histogram, &before.complete_histogram());
     }
 
     /// Returns the summary statistics.
     pub fn stats(&self) -> SummaryStats {
-        SummaryStats::new(&self.extremes, &self.histogram, 1)
+        SummaryStats::new(&self.extremes, &self.complete_histogram(), 1)
+    }
+
+    /// Returns the histogram with the buffered repeats.
+    fn complete_histogram(&self) -> Cow<'_, Histogram<u64>> {
+        if self.repeats == 0 {
+            return Cow::Borrowed(&self.histogram);
+        }
+        let mut complete = self.clone();
+        complete.flush_repeats();
+        Cow::Owned(complete.histogram)
+    }
+
+    /// Adds the buffered repeats of the latest value to the histogram.
+    fn flush_repeats(&mut self) {
+        let count = std::mem::take(&mut self.repeats);
+        if count > 0 {
+            record(&mut self.histogram, self.last.min(VALUE_MAX), count);
+        }
     }
 }
 
@@ -270,6 +319,7 @@ impl LatencyHistogram {
     }
 
     /// Records `count` durations of `us`. They are buffered until a different duration follows.
+    #[inline]
     pub(super) fn add(&mut self, us: u64, count: u64) {
         if us != self.last_us {
             self.flush_repeats();
@@ -322,11 +372,11 @@ impl Sizes {
     /// Records a message of `len` bytes.
     pub(super) fn add(&mut self, len: usize) {
         let len = i64::try_from(len).unwrap_or(i64::MAX);
-        self.merge(Sizes {
-            last: len,
-            min: len,
-            max: len,
-        });
+        if len < self.min || self.last < 0 {
+            self.min = len;
+        }
+        self.max = self.max.max(len);
+        self.last = len;
     }
 
     /// Records the messages of `other`, as if they came after these.

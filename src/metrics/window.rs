@@ -7,9 +7,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use hdrhistogram::Histogram;
-
 use crate::Metrics;
+use crate::stats::subtract;
 
 /// The time that the percentiles cover.
 const SPAN: Duration = Duration::from_secs(600);
@@ -68,26 +67,18 @@ impl Metrics {
     fn subtract(&self, before: &Metrics) -> Metrics {
         let mut recent = self.clone();
         for (ours, theirs) in recent.summaries.iter_mut().zip(&before.summaries) {
-            subtract(&mut ours.histogram, &theirs.histogram);
+            ours.subtract(theirs);
         }
         for (ours, theirs) in recent.latencies.iter_mut().zip(&before.latencies) {
             subtract(&mut ours.histogram, &theirs.histogram);
         }
         for (learner, ours) in &mut recent.learners {
             if let Some(theirs) = before.learners.get(learner) {
-                subtract(&mut ours.txns.histogram, &theirs.txns.histogram);
-                subtract(&mut ours.ms.histogram, &theirs.ms.histogram);
+                ours.txns.subtract(&theirs.txns);
+                ours.ms.subtract(&theirs.ms);
             }
         }
         recent
-    }
-}
-
-/// Removes the values of `before` from `histogram`, unless that lacks some of them.
-fn subtract(histogram: &mut Histogram<u64>, before: &Histogram<u64>) {
-    let mut difference = histogram.clone();
-    if difference.subtract(before).is_ok() {
-        *histogram = difference;
     }
 }
 

@@ -378,9 +378,8 @@ impl Dispatcher<'_> {
     #[inline]
     fn read(&mut self, request: RequestContext, op: Op, frame: Frame<'_>) {
         let client = &mut self.client;
-        let identities = Arc::clone(client.conn.identities());
         if let Some(permit) = client.conn.pipeline_mut().begin(request) {
-            client.answer_read(permit, op, &frame.bytes()[HEADER_LEN..], &identities);
+            client.answer_read(permit, op, &frame.bytes()[HEADER_LEN..], None);
             return;
         }
 
@@ -392,7 +391,7 @@ impl Dispatcher<'_> {
         let is_long = is_uncounted || read::is_long(&client.context.tree.borrow(), op, &body);
         let answer = Answer::Read {
             body,
-            identities,
+            identities: Arc::clone(client.conn.identities()),
             is_long,
         };
         client.conn.pipeline_mut().push(request, answer);

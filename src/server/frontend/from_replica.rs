@@ -78,7 +78,10 @@ impl Frontend {
         let reply_to = committed
             .reply_to
             .filter(|reply_to| reply_to.origin.frontend == self.context.index);
-        if let Some(reply_to) = reply_to {
+        if let Some(reply_to) = reply_to
+            && let Some(conn) = self.conns.get(reply_to.origin.conn)
+            && !conn.pipeline().has_nothing_due()
+        {
             self.respond(reply_to.origin.conn, now, |client| client.answer_before_write());
         }
 
@@ -159,10 +162,11 @@ impl Frontend {
     fn answer_committed(&mut self, reply_to: ReplyTo, committed: &Committed, result: &OpResult<'_>, now: Now) {
         let id = reply_to.origin.conn;
         let request_id = reply_to.request_id;
-        let applied = Some((&committed.txn, result));
-        self.output
-            .audit
-            .on_result(id, request_id, applied, &self.context.settings);
+        let settings = &self.context.settings;
+        if settings.audit.is_some() {
+            let applied = Some((&committed.txn, result));
+            self.output.audit.on_result(id, request_id, applied, settings);
+        }
 
         let Some(conn) = self.conns.get(id) else {
             return;

@@ -115,8 +115,8 @@ pub fn respond(
     results: &mut ResultRing,
 ) {
     if let HandshakeResult::Created(committed) = result {
-        let slow_log = &mut client.stats.slow;
-        slow_log.on_write(*permit, committed, client.context, client.now);
+        let stats = &mut client.stats;
+        stats.log_write_if_slow(*permit, committed, client.context, client.now);
     }
 
     let conn = &mut *client.conn;

@@ -45,7 +45,7 @@ impl Frontend {
         let last_reply = match self.stats.last {
             Some(reply) => {
                 let age_ms = now.monotonic.to_i64() - reply.sent.to_i64();
-                format!("last answered {} {age_ms} ms ago", reply.abbreviation)
+                format!("last answered {} {age_ms} ms ago", reply.kind.abbreviation())
             }
             None => "nothing answered yet".to_owned(),
         };
@@ -292,7 +292,7 @@ fn session_status(conn: &Conn) -> Option<ConnSessionStatus> {
     let stats = conn.stats();
     Some(ConnSessionStatus {
         id: conn.session(),
-        last_op: stats.last_op,
+        last_op: stats.last_op(),
         established_ms: stats.established.to_i64(),
         timeout_ms: conn.timeout_ms(),
         last_cxid: stats.last_cxid,

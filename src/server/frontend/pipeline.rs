@@ -16,6 +16,8 @@
 //!
 //! Invariant: a frontend's totals equal the sum over its live pipelines.
 
+mod backlog;
+
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::mem;
@@ -27,6 +29,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use tree::acl::Identity;
 use tree::code::Code;
+
+pub use backlog::Backlog;
 
 use super::read::long_reply::LongReply;
 use super::request::RequestKind;
@@ -117,14 +121,40 @@ pub(crate) struct Pipeline {
 
 struct Entry {
     request: RequestContext,
+    charge: Charge,
+    wait: Wait,
+}
+
+/// What a queued request adds to the totals. Its entry stores it, so that exactly the same is subtracted again.
+#[derive(Clone, Copy)]
+struct Charge {
+    is_counted: bool,
+    is_write: bool,
+    is_long_read: bool,
     /// The memory that the request uses, in bytes.
     held_bytes: u32,
     /// The length of the request's body if the request counts as large, and otherwise 0.
     large_bytes: u32,
-    wait: Wait,
+}
+
+impl Charge {
+    /// Returns the charge of a request that uses no memory.
+    #[inline]
+    fn of(request: RequestContext, wait: &Wait) -> Charge {
+        let is_counted = request.xid > 0;
+        Charge {
+            is_counted,
+            is_write: is_counted && request.kind.counts_as_write(),
+            is_long_read: wait.is_long_read(),
+            held_bytes: 0,
+            large_bytes: 0,
+        }
+    }
 }
 
 /// What a request waits for.
+// Every request tests the variant several times, which is cheaper with a tag of its own.
+#[repr(u8)]
 enum Wait {
     /// The replica's result: a transaction, a rejection or a session.
     Result {
@@ -251,15 +281,6 @@ impl Pipeline {
         }
     }
 
-    /// Takes the body of the oldest request, if it was kept.
-    #[inline]
-    pub fn take_first_body(&mut self) -> Option<Bytes> {
-        match &mut self.entries.front_mut()?.wait {
-            Wait::Result { body, .. } => body.take(),
-            _ => None,
-        }
-    }
-
     /// Adds a sync, and returns its id.
     pub fn submit_sync(&mut self, request: RequestContext, body: &Bytes) -> u32 {
         let id = self.next_id();
@@ -298,14 +319,20 @@ impl Pipeline {
         }
     }
 
-    /// Returns the permit for a write that has just been applied. If an earlier request is unanswered, the write gets
-    /// no reply instead.
+    /// Returns the permit for a write that has just been applied, and its body if that was kept. If an earlier request
+    /// is unanswered, the write gets no reply instead.
     #[inline]
-    pub fn on_committed(&mut self, id: u32) -> Option<ReplyPermit> {
-        if let Some((permit, _)) = self.pop_if(|first| first.wait.is_for_result(id)) {
-            return Some(permit);
-        }
+    pub fn on_committed(&mut self, id: u32) -> Option<(ReplyPermit, Option<Bytes>)> {
+        let Some((permit, Wait::Result { body, .. })) = self.pop_if(|first| first.wait.is_for_result(id)) else {
+            self.leave_unanswered(id);
+            return None;
+        };
+        Some((permit, body))
+    }
 
+    /// Marks the oldest write, which has been applied, as getting no reply.
+    #[cold]
+    fn leave_unanswered(&mut self, id: u32) {
         let oldest_write = self
             .entries
             .iter_mut()
@@ -313,7 +340,6 @@ impl Pipeline {
             .expect("a write is queued until its commit");
         assert!(oldest_write.wait.is_for_result(id), "commits arrive in request order");
         oldest_write.wait = Wait::Forever;
-        None
     }
 
     /// Returns the permit for the handshake, which is a connection's first request.
@@ -331,6 +357,12 @@ impl Pipeline {
             Wait::Ready(answer) => Some((permit, answer)),
             _ => None,
         }
+    }
+
+    /// Returns whether no request is queued, or the oldest one waits for the replica's result.
+    #[inline]
+    pub fn has_nothing_due(&self) -> bool {
+        matches!(self.first_wait(), None | Some(Wait::Result { .. }))
     }
 
     /// Returns whether the oldest request waits for nothing else.
@@ -367,14 +399,10 @@ impl Pipeline {
     /// Takes back the permit of a reply that needs several slices. Its request stays the oldest.
     pub fn interrupt(&mut self, permit: ReplyPermit, reply: LongReply) {
         let request = self.end(permit);
-        let entry = Entry {
-            request,
-            held_bytes: 0,
-            large_bytes: 0,
-            wait: Wait::Long(reply),
-        };
-        self.count(&entry, Backlog::add_assign);
-        self.entries.push_front(entry);
+        let wait = Wait::Long(reply);
+        let charge = Charge::of(request, &wait);
+        self.count(charge, Backlog::add_assign);
+        self.entries.push_front(Entry { request, charge, wait });
     }
 
     /// Returns the reply that is being written in slices, if there is one.
@@ -444,7 +472,7 @@ impl Pipeline {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn push_entry(&mut self, request: RequestContext, wait: Wait, size: RequestSize) {
         let saturated = |len| u32::try_from(len).unwrap_or(u32::MAX);
         let large_bytes = if size.is_large { saturated(size.body_len) } else { 0 };
@@ -456,38 +484,36 @@ impl Pipeline {
             saturated(size_of::<Entry>() + size.body_len)
         };
 
-        let entry = Entry {
-            request,
+        let charge = Charge {
             held_bytes,
             large_bytes,
-            wait,
+            ..Charge::of(request, &wait)
         };
-        self.count(&entry, Backlog::add_assign);
-        self.entries.push_back(entry);
+        self.count(charge, Backlog::add_assign);
+        self.entries.push_back(Entry { request, charge, wait });
     }
 
     /// Removes the oldest request and issues its permit, if it is due and no other permit is out.
     #[inline]
     fn pop_if(&mut self, is_due: impl FnOnce(&Entry) -> bool) -> Option<(ReplyPermit, Wait)> {
         let entry = self.entries.pop_front_if(|first| !self.is_answering && is_due(first))?;
-        self.count(&entry, Backlog::sub_assign);
+        self.count(entry.charge, Backlog::sub_assign);
         self.is_answering = true;
         let permit = ReplyPermit { request: entry.request };
         Some((permit, entry.wait))
     }
 
     /// Updates the totals for an entry that is about to be added, or has been removed. `apply` adds or subtracts.
-    #[inline]
-    fn count(&mut self, entry: &Entry, apply: impl Fn(&mut Backlog, Backlog)) {
-        let is_counted = entry.request.xid > 0;
+    #[inline(always)]
+    fn count(&mut self, charge: Charge, apply: impl Fn(&mut Backlog, Backlog)) {
         let change = Backlog {
-            requests: usize::from(is_counted),
-            writes: usize::from(is_counted && entry.request.kind.counts_as_write()),
-            long_reads: usize::from(entry.wait.is_long_read()),
+            requests: usize::from(charge.is_counted),
+            writes: usize::from(charge.is_write),
+            long_reads: usize::from(charge.is_long_read),
             // The entry is not in `entries` now, so it is the only one if that is empty.
             queues: usize::from(self.entries.is_empty()),
-            held_bytes: entry.held_bytes as usize,
-            large_bytes: entry.large_bytes as usize,
+            held_bytes: charge.held_bytes as usize,
+            large_bytes: charge.large_bytes as usize,
         };
 
         let mut totals = self.totals.get();
@@ -502,47 +528,6 @@ impl Drop for Pipeline {
         let mut totals = self.totals.get();
         totals -= self.backlog;
         self.totals.set(totals);
-    }
-}
-
-/// Totals over queued requests.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Backlog {
-    /// Requests with a positive xid, which are those that ZooKeeper counts.
-    pub requests: usize,
-    /// Requests that write.
-    pub writes: usize,
-    /// Reads whose replies take several turns, or are expected to.
-    pub long_reads: usize,
-    /// The number of pipelines that have at least one queued request.
-    pub queues: usize,
-    /// The memory that the requests use, in bytes.
-    pub held_bytes: usize,
-    /// Bytes of large requests.
-    pub large_bytes: usize,
-}
-
-impl AddAssign for Backlog {
-    #[inline]
-    fn add_assign(&mut self, other: Backlog) {
-        self.requests += other.requests;
-        self.writes += other.writes;
-        self.long_reads += other.long_reads;
-        self.queues += other.queues;
-        self.held_bytes += other.held_bytes;
-        self.large_bytes += other.large_bytes;
-    }
-}
-
-impl SubAssign for Backlog {
-    #[inline]
-    fn sub_assign(&mut self, other: Backlog) {
-        self.requests -= other.requests;
-        self.writes -= other.writes;
-        self.long_reads -= other.long_reads;
-        self.queues -= other.queues;
-        self.held_bytes -= other.held_bytes;
-        self.large_bytes -= other.large_bytes;
     }
 }
 

@@ -66,7 +66,6 @@ impl RequestKind {
     }
 
     /// Returns the abbreviation that `cons` and the slow request log print.
-    #[inline]
     pub(crate) fn abbreviation(self) -> &'static str {
         match self {
             RequestKind::Read(op) | RequestKind::Write(op) => abbreviation_of(op.closest_opcode()),

@@ -9,6 +9,8 @@ pub mod long;
 pub mod stats;
 mod write;
 
+use std::sync::Arc;
+
 use metrics::{Counter, Metrics};
 use net::buffer::ReplyFrame;
 use probe::Probe;
@@ -29,7 +31,7 @@ use super::context::Context;
 use super::output::Output;
 use super::pipeline::{Answer, ReplyPermit, RequestContext, RequestSize};
 use super::read::{Reading, TreeView, Unanswered};
-use super::request::{NO_ABBREVIATION, Op, RequestKind};
+use super::request::{Op, RequestKind};
 use super::sizes::is_long_list;
 use crate::mailbox::messages::ReplyTo;
 use deferred::DeferredReads;
@@ -167,7 +169,7 @@ impl Responder<'_> {
                     RequestKind::Sync => Op::ZooKeeper(OpCode::Sync),
                     _ => unreachable!("only reads and syncs are answered from the tree"),
                 };
-                self.answer_read(permit, op, &body, &identities);
+                self.answer_read(permit, op, &body, Some(&identities));
             }
             Answer::ExclusiveWrite(body) => self.begin_pruning(permit, &body),
             Answer::Record(record) => self.reply(permit, self.context.zxid(), |frame| frame.writer().raw(&record)),
@@ -186,11 +188,11 @@ impl Responder<'_> {
         }
     }
 
-    /// Answers one read from the tree. A long one is only begun.
-    pub fn answer_read(&mut self, permit: ReplyPermit, op: Op, body: &[u8], identities: &[Identity]) {
+    /// Answers one read from the tree. A long one is only begun. A read that has waited passes the identities that it
+    /// has `kept`. Any other uses the connection's, which saves it two atomic changes of their reference count.
+    pub fn answer_read(&mut self, permit: ReplyPermit, op: Op, body: &[u8], kept: Option<&Arc<[Identity]>>) {
         self.stats
-            .slow
-            .on_read(*permit, body, self.conn.session(), self.context, self.now);
+            .log_read_if_slow(*permit, body, self.conn.session(), self.context, self.now);
 
         let settings = &*self.context.settings;
         let tree = self.context.tree.borrow();
@@ -199,7 +201,7 @@ impl Responder<'_> {
             view: TreeView {
                 tree: &tree,
                 schemes: &settings.schemes,
-                identities,
+                identities: kept.unwrap_or(self.conn.identities()),
             },
             conn: self.conn,
             settings,
@@ -224,8 +226,14 @@ impl Responder<'_> {
                 self.end_reply(permit, zxid, len);
             }
             Err(Unanswered::Refused(code)) => self.reply_code(permit, zxid, code.to_i32()),
-            Err(Unanswered::ManyChildren) => self.begin_listing(permit, op, body, identities),
-            Err(Unanswered::ManyReads(recorded)) => self.begin_multi_read(permit, body, identities, recorded),
+            Err(Unanswered::ManyChildren) => {
+                let identities = Arc::clone(kept.unwrap_or(self.conn.identities()));
+                self.begin_listing(permit, op, body, &identities);
+            }
+            Err(Unanswered::ManyReads(recorded)) => {
+                let identities = Arc::clone(kept.unwrap_or(self.conn.identities()));
+                self.begin_multi_read(permit, body, &identities, recorded);
+            }
         }
     }
 
@@ -249,7 +257,6 @@ impl Responder<'_> {
     /// One of those requests can be a sync, if a leader failed before it answered that sync. The sync is then treated
     /// as complete. That is safe because the write was ordered after the sync arrived, so the tree already has every
     /// transaction that the sync must see.
-    #[inline]
     pub fn answer_before_write(&mut self) {
         loop {
             let pipeline = self.conn.pipeline();
@@ -387,7 +394,7 @@ impl Responder<'_> {
         // `cons` shows no operation name for a rejected write. ZooKeeper does the same, because it has replaced the
         // request with an error transaction by the time that it replies.
         if request.kind.counts_as_write() {
-            self.conn.stats_mut().last_op = NO_ABBREVIATION;
+            self.conn.stats_mut().last_kind = None;
         }
     }
 }

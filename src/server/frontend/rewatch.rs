@@ -45,8 +45,8 @@ pub enum Step {
 /// Decodes a setWatches request. As in ZooKeeper, the watches before an invalid null still take effect.
 pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[u8]) {
     let session = client.conn.session();
-    let slow_log = &mut client.stats.slow;
-    slow_log.on_read(request, body, session, client.context, client.now);
+    let stats = &mut client.stats;
+    stats.log_read_if_slow(request, body, session, client.context, client.now);
 
     let record = if request.kind == RequestKind::Read(Op::ZooKeeper(OpCode::SetWatches2)) {
         decoded(body)

@@ -452,6 +452,7 @@ impl Backpressure {
     }
 
     /// Returns whether the next frame must wait for the log. Clients that only read are not delayed by writers.
+    #[inline(always)]
     fn waits_for_log(&self, next_op: impl Fn() -> Option<OpCode>, pass: &mut ReadPass, context: &Context) -> bool {
         let writes_paused = are_writes_paused(context);
         if !writes_paused && self.queue(PauseCause::Log).is_empty() {

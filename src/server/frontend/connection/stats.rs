@@ -3,7 +3,7 @@
 use ids::Millis;
 use metrics::RequestLatency;
 
-use crate::frontend::request::NO_ABBREVIATION;
+use crate::frontend::request::{NO_ABBREVIATION, RequestKind};
 
 /// What `cons` reports as the last zxid after `crst`, until the next reply.
 const ZXID_AFTER_RESET: i64 = -1;
@@ -19,8 +19,8 @@ pub struct ConnStats {
     pub latency: RequestLatency,
     /// When the connection was made, ms since 1970.
     pub established: Millis,
-    /// The abbreviation of the last operation that was answered.
-    pub last_op: &'static str,
+    /// The kind of the last request that was answered, unless that was a rejected write.
+    pub last_kind: Option<RequestKind>,
     /// The last non-negative xid that was answered.
     pub last_cxid: Option<i32>,
     /// Zxid of the last reply.
@@ -39,12 +39,17 @@ impl ConnStats {
             sent: 0,
             latency: RequestLatency::default(),
             established,
-            last_op: NO_ABBREVIATION,
+            last_kind: None,
             last_cxid: None,
             last_zxid: 0,
             last_response: Millis::new(0),
             last_latency_ms: 0,
         }
+    }
+
+    /// Returns the abbreviation of the last operation that was answered.
+    pub fn last_op(&self) -> &'static str {
+        self.last_kind.map_or(NO_ABBREVIATION, RequestKind::abbreviation)
     }
 
     /// Resets everything except the time at which the connection was made.

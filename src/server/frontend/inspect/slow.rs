@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use codec::request::peek_path;
 use ids::SessionId;
+use metrics::Elapsed;
 use runtime::clock::Now;
 
 use crate::frontend::context::Context;
@@ -37,29 +38,18 @@ pub(crate) struct SlowLog {
     suppressed: u64,
 }
 
-/// A slow request that may be logged.
-struct SlowRequest {
-    took_ms: u64,
-    /// The slow requests before it that were not logged.
-    suppressed: u64,
+/// Returns whether a request that is answered at this age is slow.
+#[inline]
+pub(crate) fn is_slow(age: Elapsed, context: &Context) -> bool {
+    let limit_ms = context.settings.slow_request_ms;
+    limit_ms != 0 && age.ms() >= limit_ms
 }
 
 impl SlowLog {
-    /// Counts a request against the rate limit if it is slow. Returns the figures for its line, if it may have one.
-    #[inline]
-    fn admit(&mut self, received: Instant, context: &Context, now: Now) -> Option<SlowRequest> {
-        let took_ms = ms_between(received, now.instant);
-        let limit_ms = context.settings.slow_request_ms;
-        if limit_ms == 0 || took_ms < limit_ms {
-            return None;
-        }
-        let suppressed = self.take_line(now.instant)?;
-        Some(SlowRequest { took_ms, suppressed })
-    }
-
-    /// Logs a write that is about to be answered, if it was slow.
-    pub(crate) fn on_write(&mut self, request: RequestContext, committed: &Committed, context: &Context, now: Now) {
-        let Some(slow) = self.admit(request.received, context, now) else {
+    /// Logs a slow write that is about to be answered.
+    #[cold]
+    pub(crate) fn on_write(&mut self, request: RequestContext, age: Elapsed, committed: &Committed, now: Now) {
+        let Some(suppressed) = self.take_line(now.instant) else {
             return;
         };
         let Committed { txn, stages, .. } = committed;
@@ -67,32 +57,21 @@ impl SlowLog {
             op = request.kind.abbreviation(),
             path = ?truncated(txn.op.path()),
             session = %txn.session,
-            took_ms = slow.took_ms,
+            took_ms = age.ms(),
             waited_ms = ms_between(request.received, stages.prepared),
             disk_ms = ms_between(stages.prepared, stages.synced),
             quorum_ms = ms_between(stages.synced, stages.committed),
             answer_ms = ms_between(stages.committed, now.instant),
             // The number of suppressed lines. The key is part of the log format.
-            untold = slow.suppressed,
+            untold = suppressed,
             "slow write"
         );
     }
 
-    /// Logs a read that is about to be answered, if it was slow. A read can wait for earlier requests or for
-    /// backpressure.
-    pub(crate) fn on_read(
-        &mut self,
-        request: RequestContext,
-        body: &[u8],
-        session: SessionId,
-        context: &Context,
-        now: Now,
-    ) {
-        // Most reads are answered in the turn in which they arrive.
-        if request.received == now.instant {
-            return;
-        }
-        let Some(slow) = self.admit(request.received, context, now) else {
+    /// Logs a slow read that is about to be answered. A read can wait for earlier requests or for backpressure.
+    #[cold]
+    pub(crate) fn on_read(&mut self, request: RequestContext, age: Elapsed, body: &[u8], session: SessionId, now: Now) {
+        let Some(suppressed) = self.take_line(now.instant) else {
             return;
         };
         let path = peek_path(body).and_then(|path| str::from_utf8(path).ok());
@@ -100,9 +79,9 @@ impl SlowLog {
             op = request.kind.abbreviation(),
             path = ?truncated(path),
             %session,
-            took_ms = slow.took_ms,
+            took_ms = age.ms(),
             // The number of suppressed lines. The key is part of the log format.
-            untold = slow.suppressed,
+            untold = suppressed,
             "slow read"
         );
     }

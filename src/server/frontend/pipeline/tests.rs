@@ -173,7 +173,7 @@ impl ModelledPipeline {
             _ => None,
         });
         let Some((at, id)) = oldest else { return };
-        if let Some(permit) = self.pipeline.on_committed(id) {
+        if let Some((permit, _)) = self.pipeline.on_committed(id) {
             self.reply(permit);
         }
         // A write that is applied before an earlier request is answered gets no reply.

@@ -1,19 +1,21 @@
 //! Records each reply in the metrics and in its connection's statistics.
 
-use std::time::Duration;
+use std::time::Instant;
 
-use ids::Millis;
-use metrics::{Counter, Latency, Metrics, Summary};
+use ids::{Millis, SessionId};
+use metrics::{Counter, Elapsed, Latency, Metrics, Summary};
 use runtime::clock::Now;
 use status::roles::Mode;
 use status::top::RequestSampler;
 
 use super::Responder;
 use crate::frontend::connection::ConnStats;
-use crate::frontend::inspect::slow::SlowLog;
+use crate::frontend::context::Context;
+use crate::frontend::inspect::slow::{SlowLog, is_slow};
 use crate::frontend::pipeline::RequestContext;
 use crate::frontend::request::RequestKind;
 use crate::frontend::sizes::SizeWarnings;
+use crate::mailbox::messages::Committed;
 
 /// What a frontend records about replies besides its metrics.
 #[derive(Default)]
@@ -24,9 +26,17 @@ pub struct ReplyStats {
     passes: Option<Passes>,
     /// Samples requests to find the busiest clients and paths.
     pub sampler: RequestSampler,
-    pub slow: SlowLog,
+    slow: SlowLog,
     pub sizes: SizeWarnings,
     pub last: Option<LastReply>,
+    last_age: Option<Age>,
+}
+
+/// The time between a request's arrival and a later turn.
+struct Age {
+    received: Instant,
+    now: Instant,
+    elapsed: Elapsed,
 }
 
 /// The passes over received bytes in one turn, which share one clock reading at their end.
@@ -40,11 +50,53 @@ struct Passes {
 /// A frontend's last reply, for the thread dump.
 #[derive(Clone, Copy)]
 pub struct LastReply {
-    pub abbreviation: &'static str,
+    pub kind: RequestKind,
     pub sent: Millis,
 }
 
 impl ReplyStats {
+    /// Logs a write that is about to be answered, if it was slow.
+    #[inline]
+    pub fn log_write_if_slow(&mut self, request: RequestContext, committed: &Committed, context: &Context, now: Now) {
+        let age = self.age_of(request.received, now);
+        if is_slow(age, context) {
+            self.slow.on_write(request, age, committed, now);
+        }
+    }
+
+    /// Logs a read that is about to be answered, if it was slow.
+    #[inline]
+    pub fn log_read_if_slow(
+        &mut self,
+        request: RequestContext,
+        body: &[u8],
+        session: SessionId,
+        context: &Context,
+        now: Now,
+    ) {
+        let age = self.age_of(request.received, now);
+        if is_slow(age, context) {
+            self.slow.on_read(request, age, body, session, now);
+        }
+    }
+
+    /// Returns the age of a request that arrived at `received`. The last result is kept, because requests that arrive
+    /// in one turn are usually answered together, and subtracting instants is slow.
+    #[inline]
+    fn age_of(&mut self, received: Instant, now: Now) -> Elapsed {
+        match &self.last_age {
+            Some(age) if age.received == received && age.now == now.instant => age.elapsed,
+            _ => self.measure_age(received, now.instant),
+        }
+    }
+
+    #[cold]
+    fn measure_age(&mut self, received: Instant, now: Instant) -> Elapsed {
+        let elapsed = Elapsed::from(now.saturating_duration_since(received));
+        self.last_age = Some(Age { received, now, elapsed });
+        elapsed
+    }
+
     /// Counts a pass over a connection's received bytes.
     #[inline]
     pub fn begin_pass(&mut self) {
@@ -82,9 +134,9 @@ impl ReplyStats {
 /// Queues the connection for a flush, and records a reply of `len` bytes that is in its outbox.
 pub(super) fn on_replied(client: &mut Responder<'_>, request: RequestContext, zxid: i64, len: usize) {
     client.output.on_reply(client.conn.id());
-    let took = client.now.instant.saturating_duration_since(request.received);
+    let took = client.stats.age_of(request.received, client.now);
     client.metrics.packets_sent += 1;
-    client.metrics.answered(took, 1);
+    client.metrics.answered(took);
     client.metrics.responded(u32::try_from(len).unwrap_or(u32::MAX));
     client.stats.sampler.answered(len);
 
@@ -94,34 +146,35 @@ pub(super) fn on_replied(client: &mut Responder<'_>, request: RequestContext, zx
         client.stats.reads += 1;
         match &mut client.stats.passes {
             // `now` is the time at which this read arrived, so its latency is known only later.
-            Some(passes) if took.is_zero() => passes.immediate_reads += 1,
+            Some(passes) if request.received == client.now.instant => passes.immediate_reads += 1,
             _ => client.metrics.time(Latency::Read, took),
         }
     }
 
     // A reply is stale if its session could have expired since the request arrived.
     let throttle = &client.context.settings.config.local.request_throttle;
-    let is_stale = throttle.stale_latency_check && took > client.conn.timeout();
+    let is_stale = throttle.stale_latency_check && took.as_duration() > client.conn.timeout();
     if is_stale && request.kind != RequestKind::Close {
         client.metrics.count(Counter::StaleReplies, 1);
     }
 
-    let abbreviation = request.kind.abbreviation();
-    let sent = client.now.monotonic;
-    let reply = LastReply { abbreviation, sent };
+    let reply = LastReply {
+        kind: request.kind,
+        sent: client.now.monotonic,
+    };
     client.stats.last = Some(reply);
     record_in_conn(client.conn.stats_mut(), reply, request.xid, zxid, took);
 }
 
 /// Records a reply in the statistics that `cons` reports.
 #[inline]
-fn record_in_conn(stats: &mut ConnStats, reply: LastReply, xid: i32, zxid: i64, took: Duration) {
+fn record_in_conn(stats: &mut ConnStats, reply: LastReply, xid: i32, zxid: i64, took: Elapsed) {
     stats.sent += 1;
-    stats.last_op = reply.abbreviation;
+    stats.last_kind = Some(reply.kind);
     stats.last_zxid = zxid;
     stats.last_response = reply.sent;
-    stats.last_latency_ms = took.as_millis() as u64;
-    stats.latency.add(stats.last_latency_ms, 1);
+    stats.last_latency_ms = took.ms();
+    stats.latency.add(took.ms());
     // Negative xids are reserved for pings, auth packets and setWatches.
     if xid >= 0 {
         stats.last_cxid = Some(xid);

@@ -59,8 +59,7 @@ impl Responder<'_> {
 
     /// Answers a write that has just been applied, and the requests that waited for it.
     pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
-        let kept_body = self.conn.pipeline_mut().take_first_body();
-        let Some(permit) = self.conn.pipeline_mut().on_committed(request_id) else {
+        let Some((permit, kept_body)) = self.conn.pipeline_mut().on_committed(request_id) else {
             // An earlier request is unanswered, so this reply cannot be sent in order. The connection closes when the
             // pipeline reaches this write, and further requests would get no reply either.
             self.conn.stop_reading();
@@ -114,14 +113,16 @@ impl Responder<'_> {
         format: ReplyFormat<'_>,
     ) {
         self.conn.wake_reader();
-        self.stats.slow.on_write(*permit, committed, self.context, self.now);
+        self.stats.log_write_if_slow(*permit, committed, self.context, self.now);
 
         let closes_session = matches!(permit.kind, RequestKind::Close);
         self.reply_with_result(permit, result, format);
         if closes_session {
             self.conn.finish();
         }
-        self.answer_ready();
+        if !self.conn.pipeline().has_nothing_due() {
+            self.answer_ready();
+        }
     }
 
     /// Replies with the error code of a write that has failed, or else with its record.
@@ -225,7 +226,7 @@ impl Responder<'_> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn post_write(&mut self, write: Write) {
         if self.context.settings.audit.is_some() {
             self.output.audit.remember(&write, self.conn.peer().ip());
