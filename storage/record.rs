@@ -134,6 +134,7 @@ pub const fn record_len(payload_len: usize) -> usize {
 ///
 /// # Panics
 /// If the length of `out` is not [`record_len`].
+#[inline]
 pub fn encode_record(chain: u32, seq: u64, parts: &[&[u8]], out: &mut [u8]) -> u32 {
     let payload_len: usize = parts.iter().map(|part| part.len()).sum();
     assert_eq!(
@@ -143,6 +144,9 @@ pub fn encode_record(chain: u32, seq: u64, parts: &[&[u8]], out: &mut [u8]) -> u
     );
     let stored_len = u32::try_from(payload_len).expect("the log refuses longer records");
 
+    // The padding is within the last word. Clearing all of it first takes one store.
+    let last_word_at = out.len() - ALIGN;
+    out[last_word_at..].fill(0);
     out[0..4].copy_from_slice(&stored_len.to_le_bytes());
     out[8..16].copy_from_slice(&seq.to_le_bytes());
 
@@ -151,9 +155,12 @@ pub fn encode_record(chain: u32, seq: u64, parts: &[&[u8]], out: &mut [u8]) -> u
         out[at..at + part.len()].copy_from_slice(part);
         at += part.len();
     }
-    out[at..].fill(0);
 
-    let crc = record_crc(chain, &out[0..4], &out[8..at]);
+    // With a copy of the length in the CRC's own field, the input of `record_crc` is contiguous, and takes one call.
+    out[4..8].copy_from_slice(&stored_len.to_le_bytes());
+    let mut hasher = crc32fast::Hasher::new_with_initial(chain);
+    hasher.update(&out[4..at]);
+    let crc = hasher.finalize();
     out[4..8].copy_from_slice(&crc.to_le_bytes());
     crc
 }

@@ -57,6 +57,22 @@ fn record_is_valid_only_after_its_predecessor() {
 }
 
 #[test]
+fn a_record_of_any_length_has_the_plain_crc_and_zero_padding() {
+    for len in 0..=200_u8 {
+        let payload: Vec<u8> = (1..=len).collect();
+        let stored_len = u32::from(len).to_le_bytes();
+        let seq = u64::MAX.to_le_bytes();
+        let crc = record_crc(PREVIOUS_CRC, &stored_len, &[&seq, &payload[..]].concat());
+        let mut expected = [&stored_len[..], &crc.to_le_bytes(), &seq, &payload].concat();
+        expected.resize(record_len(payload.len()), 0);
+
+        let mut bytes = vec![0xFF; expected.len()];
+        assert_eq!(encode_record(PREVIOUS_CRC, u64::MAX, &[&payload], &mut bytes), crc);
+        assert_eq!(bytes, expected);
+    }
+}
+
+#[test]
 fn every_bit_flip_in_a_record_is_detected() {
     for payload in [b"".as_slice(), b"hello", b"12345678"] {
         let mut bytes = vec![0; record_len(payload.len())];
