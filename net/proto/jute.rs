@@ -8,9 +8,13 @@
 //! Float and double are not supported, because no ZooKeeper record uses them. There is no per-string limit, because the
 //! frame limit is smaller.
 
+mod fixed;
+
 use std::borrow::Cow;
 
 use crate::error::DecodeError;
+pub(crate) use fixed::Fixed;
+pub use fixed::FixedWriter;
 
 /// The length or count that stands for null.
 const NULL: i32 = -1;
@@ -252,6 +256,7 @@ impl<'o> Writer<'o> {
     }
 
     /// Writes a `ustring`.
+    #[inline]
     pub fn string(&mut self, text: Option<&str>) {
         self.buffer(text.map(str::as_bytes));
     }
@@ -384,7 +389,8 @@ impl<'a, T: Record<'a>> Record<'a> for Vec<T> {
     }
 }
 
-/// Defines records as their fields in wire order and derives both directions from that one list.
+/// Defines records as their fields in wire order and derives both directions from that one list. A record
+/// without a lifetime must have a fixed length.
 macro_rules! records {
     () => {};
     ($(#[$doc:meta])* $name:ident<'a> { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* } $($rest:tt)*) => {
@@ -403,21 +409,37 @@ macro_rules! records {
         pub struct $name { $($(#[$field_doc])* pub $field: $type,)* }
 
         impl<'a> $crate::jute::Record<'a> for $name {
-            $crate::jute::records!(@body $name { $($field: $type,)* });
+            $crate::jute::records!(@decode $name { $($field: $type,)* });
+
+            #[inline]
+            fn encode(&self, writer: &mut $crate::jute::Writer<'_>) {
+                const LEN: usize = <$name as $crate::jute::Record<'static>>::LEN_MIN;
+                writer.fixed::<LEN>(|fields| $crate::jute::Fixed::encode_fixed(self, fields));
+            }
+        }
+
+        impl $crate::jute::Fixed for $name {
+            #[inline]
+            fn encode_fixed<const LEN: usize>(&self, writer: &mut $crate::jute::FixedWriter<LEN>) {
+                $($crate::jute::Fixed::encode_fixed(&self.$field, writer);)*
+            }
         }
         $crate::jute::records!($($rest)*);
     };
     (@body $name:ident { $($field:ident: $type:ty,)* }) => {
+        $crate::jute::records!(@decode $name { $($field: $type,)* });
+
+        #[inline]
+        fn encode(&self, writer: &mut $crate::jute::Writer<'_>) {
+            $($crate::jute::Record::encode(&self.$field, writer);)*
+        }
+    };
+    (@decode $name:ident { $($field:ident: $type:ty,)* }) => {
         const LEN_MIN: usize = 0 $(+ <$type as $crate::jute::Record<'a>>::LEN_MIN)*;
 
         #[inline]
         fn decode(reader: &mut $crate::jute::Reader<'a>) -> Result<Self, $crate::error::DecodeError> {
             Ok($name { $($field: $crate::jute::Record::decode(reader)?,)* })
-        }
-
-        #[inline]
-        fn encode(&self, writer: &mut $crate::jute::Writer<'_>) {
-            $($crate::jute::Record::encode(&self.$field, writer);)*
         }
     };
 }

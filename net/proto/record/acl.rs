@@ -3,7 +3,42 @@
 use std::borrow::Cow;
 
 use super::stat::Stat;
-use crate::jute::records;
+use crate::error::DecodeError;
+use crate::jute::{Reader, Record, Writer, records};
+
+/// The encoding of `world:anyone`.
+const ANYONE_ENCODED: &[u8] = b"\0\0\0\x05world\0\0\0\x06anyone";
+
+/// An identity in an authentication scheme. A null field decodes, and is rejected when the request is prepared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Id<'a> {
+    /// The authentication scheme: world, auth, digest, ip, x509 or sasl.
+    pub scheme: Option<Cow<'a, str>>,
+    /// The identity in that scheme.
+    pub id: Option<Cow<'a, str>>,
+}
+
+impl<'a> Record<'a> for Id<'a> {
+    const LEN_MIN: usize = 2 * <Option<Cow<'a, str>>>::LEN_MIN;
+
+    #[inline]
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        // Nearly every create has this identity. Recognising its bytes saves validating two strings.
+        if reader.rest().starts_with(ANYONE_ENCODED) {
+            reader.take(ANYONE_ENCODED.len())?;
+            return Ok(Acl::open().id);
+        }
+        Ok(Id {
+            scheme: reader.string()?,
+            id: reader.string()?,
+        })
+    }
+
+    fn encode(&self, writer: &mut Writer<'_>) {
+        self.scheme.encode(writer);
+        self.id.encode(writer);
+    }
+}
 
 records! {
     /// An ACL entry: the permissions granted to one identity.
@@ -12,14 +47,6 @@ records! {
         perms: i32,
         /// The identity that the permissions apply to.
         id: Id<'a>,
-    }
-
-    /// An identity in an authentication scheme. A null field decodes, and is rejected when the request is prepared.
-    Id<'a> {
-        /// The authentication scheme: world, auth, digest, ip, x509 or sasl.
-        scheme: Option<Cow<'a, str>>,
-        /// The identity in that scheme.
-        id: Option<Cow<'a, str>>,
     }
 
     /// Reads a node's ACL and Stat, which requires READ or ADMIN.
@@ -69,5 +96,23 @@ impl<'a> Acl<'a> {
     pub fn open() -> Acl<'static> {
         const ALL_PERMISSIONS: i32 = 31;
         Acl::new(ALL_PERMISSIONS, "world", "anyone")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jute::{decode, encode};
+
+    #[test]
+    fn only_world_anyone_is_recognised_by_its_bytes() {
+        assert_eq!(encode(&Acl::open().id), ANYONE_ENCODED);
+        let list = vec![
+            Acl::open(),
+            Acl::new(1, "world", "anyone"),
+            Acl::new(1, "world", "anyone else"),
+            Acl::new(1, "world", "anyon"),
+        ];
+        assert_eq!(decode(&encode(&list)), Ok(list));
     }
 }
