@@ -6,6 +6,8 @@
 //!
 //! Paths are not normalised. Clients handle chroots, and the frame size limits the length.
 
+mod scan;
+
 /// The root path.
 pub const ROOT: &str = "/";
 pub(crate) const QUOTA_ROOT: &str = "/zookeeper/quota";
@@ -22,7 +24,7 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
     let Some(rest) = path.strip_prefix('/') else {
         return Err(InvalidPath);
     };
-    if rest.is_empty() || is_plain(path.as_bytes()) {
+    if rest.is_empty() || scan::is_plain(path.as_bytes()) {
         return Ok(());
     }
 
@@ -47,21 +49,6 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
     }
 }
 
-/// Fast check for a path that starts with '/'. Nearly all paths pass: they are printable ASCII, and no '/' is last or
-/// followed by '/' or '.'. The code is branch-free so that it vectorises.
-fn is_plain(path: &[u8]) -> bool {
-    let is_printable = path.iter().fold(true, |all, byte| all & (0x20..0x7f).contains(byte));
-
-    let pairs = path.iter().zip(&path[1..]);
-    let has_suspect_component = pairs.fold(false, |any, (&first, &second)| {
-        let is_slash_or_dot = (second == b'/') | (second == b'.');
-        any | ((first == b'/') & is_slash_or_dot)
-    });
-
-    let ends_with_slash = path.last() == Some(&b'/');
-    is_printable & !has_suspect_component & !ends_with_slash
-}
-
 fn check_component(component: &[u8]) -> Result<(), InvalidPath> {
     match component {
         b"" | b"." | b".." => Err(InvalidPath),
@@ -79,12 +66,9 @@ fn is_allowed(character: char) -> bool {
 ///
 /// # Panics
 /// If the path has no '/'.
+#[inline]
 pub fn split(path: &str) -> (&str, &str) {
-    // Names are short, so a plain scan is faster than setting up a general search.
-    let slash = path
-        .bytes()
-        .rposition(|byte| byte == b'/')
-        .expect("a canonical path has a slash");
+    let slash = scan::last_slash(path.as_bytes()).expect("a canonical path has a slash");
     let parent = if slash == 0 { ROOT } else { &path[..slash] };
     (parent, &path[slash + 1..])
 }
@@ -104,8 +88,8 @@ pub(crate) fn parent(path: &str) -> &str {
 /// # Errors
 /// [`InvalidPath`] if the path has no '/' or contains NUL.
 pub fn parent_of_unchecked(path: &str) -> Result<&str, InvalidPath> {
-    match path.bytes().rposition(|byte| byte == b'/') {
-        Some(_) if path.as_bytes().contains(&0) => Err(InvalidPath),
+    match scan::last_slash(path.as_bytes()) {
+        Some(_) if scan::has_nul(path.as_bytes()) => Err(InvalidPath),
         Some(0) => Ok(ROOT),
         Some(slash) => Ok(&path[..slash]),
         None => Err(InvalidPath),
