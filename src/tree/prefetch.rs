@@ -20,6 +20,10 @@ const PREFETCH_BATCH_LEN: usize = 32;
 
 const CACHE_LINE_BYTES: usize = 64;
 
+/// A tree with at most this much memory is not prefetched for requests and transactions. It takes half of a server
+/// CPU's L2 cache or less, so the lookups have few misses to overlap.
+pub(crate) const CACHED_TREE_MAX_BYTES: u64 = 512 * 1024;
+
 /// Loads the paths, their index slots, and the nodes that those slots refer to.
 pub(crate) fn nodes_at<'p>(nodes: &Hierarchy, paths: impl Iterator<Item = &'p [u8]>) {
     in_batches(paths, |paths| {
@@ -29,27 +33,51 @@ pub(crate) fn nodes_at<'p>(nodes: &Hierarchy, paths: impl Iterator<Item = &'p [u
     });
 }
 
-/// Loads the nodes that `txns` change, and the transactions' own paths and data.
-pub(crate) fn for_txns<'t>(nodes: &Hierarchy, txns: impl Iterator<Item = (&'t Txn, &'t Option<NodeHashes>)> + Clone) {
-    // A transaction without hashes finds its node by path.
-    let unhashed = txns.clone().filter(|(_, hashes)| hashes.is_none());
-    let paths = unhashed.filter_map(|(txn, _)| txn.op.path());
-    nodes_at(nodes, paths.map(str::as_bytes));
+/// Loads the nodes that `txns` change, and the transactions' own paths and data, which applying copies.
+pub(crate) fn for_txns<'t>(nodes: &Hierarchy, txns: impl Iterator<Item = (&'t Txn, &'t Option<NodeHashes>)>) {
+    let writes = txns.filter_map(|(txn, hashes)| Write::of(&txn.op, hashes.as_ref()));
+    in_batches(writes, |writes| {
+        peek_all(writes, |write| {
+            let slot = write.inserted_hash.map_or(0, |hash| nodes.index().peek(hash));
+            slot as u8 ^ peek_bytes(write.path) ^ peek_bytes(write.data)
+        });
 
-    let hashed = txns.filter_map(|(txn, hashes)| Some((&txn.op, hashes.as_ref()?)));
-    let creates = hashed.clone().filter(|(op, _)| matches!(op, TxnOp::Create(_)));
-    index_slots(nodes, creates.map(|(_, hashes)| *hashes));
+        // A transaction without hashes finds its node by path.
+        let unhashed = writes.iter().filter(|write| !write.is_hashed);
+        let hashes = unhashed.map(|write| short_hash(hash::bytes(nodes.seed(), write.path)));
+        nodes_with_hashes(nodes, hashes);
 
-    // Prep has found the parent of a create and the node of a setData, so these need no lookup.
-    let changed = hashed.clone().filter_map(|(_, hashes)| hashes.changed);
-    nodes_with_ids(nodes, changed.map(|node| node.id));
+        // Consecutive creates often have the same parent, which is loaded once.
+        let runs = writes.chunk_by(|a, b| a.changed == b.changed);
+        nodes_with_ids(nodes, runs.filter_map(|run| run[0].changed));
+    });
+}
 
-    // Applying copies the paths and the data from the transactions.
-    let paths = hashed.clone().filter_map(|(op, _)| op.path());
-    in_batches(paths, |paths| peek_all(paths, |path| peek_bytes(path.as_bytes())));
+/// What applying a write to one node will access.
+#[derive(Clone, Copy, Default)]
+struct Write<'t> {
+    path: &'t [u8],
+    data: &'t [u8],
+    is_hashed: bool,
+    /// The hash under which a create inserts its node into the index, if it is known.
+    inserted_hash: Option<u32>,
+    /// The parent of a create or the node of a setData, if prep has found it.
+    changed: Option<NodeId>,
+}
 
-    let values = hashed.filter_map(|(op, _)| data_of(op));
-    in_batches(values, |values| peek_all(values, |value| peek_bytes(value)));
+impl<'t> Write<'t> {
+    /// Describes `op`. Returns `None` unless it concerns a single node.
+    #[inline]
+    fn of(op: &'t TxnOp, hashes: Option<&NodeHashes>) -> Option<Write<'t>> {
+        let inserted = hashes.filter(|_| matches!(op, TxnOp::Create(_)));
+        Some(Write {
+            path: op.path()?.as_bytes(),
+            data: data_of(op).unwrap_or_default(),
+            is_hashed: hashes.is_some(),
+            inserted_hash: inserted.map(|hashes| short_hash(hashes.path_hash)),
+            changed: hashes.and_then(|hashes| hashes.changed).map(|node| node.id),
+        })
+    }
 }
 
 /// Loads the index slots into which the `upcoming` nodes will be inserted.
@@ -113,4 +141,45 @@ fn peek_bytes(bytes: &[u8]) -> u8 {
         return 0;
     };
     bytes[0] ^ bytes[last.min(CACHE_LINE_BYTES)] ^ bytes[last]
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+    use core::cell::Cell;
+
+    use super::*;
+    use crate::fixture::{Server, create, create_data, delete, set};
+    use crate::request::{ANY_VERSION, Request};
+
+    /// Prefetches for writes of each kind. Returns how many of their paths and transactions the tree has looked at.
+    fn count_prefetched(server: &mut Server) -> usize {
+        let requests = [
+            create("/a/b"),
+            set("/a", "x", ANY_VERSION),
+            delete("/a/b", ANY_VERSION),
+            delete("/missing", ANY_VERSION),
+        ];
+        let prepare = |request: &Request<'_>| (server.prepare(request), server.prep.hashes());
+        let txns: Vec<_> = requests.iter().map(prepare).collect();
+
+        let count = Cell::new(0);
+        let counted = || txns.iter().inspect(|_| count.set(count.get() + 1));
+        server.tree.prefetch_txns(counted().map(|(txn, hashes)| (txn, hashes)));
+        let paths = counted().map(|(txn, _)| txn.op.path().unwrap_or_default());
+        server.tree.prefetch(paths.map(str::as_bytes));
+        count.get()
+    }
+
+    #[test]
+    fn only_a_tree_that_exceeds_the_cache_is_prefetched() {
+        let mut small = Server::new();
+        small.ok(&create("/a"));
+        assert_eq!(count_prefetched(&mut small), 0);
+
+        let mut large = Server::new();
+        let data = alloc::vec![0; CACHED_TREE_MAX_BYTES as usize];
+        large.ok(&create_data("/a", Some(&data)));
+        assert_eq!(count_prefetched(&mut large), 8);
+    }
 }

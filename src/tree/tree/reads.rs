@@ -123,13 +123,23 @@ impl Tree {
     /// Loads the nodes at `paths` into the CPU cache for the requests that follow. Invalid paths are harmless.
     #[inline]
     pub fn prefetch<'p>(&self, paths: impl Iterator<Item = &'p [u8]>) {
-        prefetch::nodes_at(self.store.nodes(), paths);
+        if !self.fits_in_cache() {
+            prefetch::nodes_at(self.store.nodes(), paths);
+        }
     }
 
     /// Loads what [`Tree::apply_hashed`] will access for `txns` into the CPU cache.
     #[inline]
-    pub fn prefetch_txns<'t>(&self, txns: impl Iterator<Item = (&'t Txn, &'t Option<NodeHashes>)> + Clone) {
-        prefetch::for_txns(self.store.nodes(), txns);
+    pub fn prefetch_txns<'t>(&self, txns: impl Iterator<Item = (&'t Txn, &'t Option<NodeHashes>)>) {
+        if !self.fits_in_cache() {
+            prefetch::for_txns(self.store.nodes(), txns);
+        }
+    }
+
+    /// Returns whether the tree is so small that prefetching would cost more than it saves.
+    #[inline]
+    fn fits_in_cache(&self) -> bool {
+        self.memory_bytes() <= prefetch::CACHED_TREE_MAX_BYTES
     }
 
     /// Loads the index slots of the `upcoming` nodes into the CPU cache. In a batch the cache misses overlap, whereas
