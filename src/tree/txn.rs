@@ -8,6 +8,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
@@ -227,10 +228,13 @@ pub const LARGE_DATA_BYTES: usize = 4096;
 /// Small data may point into `frame`, which the transaction then pins until it is applied. Large data is copied,
 /// because it stays in the tree and must not pin a receive buffer.
 pub fn data_for_txn(frame: Option<&Bytes>, data: &[u8]) -> Bytes {
-    match frame {
-        Some(frame) if data.len() < LARGE_DATA_BYTES && is_within(data, frame) => frame.slice_ref(data),
-        _ => Bytes::copy_from_slice(data),
+    if let Some(frame) = frame
+        && data.len() < LARGE_DATA_BYTES
+        && let Some(range) = range_within(data, frame)
+    {
+        return frame.slice(range);
     }
+    Bytes::copy_from_slice(data)
 }
 
 fn copy_if_large(data: &mut Option<Bytes>) {
@@ -241,11 +245,11 @@ fn copy_if_large(data: &mut Option<Bytes>) {
     }
 }
 
-/// Returns whether `part` points into the memory of `whole`.
-fn is_within(part: &[u8], whole: &[u8]) -> bool {
-    let part = part.as_ptr_range();
-    let whole = whole.as_ptr_range();
-    whole.start <= part.start && part.end <= whole.end
+/// Returns the position of `part` in `whole`, if it points into that memory.
+fn range_within(part: &[u8], whole: &[u8]) -> Option<Range<usize>> {
+    let start = part.as_ptr().addr().checked_sub(whole.as_ptr().addr())?;
+    let end = start + part.len();
+    (end <= whole.len()).then_some(start..end)
 }
 
 #[cfg(test)]

@@ -132,13 +132,10 @@ impl Node {
         );
 
         let mut node = Node::free(NONE);
-        node.meta = name.len() as u32 | NULL_DATA;
-
-        // Allocate the block at its final size, so that `set_data` does not allocate again.
-        let small = data.filter(|data| data.len() < LARGE_DATA_BYTES).unwrap_or_default();
-        node.block = [name.as_bytes(), small].concat().into();
+        node.meta = name.len() as u32;
         node.set_stat(stat);
-        node.set_data(data, shared);
+        let in_block = node.set_data_outside_block(data, shared);
+        node.block = new_block(name.as_bytes(), in_block);
         node
     }
 
@@ -227,35 +224,37 @@ impl Node {
     /// Replaces the data. `shared`, if given, is the same data in an allocation that the node can keep.
     pub(crate) fn set_data(&mut self, data: Option<&[u8]>, shared: Option<&Bytes>) {
         let name_len = self.name_len();
+        let in_block = self.set_data_outside_block(data, shared);
+
+        // Reuse the block if its length stays the same.
+        if self.block.len() == name_len + in_block.len() {
+            self.block[name_len..].copy_from_slice(in_block);
+        } else {
+            self.block = new_block(self.name_bytes(), in_block);
+        }
+    }
+
+    /// Sets the flags for `data`, and stores it if it is large. Returns the bytes that belong in the block.
+    #[inline]
+    fn set_data_outside_block<'d>(&mut self, data: Option<&'d [u8]>, shared: Option<&Bytes>) -> &'d [u8] {
         if self.meta & LARGE != 0 {
             self.extra_mut().large = None;
         }
         self.meta &= !(NULL_DATA | LARGE);
 
-        let in_block = match data {
+        match data {
             None => {
                 self.meta |= NULL_DATA;
-                &[][..]
+                &[]
             }
             Some(data) if data.len() >= LARGE_DATA_BYTES => {
                 self.meta |= LARGE;
                 let large = shared.cloned().unwrap_or_else(|| Bytes::copy_from_slice(data));
                 self.extra_mut().large = Some(Box::new(large));
-                &[][..]
+                &[]
             }
             Some(data) => data,
-        };
-
-        // Reuse the block if its length stays the same.
-        if self.block.len() == name_len + in_block.len() {
-            self.block[name_len..].copy_from_slice(in_block);
-            return;
         }
-
-        let mut block = Vec::with_capacity(name_len + in_block.len());
-        block.extend_from_slice(&self.block[..name_len]);
-        block.extend_from_slice(in_block);
-        self.block = block.into_boxed_slice();
     }
 
     /// Returns whether the node is excluded from the tree digest, as is everything below /zookeeper.
@@ -313,6 +312,15 @@ impl Node {
     pub(crate) fn first_child(&self) -> NodeId {
         self.extra.as_ref().map_or(NONE, |extra| extra.first_child)
     }
+}
+
+/// Allocates a node's block.
+#[inline]
+fn new_block(name: &[u8], data: &[u8]) -> Box<[u8]> {
+    let mut block = Vec::with_capacity(name.len() + data.len());
+    block.extend_from_slice(name);
+    block.extend_from_slice(data);
+    block.into_boxed_slice()
 }
 
 /// Appends the path of `id`, which may be the root's.
