@@ -58,6 +58,15 @@ impl Acl {
         }
     }
 
+    /// Returns the entry as a request would send it.
+    pub(crate) fn as_entry(&self) -> AclEntry<'_> {
+        AclEntry {
+            perms: self.perms,
+            scheme: Some(&self.scheme),
+            id: Some(&self.id),
+        }
+    }
+
     /// Returns whether the entry is for `world:anyone`.
     pub fn is_anyone(&self) -> bool {
         &*self.scheme == "world" && &*self.id == "anyone"
@@ -100,6 +109,17 @@ impl AclList {
     /// list.
     pub fn open() -> AclList {
         AclList::anyone(perms::ALL)
+    }
+
+    /// Returns whether this is the [open](AclList::open) list.
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        matches!(&**self, [entry] if entry.perms == perms::ALL && entry.is_anyone())
+    }
+
+    /// Returns whether the list consists of exactly these `entries`, in this order.
+    pub(crate) fn has_entries(&self, entries: &[AclEntry<'_>]) -> bool {
+        self.len() == entries.len() && self.iter().map(Acl::as_entry).eq(entries.iter().copied())
     }
 }
 

@@ -29,6 +29,9 @@ struct Entry {
 pub(crate) struct AclTable {
     entries: Vec<Entry>,
     by_content: HashTable<u32>,
+    /// The id that `intern` returned last, apart from [`OPEN`]. The next list is usually the same, and is then found
+    /// without hashing it. The id may have been freed or reused since.
+    last_interned: u32,
     free: Vec<u32>,
     seed: u64,
     /// Whether a snapshot is in progress. While set, no entry is freed and no id is reused, because the snapshot uses
@@ -46,6 +49,7 @@ impl AclTable {
         let mut table = AclTable {
             entries: Vec::new(),
             by_content: HashTable::new(),
+            last_interned: OPEN,
             free: Vec::new(),
             seed,
             is_held: false,
@@ -85,8 +89,8 @@ impl AclTable {
             return OPEN;
         }
 
-        let hash = self.hash_of(list.iter().map(as_entry));
-        if let Some(id) = self.find_id(hash, list) {
+        if let Some(id) = self.find_id(list) {
+            self.last_interned = id;
             let entry = &mut self.entries[id as usize];
             if entry.references == 0 {
                 self.bytes += memory::of_acl(list);
@@ -100,12 +104,18 @@ impl AclTable {
             list: Some(list.clone()),
             references: 1,
         });
+        let hash = self.hash_of(list.iter().map(Acl::as_entry));
         self.insert_by_content(hash, id);
+        self.last_interned = id;
         id
     }
 
-    /// Returns the id of the entry that equals `list`, which has `hash`.
-    fn find_id(&self, hash: u64, list: &AclList) -> Option<u32> {
+    /// Returns the id of the entry that equals `list`.
+    fn find_id(&self, list: &AclList) -> Option<u32> {
+        if self.get(self.last_interned) == Some(list) {
+            return Some(self.last_interned);
+        }
+        let hash = self.hash_of(list.iter().map(Acl::as_entry));
         self.by_content.find(hash, |&id| self.list(id) == list).copied()
     }
 
@@ -130,24 +140,20 @@ impl AclTable {
                 .list
                 .as_ref()
                 .expect("only live entries are indexed");
-            hash_entries(seed, list.iter().map(as_entry))
+            hash_entries(seed, list.iter().map(Acl::as_entry))
         });
     }
 
     /// Returns the interned list that equals the request's entries, if there is one.
     pub(crate) fn find(&self, request: &[AclEntry<'_>]) -> Option<&AclList> {
         let hash = self.hash_of(request.iter().copied());
-        let is_same = |&id: &u32| {
-            let list = self.list(id);
-            list.len() == request.len() && list.iter().map(as_entry).eq(request.iter().copied())
-        };
+        let is_same = |&id: &u32| self.list(id).has_entries(request);
         self.by_content.find(hash, is_same).map(|&id| self.list(id))
     }
 
     /// Returns whether any node uses `list`.
     pub(crate) fn is_used(&self, list: &AclList) -> bool {
-        let hash = self.hash_of(list.iter().map(as_entry));
-        self.find_id(hash, list)
+        self.find_id(list)
             .is_some_and(|id| self.entries[id as usize].references > 0)
     }
 
@@ -187,7 +193,7 @@ impl AclTable {
             .list
             .take()
             .expect("the last reference frees once");
-        let hash = self.hash_of(list.iter().map(as_entry));
+        let hash = self.hash_of(list.iter().map(Acl::as_entry));
         self.by_content
             .find_entry(hash, |&other| other == id)
             .expect("live entries are indexed")
@@ -228,14 +234,6 @@ fn hash_entries<'a>(seed: u64, entries: impl Iterator<Item = AclEntry<'a>>) -> u
         let state = hash::bytes(state ^ entry.perms as u64, entry.scheme.unwrap_or_default().as_bytes());
         hash::bytes(state, entry.id.unwrap_or_default().as_bytes())
     })
-}
-
-fn as_entry(acl: &Acl) -> AclEntry<'_> {
-    AclEntry {
-        perms: acl.perms,
-        scheme: Some(&acl.scheme),
-        id: Some(&acl.id),
-    }
 }
 
 #[cfg(test)]

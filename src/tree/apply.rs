@@ -18,7 +18,7 @@ use crate::acl::AclList;
 use crate::built_in::{CONFIG, CONFIG_VERSION, is_built_in};
 use crate::code::Code;
 use crate::effects::{ChangeKind, Effects};
-use crate::node_hashes::NodeHashes;
+use crate::node_hashes::{DigestChange, NodeHashes};
 use crate::path;
 use crate::path_cursor::PathCursor;
 use crate::quota::usage::Quotas;
@@ -205,9 +205,9 @@ impl Applier<'_> {
 
     /// Creates a node, and updates its parent and its quota.
     fn create<'t>(&mut self, txn: &'t CreateTxn, hashes: Option<NodeHashes>) -> OpResult<'t> {
-        // Prep may have found the parent already, and computed its resulting digest.
-        let (parent, parent_digest) = match self.store.changed_node(hashes) {
-            Some(parent) => (parent.id, Some(parent.digest)),
+        // Prep may have found the parent already, and computed its digests.
+        let (parent, parent_digests) = match self.store.changed_node(hashes) {
+            Some(parent) => (parent.id, Some(parent.digests)),
             None if let Some(parent) = self.find_parent(&txn.path) => (parent, None),
             None => return NO_NODE,
         };
@@ -226,7 +226,7 @@ impl Applier<'_> {
             return OpResult::Error(Code::NodeExists.to_i32());
         }
 
-        self.advance_parent(parent, txn.parent_cversion, parent_digest);
+        self.advance_parent(parent, txn.parent_cversion, parent_digests);
         let data = NewData::shared(txn.data.as_ref());
         let acl = self.store.acls_mut().intern(&txn.acl);
         let node = NewNode {
@@ -275,9 +275,9 @@ impl Applier<'_> {
         self.store.nodes().find(path::parent(node_path))
     }
 
-    /// Updates the parent's cversion and pzxid after a create, unless that would lower the cversion. `digest` is the
-    /// parent's resulting digest, if known.
-    fn advance_parent(&mut self, parent: NodeId, recorded_cversion: i32, digest: Option<u64>) {
+    /// Updates the parent's cversion and pzxid after a create, unless that would lower the cversion. `digests` are the
+    /// parent's, if known.
+    fn advance_parent(&mut self, parent: NodeId, recorded_cversion: i32, digests: Option<DigestChange>) {
         let current = self.store.node(parent).cversion();
         let cversion = match recorded_cversion {
             PARENT_CVERSION_UNKNOWN => current.wrapping_add(1),
@@ -285,7 +285,7 @@ impl Applier<'_> {
         };
 
         if cversion > current {
-            self.store.change_stat(parent, digest, |node| {
+            self.store.change_stat(parent, digests, |node| {
                 let extra = node.extra_mut();
                 extra.cversion = cversion;
                 extra.pzxid = self.header.zxid;

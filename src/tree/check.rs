@@ -20,7 +20,7 @@ pub(crate) fn check_store(store: &NodeStore) {
     while let Some(id) = stack.pop() {
         let node_path = store.nodes().path_of(id);
         count += 1;
-        digest = digest.wrapping_add(store.digest_of(id));
+        digest = digest.wrapping_add(store.digest_of(id).into());
         java_size += java_len(&node_path) + store.node(id).data_len() as u64;
 
         check_node(store, id, &node_path);
@@ -49,7 +49,7 @@ fn check_node(store: &NodeStore, id: NodeId, path: &str) {
 
     if store.options().digest && !node.is_outside_digest() {
         let data = node.data().map(Data::into_slice);
-        assert_eq!(node.content_crc, digest::content_crc(path, data), "{path}");
+        assert_eq!(node.content_crc, store.digester().content_crc(path, data), "{path}");
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A new node's hashes depend only on the node, so any thread can compute them in advance. Get a `NodeHasher` from
 //! `Tree::hasher`, call `node` or `txn`, and pass the `NodeHashes` to the tree along with the node. `Prep::hashes`
-//! returns the hashes computed while preparing a create or setData, along with the id of the node that it changes.
+//! returns the hashes computed while preparing a create or setData, along with the id and the digests of the node that
+//! it changes.
 //!
 //! Invariant: the tree attaches every node with a `NodeHashes`, computing it on the spot if necessary, so there is one
 //! code path.
@@ -28,7 +29,7 @@ pub struct NodeHashes {
     /// The CRC of path and data, or 0 if digests are disabled or exclude the node.
     pub(crate) content_crc: u32,
     /// The node's share of the tree's digest, which is 0 in the same cases.
-    pub(crate) digest: u64,
+    pub(crate) digest: u32,
     /// The existing node that the transaction changes, if prep found it in the tree.
     pub(crate) changed: Option<ChangedNode>,
 }
@@ -42,8 +43,14 @@ pub(crate) struct ChangedNode {
     /// The hash of its path, as the index stores it. The tree compares it to confirm that `id` still refers to this
     /// node.
     pub(crate) hash: u32,
-    /// Its digest after the transaction.
-    pub(crate) digest: u64,
+    pub(crate) digests: DigestChange,
+}
+
+/// A node's share of the tree's digest before a transaction, and after it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DigestChange {
+    pub(crate) before: u32,
+    pub(crate) after: u32,
 }
 
 impl NodeHasher {
@@ -59,11 +66,12 @@ impl NodeHasher {
             };
         }
 
-        let content_crc = digest::content_crc(node_path, data);
+        let digester = digest::Digester::default();
+        let content_crc = digester.content_crc(node_path, data);
         NodeHashes {
             path_hash,
             content_crc,
-            digest: digest::node(content_crc, stat),
+            digest: digester.node(content_crc, stat),
             changed: None,
         }
     }

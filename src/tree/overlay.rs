@@ -45,7 +45,7 @@ pub(crate) struct NodeState {
     pub(crate) data_len: usize,
     pub(crate) content_crc: u32,
     /// The node's digest, if a prepared transaction has computed it.
-    pub(crate) digest: Option<u64>,
+    pub(crate) digest: Option<u32>,
     pub(crate) acl: PendingAcl,
 }
 
@@ -146,6 +146,7 @@ impl Overlay {
     }
 
     /// Records that the node at `path` has `state` as of `zxid`. The state `None` means that the node is deleted.
+    #[inline]
     pub(crate) fn put(&mut self, owners: OwnerRules, path: &str, hash: u64, zxid: Zxid, state: Option<NodeState>) {
         let queue = &mut self.queue;
         assert!(
@@ -294,6 +295,7 @@ impl ChangeQueue {
         change.hash == hash && self.path_of(change) == path
     }
 
+    #[inline]
     fn push(
         &mut self,
         path: &str,

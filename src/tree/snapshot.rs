@@ -58,8 +58,9 @@ impl SnapshotItem<'_> {
     fn digest(&self) -> u64 {
         match self {
             SnapshotItem::Node { path, data, stat, .. } if !digest::is_excluded(path) => {
-                let content_crc = digest::content_crc(path, data.map(Data::into_slice));
-                digest::node(content_crc, stat)
+                let digester = digest::Digester::default();
+                let content_crc = digester.content_crc(path, data.map(Data::into_slice));
+                digester.node(content_crc, stat).into()
             }
             _ => 0,
         }

@@ -61,6 +61,7 @@ impl StatPersisted {
     pub const DIGEST_LEN: usize = 60;
 
     /// Returns the stat's input to the digest: big-endian, in `DigestCalculator`'s field order, where `pzxid` is third.
+    #[inline]
     pub fn digest_bytes(&self) -> [u8; Self::DIGEST_LEN] {
         // The five longs come first, then the three ints, and then the owner.
         const INTS_START: usize = 5 * size_of::<i64>();

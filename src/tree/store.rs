@@ -18,9 +18,10 @@ use bytes::Bytes;
 
 use crate::acl::{AclList, perms};
 use crate::acl_table::{self, AclTable};
+use crate::digest::Digester;
 use crate::index::short_hash;
 use crate::listing::Listings;
-use crate::node_hashes::{ChangedNode, NodeHasher, NodeHashes};
+use crate::node_hashes::{ChangedNode, DigestChange, NodeHasher, NodeHashes};
 use crate::options::TreeOptions;
 use crate::read_view::saved::SavedNodes;
 use crate::snapshot::run::SnapshotRun;
@@ -39,6 +40,7 @@ pub(crate) struct NodeStore {
     owned: OwnedNodes,
     sizes: Sizes,
     digest: u64,
+    digester: Digester,
     options: TreeOptions,
     snapshot: Option<Box<SnapshotRun>>,
     listings: Listings,
@@ -91,7 +93,8 @@ impl NodeStore {
     pub(crate) fn new(seed: u64, options: TreeOptions) -> NodeStore {
         let zero = StatPersisted::default();
         let mut root = Node::new("", Some(b""), None, &zero);
-        root.content_crc = digest::content_crc(path::ROOT, Some(b""));
+        let digester = Digester::default();
+        root.content_crc = digester.content_crc(path::ROOT, Some(b""));
 
         let mut store = NodeStore {
             sizes: Sizes::of_root(&root),
@@ -99,12 +102,13 @@ impl NodeStore {
             acls: AclTable::new(seed),
             owned: OwnedNodes::default(),
             digest: 0,
+            digester,
             options,
             snapshot: None,
             listings: Listings::default(),
             views: SavedNodes::default(),
         };
-        store.digest = store.digest_of(ROOT);
+        store.digest = store.digest_of(ROOT).into();
 
         store.add_built_in(built_in::ZOOKEEPER, acl_table::OPEN, zero);
         store.add_built_in(path::QUOTA_ROOT, acl_table::OPEN, zero);
@@ -185,6 +189,12 @@ impl NodeStore {
         self.digest
     }
 
+    /// Returns the digester, for computing the digests of future nodes.
+    #[inline]
+    pub(crate) fn digester(&self) -> &Digester {
+        &self.digester
+    }
+
     /// Returns the options that the store was created with.
     #[inline]
     pub(crate) fn options(&self) -> TreeOptions {
@@ -201,12 +211,12 @@ impl NodeStore {
     }
 
     /// Returns a node's share of the digest, which is 0 if digests are disabled or exclude the node.
-    pub(crate) fn digest_of(&self, id: NodeId) -> u64 {
+    pub(crate) fn digest_of(&self, id: NodeId) -> u32 {
         let node = self.node(id);
         if !self.options.digest || node.is_outside_digest() {
             return 0;
         }
-        digest::node(node.content_crc, &node.stat())
+        self.digester.node(node.content_crc, &node.stat())
     }
 
     /// Returns the existing node that prep found for a transaction, so that apply need not look it up. Returns `None`
@@ -243,7 +253,7 @@ impl NodeStore {
         let owner = self.options.owners.classify(new.stat.ephemeral_owner);
         self.owned.insert(owner, id, new.path);
         self.sizes.add(new.path, name.len(), new.data.len());
-        self.digest = self.digest.wrapping_add(new.hashes.digest);
+        self.digest = self.digest.wrapping_add(new.hashes.digest.into());
 
         if let Some(run) = &mut self.snapshot {
             run.exclude(id);
@@ -258,7 +268,7 @@ impl NodeStore {
             id != ROOT && self.node(id).child_count() == 0,
             "only a leaf can be removed"
         );
-        self.begin_change(id);
+        self.begin_change(id, None);
         self.save_for_views(self.node(id).parent);
         self.listings.on_detaching(self.nodes.slab(), id);
 
@@ -271,12 +281,12 @@ impl NodeStore {
         node
     }
 
-    /// Runs `change` on a node's stat. `new_digest` is the node's resulting digest, if it is known.
+    /// Runs `change` on a node's stat. `digests` are the node's old and new digest, if they are known.
     #[inline]
-    pub(crate) fn change_stat(&mut self, id: NodeId, new_digest: Option<u64>, change: impl FnOnce(&mut Node)) {
-        self.begin_change(id);
+    pub(crate) fn change_stat(&mut self, id: NodeId, digests: Option<DigestChange>, change: impl FnOnce(&mut Node)) {
+        self.begin_change(id, digests.map(|digests| digests.before));
         change(self.nodes.node_mut(id));
-        self.end_change(id, new_digest);
+        self.end_change(id, digests.map(|digests| digests.after));
     }
 
     /// Replaces a node's data, and runs `change` on its stat. `hashes` are those of the result, if they are known.
@@ -289,7 +299,8 @@ impl NodeStore {
         hashes: Option<&NodeHashes>,
         change: impl FnOnce(&mut Node),
     ) {
-        self.begin_change(id);
+        let changed = hashes.and_then(|hashes| hashes.changed);
+        self.begin_change(id, changed.map(|node| node.digests.before));
 
         let node = self.nodes.node_mut(id);
         self.sizes.resize(node, data.len());
@@ -297,7 +308,7 @@ impl NodeStore {
         if self.options.digest && !node.is_outside_digest() {
             node.content_crc = match hashes {
                 Some(hashes) => hashes.content_crc,
-                None => digest::content_crc(node_path, data.bytes),
+                None => self.digester.content_crc(node_path, data.bytes),
             };
         }
         change(node);
@@ -321,19 +332,24 @@ impl NodeStore {
 
     /// Saves the node's old image where it is needed, and subtracts the node from the digest.
     #[inline]
-    fn begin_change(&mut self, id: NodeId) {
+    fn begin_change(&mut self, id: NodeId, old_digest: Option<u32>) {
         self.before_change(id);
-        self.digest = self.digest.wrapping_sub(self.digest_of(id));
+        self.digest = self.digest.wrapping_sub(self.known_or_digest_of(id, old_digest));
     }
 
     /// Adds the changed node to the digest.
     #[inline]
-    fn end_change(&mut self, id: NodeId, new_digest: Option<u64>) {
+    fn end_change(&mut self, id: NodeId, new_digest: Option<u32>) {
+        self.digest = self.digest.wrapping_add(self.known_or_digest_of(id, new_digest));
+    }
+
+    /// Returns a node's current digest, and computes it only if it is not `known` from prep.
+    #[inline]
+    fn known_or_digest_of(&self, id: NodeId, known: Option<u32>) -> u64 {
         debug_assert!(
-            new_digest.is_none_or(|digest| digest == self.digest_of(id)),
+            known.is_none_or(|digest| digest == self.digest_of(id)),
             "prep predicted another digest"
         );
-        let node_digest = new_digest.unwrap_or_else(|| self.digest_of(id));
-        self.digest = self.digest.wrapping_add(node_digest);
+        known.unwrap_or_else(|| self.digest_of(id)).into()
     }
 }

@@ -14,8 +14,9 @@ use crate::acl::{AclEntry, AclList};
 use crate::built_in::CONFIG_VERSION;
 use crate::code::Code;
 use crate::index::short_hash;
-use crate::node_hashes::{ChangedNode, NodeHashes};
+use crate::node_hashes::{ChangedNode, DigestChange, NodeHashes};
 use crate::overlay::{NodeState, Overlay, PendingAcl};
+use crate::scheme::Schemes;
 use crate::tree::Tree;
 use crate::txn::CreateTxn;
 use crate::{acl_table, digest};
@@ -31,6 +32,16 @@ pub(super) struct PendingState {
     hashes: Option<NodeHashes>,
     /// The remaining byte budget for expanding `auth` entries in the current request.
     expansion_left: usize,
+    last_acl: Option<ValidAcl>,
+}
+
+/// A list that a request has sent exactly as it is stored. An application sends the same ACL with most of its creates,
+/// and comparing it costs far less than validating and copying it again.
+#[derive(Debug)]
+struct ValidAcl {
+    list: AclList,
+    /// The schemes by which it is valid.
+    schemes: Schemes,
 }
 
 /// A node's path, and its state just before the request being prepared.
@@ -42,12 +53,12 @@ pub(super) struct PreparedNode<'p> {
 }
 
 impl PreparedNode<'_> {
-    /// Describes the node for the transaction that gives it the digest `digest`. Returns `None` if its id is unknown.
-    fn changed(&self, digest: u64) -> Option<ChangedNode> {
+    /// Describes the node for the transaction that has these `digests`. Returns `None` if its id is unknown.
+    fn changed(&self, digests: DigestChange) -> Option<ChangedNode> {
         Some(ChangedNode {
             id: self.state.id?,
             hash: short_hash(self.hash),
-            digest,
+            digests,
         })
     }
 }
@@ -129,9 +140,24 @@ impl PendingState {
         cx: &PrepContext<'_>,
         acl: Option<&[AclEntry<'_>]>,
     ) -> Result<AclList, Code> {
-        cx.settings
-            .schemes
-            .fix_up(tree, acl, cx.identities, &mut self.expansion_left)
+        let schemes = &cx.settings.schemes;
+        let requested = acl.unwrap_or_default();
+        if let Some(last) = &self.last_acl
+            && last.list.has_entries(requested)
+            && last.schemes == *schemes
+        {
+            return Ok(last.list.clone());
+        }
+
+        let list = schemes.fix_up(tree, acl, cx.identities, &mut self.expansion_left)?;
+        // The open list has a faster path in `fix_up`. A list with `auth` entries always differs from its request.
+        if !tree.store().acls().is_open(&list) && list.has_entries(requested) {
+            self.last_acl = Some(ValidAcl {
+                list: list.clone(),
+                schemes: schemes.clone(),
+            });
+        }
+        Ok(list)
     }
 
     /// Lets the `auth` entries of the current request expand to `bytes` more.
@@ -157,7 +183,7 @@ impl PendingState {
             parent_after.stat.cversion = txn.parent_cversion;
             parent_after.stat.pzxid = cx.zxid.to_wire();
         }
-        let parent_digest = self.record_change(tree, cx.zxid, parent, parent_after);
+        let parent_digests = self.record_change(tree, cx.zxid, parent, parent_after);
 
         let state = created_state(tree, cx, txn);
         let owner = state.stat.ephemeral_owner;
@@ -172,7 +198,7 @@ impl PendingState {
             path_hash: hash,
             content_crc,
             digest,
-            changed: parent.changed(parent_digest),
+            changed: parent.changed(parent_digests),
         });
     }
 
@@ -221,16 +247,16 @@ impl PendingState {
         after.stat.mtime = cx.time;
         after.data_len = new_len;
         if has_digest(tree, node.path) {
-            after.content_crc = digest::content_crc(node.path, data);
+            after.content_crc = tree.store().digester().content_crc(node.path, data);
         }
 
         let content_crc = after.content_crc;
-        let digest = self.record_change(tree, cx.zxid, node, after);
+        let digests = self.record_change(tree, cx.zxid, node, after);
         self.hashes = Some(NodeHashes {
             path_hash: node.hash,
             content_crc,
-            digest,
-            changed: node.changed(digest),
+            digest: digests.after,
+            changed: node.changed(digests),
         });
     }
 
@@ -261,16 +287,20 @@ impl PendingState {
         self.record_change(tree, zxid, node, after);
     }
 
-    /// Records that `node` changes to the state `after`. Returns its new digest.
-    fn record_change(&mut self, tree: &Tree, zxid: Zxid, node: &PreparedNode<'_>, after: NodeState) -> u64 {
-        self.subtract_digest(tree, node);
-        self.record_state(tree, zxid, node.path, node.hash, after)
+    /// Records that `node` changes to the state `after`. Returns its old and its new digest.
+    #[inline]
+    fn record_change(&mut self, tree: &Tree, zxid: Zxid, node: &PreparedNode<'_>, after: NodeState) -> DigestChange {
+        DigestChange {
+            before: self.subtract_digest(tree, node),
+            after: self.record_state(tree, zxid, node.path, node.hash, after),
+        }
     }
 
     /// Puts a node's new state into the overlay, and adds its digest to the pending one. Returns the node's digest.
-    fn record_state(&mut self, tree: &Tree, zxid: Zxid, path: &str, hash: u64, state: NodeState) -> u64 {
+    #[inline]
+    fn record_state(&mut self, tree: &Tree, zxid: Zxid, path: &str, hash: u64, state: NodeState) -> u32 {
         let digest = digest_of(tree, path, &state);
-        self.digest = self.digest.wrapping_add(digest);
+        self.digest = self.digest.wrapping_add(digest.into());
 
         let state = Some(NodeState {
             digest: Some(digest),
@@ -280,13 +310,14 @@ impl PendingState {
         digest
     }
 
-    /// Subtracts a node that is changed or deleted from the pending digest.
-    fn subtract_digest(&mut self, tree: &Tree, node: &PreparedNode<'_>) {
+    /// Subtracts a node that is changed or deleted from the pending digest. Returns the node's digest.
+    fn subtract_digest(&mut self, tree: &Tree, node: &PreparedNode<'_>) -> u32 {
         let digest = match node.state.digest {
             Some(digest) => digest,
             None => digest_of(tree, node.path, &node.state),
         };
-        self.digest = self.digest.wrapping_sub(digest);
+        self.digest = self.digest.wrapping_sub(digest.into());
+        digest
     }
 }
 
@@ -294,7 +325,7 @@ impl PendingState {
 fn created_state(tree: &Tree, cx: &PrepContext<'_>, txn: &CreateTxn) -> NodeState {
     let data = txn.data.as_deref();
     let content_crc = if has_digest(tree, &txn.path) {
-        digest::content_crc(&txn.path, data)
+        tree.store().digester().content_crc(&txn.path, data)
     } else {
         0
     };
@@ -324,9 +355,9 @@ fn has_digest(tree: &Tree, path: &str) -> bool {
     tree.options().digest && !digest::is_excluded(path)
 }
 
-fn digest_of(tree: &Tree, path: &str, state: &NodeState) -> u64 {
+fn digest_of(tree: &Tree, path: &str, state: &NodeState) -> u32 {
     if has_digest(tree, path) {
-        digest::node(state.content_crc, &state.stat)
+        tree.store().digester().node(state.content_crc, &state.stat)
     } else {
         0
     }

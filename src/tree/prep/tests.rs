@@ -517,3 +517,36 @@ fn an_entry_without_permissions_denies_reads() {
         Some(Code::NoAuth)
     );
 }
+
+#[test]
+fn a_repeated_acl_is_shared_only_while_it_is_valid() {
+    let mut server = Server::new();
+    let acl = [READ_ONLY, acl_entry(perms::ALL, "digest", "bob:hash")];
+    let first = acl_of_create(&mut server, "/a", &acl);
+    let second = acl_of_create(&mut server, "/b", &acl);
+    assert_eq!(first.as_ptr(), second.as_ptr());
+    assert_eq!(acl_of_create(&mut server, "/c", &acl[..1]).len(), 1);
+
+    acl_of_create(&mut server, "/d", &acl);
+    server.settings.schemes.digest = false;
+    let txn = server.prepare(&create_acl("/e", &acl));
+    assert_eq!(txn.op, TxnOp::rejected(Code::InvalidAcl));
+}
+
+#[test]
+fn a_repeated_auth_entry_expands_to_the_current_identity() {
+    let mut server = Server::new();
+    let auth = [acl_entry(perms::ALL, "auth", "")];
+    for (path, id) in [("/a", "alice:hash"), ("/b", "bob:hash")] {
+        server.identities = Vec::from([Identity::new("digest", id)]);
+        assert_eq!(&*acl_of_create(&mut server, path, &auth)[0].id, id);
+    }
+}
+
+/// Prepares a create without applying it, and returns the list that it will store.
+fn acl_of_create(server: &mut Server, path: &str, acl: &[AclEntry<'_>]) -> crate::acl::AclList {
+    match server.prepare(&create_acl(path, acl)).op {
+        TxnOp::Create(create) => create.acl,
+        other => panic!("{other:?}"),
+    }
+}
