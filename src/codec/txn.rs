@@ -28,6 +28,9 @@ use crate::reply::encode_acl;
 /// The version of ZooKeeper's DigestCalculator. Digests of other versions are ignored.
 const DIGEST_VERSION: i32 = 2;
 
+/// Length of a transaction's header.
+const HEADER_LEN: usize = 32;
+
 /// Length of a digest's version and value.
 const DIGEST_LEN: usize = 12;
 
@@ -37,15 +40,19 @@ const PARENT_CVERSION_UNKNOWN: i32 = -1;
 /// Appends the encoding of `txn`.
 pub fn encode(txn: &Txn, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
-    writer.i64(txn.session.to_i64());
-    writer.i32(txn.cxid.to_i32());
-    writer.i64(txn.zxid.to_wire());
-    writer.i64(txn.time);
-    writer.i32(txn.op.to_wire());
+    writer.fixed::<HEADER_LEN>(|header| {
+        header.i64(txn.session.to_i64());
+        header.i32(txn.cxid.to_i32());
+        header.i64(txn.zxid.to_wire());
+        header.i64(txn.time);
+        header.i32(txn.op.to_wire());
+    });
     encode_op(&txn.op, &mut writer);
     if let Some(digest) = txn.digest {
-        writer.i32(DIGEST_VERSION);
-        writer.i64(digest.cast_signed());
+        writer.fixed::<DIGEST_LEN>(|fields| {
+            fields.i32(DIGEST_VERSION);
+            fields.i64(digest.cast_signed());
+        });
     }
 }
 
@@ -116,7 +123,12 @@ fn encode_paths(paths: Option<&[Box<str>]>, writer: &mut Writer<'_>) {
 fn encode_create(create: &CreateTxn, writer: &mut Writer<'_>) {
     writer.string(Some(&create.path));
     writer.buffer(create.data.as_deref());
-    encode_acl(&create.acl, writer);
+    if create.acl.is_open() {
+        let (open_bytes, _) = &*OPEN_ACL;
+        writer.raw(open_bytes);
+    } else {
+        encode_acl(&create.acl, writer);
+    }
     if has_ephemeral_field(create.kind) {
         writer.bool(create.ephemeral);
     }
