@@ -3,6 +3,7 @@
 //! The package contains only tests.
 #![cfg(test)]
 
+mod commits;
 mod follower;
 mod members;
 mod search;

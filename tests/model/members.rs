@@ -7,10 +7,10 @@
 //!
 //! A function that takes a step returns `None` if that step is not possible in the given state.
 
-mod lists;
-mod log;
+pub mod lists;
+pub mod log;
 mod properties;
-mod state;
+pub mod state;
 mod tests;
 
 use stateright::{Model, Property};
