@@ -229,8 +229,10 @@ fn check_metrics(mode: Mode, zookeeper: &[(&str, &str)], ours: &[(&str, &str)]) 
     }
 
     if mode == Mode::Follower {
-        // A follower's write cannot commit before it has reached the leader, so this stage takes time.
-        assert_ne!(find("sum_stage_quorum_us"), Some("0"));
+        // The only follower is in every quorum, so each write waits for its disk. The wait for the leader that follows
+        // is measured too, but takes no time if the leader's disk is faster.
+        assert_ne!(find("sum_stage_sync_us"), Some("0"));
+        assert_ne!(find("cnt_stage_quorum_us"), Some("0"));
     }
 
     for (name, value) in ours {

@@ -218,6 +218,8 @@ fn the_session_of_a_dead_client_expires() {
     crashed.create("/crashed", b"", EPHEMERAL).unwrap();
 
     drop(crashed);
+    // The follower can acknowledge a write before the leader has applied it.
+    observer.sync();
     // The silent client's session moves, and must expire on its new member.
     cluster.ensemble.kill(follower);
     until("both sessions have expired", || {
