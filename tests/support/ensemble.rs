@@ -298,7 +298,7 @@ impl Ensemble {
     }
 
     /// Replaces a member with one of `kind` that has the same server id and ports, and waits until it serves. The data
-    /// is kept only if the kind is unchanged.
+    /// is kept only if the kind is unchanged, or if both kinds are versions of Ringkeeper.
     ///
     /// # Panics
     /// See `wait_until_serving`.
@@ -306,10 +306,10 @@ impl Ensemble {
         if self.members[index].process_id().is_some() {
             self.terminate(index);
         }
-        if self.members[index].kind() != kind {
+        if !kind.can_use_data_of(self.members[index].kind()) {
             self.wipe(index);
-            self.members[index].set_kind(kind);
         }
+        self.set_kind(index, kind);
         self.restart(index);
     }
 
@@ -438,7 +438,7 @@ impl Ensemble {
     pub fn logs(&self) -> String {
         let mut text = String::new();
         for (index, member) in self.members.iter().enumerate() {
-            let kind = member.kind();
+            let kind = member.kind().label();
             let tail = member.log_tail(LOG_TAIL_LINES);
             text.push_str(&format!("--- end of the log of member {index} ({kind})\n{tail}\n"));
         }

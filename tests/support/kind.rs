@@ -42,24 +42,27 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Parses a kind from its `Display` name. `ringkeeper` supplies the path of the Ringkeeper binary.
+    /// Parses a kind from its `Display` name. `ringkeeper` supplies the path of the Ringkeeper binary. A name with a
+    /// slash is the path of another Ringkeeper binary, such as an earlier release.
     ///
     /// # Errors
     /// If the name is unknown. The message lists the valid names.
     pub fn parse(name: &str, ringkeeper: impl FnOnce() -> PathBuf) -> Result<Self, String> {
         match name {
-            "ringkeeper" => {
-                let path = ringkeeper();
-                // Servers run in their own directories, so make the path absolute. A name to look up in PATH is kept.
-                Ok(Self::Ringkeeper(fs::canonicalize(&path).unwrap_or(path)))
-            }
+            "ringkeeper" => Ok(Self::from_binary(ringkeeper())),
+            path if path.contains('/') => Ok(Self::from_binary(path.into())),
             "zookeeper395" => Ok(Self::ZooKeeper395),
             "zookeeper380" => Ok(Self::ZooKeeper380),
             "zookeeper363" => Ok(Self::ZooKeeper363),
             other => Err(format!(
-                "unknown server kind {other:?}: expected ringkeeper, zookeeper395, zookeeper380 or zookeeper363"
+                "unknown server kind {other:?}: expected ringkeeper, zookeeper395, zookeeper380, zookeeper363 or a path"
             )),
         }
+    }
+
+    fn from_binary(path: PathBuf) -> Self {
+        // Servers run in their own directories, so make the path absolute. A name to look up in PATH is kept.
+        Self::Ringkeeper(fs::canonicalize(&path).unwrap_or(path))
     }
 
     /// Parses a comma-separated list of kinds.
@@ -76,6 +79,19 @@ impl Kind {
     /// Returns whether this is the Java ZooKeeper.
     pub fn is_java(&self) -> bool {
         !matches!(self, Self::Ringkeeper(_))
+    }
+
+    /// Returns whether a server of this kind can start on the data directory of a server of the kind `other`.
+    pub(crate) fn can_use_data_of(&self, other: &Self) -> bool {
+        self == other || (!self.is_java() && !other.is_java())
+    }
+
+    /// Returns the name of a ZooKeeper, or the path of a Ringkeeper binary, which distinguishes it from other versions.
+    pub fn label(&self) -> String {
+        match self {
+            Self::Ringkeeper(binary) => binary.display().to_string(),
+            _ => self.to_string(),
+        }
     }
 
     /// Returns the pause between two status probes. It does not affect the outcome of a test. A JVM that has just
@@ -161,5 +177,13 @@ mod tests {
             assert_eq!(Kind::parse(&kind.to_string(), || path.to_owned()), Ok(kind));
         }
         assert!(Kind::parse_list("zookeeper", path).is_err());
+    }
+
+    #[test]
+    fn a_path_names_another_ringkeeper_with_the_same_data() {
+        let kinds = Kind::parse_list("ringkeeper,earlier/ringkeeper", Path::new("here")).expect("valid names");
+        assert_eq!(kinds[1], Kind::Ringkeeper("earlier/ringkeeper".into()));
+        assert!(kinds[1].can_use_data_of(&kinds[0]));
+        assert!(!Kind::ZooKeeper395.can_use_data_of(&kinds[0]));
     }
 }

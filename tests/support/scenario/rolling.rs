@@ -24,7 +24,8 @@ pub fn run(run: &Run) {
     let replacements = vec![run.other.clone(); ensemble.size()];
     for kinds in [&replacements, &run.kinds] {
         for (index, kind) in kinds.iter().enumerate() {
-            println!("  member {index}: {} -> {kind}", ensemble.member(index).kind());
+            let previous = ensemble.member(index).kind();
+            println!("  member {index}: {} -> {}", previous.label(), kind.label());
             let _step = StepTimer::begin("replaced");
             ensemble.replace(index, kind);
             load.wait_for_writes(WRITES);
