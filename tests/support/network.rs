@@ -5,10 +5,12 @@
 //! returns.
 //!
 //! Invariant: the machine's own network is untouched and the namespaces are anonymous, so tests can run in parallel.
-//! The switch can always reach every host; only links between hosts are cut.
+//! The switch can always reach every host; only links between hosts are cut or delayed.
 //!
 //! A cut changes the sender's neighbour entry to an unused Ethernet address. Packets in that direction are then dropped
-//! silently, as with a broken cable. This needs only the `ip` tool. Random loss and delay are left to the simulator.
+//! silently, as with a broken cable. This needs only the `ip` tool. Random loss is left to the simulator.
+
+mod delay;
 
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -21,15 +23,17 @@ use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use self::delay::{DelayLine, PACKET_LEN_MAX};
 use crate::command;
 use crate::namespace::{Kind, Namespace};
 use crate::needs;
 
 /// The timeout for `ip`. Only a hang reaches it.
 const LIMIT: Duration = Duration::from_secs(30);
-/// The script that creates the switch, with an address for the processes in its namespace.
-const SWITCH: &str = "ip link set lo up && ip link add switch type bridge && ip link set switch up &&
-                      ip address add 10.77.0.254/24 dev switch";
+/// The address of the processes in the switch's namespace.
+const SWITCH_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
+/// The Ethernet address of the switch.
+const SWITCH_MAC: &str = "02:00:00:00:00:fe";
 /// An Ethernet address that no interface has.
 const UNUSED_MAC: &str = "02:00:00:00:ff:ff";
 
@@ -71,10 +75,11 @@ impl Host {
 }
 
 /// A switch and its hosts, each in its own network namespace.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Network {
-    switch: Namespace,
+    switch: Arc<Namespace>,
     hosts: Vec<Arc<Host>>,
+    is_delayed: bool,
 }
 
 /// Creates a network of `hosts` hosts, and runs `test` in the switch's namespace.
@@ -82,12 +87,21 @@ pub struct Network {
 /// # Panics
 /// If the network cannot be created (this requires root), or if `test` panics.
 pub fn within<T: Send>(hosts: usize, test: impl FnOnce(&Network) -> T + Send) -> T {
+    within_delayed(hosts, Duration::ZERO, test)
+}
+
+/// Like `within`, but each packet from one host to another takes `delay` longer, so a round trip takes twice that.
+///
+/// # Panics
+/// See `within`.
+pub fn within_delayed<T: Send>(hosts: usize, delay: Duration, test: impl FnOnce(&Network) -> T + Send) -> T {
     needs::root();
     needs::programs(&["ip"]);
-    let network = Network::new(hosts);
+    let network = Network::new(hosts, !delay.is_zero());
     thread::scope(|scope| {
         let test_thread = scope.spawn(|| {
             enter(&network.switch);
+            let _line = network.is_delayed.then(|| DelayLine::start(SWITCH_ADDRESS, delay));
             test(&network)
         });
         test_thread
@@ -97,10 +111,16 @@ pub fn within<T: Send>(hosts: usize, test: impl FnOnce(&Network) -> T + Send) ->
 }
 
 impl Network {
-    fn new(count: usize) -> Self {
-        let switch = Namespace::hold(Kind::Net, SWITCH, &[]);
-        let hosts = (1..=count).map(Host::new).map(Arc::new).collect();
-        let network = Self { switch, hosts };
+    fn new(count: usize, is_delayed: bool) -> Self {
+        let switch = Namespace::hold(Kind::Net, "ip link set lo up", &[]);
+        ip(&switch, &format!("link add switch address {SWITCH_MAC} up type bridge"));
+        ip(&switch, &format!("address add {SWITCH_ADDRESS}/24 dev switch"));
+
+        let network = Self {
+            switch: Arc::new(switch),
+            hosts: (1..=count).map(Host::new).map(Arc::new).collect(),
+            is_delayed,
+        };
         for host in &network.hosts {
             network.connect(host);
         }
@@ -119,6 +139,12 @@ impl Network {
         ip(&self.switch, &format!("link set port{number} master switch up"));
         ip(&host.namespace, &format!("address add {}/24 dev wire", host.at(0).ip()));
         ip(&host.namespace, "link set wire up");
+
+        if self.is_delayed {
+            // The switch adopts the lowest MTU of its ports.
+            ip(&self.switch, &format!("link set port{number} mtu {PACKET_LEN_MAX}"));
+            ip(&host.namespace, &format!("link set wire mtu {PACKET_LEN_MAX}"));
+        }
     }
 
     /// Returns all hosts.
@@ -135,8 +161,17 @@ impl Network {
     pub fn heal(&self) {
         for from in &self.hosts {
             for to in self.hosts.iter().filter(|to| to.number != from.number) {
-                from.set_neighbour(to, &to.mac_address());
+                from.set_neighbour(to, &self.next_hop(to));
             }
+        }
+    }
+
+    /// Returns the Ethernet address through which other hosts reach `host`.
+    fn next_hop(&self, host: &Host) -> String {
+        if self.is_delayed {
+            SWITCH_MAC.to_owned()
+        } else {
+            host.mac_address()
         }
     }
 }
@@ -157,11 +192,14 @@ fn ip(namespace: &Namespace, arguments: &str) {
 
 #[cfg(test)]
 mod tests {
-    use std::net::UdpSocket;
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream, UdpSocket};
+    use std::time::Instant;
 
     use super::*;
 
     const PORT: u16 = 9;
+    const SHORT_DELAY: Duration = Duration::from_millis(2);
 
     fn receive(socket: &UdpSocket) -> String {
         let mut datagram = [0; 8];
@@ -169,40 +207,97 @@ mod tests {
         String::from_utf8_lossy(&datagram[..len]).into_owned()
     }
 
-    /// Opens a socket on `host`. It stays in that namespace, whichever thread uses it.
-    fn socket(host: &Host) -> UdpSocket {
+    /// Runs `open` on `host`. A socket stays in that namespace, whichever thread uses it.
+    fn on<T: Send>(host: &Host, open: impl FnOnce() -> T + Send) -> T {
         thread::scope(|scope| {
-            let open = || {
+            let opener = scope.spawn(|| {
                 enter(&host.namespace);
-                UdpSocket::bind(host.at(PORT)).expect("the port is free on a new host")
-            };
-            let socket = scope.spawn(open).join().expect("the thread does not panic");
-            socket.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
-            socket
+                open()
+            });
+            opener.join().expect("the thread does not panic")
         })
+    }
+
+    fn socket(host: &Host) -> UdpSocket {
+        let socket = on(host, || UdpSocket::bind(host.at(PORT))).expect("the port is free on a new host");
+        socket.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
+        socket
     }
 
     #[test]
     fn a_cut_affects_only_one_direction() {
-        within(2, |network| {
+        within(2, cut_one_direction);
+    }
+
+    #[test]
+    fn a_delayed_link_can_be_cut() {
+        within_delayed(2, SHORT_DELAY, cut_one_direction);
+    }
+
+    fn cut_one_direction(network: &Network) {
+        let hosts = network.hosts();
+        let first = socket(&hosts[0]);
+        let second = socket(&hosts[1]);
+
+        network.cut(0, 1);
+        first
+            .send_to(b"lost", hosts[1].at(PORT))
+            .expect("a cut is invisible to the sender");
+        second.send_to(b"back", hosts[0].at(PORT)).expect("the send succeeds");
+        assert_eq!(receive(&first), "back");
+
+        network.heal();
+        first.send_to(b"there", hosts[1].at(PORT)).expect("the send succeeds");
+        assert_eq!(
+            receive(&second),
+            "there",
+            "a dropped datagram must not arrive after healing"
+        );
+    }
+
+    #[test]
+    fn only_packets_between_hosts_are_delayed() {
+        let delay = Duration::from_millis(300);
+        within_delayed(2, delay, |network| {
             let hosts = network.hosts();
             let first = socket(&hosts[0]);
             let second = socket(&hosts[1]);
+            let client_address = SocketAddr::from((SWITCH_ADDRESS, PORT));
+            let client = UdpSocket::bind(client_address).expect("the port is free on a new switch");
+            client.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
 
-            network.cut(0, 1);
-            first
-                .send_to(b"lost", hosts[1].at(PORT))
-                .expect("a cut is invisible to the sender");
-            second.send_to(b"back", hosts[0].at(PORT)).expect("the send succeeds");
-            assert_eq!(receive(&first), "back");
+            let sent = Instant::now();
+            first.send_to(b"peer", hosts[1].at(PORT)).expect("the send succeeds");
+            first.send_to(b"reply", client_address).expect("the send succeeds");
+            assert_eq!(receive(&client), "reply");
+            client
+                .send_to(b"request", hosts[1].at(PORT))
+                .expect("the send succeeds");
 
-            network.heal();
-            first.send_to(b"there", hosts[1].at(PORT)).expect("the send succeeds");
-            assert_eq!(
-                receive(&second),
-                "there",
-                "a dropped datagram must not arrive after healing"
-            );
+            assert_eq!(receive(&second), "request", "two packets of a client overtake it");
+            assert_eq!(receive(&second), "peer");
+            assert!(sent.elapsed() >= delay);
+        });
+    }
+
+    #[test]
+    fn a_delayed_link_carries_a_long_stream() {
+        let sent: Vec<u8> = (0..=u8::MAX).cycle().take(8_000_001).collect();
+        within_delayed(2, SHORT_DELAY, |network| {
+            let hosts = network.hosts();
+            let address = hosts[1].at(PORT);
+            let listener = on(&hosts[1], || TcpListener::bind(address)).expect("the port is free on a new host");
+            let mut sender = on(&hosts[0], || TcpStream::connect_timeout(&address, LIMIT)).expect("it listens");
+            sender.set_write_timeout(Some(LIMIT)).expect("the timeout is not zero");
+            let (mut receiver, _) = listener.accept().expect("the sender has connected");
+            receiver.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
+
+            let mut received = vec![0; sent.len()];
+            thread::scope(|scope| {
+                scope.spawn(|| sender.write_all(&sent).expect("the receiver reads"));
+                receiver.read_exact(&mut received).expect("the whole stream arrives");
+            });
+            assert!(received == sent, "the stream was changed");
         });
     }
 }

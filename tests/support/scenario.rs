@@ -6,7 +6,8 @@
 //! Invariant: scenarios do not depend on the kind of server, so any mix of kinds must pass all of them. If a Java
 //! member takes part, its log is also used to check how learners synchronised.
 //!
-//! Packet loss, delay and clock jumps are left to the simulator.
+//! A run can add a fixed delay between the members. Packet loss, varying delays and clock jumps are left to the
+//! simulator.
 
 mod absence;
 mod disks;
@@ -22,12 +23,13 @@ mod uncommitted;
 use std::io::Read as _;
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::driver::Driver;
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::{Guarantees, assert_consistent};
 use crate::history::load::Load;
+use crate::network::{self, Network};
 use crate::server::Kind;
 
 /// The parameters of a scenario run.
@@ -52,6 +54,11 @@ pub struct Run {
     /// A client program that runs throughout the scenario. It prints a line when it is ready, and must exit
     /// successfully when its standard input closes.
     pub witness: Option<fn(&[SocketAddr]) -> Command>,
+    /// The time that a packet takes from one member to another. Clients are not delayed. Unless it is zero, each member
+    /// runs on its own host, which requires root.
+    pub delay: Duration,
+    /// The network of the members' hosts, while a scenario runs on one.
+    network: Option<Network>,
 }
 
 /// A running witness program.
@@ -108,7 +115,36 @@ impl Run {
             lines: Vec::new(),
             properties: Vec::new(),
             witness: None,
+            delay: Duration::ZERO,
+            network: None,
         }
+    }
+
+    /// Runs the scenario with this name.
+    ///
+    /// # Panics
+    /// If the name is not one of [`names`], or if the scenario fails.
+    pub fn play(&self, name: &str) {
+        let Some((_, scenario)) = ALL.iter().find(|(known, _)| *known == name) else {
+            panic!("no scenario is called {name}");
+        };
+        if self.delay.is_zero() {
+            scenario(self);
+        } else {
+            self.on_network(|run, _| scenario(run));
+        }
+    }
+
+    /// Calls `steps` with a run whose members are on hosts of their own. Creates their network if there is none yet.
+    fn on_network(&self, steps: impl FnOnce(&Self, &Network) + Send) {
+        if let Some(network) = &self.network {
+            return steps(self, network);
+        }
+        network::within_delayed(self.kinds.len(), self.delay, |network| {
+            let mut run = self.clone();
+            run.network = Some(network.clone());
+            steps(&run, network);
+        });
     }
 
     /// Starts the ensemble with a scenario's own settings, followed by those of this run.
@@ -122,16 +158,19 @@ impl Run {
         if let Some(port) = self.observer_master_port {
             settings = settings.observer_master_port(port);
         }
+        if let Some(network) = &self.network {
+            settings = settings.on(network);
+        }
         settings = settings.observers(self.observers).drivers(&self.drivers);
         Ensemble::start(&self.kinds, settings)
     }
 }
 
 /// A scenario's name and function.
-pub type Scenario = (&'static str, fn(&Run));
+type Scenario = (&'static str, fn(&Run));
 
 /// All scenarios, the quick ones first.
-pub const ALL: [Scenario; 14] = [
+const ALL: [Scenario; 14] = [
     ("smoke", smoke::run),
     ("outage", outage::run),
     ("short-absence", absence::short),
@@ -148,9 +187,9 @@ pub const ALL: [Scenario; 14] = [
     ("rolling", rolling::run),
 ];
 
-/// Looks up a scenario by name.
-pub fn named(name: &str) -> Option<fn(&Run)> {
-    ALL.iter().find(|(known, _)| *known == name).map(|(_, run)| *run)
+/// Returns the names of all scenarios, the quick ones first.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    ALL.iter().map(|(name, _)| *name)
 }
 
 /// The number of load clients per member.

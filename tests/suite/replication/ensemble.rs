@@ -2,10 +2,11 @@
 //!
 //! Environment variables run any scenario with any members (defaults in parentheses):
 //! - `RINGKEEPER_MEMBERS` (`zookeeper395,zookeeper395,zookeeper395`): the members, each `ringkeeper`, `zookeeper395`,
-//!   `zookeeper380` or `zookeeper363`.
+//!   `zookeeper380`, `zookeeper363`, or the absolute path of another Ringkeeper binary, such as an earlier release.
 //! - `RINGKEEPER_SCENARIOS` (`smoke`): the scenarios to run.
 //! - `RINGKEEPER_OTHER` (the first member's kind): the kind that `rolling` replaces the members with.
 //! - `RINGKEEPER_SEED` (1): the seed of the load.
+//! - `RINGKEEPER_DELAY_MS` (0): the time that a packet takes from one member to another.
 //!
 //! The `ensemble` binary does the same without compiling the whole suite.
 
@@ -15,11 +16,12 @@ mod ports;
 
 use std::env;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use support::driver::Driver;
 use support::ensemble::Ensemble;
 use support::on_each_driver;
-use support::scenario::{self, Run};
+use support::scenario::Run;
 use support::server::Kind;
 
 use crate::number;
@@ -64,10 +66,14 @@ fn run_with_observers(members: &str, observers: usize, scenarios: &str) {
     run_each(&run, scenarios);
 }
 
+fn kind_named(name: &str) -> Kind {
+    Kind::parse(name, ringkeeper).unwrap_or_else(|problem| panic!("{problem}"))
+}
+
 /// Runs the scenarios. `other` names the kind that `rolling` replaces the members with.
 fn run_with_replacement(members: &str, other: &str, scenarios: &str) {
     let mut run = run_of(members);
-    run.other = Kind::parse(other, ringkeeper).unwrap_or_else(|problem| panic!("{problem}"));
+    run.other = kind_named(other);
     run_each(&run, scenarios);
 }
 
@@ -82,8 +88,7 @@ fn run_on_drivers(drivers: [Driver; 3]) {
 fn run_each(run: &Run, scenarios: &str) {
     for name in scenarios.split(',') {
         println!("{name}, seed {}", run.seed);
-        let scenario = scenario::named(name).unwrap_or_else(|| panic!("no scenario is called {name}"));
-        scenario(run);
+        run.play(name);
     }
 }
 
@@ -91,11 +96,12 @@ fn run_each(run: &Run, scenarios: &str) {
 #[test]
 fn configured_members_survive_the_scenarios() {
     let members = env_or("RINGKEEPER_MEMBERS", "zookeeper395,zookeeper395,zookeeper395");
-    let scenarios = env_or("RINGKEEPER_SCENARIOS", "smoke");
-    match env::var("RINGKEEPER_OTHER") {
-        Ok(other) => run_with_replacement(&members, &other, &scenarios),
-        Err(_) => run_scenarios(&members, &scenarios),
+    let mut run = run_of(&members);
+    run.delay = Duration::from_millis(number("RINGKEEPER_DELAY_MS", 0));
+    if let Ok(other) = env::var("RINGKEEPER_OTHER") {
+        run.other = kind_named(&other);
     }
+    run_each(&run, &env_or("RINGKEEPER_SCENARIOS", "smoke"));
 }
 
 #[test]
@@ -109,6 +115,14 @@ fn three_members_survive_crashes_and_restarts() {
 #[test]
 fn three_members_survive_partitions_and_a_stalled_disk() {
     run_scenarios("ringkeeper,ringkeeper,ringkeeper", "cut-links,slow-disk");
+}
+
+/// With a delay, a follower acknowledges each write of its clients well before the other members have applied it.
+#[test]
+fn distant_members_survive_crashes_and_handovers() {
+    let mut run = run_of("ringkeeper,ringkeeper,ringkeeper");
+    run.delay = Duration::from_millis(5);
+    run_each(&run, "smoke,planned-stop,outage");
 }
 
 on_each_driver!(three_members_keep_acknowledged_writes);

@@ -2,18 +2,22 @@
 //!
 //! ```text
 //! ensemble [--kinds K,K,K] [--test NAME] [--other KIND] [--observers N] [--seed N] [--rounds N] [--ringkeeper PATH]
+//!          [--delay-ms N]
 //! ```
 //!
 //! The kinds are `zookeeper395`, `zookeeper380`, `zookeeper363` and `ringkeeper`; `--ringkeeper` gives the path of the
-//! binary. Without `--test`, all scenarios run. `--other` is the kind that the `rolling` scenario replaces members
-//! with. The test suite runs a subset of these combinations.
+//! binary. A kind can also be the path of another Ringkeeper binary, such as an earlier release; it must contain a
+//! slash. `--other` is the kind that the `rolling` scenario replaces members with. `--delay-ms` is the time that a
+//! packet takes from one member to another, and requires root.
+//!
+//! `--test` can be repeated. Without it, all scenarios run. The test suite runs a subset of these combinations.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
 use std::env;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use support::scenario::{self, Run};
 use support::server::Kind;
@@ -45,6 +49,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String>
     let mut observers = 0;
     let mut seed = 1;
     let mut rounds = 1;
+    let mut delay = Duration::ZERO;
 
     while let Some(name) = arguments.next() {
         let value = arguments.next().ok_or_else(|| format!("{name} requires a value"))?;
@@ -56,10 +61,10 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String>
             "--observers" => observers = number()? as usize,
             "--seed" => seed = number()?,
             "--rounds" => rounds = number()?,
+            "--delay-ms" => delay = Duration::from_millis(number()?),
             "--test" => {
-                let known = scenario::ALL.iter().find(|(known, _)| *known == value);
-                let (name, _) = known.ok_or_else(|| format!("unknown scenario: {value}"))?;
-                tests.push(*name);
+                let known = scenario::names().find(|known| *known == value);
+                tests.push(known.ok_or_else(|| format!("unknown scenario: {value}"))?);
             }
             _ => return Err(format!("unknown option: {name}")),
         }
@@ -68,24 +73,24 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String>
     let kinds = Kind::parse_list(&kinds, &ringkeeper)?;
     let mut run = Run::new(&kinds, seed);
     run.observers = observers;
+    run.delay = delay;
     if let Some(other) = other {
         run.other = Kind::parse(&other, || ringkeeper)?;
     }
     if tests.is_empty() {
-        tests = scenario::ALL.iter().map(|(name, _)| *name).collect();
+        tests = scenario::names().collect();
     }
     Ok(Options { run, rounds, tests })
 }
 
 impl Options {
     fn run(mut self) -> ExitCode {
-        let kinds: Vec<String> = self.run.kinds.iter().map(Kind::to_string).collect();
+        let kinds: Vec<String> = self.run.kinds.iter().map(Kind::label).collect();
         for _ in 0..self.rounds {
             for name in &self.tests {
                 println!("{name}, {}, seed {}", kinds.join(","), self.run.seed);
-                let scenario = scenario::named(name).expect("the name was validated during parsing");
                 let started = Instant::now();
-                scenario(&self.run);
+                self.run.play(name);
                 println!("{name}: {:.1} s", started.elapsed().as_secs_f64());
             }
             self.run.seed += 1;

@@ -9,7 +9,7 @@ use super::{Run, StepTimer, conclude, start_load};
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Guarantees;
 use crate::history::load::Load;
-use crate::network::{self, Network};
+use crate::network::Network;
 use crate::random::Random;
 
 /// The number of writes during each cut, and after it.
@@ -92,8 +92,8 @@ const CUTS: [Cut; 7] = [
 
 /// Applies and heals every cut. It needs at least three members.
 pub fn run(run: &Run) {
-    network::within(run.kinds.len(), |network| {
-        let mut ensemble = run.start(Settings::new().on(network));
+    run.on_network(|run, network| {
+        let mut ensemble = run.start(Settings::new());
         let load = start_load(&ensemble, run);
 
         let mut random = Random::new(run.seed);

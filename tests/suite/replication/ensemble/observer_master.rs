@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use support::certificates::{Authority, LOOPBACK};
 use support::ensemble::{Ensemble, Settings};
 use support::four_letter::metric;
-use support::scenario::{self, Run};
+use support::scenario::Run;
 use support::server::{Kind, free_address};
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::EPHEMERAL;
@@ -22,8 +22,7 @@ fn voters_migrate_before_their_observers() {
     run.observers = 2;
     run.observer_master_port = Some(free_address().port());
     run.other = under_test();
-    let rolling = scenario::named("rolling").expect("it exists");
-    rolling(&run);
+    run.play("rolling");
 }
 
 /// Returns settings that require TLS and SASL between five members.

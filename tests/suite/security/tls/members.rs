@@ -7,7 +7,7 @@ use std::process::Command;
 use support::certificates::Authority;
 use support::ensemble::{self, Ensemble};
 use support::peers;
-use support::scenario::{self, Run};
+use support::scenario::Run;
 use support::server::Kind;
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::EPHEMERAL;
@@ -48,8 +48,7 @@ fn a_secured_ensemble_migrates_from_zookeeper_and_back() {
     ));
     run.witness = Some(witness);
 
-    let rolling = scenario::named("rolling").expect("it is there");
-    rolling(&run);
+    run.play("rolling");
 }
 
 /// Enables TLS in three steps, each applied to all members before the next. A client session survives all of them.
