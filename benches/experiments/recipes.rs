@@ -42,18 +42,17 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let mut kazoo = Peer::start(python, &servers[0])?;
 
     for recipe in RECIPES {
-        // The first pass lets the JVM compile its hot code.
-        for time in [trial.setup.warm_up, trial.setup.time] {
-            let rates = [
+        let mut rates = |time| -> io::Result<_> {
+            Ok([
                 ("Ringkeeper", our_rate(&servers[0], recipe, time)?),
                 ("Curator", curator.rate(recipe, time)?),
                 ("kazoo", kazoo.rate(recipe, time)?),
-            ];
-            if time == trial.setup.time {
-                for (library, rate) in rates {
-                    trial.add(&format!("{recipe}: {library}, 1/s"), rate);
-                }
-            }
+            ])
+        };
+        // The first pass lets the JVM compile its hot code.
+        rates(trial.setup.warm_up)?;
+        for (library, rate) in rates(trial.setup.time)? {
+            trial.add(&format!("{recipe}: {library}, 1/s"), rate);
         }
     }
     Ok(())
