@@ -1,7 +1,7 @@
 //! End-to-end benchmark: runs Ringkeeper and ZooKeeper under the same load, alternating within one run.
 //!
 //! In each round of each experiment, the programs run one after another. The result is a table of medians and,
-//! optionally, an HTML page. `pace` has its own rounds and tables.
+//! optionally, an HTML page. `pace`, `delay` and `failover` run their own rounds.
 //! Example: `benches/compare saturate latency --rounds 5`.
 //!
 //! Without `--bench` (as under `cargo test`), every experiment runs once, at a small size and without ZooKeeper or
@@ -26,17 +26,18 @@ use load::report::{Measurement, Report as LoadReport};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tuning::probe;
 
-use benches::experiments::{
-    busy, clickhouse, counts, failover, growth, idle, latency, layouts, million, pace, proxy, recipes, rejoin,
-    saturate, scrub, soak, stall, tls,
-};
+use benches::experiments::{Experiment, counts, delay, pace};
 use benches::report::Report;
 use benches::server::Program;
 use benches::trial::Trial;
+use benches::warm_up::WarmJvms;
 use benches::{Setup, echo, floor};
 
 /// The descriptors needed besides those of the idle sessions. Sockets that have just been closed still count.
 const SPARE_DESCRIPTORS: u64 = 5_000;
+
+/// The default bound on warming a JVM up. Three members on two CPUs need about two minutes.
+const WARM_UP_MAX_SECONDS: f64 = 300.0;
 
 /// Compares Ringkeeper with ZooKeeper, end to end.
 #[derive(Debug, Parser)]
@@ -52,9 +53,15 @@ struct Arguments {
     /// Seconds per measurement [default: 5; for pace, 0.5]
     #[arg(long)]
     seconds: Option<f64>,
-    /// Seconds of warm-up for each newly started JVM. Other servers get a tenth [default: 12; for pace, 30]
-    #[arg(long)]
-    warm_up: Option<f64>,
+    /// Seconds for which a JVM runs a load before it is measured. Other servers get a tenth.
+    #[arg(long, default_value_t = 6.0)]
+    warm_up: f64,
+    /// A new JVM is first saturated until its rate has stopped rising, but for at most about this many seconds.
+    #[arg(long, default_value_t = WARM_UP_MAX_SECONDS)]
+    warm_up_max: f64,
+    /// Delays between the members for `delay`, in ms each way.
+    #[arg(long, value_delimiter = ',', default_values_t = [1, 20])]
+    delays: Vec<u64>,
     /// Number of sessions at saturation.
     #[arg(long, default_value_t = 64)]
     sessions: usize,
@@ -67,7 +74,7 @@ struct Arguments {
     /// Number of idle sessions, and of watchers on one znode.
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// Programs to measure, in this order. etcd takes part in saturate and latency only, and pace adds the floor
+    /// Programs to measure, in this order. etcd takes part in saturate, latency and delay, and pace adds the floor
     /// [default: ringkeeper,zookeeper,zookeeper38,etcd; for pace, uring,epoll,glommio,zookeeper]
     #[arg(long, value_delimiter = ',')]
     programs: Vec<ProgramName>,
@@ -83,9 +90,12 @@ struct Arguments {
     /// Write an HTML page with the curves and timelines of the median rounds.
     #[arg(long)]
     html: Option<PathBuf>,
-    /// Write the curves of `growth` and the chart of `pace` as SVG files into this directory. Use an absolute path.
+    /// Write the charts of `growth`, `pace` and `delay` as SVG files into this directory. Use an absolute path.
     #[arg(long)]
     charts: Option<PathBuf>,
+    /// Keep the Callgrind profiles of `instructions` in this directory. Use an absolute path.
+    #[arg(long)]
+    profiles: Option<PathBuf>,
     /// Passed by `cargo bench`.
     #[arg(long, hide = true)]
     bench: bool,
@@ -119,81 +129,10 @@ enum ProgramName {
     Zookeeper38,
     /// Debian's etcd 3.4.
     Etcd,
-    /// A server that sends a fixed reply, to measure the limit set by the runtime and the kernel; for `saturate`.
+    /// A server that sends a fixed reply, to measure the limit set by the runtime and the kernel.
     Echo,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Experiment {
-    Saturate,
-    Busy,
-    Layouts,
-    Latency,
-    Pace,
-    Counts,
-    Idle,
-    Million,
-    Stall,
-    Failover,
-    Rejoin,
-    Soak,
-    Growth,
-    Recipes,
-    Tls,
-    Proxy,
-    Scrub,
-    Clickhouse,
-}
-
-impl Experiment {
-    /// Returns whether the experiment is meaningful for an ensemble of this size.
-    fn is_for(self, members: usize) -> bool {
-        match self {
-            Self::Saturate | Self::Busy | Self::Latency | Self::Pace | Self::Million | Self::Scrub => true,
-            Self::Layouts
-            | Self::Counts
-            | Self::Idle
-            | Self::Stall
-            | Self::Growth
-            | Self::Recipes
-            | Self::Tls
-            | Self::Proxy => members == 1,
-            Self::Failover | Self::Rejoin | Self::Soak | Self::Clickhouse => members > 1,
-        }
-    }
-
-    /// Returns whether `program` can take part in the experiment.
-    fn accepts(self, program: &Program) -> bool {
-        match program {
-            Program::Etcd => matches!(self, Self::Saturate | Self::Latency),
-            Program::Ringkeeper(_) | Program::Driver(..) | Program::Strategy(..) | Program::Extensions(..) => true,
-            Program::Baseline(_) => self != Self::Scrub,
-            _ => !matches!(self, Self::Scrub | Self::Layouts),
-        }
-    }
-
-    fn run(self, trial: &mut Trial<'_>) -> io::Result<()> {
-        match self {
-            Self::Saturate => saturate::run(trial),
-            Self::Busy => busy::run(trial),
-            Self::Layouts => layouts::run(trial),
-            Self::Latency => latency::run(trial),
-            Self::Pace => unreachable!("pace measures all programs together"),
-            Self::Counts => counts::run(trial),
-            Self::Idle => idle::run(trial),
-            Self::Million => million::run(trial),
-            Self::Stall => stall::run(trial),
-            Self::Failover => failover::run(trial),
-            Self::Rejoin => rejoin::run(trial),
-            Self::Soak => soak::run(trial),
-            Self::Growth => growth::run(trial),
-            Self::Recipes => recipes::run(trial),
-            Self::Tls => tls::run(trial),
-            Self::Proxy => proxy::run(trial),
-            Self::Scrub => scrub::run(trial),
-            Self::Clickhouse => clickhouse::run(trial),
-        }
-    }
+    /// A server that only appends, syncs and replies; for `saturate` and `unpipelined`.
+    Floor,
 }
 
 /// Which defaults apply. `pace` has its own.
@@ -207,7 +146,6 @@ enum Profile {
 struct Defaults {
     rounds: u32,
     seconds: f64,
-    warm_up: f64,
 }
 
 impl Profile {
@@ -216,12 +154,10 @@ impl Profile {
             Profile::General => Defaults {
                 rounds: 5,
                 seconds: 5.0,
-                warm_up: 12.0,
             },
             Profile::Pace => Defaults {
                 rounds: 10,
                 seconds: 0.5,
-                warm_up: 30.0,
             },
         }
     }
@@ -287,22 +223,30 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
     let pace_programs = select_programs(arguments, Profile::Pace)?;
     let mut pages: Vec<Vec<Measurement>> = vec![Vec::new(); programs.len()];
     let mut pace_results = Vec::new();
-    for (experiment, members) in selected_runs(arguments) {
+    for &members in &arguments.members {
+        let jvms = WarmJvms::default();
         let plural = if members == 1 { "" } else { "s" };
-        let heading = format!("{experiment:?}, {members} member{plural}");
-        if experiment == Experiment::Pace {
-            let results = pace::run(&pace_programs, members, &pace_setup)?;
-            println!("\n{heading}\n\n{results}");
-            pace_results.push(results);
-            write_pace_chart(arguments, &pace_results)?;
-            continue;
-        }
+        for experiment in selected_experiments(arguments, members) {
+            let heading = format!("{experiment:?}, {members} member{plural}");
+            if experiment == Experiment::Pace {
+                let results = pace::run(&pace_programs, members, &pace_setup, &jvms)?;
+                println!("\n{heading}\n\n{results}");
+                pace_results.push(results);
+                write_pace_chart(arguments, &pace_results)?;
+                continue;
+            }
 
-        let report = compare(experiment, members, &programs, &setup)?;
-        println!("\n{heading}\n\n{report}");
-        write_curves(arguments, &report)?;
-        for (page, program) in pages.iter_mut().zip(&programs) {
-            page.extend(page_measurements(&report, program, &heading));
+            let report = compare(experiment, members, &programs, &setup, &jvms)?;
+            println!("\n{heading}\n\n{report}");
+            write_curves(arguments, &report)?;
+            if experiment == Experiment::Delay
+                && let Some(svg) = delay::chart::svg(&report, members, &setup.delays)
+            {
+                write_chart(arguments, delay::chart::FILE, &svg)?;
+            }
+            for (page, program) in pages.iter_mut().zip(&programs) {
+                page.extend(page_measurements(&report, program, &heading));
+            }
         }
     }
 
@@ -342,18 +286,14 @@ fn page_measurements(report: &Report, program: &Program, heading: &str) -> Vec<M
     measurements
 }
 
-/// Returns each selected experiment with each ensemble size that suits it.
-fn selected_runs(arguments: &Arguments) -> Vec<(Experiment, usize)> {
-    let mut runs = Vec::new();
-    for &experiment in Experiment::value_variants() {
-        let is_selected = arguments.experiments.is_empty() || arguments.experiments.contains(&experiment);
-        for &members in &arguments.members {
-            if is_selected && experiment.is_for(members) {
-                runs.push((experiment, members));
-            }
-        }
-    }
-    runs
+/// Returns the selected experiments that suit an ensemble of this size, in the order in which they run.
+fn selected_experiments(arguments: &Arguments, members: usize) -> Vec<Experiment> {
+    let mut experiments = Experiment::value_variants().to_vec();
+    experiments.retain(|experiment| {
+        let is_selected = arguments.experiments.is_empty() || arguments.experiments.contains(experiment);
+        is_selected && experiment.is_for(members)
+    });
+    experiments
 }
 
 /// Renders the HTML page. `pages` has the measurements of each program.
@@ -392,20 +332,36 @@ fn write_chart(arguments: &Arguments, file: &str, svg: &str) -> io::Result<()> {
 }
 
 /// Runs all rounds of an experiment for every program that can take part.
-fn compare(experiment: Experiment, members: usize, programs: &[Program], setup: &Setup) -> io::Result<Report> {
+fn compare(
+    experiment: Experiment,
+    members: usize,
+    programs: &[Program],
+    setup: &Setup,
+    jvms: &WarmJvms,
+) -> io::Result<Report> {
+    let mut programs = programs.to_vec();
+    programs.retain(|program| experiment.accepts(program));
+    let rounds = match experiment {
+        _ if programs.is_empty() => 0,
+        Experiment::Delay => return delay::run(&programs, members, setup),
+        // Its one trial has all rounds.
+        Experiment::Failover => 1,
+        _ => setup.rounds as usize,
+    };
+
     let mut report = Report::default();
-    for round in 1..=setup.rounds {
-        eprintln!("{experiment:?}, {members} members, round {round}");
+    for round in 0..rounds {
+        eprintln!("{experiment:?}, {members} members, round {}", round + 1);
         // Rotate the order. Otherwise the same program would always run after one that has used up the host's resource
         // quota.
-        let round = round as usize - 1;
         let (last, first) = programs.split_at(round % programs.len());
-        for program in first.iter().chain(last).filter(|program| experiment.accepts(program)) {
+        for program in first.iter().chain(last) {
             let mut trial = Trial {
                 program,
                 members,
                 round,
                 setup,
+                jvms,
                 report: &mut report,
             };
             experiment.run(&mut trial)?;
@@ -424,21 +380,20 @@ fn setup(arguments: &Arguments, profile: Profile) -> Setup {
         }
         return small;
     }
-    let Defaults {
-        rounds,
-        seconds,
-        warm_up,
-    } = profile.defaults();
+    let Defaults { rounds, seconds } = profile.defaults();
     Setup {
         base: arguments.directory.clone().unwrap_or_else(env::temp_dir),
         rounds: arguments.rounds.unwrap_or(rounds),
         time: Duration::from_secs_f64(arguments.seconds.unwrap_or(seconds)),
-        warm_up: Duration::from_secs_f64(arguments.warm_up.unwrap_or(warm_up)),
+        warm_up: Duration::from_secs_f64(arguments.warm_up),
+        warm_up_max: Duration::from_secs_f64(arguments.warm_up_max),
         sessions: arguments.sessions,
         outstanding: arguments.outstanding,
         rate: arguments.rate,
         million: 1_000_000,
         idle: arguments.idle,
+        delays: arguments.delays.iter().copied().map(Duration::from_millis).collect(),
+        profiles: arguments.profiles.clone(),
     }
 }
 
@@ -459,11 +414,11 @@ fn select_programs(arguments: &Arguments, profile: Profile) -> io::Result<Vec<Pr
 
     let mut programs: Vec<_> = names.iter().map(|name| named_program(*name, &binary)).collect();
     if profile == Profile::Pace {
-        programs.retain(|program| *program != Program::Etcd);
+        programs.retain(|program| Experiment::Pace.accepts(program));
     }
     if programs.is_empty() && arguments.experiments.contains(&Experiment::Pace) {
         return Err(io::Error::other(
-            "pace cannot measure etcd; name another program with --programs",
+            "pace cannot measure etcd, and adds the floor itself; name another program with --programs",
         ));
     }
     if let Some(baseline) = &arguments.baseline {
@@ -489,6 +444,7 @@ fn named_program(name: ProgramName, binary: &Path) -> Program {
         ProgramName::Zookeeper38 => Program::ZooKeeper380,
         ProgramName::Etcd => Program::Etcd,
         ProgramName::Echo => Program::Echo,
+        ProgramName::Floor => Program::Floor,
     }
 }
 

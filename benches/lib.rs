@@ -7,14 +7,17 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
+pub mod bars;
 pub mod echo;
 pub mod experiments;
 pub mod floor;
 pub mod machine;
 pub mod process;
+pub mod relay;
 pub mod report;
 pub mod server;
 pub mod trial;
+pub mod warm_up;
 
 use std::env;
 use std::fmt::Display;
@@ -41,8 +44,10 @@ pub struct Setup {
     pub rounds: u32,
     /// The duration of one measurement.
     pub time: Duration,
-    /// The warm-up time of each newly started server.
+    /// How long a JVM runs a load before it is measured. See `Program::warm_up` for the other programs.
     pub warm_up: Duration,
+    /// The bound on the wait for a new JVM's rate to stop rising. See `warm_up`.
+    pub warm_up_max: Duration,
     /// The number of sessions at saturation.
     pub sessions: usize,
     /// The number of outstanding requests per session at saturation.
@@ -53,6 +58,10 @@ pub struct Setup {
     pub million: u32,
     /// The number of idle sessions, and of watchers on one znode.
     pub idle: usize,
+    /// The delays between members, in each direction.
+    pub delays: Vec<Duration>,
+    /// The directory in which Callgrind's profiles are kept, if they are.
+    pub profiles: Option<PathBuf>,
 }
 
 impl Setup {
@@ -63,11 +72,14 @@ impl Setup {
             rounds: 1,
             time: Duration::from_millis(200),
             warm_up: Duration::from_millis(100),
+            warm_up_max: Duration::from_millis(100),
             sessions: 4,
             outstanding: 4,
             rate: 500.0,
             million: 2_000,
             idle: 50,
+            delays: vec![Duration::from_millis(1)],
+            profiles: None,
         }
     }
 }

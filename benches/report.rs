@@ -69,7 +69,7 @@ impl Report {
         if !self.rows.iter().any(|known| known == row) {
             self.rows.push(row.to_owned());
         }
-        if !self.programs.contains(&program.name()) {
+        if !self.has(program) {
             self.programs.push(program.name());
         }
         self.values
@@ -82,6 +82,16 @@ impl Report {
     pub fn add_point(&mut self, program: &Program, curve: &str, size: usize, value: f64) {
         self.add(program, &row_of(curve, size), value, None);
         self.curves.entry(curve.to_owned()).or_default().insert(size);
+    }
+
+    /// Returns whether `program` has any value.
+    pub fn has(&self, program: &Program) -> bool {
+        self.programs.contains(&program.name())
+    }
+
+    /// Returns the median of a program's values in a row, if it has any.
+    pub fn median(&self, program: &Program, row: &str) -> Option<f64> {
+        self.cell(row, program.name()).map(|cell| cell.median)
     }
 
     /// Returns each curve's name with an SVG chart of its medians. Both scales are logarithmic.

@@ -37,6 +37,11 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 /// How much of a server's log is reported if it does not start.
 const LOG_TAIL_CHARS: usize = 4_000;
 
+/// The name of Callgrind's profile in a server's directory.
+pub const CALLGRIND_PROFILE: &str = "profile";
+/// The prefix of the pipes through which `vgdb` controls Callgrind, in a server's directory.
+pub const VGDB_PREFIX: &str = "vgdb";
+
 /// The server program to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Program {
@@ -50,6 +55,8 @@ pub enum Program {
     Driver(PathBuf, &'static str),
     /// Ringkeeper with this `ringkeeper.keeperExtensions`.
     Extensions(PathBuf, &'static str),
+    /// A Ringkeeper binary under Callgrind; see `experiments::instructions`.
+    Callgrind(PathBuf),
     /// ZooKeeper 3.9.5, from the jars of `tests/setup`.
     ZooKeeper395,
     /// ZooKeeper 3.8.0, from Debian's jars.
@@ -69,6 +76,7 @@ impl Program {
             Self::Ringkeeper(_) => "ringkeeper",
             Self::Baseline(_) => "baseline",
             Self::Strategy(_, value) | Self::Driver(_, value) | Self::Extensions(_, value) => value,
+            Self::Callgrind(_) => "ringkeeper under callgrind",
             Self::ZooKeeper395 => "zookeeper 3.9.5",
             Self::ZooKeeper380 => "zookeeper 3.8.0",
             Self::Echo => "bare echo",
@@ -77,13 +85,27 @@ impl Program {
         }
     }
 
-    /// Returns the program's share of the warm-up time. Only a JVM needs all of it.
-    pub fn warm_up(&self, whole: Duration) -> Duration {
-        if matches!(self, Self::ZooKeeper395 | Self::ZooKeeper380) {
-            whole
-        } else {
-            whole / 10
+    /// Returns the binary of a Ringkeeper program that has the default settings.
+    pub fn binary(&self) -> Option<&Path> {
+        match self {
+            Self::Ringkeeper(binary) | Self::Baseline(binary) => Some(binary),
+            _ => None,
         }
+    }
+
+    /// Returns whether the program runs on a JVM, which is slow until it has compiled its hot code.
+    pub fn is_jvm(&self) -> bool {
+        matches!(self, Self::ZooKeeper395 | Self::ZooKeeper380)
+    }
+
+    /// Returns whether the program stores znodes.
+    pub fn has_tree(&self) -> bool {
+        !matches!(self, Self::Echo | Self::Floor)
+    }
+
+    /// Returns the program's share of a load's warm-up time. Only a JVM needs all of it.
+    pub fn warm_up(&self, whole: Duration) -> Duration {
+        if self.is_jvm() { whole } else { whole / 10 }
     }
 }
 
@@ -107,21 +129,26 @@ impl Server {
     /// Fails if a server does not start serving in time. The message includes the end of its log.
     pub fn start_members(program: &Program, base: &Path, count: usize, lines: &str) -> io::Result<Vec<Self>> {
         let port = || free_address().port();
-        let mut lines = format!("{lines}\ninitLimit=10\nsyncLimit=5\n");
-        let mut addresses = Vec::new();
-        for sid in 1..=count {
-            addresses.push(free_address());
-            if count > 1 {
+        let mut lines = format!("{lines}\n");
+        if count > 1 {
+            for sid in 1..=count {
                 lines.push_str(&format!("server.{sid}=127.0.0.1:{}:{}\n", port(), port()));
             }
         }
-        if *program == Program::Floor {
-            addresses.truncate(1);
-        }
+        Self::start_each(program, base, &vec![lines; count])
+    }
 
+    /// Like `start_members`, but each member has its own `lines`, which include its list of the members.
+    ///
+    /// # Errors
+    /// The same as for `start_members`.
+    pub fn start_each(program: &Program, base: &Path, lines: &[String]) -> io::Result<Vec<Self>> {
+        let count = lines.len();
+        let processes = if *program == Program::Floor { 1 } else { count };
         let mut members = Vec::new();
-        for (sid, address) in (1..).zip(addresses) {
-            let directory = create_directory(base, sid, address, &lines)?;
+        for (sid, lines) in (1..=processes).zip(lines) {
+            let address = free_address();
+            let directory = create_directory(base, sid, address, lines)?;
             let mut member = Self {
                 program: program.clone(),
                 directory,
@@ -212,6 +239,15 @@ impl Server {
             Program::Extensions(binary, name) => {
                 ringkeeper(binary, Some(format!("-Dringkeeper.keeperExtensions={name}")))
             }
+            Program::Callgrind(binary) => {
+                let directory = self.directory.path().display();
+                let mut command = Command::new("valgrind");
+                command.args(["--tool=callgrind", "--quiet"]);
+                command.arg(format!("--callgrind-out-file={directory}/{CALLGRIND_PROFILE}"));
+                command.arg(format!("--vgdb-prefix={directory}/{VGDB_PREFIX}"));
+                command.arg(binary).arg("server").env("RINGKEEPER_LOG", "warn");
+                command
+            }
             Program::Floor => {
                 let mut command = Command::new(env::current_exe()?);
                 command.args([floor::COMMAND, &self.address.to_string(), &self.members.to_string()]);
@@ -223,7 +259,7 @@ impl Server {
                 command.arg("echo").arg(self.address.to_string());
                 return Ok(command);
             }
-            Program::Etcd => return Err(io::Error::other("etcd takes part in saturate and latency only")),
+            Program::Etcd => return Err(io::Error::other("etcd takes part in saturate, latency and delay only")),
             Program::ZooKeeper395 => zookeeper_command("jars"),
             Program::ZooKeeper380 => zookeeper_command("jars-3.8.0"),
         };
@@ -231,13 +267,22 @@ impl Server {
         Ok(command)
     }
 
+    /// Sends a signal to a running server.
+    ///
+    /// # Errors
+    /// Fails if the signal cannot be sent.
+    pub fn signal(&self, signal: Signal) -> io::Result<()> {
+        let child = self.child.as_ref().expect("the server is running");
+        Ok(kill_process(Pid::from_child(child), signal)?)
+    }
+
     /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
     /// Fails if the process does not exit in time.
     pub fn stop(&mut self) -> io::Result<()> {
-        let child = self.child.as_mut().expect("only a running server is stopped");
-        kill_process(Pid::from_child(child), Signal::TERM)?;
+        self.signal(Signal::TERM)?;
+        let child = self.child.as_mut().expect("it has just received a signal");
         let begin = Instant::now();
         while child.try_wait()?.is_none() {
             if begin.elapsed() > LIMIT {
@@ -270,6 +315,11 @@ impl Server {
     /// Returns the client address.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the directory that has the server's configuration, log and data.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// Returns the program that this server runs.
@@ -337,7 +387,8 @@ fn zookeeper_command(jars: &str) -> Command {
 fn config(directory: &TempDir, address: SocketAddr, lines: &str) -> String {
     format!(
         "dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\ntickTime=2000\nmaxClientCnxns=0\n\
-         maxSessionTimeout=600000\nadmin.enableServer=false\n4lw.commands.whitelist=*\n{lines}\n",
+         initLimit=10\nsyncLimit=5\nmaxSessionTimeout=600000\nadmin.enableServer=false\n\
+         4lw.commands.whitelist=*\n{lines}\n",
         directory.path().join("data").display(),
         address.port(),
     )

@@ -1,17 +1,21 @@
 //! One run of one experiment for one program: starts its servers, runs loads against them, and records the results.
 
 use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::channel;
 use std::time::Duration;
 use std::{io, thread};
 
-use load::generator::Progress;
+use load::generator::{Phase, Progress};
 use load::outcome::MixResult;
 use load::plan::Load;
 use load::report::Measurement;
 use load::workload::{Mixes, Pace};
 
 use crate::report::Report;
-use crate::server::{Program, Server};
+use crate::server::{LIMIT, Program, Server};
+use crate::warm_up::{self, WarmJvms};
 use crate::{Setup, process};
 
 /// The default number of znodes in a load.
@@ -19,7 +23,7 @@ const NODES: u32 = 10_000;
 /// The number of phases before a load's first measurement: connecting, filling and warming up.
 pub const PHASES_BEFORE_MEASURING: usize = 3;
 /// Long enough that no experiment outlasts it, and that a busy server does not expire the sessions.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One run of one experiment for one program.
 #[derive(Debug)]
@@ -32,6 +36,8 @@ pub struct Trial<'t> {
     pub round: usize,
     /// The sizes and durations to use.
     pub setup: &'t Setup,
+    /// The JVMs that earlier trials of this ensemble size have warmed up.
+    pub jvms: &'t WarmJvms,
     /// The report that receives the results.
     pub report: &'t mut Report,
 }
@@ -65,7 +71,23 @@ pub fn failed_requests(outcome: &MixResult) -> u64 {
 }
 
 impl Trial<'_> {
-    /// Starts new servers with the default configuration, and waits until they serve.
+    /// Returns servers with the default configuration. JVMs are shared with other trials; see [`WarmJvms::share`].
+    ///
+    /// # Errors
+    /// Fails if a server does not start serving in time.
+    pub fn warm_servers(&self) -> io::Result<Arc<Vec<Server>>> {
+        self.jvms.share(self.program, self.setup, self.members)
+    }
+
+    /// Like [`warm_servers`](Self::warm_servers), but later trials do not get these servers.
+    ///
+    /// # Errors
+    /// Fails if a server does not start serving in time.
+    pub fn take_warm_servers(&self) -> io::Result<Vec<Server>> {
+        self.jvms.take(self.program, self.setup, self.members)
+    }
+
+    /// Starts new servers with the default configuration, waits until they serve, and warms JVMs up.
     ///
     /// # Errors
     /// Fails if a server does not start serving in time.
@@ -78,7 +100,7 @@ impl Trial<'_> {
     /// # Errors
     /// Fails if a server does not start serving in time.
     pub fn start_with(&self, lines: &str) -> io::Result<Vec<Server>> {
-        Server::start_members(self.program, &self.setup.base, self.members, lines)
+        warm_up::start(self.program, self.setup, self.members, lines)
     }
 
     /// Returns a load whose sessions are spread over all servers and keep a window of requests outstanding.
@@ -87,14 +109,14 @@ impl Trial<'_> {
         Load {
             sessions: self.setup.sessions,
             session_timeout: SESSION_TIMEOUT,
-            // The mixes share the warm-up time of a new server.
+            // The mixes share the warm-up time.
             warm_up: self.program.warm_up(self.setup.warm_up) / u32::try_from(mixes.len()).expect("a few"),
             mixes,
             pace: Pace::Outstanding(self.setup.outstanding),
             nodes: NODES.min(self.setup.million),
             time: self.setup.time,
-            // The echo server has no znodes to delete, and cannot report that.
-            keep: *self.program == Program::Echo,
+            // A server without a tree has no znodes to delete, and cannot report that.
+            keep: !self.program.has_tree(),
             ..Load::of(servers.iter().map(Server::address).collect())
         }
     }
@@ -146,9 +168,17 @@ impl Trial<'_> {
     /// # Errors
     /// The same as for `run`.
     pub fn run_observed(&self, load: &Load, on_phase: &dyn Fn()) -> io::Result<Vec<MixResult>> {
+        self.run_with_phases(load, &|_| on_phase())
+    }
+
+    /// Like `run_observed`, but passes the phase to `on_phase`.
+    ///
+    /// # Errors
+    /// The same as for `run`.
+    pub fn run_with_phases(&self, load: &Load, on_phase: &dyn Fn(Phase<'_>)) -> io::Result<Vec<MixResult>> {
         let progress = |progress: Progress<'_>| {
-            if let Progress::Phase(_) = progress {
-                on_phase();
+            if let Progress::Phase(phase) = progress {
+                on_phase(phase);
             }
         };
         let outcomes = load
@@ -156,10 +186,40 @@ impl Trial<'_> {
             .map_err(|error| io::Error::other(error.to_string()))?;
         for outcome in &outcomes {
             let failed = failed_requests(outcome);
-            let has_faults = !outcome.steps.is_empty();
-            assert!(failed == 0 || has_faults, "{failed} requests of {} failed", outcome.mix);
+            assert!(failed == 0, "{failed} requests of {} failed", outcome.mix);
         }
         Ok(outcomes)
+    }
+
+    /// Measures a load of one mix for as long as `action` takes. Requests may fail meanwhile.
+    ///
+    /// # Errors
+    /// Fails if the load produces no result, or if `action` fails.
+    pub fn run_during(&self, load: &Load, action: impl FnOnce() -> io::Result<()>) -> io::Result<MixResult> {
+        let load = &Load {
+            time: LIMIT,
+            stop: Arc::default(),
+            ..load.clone()
+        };
+        let (started_sender, started) = channel();
+        thread::scope(|scope| {
+            let loading = scope.spawn(move || {
+                let outcomes = load.run(&|progress| {
+                    if let Progress::Phase(Phase::Measuring(_)) = progress {
+                        started_sender.send(()).expect("the receiver outlives this thread");
+                    }
+                });
+                outcomes.map_err(|error| io::Error::other(error.to_string()))
+            });
+            // If the load fails before its measurement, the channel closes. The load's error is reported first.
+            let acted = started.recv().map_err(io::Error::other).and_then(|()| action());
+            load.stop.store(true, Ordering::Relaxed);
+            let mut outcomes = loading
+                .join()
+                .expect("the thread returns errors instead of panicking")?;
+            acted?;
+            Ok(outcomes.remove(0))
+        })
     }
 
     /// Runs loads of one mix each at the same time, with a generator thread for each.

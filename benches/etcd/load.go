@@ -18,11 +18,12 @@ import (
 
 func main() {
 	endpoints := flag.String("endpoints", "127.0.0.1:2379", "comma-separated host:port addresses of the members")
-	operation := flag.String("operation", "set", "operation to run: set or get")
+	operation := flag.String("operation", "set", "operation to run: set, get, or sync (a linearizable get)")
 	connections := flag.Int("connections", 64, "number of connections, each to one member")
 	outstanding := flag.Int("outstanding", 16, "outstanding requests per connection")
 	nodes := flag.Int("nodes", 10000, "number of keys")
 	bytes := flag.Int("bytes", 100, "size of each value in bytes")
+	pause := flag.Duration("pause", 0, "upper bound of the random pause after each response")
 	warmUp := flag.Duration("warm-up", time.Second, "warm-up time before the measurement")
 	length := flag.Duration("time", 5*time.Second, "duration of the measurement")
 	flag.Parse()
@@ -32,10 +33,13 @@ func main() {
 	ask := func(client *clientv3.Client, operation string, node int) {
 		var err error
 		key := fmt.Sprintf("/load/n%08x", node)
-		if operation == "get" {
+		switch operation {
+		case "get":
 			// Serializable reads are served from the member's local state, like ZooKeeper's reads.
 			_, err = client.Get(context.Background(), key, clientv3.WithSerializable())
-		} else {
+		case "sync":
+			_, err = client.Get(context.Background(), key)
+		default:
 			_, err = client.Put(context.Background(), key, value)
 		}
 		if err != nil {
@@ -65,12 +69,16 @@ func main() {
 					if sent.After(begin) {
 						seen = append(seen, now.Sub(sent))
 					}
+					if *pause > 0 {
+						time.Sleep(time.Duration(random.Int63n(int64(*pause))))
+						now = time.Now()
+					}
 					sent = now
 				}
 				lock.Lock()
 				all = append(all, seen...)
 				lock.Unlock()
-			}(int64(connection**outstanding + worker))
+			}(time.Now().UnixNano() + int64(connection**outstanding+worker))
 		}
 	}
 	workers.Wait()

@@ -1,5 +1,4 @@
-//! A busy server: far more requests than `globalOutstandingLimit`, one writer beside saturating readers, and many
-//! clients that set watches and do not pipeline, as most applications do.
+//! A busy server: far more requests than `globalOutstandingLimit`, and one writer beside saturating readers.
 //!
 //! One iteration is one request in a closed loop.
 
@@ -14,18 +13,15 @@ use crate::trial::{P50, P99, Trial};
 
 /// Under overload, each session has this many times the outstanding requests of `saturate`.
 const OVERLOAD_FACTOR: usize = 4;
-/// Without pipelining, there are this many times the sessions of `saturate`.
-const SESSIONS_FACTOR: usize = 8;
 
 /// Runs one round for one program.
 ///
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start()?;
+    let servers = trial.warm_servers()?;
     overload(trial, &servers)?;
-    writer_beside_readers(trial, &servers)?;
-    without_pipelining(trial, &servers)
+    writer_beside_readers(trial, &servers)
 }
 
 fn overload(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
@@ -60,20 +56,5 @@ fn writer_beside_readers(trial: &mut Trial<'_>, servers: &[Server]) -> io::Resul
     let outcomes = trial.run_together(&[writer, load("get")])?;
     trial.add_latencies("one writer beside readers", &outcomes[0], &[P50, P99]);
     trial.add("those readers: 1/s", saturate::rate(&outcomes[1]));
-    Ok(())
-}
-
-fn without_pipelining(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
-    let sessions = trial.setup.sessions * SESSIONS_FACTOR;
-    let load = Load {
-        sessions,
-        pace: Pace::Outstanding(1),
-        keep: true,
-        ..trial.load(servers, "set;get=4,watch=2,set=1,insert=1")
-    };
-    let process_ids: Vec<u32> = servers.iter().map(Server::process_id).collect();
-    for (outcome, cpu) in trial.run_timed(&load, &process_ids)? {
-        saturate::add(trial, &format!("{sessions} clients, {}", outcome.mix), &outcome, cpu);
-    }
     Ok(())
 }

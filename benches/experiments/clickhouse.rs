@@ -20,7 +20,7 @@ use crate::trial::Trial;
 /// # Panics
 /// Panics if a statement fails or returns a wrong result.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let members = trial.start()?;
+    let members = trial.warm_servers()?;
     let follower = members[find(&members, "follower")?].address().to_string();
     let mut script = Command::new(needs::installed(peers::directory().join("clickhouse/bin/python")));
     script

@@ -4,18 +4,24 @@
 //! `benches/compare` builds. etcd runs with its defaults, as its manual advises for a local network.
 
 use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
-use std::{env, io};
+use std::time::{Duration, Instant};
+use std::{env, io, thread};
 
 use load::host::StealTimer;
+use support::http;
 use support::server::free_address;
 use tempfile::TempDir;
 
+use crate::Setup;
+use crate::server::LIMIT;
 use crate::trial::{ALL, Trial};
 
 /// The environment variable that holds the path of the load generator.
 const LOAD: &str = "RINGKEEPER_ETCD_LOAD";
+/// The interval between searches for the leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running etcd member and its directory. The process is killed on drop.
 struct Member {
@@ -36,7 +42,7 @@ impl Drop for Member {
 /// # Errors
 /// Returns I/O errors, including when etcd or its load generator is missing.
 pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
-    let (_members, endpoints) = start(trial)?;
+    let cluster = Cluster::start(trial.setup, trial.members, Ok)?;
     for operation in ["set", "get"] {
         let sessions = trial.setup.sessions;
         let outstanding = trial.setup.outstanding;
@@ -44,7 +50,7 @@ pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
         let Figures {
             rate,
             latencies_ms: [_, p99, ..],
-        } = load(trial, &endpoints, operation, sessions, outstanding)?;
+        } = load(trial, &cluster, operation, sessions, outstanding)?;
         trial.add(&format!("{operation}, 100 B: 1/s"), rate);
         trial.add_quantile(&format!("{operation}, 100 B: p99 ms"), 0.99, p99, steal.percent());
     }
@@ -56,11 +62,11 @@ pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
 /// # Errors
 /// The same as for `saturate`.
 pub fn latency(trial: &mut Trial<'_>) -> io::Result<()> {
-    let (_members, endpoints) = start(trial)?;
+    let cluster = Cluster::start(trial.setup, trial.members, Ok)?;
     for (name, clients) in [("one client", 1), ("16 clients", 16)] {
         for operation in ["set", "get"] {
             let steal = StealTimer::start();
-            let figures = load(trial, &endpoints, operation, clients, 1)?;
+            let figures = load(trial, &cluster, operation, clients, 1)?;
             for (&(label, quantile), latency_ms) in ALL.iter().zip(figures.latencies_ms) {
                 let row = format!("{operation}, {name}: {label} ms");
                 trial.add_quantile(&row, quantile, latency_ms, steal.percent());
@@ -70,48 +76,103 @@ pub fn latency(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// The URLs at which a member listens.
-struct Urls {
-    clients: String,
-    peers: String,
+/// Sends one request at a time to one member, with random pauses of up to `pause_max`. Returns the median latency.
+pub(super) fn median_ms(address: SocketAddr, operation: &str, pause_max: Duration, time: Duration) -> io::Result<f64> {
+    let mut generator = generator(&[address], operation)?;
+    generator
+        .args(["-connections", "1", "-outstanding", "1"])
+        .args(["-pause", &duration(pause_max)])
+        .args(["-warm-up", &duration(time / 10)])
+        .args(["-time", &duration(time)]);
+    let [p50, ..] = run(&mut generator)?.latencies_ms;
+    Ok(p50)
 }
 
-/// Starts the members, and returns them with their client addresses, separated by commas.
-fn start(trial: &Trial<'_>) -> io::Result<(Vec<Member>, String)> {
-    let url = || format!("http://{}", free_address());
-    let mut urls = Vec::new();
-    let mut cluster = Vec::new();
-    for index in 0..trial.members {
-        let member = Urls {
-            clients: url(),
-            peers: url(),
+/// Running etcd members.
+pub(super) struct Cluster {
+    _members: Vec<Member>,
+    addresses: Vec<SocketAddr>,
+}
+
+/// The addresses of a member.
+struct Addresses {
+    clients: SocketAddr,
+    /// Where it listens for the other members.
+    peers: SocketAddr,
+    /// Where the other members connect to it.
+    advertised: SocketAddr,
+}
+
+impl Cluster {
+    /// Starts `count` members, and waits for a leader. Given the address on which a member listens for the others,
+    /// `route` returns the one to which they connect.
+    pub(super) fn start(
+        setup: &Setup,
+        count: usize,
+        mut route: impl FnMut(SocketAddr) -> io::Result<SocketAddr>,
+    ) -> io::Result<Self> {
+        let mut all = Vec::new();
+        let mut list = Vec::new();
+        for index in 0..count {
+            let peers = free_address();
+            let advertised = route(peers)?;
+            list.push(format!("m{index}=http://{advertised}"));
+            all.push(Addresses {
+                clients: free_address(),
+                peers,
+                advertised,
+            });
+        }
+
+        let mut members = Vec::new();
+        for (index, addresses) in all.iter().enumerate() {
+            members.push(spawn_member(setup, index, addresses, &list.join(","))?);
+        }
+        let cluster = Self {
+            _members: members,
+            addresses: all.iter().map(|addresses| addresses.clients).collect(),
         };
-        cluster.push(format!("m{index}={}", member.peers));
-        urls.push(member);
+        cluster.wait_for_leader()?;
+        Ok(cluster)
     }
 
-    let mut members = Vec::new();
-    let cluster = cluster.join(",");
-    for (index, member_urls) in urls.iter().enumerate() {
-        members.push(spawn_member(trial, index, member_urls, &cluster)?);
+    /// Returns the members' client addresses.
+    pub(super) fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
     }
 
-    let endpoints: Vec<&str> = urls
-        .iter()
-        .map(|member| member.clients.trim_start_matches("http://"))
-        .collect();
-    Ok((members, endpoints.join(",")))
+    /// Waits until a member leads, and returns its index.
+    pub(super) fn wait_for_leader(&self) -> io::Result<usize> {
+        let begin = Instant::now();
+        while begin.elapsed() < LIMIT {
+            if let Some(index) = self.addresses.iter().position(|&address| is_leader(address)) {
+                return Ok(index);
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        Err(io::Error::other("etcd has elected no leader"))
+    }
+}
+
+fn is_leader(address: SocketAddr) -> bool {
+    let Ok(response) = http::try_exchange(address, b"GET /metrics HTTP/1.0\r\n\r\n") else {
+        return false;
+    };
+    let (_, metrics) = http::as_text(response);
+    metrics.lines().any(|line| line == "etcd_server_is_leader 1")
 }
 
 /// Starts the member `index` in a new directory. `cluster` lists the names and peer URLs of all members.
-fn spawn_member(trial: &Trial<'_>, index: usize, urls: &Urls, cluster: &str) -> io::Result<Member> {
-    let Urls { clients, peers } = urls;
-    let directory = TempDir::with_prefix_in("ringkeeper-bench-", &trial.setup.base)?;
+fn spawn_member(setup: &Setup, index: usize, addresses: &Addresses, cluster: &str) -> io::Result<Member> {
+    let clients = &format!("http://{}", addresses.clients);
+    let peers = &format!("http://{}", addresses.peers);
+    let advertised = &format!("http://{}", addresses.advertised);
+    let directory = TempDir::with_prefix_in("ringkeeper-bench-", &setup.base)?;
     let child = Command::new("etcd")
         .args(["--name", &format!("m{index}"), "--log-level", "error", "--data-dir"])
         .arg(directory.path())
         .args(["--listen-client-urls", clients, "--advertise-client-urls", clients])
-        .args(["--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers])
+        .args(["--listen-peer-urls", peers, "--initial-advertise-peer-urls", advertised])
         .args(["--initial-cluster", cluster])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -131,29 +192,44 @@ struct Figures {
     latencies_ms: [f64; 4],
 }
 
-/// Waits until the members serve, then runs a load.
+/// Runs a closed loop on all members.
 fn load(
     trial: &Trial<'_>,
-    endpoints: &str,
+    cluster: &Cluster,
     operation: &str,
     clients: usize,
     outstanding: usize,
 ) -> io::Result<Figures> {
+    let mut generator = generator(cluster.addresses(), operation)?;
+    generator
+        .args(["-connections", &clients.to_string()])
+        .args(["-outstanding", &outstanding.to_string()])
+        .args(["-warm-up", &duration(trial.setup.warm_up / 4)])
+        .args(["-time", &duration(trial.setup.time)]);
+    run(&mut generator)
+}
+
+/// Formats a duration for the load generator.
+fn duration(time: Duration) -> String {
+    format!("{}us", time.as_micros())
+}
+
+/// Returns the command of the load generator, to which the caller adds the shape of the load.
+fn generator(addresses: &[SocketAddr], operation: &str) -> io::Result<Command> {
     let missing = || {
         io::Error::other(format!(
             "{LOAD} is not set; run benches/compare, which builds the load generator for etcd"
         ))
     };
     let program: OsString = env::var_os(LOAD).ok_or_else(missing)?;
-    let time = |time: Duration| format!("{}ms", time.as_millis());
-    let output = Command::new(program)
-        .args(["-endpoints", endpoints, "-operation", operation])
-        .args(["-connections", &clients.to_string()])
-        .args(["-outstanding", &outstanding.to_string()])
-        .args(["-warm-up", &time(trial.setup.warm_up / 4)])
-        .args(["-time", &time(trial.setup.time)])
-        .stderr(Stdio::inherit())
-        .output()?;
+    let endpoints: Vec<_> = addresses.iter().map(SocketAddr::to_string).collect();
+    let mut command = Command::new(program);
+    command.args(["-endpoints", &endpoints.join(","), "-operation", operation]);
+    Ok(command)
+}
+
+fn run(generator: &mut Command) -> io::Result<Figures> {
+    let output = generator.stderr(Stdio::inherit()).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let figures: Vec<f64> = text
         .split_whitespace()

@@ -12,7 +12,7 @@ use load::workload::{Operation, Pace};
 
 use super::etcd;
 use crate::server::{Program, Server};
-use crate::trial::{ALL, P50, P99, Trial, millis};
+use crate::trial::{ALL, P50, P99, Trial, micros, millis};
 
 /// Sessions that share a load.
 const SESSIONS: usize = 16;
@@ -30,13 +30,14 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     if *trial.program == Program::Etcd {
         return etcd::latency(trial);
     }
-    let servers = trial.start()?;
+    let servers = trial.warm_servers()?;
     let warm_up = Load {
         time: Duration::from_millis(1),
         ..trial.load(&servers, "set;get;create;get=3,set=1")
     };
     trial.run(&warm_up)?;
     thread::sleep(SETTLE_PAUSE.min(trial.setup.warm_up));
+    let process_ids: Vec<u32> = servers.iter().map(Server::process_id).collect();
     let rate = trial.setup.rate;
     let loads = [
         ("one client", 1, Pace::Outstanding(1), "set;get"),
@@ -51,8 +52,11 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
             warm_up,
             ..trial.load(&servers, mixes)
         };
-        for outcome in trial.run(&load)? {
-            trial.add_latencies(&format!("{}, {name}", outcome.mix), &outcome, ALL);
+        for (outcome, cpu) in trial.run_timed(&load, &process_ids)? {
+            let name = format!("{}, {name}", outcome.mix);
+            let cpu_us = micros(cpu) / outcome.answered() as f64;
+            trial.add_latencies(&name, &outcome, ALL);
+            trial.add(&format!("{name}: servers' CPU us each"), cpu_us);
         }
     }
     gets_during_sets(trial, &servers)

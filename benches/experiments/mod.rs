@@ -1,12 +1,14 @@
-//! The experiments. Each is a function that starts its own servers. All but `pace` take a `Trial`.
+//! The experiments. Each is a function that starts its own servers. All but `pace` and `delay` take a `Trial`.
 
 pub mod busy;
 pub mod clickhouse;
 pub mod counts;
+pub mod delay;
 pub mod etcd;
 pub mod failover;
 pub mod growth;
 pub mod idle;
+pub mod instructions;
 pub mod latency;
 pub mod layouts;
 pub mod million;
@@ -16,6 +18,115 @@ pub mod recipes;
 pub mod rejoin;
 pub mod saturate;
 pub mod scrub;
+pub mod snapshot;
 pub mod soak;
 pub mod stall;
 pub mod tls;
+pub mod unpipelined;
+
+use std::io;
+
+use clap::ValueEnum;
+
+use crate::server::Program;
+use crate::trial::Trial;
+
+/// The experiments, in the order in which they run. `Failover` is last, because it ends the JVMs that the others share.
+#[expect(missing_docs, reason = "each variant names a module, whose header describes it")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Experiment {
+    Saturate,
+    Busy,
+    Unpipelined,
+    Layouts,
+    Latency,
+    Pace,
+    Delay,
+    Counts,
+    Instructions,
+    Idle,
+    Million,
+    Snapshot,
+    Stall,
+    Rejoin,
+    Soak,
+    Growth,
+    Recipes,
+    Tls,
+    Proxy,
+    Scrub,
+    Clickhouse,
+    Failover,
+}
+
+impl Experiment {
+    /// Returns whether the experiment is meaningful for an ensemble of this size.
+    pub fn is_for(self, members: usize) -> bool {
+        match self {
+            Self::Saturate
+            | Self::Busy
+            | Self::Unpipelined
+            | Self::Latency
+            | Self::Pace
+            | Self::Million
+            | Self::Scrub => true,
+            Self::Layouts
+            | Self::Counts
+            | Self::Instructions
+            | Self::Idle
+            | Self::Snapshot
+            | Self::Stall
+            | Self::Growth
+            | Self::Recipes
+            | Self::Tls
+            | Self::Proxy => members == 1,
+            Self::Delay | Self::Failover | Self::Rejoin | Self::Soak | Self::Clickhouse => members > 1,
+        }
+    }
+
+    /// Returns whether `program` can take part in the experiment.
+    pub fn accepts(self, program: &Program) -> bool {
+        match program {
+            _ if self == Self::Instructions => program.binary().is_some(),
+            Program::Etcd => matches!(self, Self::Saturate | Self::Latency | Self::Delay),
+            Program::Floor => matches!(self, Self::Saturate | Self::Unpipelined),
+            Program::Echo => matches!(self, Self::Saturate | Self::Unpipelined | Self::Latency | Self::Pace),
+            Program::Baseline(_) => self != Self::Scrub,
+            _ if program.is_jvm() => !matches!(self, Self::Scrub | Self::Layouts | Self::Snapshot),
+            _ => true,
+        }
+    }
+
+    /// Runs one trial.
+    ///
+    /// # Errors
+    /// Returns I/O errors and error codes from the servers.
+    ///
+    /// # Panics
+    /// Panics for the experiments that measure all programs together.
+    pub fn run(self, trial: &mut Trial<'_>) -> io::Result<()> {
+        match self {
+            Self::Saturate => saturate::run(trial),
+            Self::Busy => busy::run(trial),
+            Self::Layouts => layouts::run(trial),
+            Self::Latency => latency::run(trial),
+            Self::Pace | Self::Delay => unreachable!("{self:?} measures all programs together"),
+            Self::Unpipelined => unpipelined::run(trial),
+            Self::Instructions => instructions::run(trial),
+            Self::Snapshot => snapshot::run(trial),
+            Self::Counts => counts::run(trial),
+            Self::Idle => idle::run(trial),
+            Self::Million => million::run(trial),
+            Self::Stall => stall::run(trial),
+            Self::Failover => failover::run(trial),
+            Self::Rejoin => rejoin::run(trial),
+            Self::Soak => soak::run(trial),
+            Self::Growth => growth::run(trial),
+            Self::Recipes => recipes::run(trial),
+            Self::Tls => tls::run(trial),
+            Self::Proxy => proxy::run(trial),
+            Self::Scrub => scrub::run(trial),
+            Self::Clickhouse => clickhouse::run(trial),
+        }
+    }
+}

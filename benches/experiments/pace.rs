@@ -1,5 +1,5 @@
 //! Pace: the latency of a set for one client and at fixed rates, next to that of the floor (`crate::floor`), and the
-//! system calls that a set costs.
+//! CPU time and the system calls that a set costs.
 //!
 //! One iteration is one request. At a fixed rate, requests are evenly spaced over 32 sessions and timed from their
 //! intended send time. All sessions connect to the leader.
@@ -11,6 +11,7 @@
 pub mod chart;
 pub mod results;
 
+use std::sync::Arc;
 use std::time::Duration;
 use std::{io, iter, thread};
 
@@ -22,6 +23,7 @@ use crate::Setup;
 use crate::report::Report;
 use crate::server::{Program, Server};
 use crate::trial::{Trial, micros};
+use crate::warm_up::WarmJvms;
 use results::{COLUMNS, Column, Results, Row, Sample};
 
 /// Sessions that share a rate.
@@ -37,10 +39,10 @@ const SETTLE_PAUSE: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// Returns I/O errors and error codes from the servers.
-pub fn run(programs: &[Program], members: usize, setup: &Setup) -> io::Result<Results> {
+pub fn run(programs: &[Program], members: usize, setup: &Setup, jvms: &WarmJvms) -> io::Result<Results> {
     let programs = iter::once(&Program::Floor).chain(programs);
     let running = programs
-        .map(|program| Deployment::start(program, members, setup))
+        .map(|program| Deployment::start(program, members, setup, jvms))
         .collect::<io::Result<Vec<_>>>()?;
     for deployment in &running {
         deployment.warm_up()?;
@@ -68,7 +70,7 @@ pub fn run(programs: &[Program], members: usize, setup: &Setup) -> io::Result<Re
 
 /// Returns the order of `count` programs in a round. Every second round runs backwards, and each pair of rounds starts
 /// with another program, so that no program always inherits the background work of the same predecessor.
-fn order(round: usize, count: usize) -> Vec<usize> {
+pub(super) fn order(round: usize, count: usize) -> Vec<usize> {
     let mut order: Vec<_> = (0..count).collect();
     order.rotate_left(round / 2 % count);
     if round % 2 == 1 {
@@ -81,15 +83,17 @@ fn order(round: usize, count: usize) -> Vec<usize> {
 struct Deployment<'r> {
     program: &'r Program,
     setup: &'r Setup,
-    servers: Vec<Server>,
+    jvms: &'r WarmJvms,
+    servers: Arc<Vec<Server>>,
 }
 
 impl<'r> Deployment<'r> {
-    fn start(program: &'r Program, members: usize, setup: &'r Setup) -> io::Result<Self> {
+    fn start(program: &'r Program, members: usize, setup: &'r Setup, jvms: &'r WarmJvms) -> io::Result<Self> {
         Ok(Self {
             program,
             setup,
-            servers: Server::start_members(program, &setup.base, members, "")?,
+            jvms,
+            servers: jvms.share(program, setup, members)?,
         })
     }
 
@@ -115,8 +119,9 @@ impl<'r> Deployment<'r> {
     }
 
     fn measure(&self, column: Column, time: Duration) -> io::Result<Sample> {
-        let outcome = self
-            .with_load(shape(column), time, |trial, load| trial.run(&load))?
+        let process_ids: Vec<u32> = self.servers.iter().map(Server::process_id).collect();
+        let (outcome, cpu) = self
+            .with_load(shape(column), time, |trial, load| trial.run_timed(&load, &process_ids))?
             .remove(0);
         let p50_us = micros(outcome.quantile(0.5));
         let p99_us = micros(outcome.quantile(0.99));
@@ -127,13 +132,16 @@ impl<'r> Deployment<'r> {
         Ok(Sample {
             p50_us,
             p99_us,
+            cpu_us: micros(cpu) / outcome.answered() as f64,
             steal_percent: outcome.steal_percent,
         })
     }
 
     /// Returns the system calls of all members for each set of one client, or `None` if they cannot be counted.
     fn system_calls(&self) -> io::Result<Option<f64>> {
-        self.with_load(shape(Column::OneClient), self.setup.time * 2, |trial, load| {
+        self.with_load(shape(Column::OneClient), self.setup.time * 2, |trial, mut load| {
+            // Deleting the znodes would be counted too.
+            load.keep = true;
             counts::events(trial, &load, &self.servers, counts::SYSTEM_CALL)
         })
     }
@@ -156,6 +164,7 @@ impl<'r> Deployment<'r> {
             members: self.servers.len(),
             round: 0,
             setup: self.setup,
+            jvms: self.jvms,
             report: &mut Report::default(),
         };
         let load = Load {
@@ -164,8 +173,6 @@ impl<'r> Deployment<'r> {
             time,
             warm_up: time / WARM_UP_DIVISOR,
             nodes: NODES,
-            // The floor cannot list the znodes in order to delete them.
-            keep: true,
             ..trial.load(&self.servers[leader..=leader], "set")
         };
         run(&trial, load)

@@ -18,7 +18,7 @@ use tuning::probe;
 
 use crate::process::resident_bytes;
 use crate::report::mebibytes;
-use crate::server::{Program, Server};
+use crate::server::Server;
 use crate::trial::{Trial, micros};
 
 /// The mix in which writes follow unanswered reads, which the proxy holds back by default.
@@ -38,12 +38,12 @@ struct Route {
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let servers = trial.start()?;
+    let servers = trial.warm_servers()?;
     let server = servers[0].address();
     let listen = free_address();
-    let binary = match trial.program {
-        Program::Ringkeeper(binary) | Program::Baseline(binary) => binary.clone(),
-        _ => env::current_exe()?,
+    let binary = match trial.program.binary() {
+        Some(binary) => binary.to_owned(),
+        None => env::current_exe()?,
     };
     let haproxy = Haproxy::forward(listen, &[server]);
     let (_default, default) = start_proxy("proxy", &binary, server, &[]);

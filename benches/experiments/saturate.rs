@@ -20,12 +20,12 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     if *trial.program == Program::Etcd {
         return etcd::saturate(trial);
     }
-    let servers = trial.start()?;
+    let servers = trial.warm_servers()?;
     let process_ids: Vec<u32> = servers.iter().map(Server::process_id).collect();
     let small = trial.load(&servers, "get;set;get=3,set=1");
-    // The servers are discarded, and deleting the new znodes would take longer than creating them.
+    // Deleting the new znodes takes longer than creating them, and only JVMs are used again.
     let creates = Load {
-        keep: true,
+        keep: !trial.program.is_jvm(),
         warm_up: small.warm_up,
         ..trial.load(&servers, "create")
     };
@@ -58,6 +58,6 @@ pub(super) fn add(trial: &mut Trial<'_>, name: &str, outcome: &MixResult, cpu: D
 }
 
 /// Returns the replies per second.
-pub(super) fn rate(outcome: &MixResult) -> f64 {
+pub(crate) fn rate(outcome: &MixResult) -> f64 {
     outcome.answered() as f64 / outcome.elapsed().as_secs_f64()
 }

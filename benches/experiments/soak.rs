@@ -21,7 +21,7 @@ const COUNTS: [(&str, &str); 2] = [
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let members = trial.start()?;
+    let members = trial.warm_servers()?;
     let before = COUNTS.map(|(counter, _)| sum(&members, counter));
     let outcome = trial.run(&trial.load(&members, "get=3,set=1"))?.remove(0);
     trial.add("seconds", outcome.elapsed().as_secs_f64());

@@ -22,6 +22,7 @@ use super::saturate;
 use crate::report::mebibytes;
 use crate::server::Server;
 use crate::trial::{P50, Trial};
+use crate::warm_up;
 
 /// The timeout for 10,000 handshakes.
 const HANDSHAKES_TIMEOUT: Duration = Duration::from_secs(300);
@@ -47,6 +48,8 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let mut address = servers[0].address();
     address.set_port(port);
     let secure = via_tls(&authority, address)?;
+    let secure_pass = secure(warm_up::pass(&servers, trial.setup));
+    warm_up::until_steady(trial.program, trial.setup, &secure_pass)?;
     measure_requests(trial, &servers, &secure)?;
     servers[0].stop()?;
     measure_idle_sessions(trial, &mut servers, "plain", None)?;

@@ -49,6 +49,8 @@ pub struct Sample {
     pub p50_us: f64,
     /// The 99th percentile.
     pub p99_us: f64,
+    /// The CPU time of all members for each set.
+    pub cpu_us: f64,
     /// The steal time.
     pub steal_percent: f64,
 }
@@ -129,7 +131,7 @@ pub struct Results {
 }
 
 impl Results {
-    /// Returns the rows that the README compares: the first of the measured Ringkeeper binary, and ZooKeeper 3.9.5's.
+    /// Returns the rows that the chart compares: the first of the measured Ringkeeper binary, and ZooKeeper 3.9.5's.
     pub fn headline(&self) -> Option<(&Row, &Row)> {
         let is_ours = |row: &&Row| {
             matches!(
@@ -179,6 +181,20 @@ impl Results {
         Ok(())
     }
 
+    /// Writes the table of CPU times. These are means, because the kernel reports CPU time in steps of 10 ms, which is
+    /// coarse for a single round.
+    fn write_cpu(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        header(f, "CPU time per write, µs", None)?;
+        for row in &self.rows {
+            let cell = |column| {
+                let rounds = row.kept(column, |sample| sample.cpu_us);
+                Rounded(rounds.iter().sum::<f64>() / rounds.len() as f64).to_string()
+            };
+            line(f, &row.label(), cell, None)?;
+        }
+        Ok(())
+    }
+
     /// Writes the table that shows how much the ratio to the floor varies between rounds.
     fn write_variation(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         header(f, "p50 / floor, middle half of the rounds", None)?;
@@ -204,6 +220,8 @@ impl Display for Results {
                 "\n{label}: over these loads, p50 is {p50} of ZooKeeper's, and p99 is {p99}."
             )?;
         }
+        writeln!(f)?;
+        self.write_cpu(f)?;
         writeln!(f)?;
         self.write_variation(f)
     }
@@ -250,6 +268,7 @@ pub(super) mod tests {
             let rounds = p50s.map(|p50_us| Sample {
                 p50_us,
                 p99_us: p50_us * tail,
+                cpu_us: p50_us / 2.0,
                 steal_percent: 0.0,
             });
             Row {
@@ -285,6 +304,7 @@ pub(super) mod tests {
             "| Ringkeeper, `uring` | 960 (0.10) [steal 0.0 %] |",
             "| ZooKeeper 3.9.5 | 9,600 [steal 0.0 %] |",
             "p50 is 0.25 to 0.50 of ZooKeeper's, and p99 is 0.10 to 0.10.",
+            "| Floor | 117 | 117 | 117 | 117 | 117 |",
             "| Ringkeeper, `uring` | 1.10 to 3.00 |",
         ] {
             assert!(text.contains(expected), "{expected} is missing from\n{text}");
