@@ -89,6 +89,14 @@ probes! {
     LeaderSendsDiff,
     /// A leader makes a learner truncate its log (TRUNC).
     LeaderTruncatesLearner,
+    /// A follower commits without a COMMIT, because the proposal is on its leader's disk and on its own.
+    FollowerCommitsEarly,
+    /// A leader sends no COMMIT to a follower that has committed early.
+    LeaderOmitsCommit,
+    /// A follower has the answer to a sync, but has yet to commit the earlier proposals.
+    SyncWaitsAtFollower,
+    /// A leader commits what a returning follower may have committed early, instead of truncating it.
+    ReturningFollowerCommits,
     /// A leader sends a learner its full state (SNAP).
     LeaderSendsSnapshot,
     /// A leader reads transactions for a learner from disk, because they are no longer in memory.
@@ -161,6 +169,10 @@ probes! {
     ResumeAfterLostWrite,
     /// A server rejects a client that has seen a later zxid than the server has.
     ClientAheadOfServer,
+    /// A leader accepts a client that has seen a transaction which a follower has committed early.
+    ClientAheadOfLeader,
+    /// A leader postpones an operator's `close-session` until it has applied what it has committed.
+    CloseSessionWaitsForTree,
     /// A leader orders a fence for a session that another learner owns, and notifies that learner.
     FenceDismissesLearner,
     /// A session moves again while the leader's reply to a learner waits for the fence.

@@ -4,6 +4,7 @@
 //! 1. It sends a hello, receives LEADERINFO, saves its promise and replies ACKEPOCH.
 //! 2. It receives DIFF, TRUNC or SNAP, the history and NEWLEADER. It syncs the log, saves the epoch and replies ACK.
 //! 3. After UPTODATE it serves. Each PROPOSAL is appended and then acknowledged, and each COMMIT is delivered.
+//!    A follower that is a quorum with its leader usually commits before the COMMIT (`early_commit`).
 //!
 //! Invariant: the ACK of NEWLEADER means that the log and then the epoch are on disk, in that order (ZOOKEEPER-3911,
 //! 4643, 4646, 4785). Proposals have no gap within an epoch. A snapshot replaces the local log only together with the
@@ -14,6 +15,7 @@
 //! Entries are logged as they arrive, even before NEWLEADER, whereas Java keeps them in memory until then. This is safe
 //! because they are a prefix of an elected leader's history.
 
+mod early_commit;
 mod origin;
 mod reconfig;
 mod stage;
@@ -111,6 +113,8 @@ pub struct Learner {
     awaits_first_proposal: bool,
     /// The last proposal that this member has acknowledged.
     acked: Zxid,
+    /// The zxid of the last DURABLE on this link, or 0 if there has been none.
+    leader_durable: Zxid,
     /// When the leader was last heard. Time in which this member does not read the leader's packets also advances it.
     heard_at: Millis,
     /// The deadline for connecting to the leader.
@@ -189,6 +193,7 @@ impl Learner {
             is_paused: false,
             awaits_first_proposal: true,
             acked: Zxid::ZERO,
+            leader_durable: Zxid::ZERO,
             heard_at: now,
             give_up_at: now.plus(connect_delay_ms).plus(limits.connect_ms),
             failure: None,
@@ -278,6 +283,7 @@ impl Learner {
             accepted_epoch: epochs.accepted,
             config_version: self.electorate.committed().version(),
             is_ringkeeper: true,
+            commits_early: true,
             origin: Some(epochs.origin),
         };
         self.send(Packet::Hello(hello), out);
@@ -332,6 +338,12 @@ impl Learner {
                 self.on_new_leader(history, epochs, config.as_deref(), out);
             }
             (LearnerStage::Acked, Packet::UpToDate) => self.serve(history, now, out),
+            (LearnerStage::Serving, Packet::Durable { zxid }) if !self.is_observer => {
+                self.on_leader_durable(history, zxid, out);
+            }
+            (LearnerStage::Serving, Packet::SyncAfter { zxid }) if !self.is_observer => {
+                self.on_sync_after(history, zxid, out);
+            }
             (LearnerStage::Serving, Packet::Pause) => self.on_pause(out),
             (LearnerStage::Serving, Packet::HandOver { successor }) if self.is_paused => {
                 let exit = self.fail(HANDED_OVER);
@@ -410,22 +422,31 @@ impl Learner {
     }
 
     fn on_commit(&mut self, history: &mut History, zxid: Zxid, out: &mut Outbox) {
-        if zxid > history.last() {
-            let reason = CloseReason::UnknownCommit { zxid };
-            self.abort(reason, "the leader committed an unknown zxid", out);
-            return;
-        }
-        if zxid > history.committed() {
+        let is_logged = self.check_logged(history, zxid, out);
+        if is_logged && zxid > history.committed() {
             history.commit(zxid);
             out.push(Action::Deliver { upto: zxid });
         }
     }
 
+    /// Returns whether a `zxid` that the leader refers to is in the log, and ends the term if it is not.
+    fn check_logged(&mut self, history: &History, zxid: Zxid, out: &mut Outbox) -> bool {
+        if zxid > history.last() {
+            let reason = CloseReason::UnknownCommit { zxid };
+            self.abort(reason, "the leader committed an unknown zxid", out);
+            return false;
+        }
+        true
+    }
+
     /// Called when more of the local log is durable.
-    pub fn on_durable(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
+    pub fn on_durable(&mut self, history: &mut History, epochs: Epochs, out: &mut Outbox) {
         match self.stage {
             LearnerStage::Syncing => self.adopt_epoch(history, epochs, out),
-            LearnerStage::Serving => self.acknowledge(history, out),
+            LearnerStage::Serving => {
+                self.acknowledge(history, out);
+                self.commit_early(history, out);
+            }
             _ => {}
         }
     }

@@ -27,6 +27,8 @@ pub struct Hello {
     pub config_version: u64,
     /// Whether it runs Ringkeeper and supports the protocol extensions. Java ignores this marker.
     pub is_ringkeeper: bool,
+    /// Whether it understands DURABLE and SYNCAFTER, with which a follower commits before its leader does.
+    pub commits_early: bool,
     /// The origin of its data. `None` if it does not store an ensemble id.
     pub origin: Option<DataOrigin>,
 }
@@ -98,6 +100,12 @@ pub enum Packet {
         /// The committed zxid.
         zxid: Zxid,
     },
+    /// DURABLE: the proposals are on the leader's disk, and the leader and this follower are a quorum. The follower
+    /// commits each of them as soon as it is on its own disk too. Only sent to a follower that commits early.
+    Durable {
+        /// The last of those proposals.
+        zxid: Zxid,
+    },
     /// COMMITANDACTIVATE: commits a new configuration.
     CommitAndActivate {
         /// The committed zxid.
@@ -124,6 +132,12 @@ pub enum Packet {
     /// SYNC: everything proposed before the learner's sync request is committed. A Ringkeeper leader has also been
     /// confirmed by a quorum since that request.
     Sync,
+    /// SYNCAFTER: like SYNC, except that the proposals before the sync request may not be committed yet. The follower
+    /// waits for them itself. Only sent to a follower that commits early.
+    SyncAfter {
+        /// The last proposal before the sync request.
+        zxid: Zxid,
+    },
     /// PAUSE: a handover is starting, and the learner must stop forwarding requests. Only sent between Ringkeeper
     /// members.
     Pause,
@@ -173,10 +187,12 @@ impl Packet {
             Packet::Proposal { .. } => "PROPOSAL",
             Packet::Ack { .. } => "ACK",
             Packet::Commit { .. } => "COMMIT",
+            Packet::Durable { .. } => "DURABLE",
             Packet::CommitAndActivate { .. } => "COMMITANDACTIVATE",
             Packet::Inform { .. } => "INFORM",
             Packet::InformAndActivate { .. } => "INFORMANDACTIVATE",
             Packet::Sync => "SYNC",
+            Packet::SyncAfter { .. } => "SYNCAFTER",
             Packet::Pause | Packet::Paused => "PAUSE",
             Packet::HandOver { .. } => "HANDOVER",
             Packet::Ping { .. } | Packet::Pong { .. } => "PING",

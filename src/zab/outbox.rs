@@ -240,6 +240,11 @@ pub enum Action {
         /// The round's id.
         round: u64,
     },
+    /// The leader has answered this learner's oldest forwarded sync, which is complete once `upto` is delivered.
+    CompleteSync {
+        /// A proposal in this member's log. It may not be committed yet.
+        upto: Zxid,
+    },
     /// A handover is starting: hold client requests until the next `SetServing`. Requests already forwarded must
     /// precede any later packet on the link.
     Pause,

@@ -66,6 +66,10 @@ pub mod kind {
     pub const PRIORITY: i32 = 0x107;
     /// Ringkeeper extension, leader to follower: try to connect to a member's quorum port. Also used for the result.
     pub const PROBE: i32 = 0x108;
+    /// Ringkeeper extension, leader to follower: the proposals up to the zxid are on the leader's disk.
+    pub const DURABLE: i32 = 0x109;
+    /// Ringkeeper extension, leader to follower: the oldest sync is complete once the zxid is committed.
+    pub const SYNC_AFTER: i32 = 0x10a;
 
     /// Returns the name of a packet type, as ZooKeeper spells it where it defines one.
     pub const fn name(kind: i32) -> Option<&'static str> {
@@ -98,6 +102,8 @@ pub mod kind {
             DIVERGED => "DIVERGED",
             PRIORITY => "PRIORITY",
             PROBE => "PROBE",
+            DURABLE => "DURABLE",
+            SYNC_AFTER => "SYNCAFTER",
             _ => return None,
         })
     }

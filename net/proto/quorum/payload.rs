@@ -66,6 +66,8 @@ impl Capabilities {
     pub const PREPARES_KEEPER_WRITES: u32 = 64;
     /// The member understands PROBE, and expects connections that close without a packet.
     pub const PROBES: u32 = 128;
+    /// The learner understands DURABLE and SYNCAFTER.
+    pub const COMMITS_EARLY: u32 = 256;
 
     /// Returns whether all of these bits are set.
     pub const fn has(self, bits: u32) -> bool {

@@ -176,6 +176,8 @@ fn zab_from_leader(kind: i32, parts: PacketParts) -> Result<Packet, PacketError>
             entry: parts.into_entry()?,
         },
         kind::COMMIT => Packet::Commit { zxid },
+        kind::DURABLE => Packet::Durable { zxid },
+        kind::SYNC_AFTER => Packet::SyncAfter { zxid },
         kind::COMMIT_AND_ACTIVATE => {
             let (designated, _) = parts.leading_sid()?;
             Packet::CommitAndActivate { zxid, designated }
@@ -261,6 +263,9 @@ fn hello(kind: i32, parts: &PacketParts) -> Result<Hello, PacketError> {
         accepted_epoch: parts.zxid.epoch(),
         config_version: info.config_version.cast_unsigned(),
         is_ringkeeper: info.capabilities.is_some(),
+        commits_early: info
+            .capabilities
+            .is_some_and(|bits| bits.has(Capabilities::COMMITS_EARLY)),
         origin: learner_origin(&info),
     })
 }

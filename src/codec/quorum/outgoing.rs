@@ -189,6 +189,8 @@ fn of_zab(packet: &Packet) -> Outgoing<'_> {
         Packet::Inform { zxid, entry } => Outgoing::entry(kind::INFORM, *zxid, entry),
         Packet::Ack { zxid } => Outgoing::bare(kind::ACK, zxid.to_wire()),
         Packet::Commit { zxid } => Outgoing::bare(kind::COMMIT, zxid.to_wire()),
+        Packet::Durable { zxid } => Outgoing::bare(kind::DURABLE, zxid.to_wire()),
+        Packet::SyncAfter { zxid } => Outgoing::bare(kind::SYNC_AFTER, zxid.to_wire()),
         Packet::CommitAndActivate { zxid, designated } => {
             Outgoing::bare(kind::COMMIT_AND_ACTIVATE, zxid.to_wire()).with_data(|data| put_sid(*designated, data))
         }
@@ -219,6 +221,9 @@ fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
     }
 
     let mut bits = EXTENSIONS;
+    if hello.commits_early {
+        bits |= Capabilities::COMMITS_EARLY;
+    }
     if let Some(origin) = hello.origin {
         bits |= Capabilities::KEEPS_ENSEMBLE;
         if origin.id().is_some() {

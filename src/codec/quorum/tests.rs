@@ -173,9 +173,16 @@ fn a_captured_request_has_its_session_and_identities() {
 fn ringkeeper_members_recognise_each_other() {
     let ours = Hello {
         is_ringkeeper: true,
+        commits_early: true,
         ..captured_hello("j01_FOLLOWERINFO")
     };
     assert_round_trips(PeerPacket::Zab(Packet::Hello(ours.clone())), FromLearner);
+
+    let earlier_version = Hello {
+        commits_early: false,
+        ..ours.clone()
+    };
+    assert_round_trips(PeerPacket::Zab(Packet::Hello(earlier_version)), FromLearner);
 
     let id = EnsembleId::new(u64::MAX - 7);
     for origin in [
@@ -199,7 +206,10 @@ fn ringkeeper_members_recognise_each_other() {
 fn extension_packets_round_trip() {
     let successor = Sid::new(3);
     let ensemble = |origin| PeerPacket::Zab(Packet::Ensemble { origin });
+    let zxid = Zxid::new(Epoch::new(7), 9);
     let from_leader = [
+        PeerPacket::Zab(Packet::Durable { zxid }),
+        PeerPacket::Zab(Packet::SyncAfter { zxid }),
         PeerPacket::Zab(Packet::Pause),
         PeerPacket::Zab(Packet::HandOver { successor }),
         ensemble(DataOrigin::Unknown),

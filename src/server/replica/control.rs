@@ -11,8 +11,11 @@
 mod refusal;
 mod transfer;
 
+use std::collections::VecDeque;
+
 use codec::quorum::PeerPacket;
-use ids::{Millis, SessionId, Sid};
+use ids::{Millis, SessionId, Sid, Zxid};
+use probe::Probe;
 use proto::quorum::payload::Capabilities;
 use proto::record::{ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
 use runtime::work;
@@ -39,6 +42,21 @@ pub struct Controls {
     last_number: i64,
     /// The requests, oldest first.
     waiting: Vec<PendingCall>,
+    /// Other members' requests that wait for the tree, oldest first. They usually wait only until the next tick.
+    postponed: VecDeque<PostponedClose>,
+}
+
+/// A request to close a session, which has reached the leader before the leader has applied all that it has committed.
+///
+/// The operator may have seen the session or its ephemeral znodes at a follower that has committed them early. That
+/// follower's ACK precedes the request, so the leader has committed them too, but perhaps only in this turn.
+#[derive(Debug)]
+struct PostponedClose {
+    /// The transaction that the tree must have.
+    awaited: Zxid,
+    envelope: ControlEnvelope,
+    session: SessionId,
+    is_dry_run: bool,
 }
 
 /// A request that waits for its reply.
@@ -93,6 +111,16 @@ impl Controls {
             && let ControlMessage::Request { .. } = envelope.message
         {
             self.route(requests, envelope.answer(refused(&refusal)));
+        }
+    }
+
+    /// Executes the postponed requests whose transactions have been applied.
+    pub fn resume_postponed(&mut self, requests: &mut Requests<'_>) {
+        let applied = requests.db.tree().borrow().last_zxid();
+        while let Some(close) = self.postponed.pop_front_if(|close| close.awaited <= applied) {
+            let result = close_session(requests, &close.envelope, close.session, close.is_dry_run);
+            let reply = result.unwrap_or_else(|refusal| refused(&refusal));
+            self.route(requests, close.envelope.answer(reply));
         }
     }
 
@@ -151,7 +179,18 @@ impl Controls {
                 }
             }
             ControlRequest::CloseSession { session, is_dry_run } => {
-                let reply = close_session(requests, envelope, SessionId::new(session), is_dry_run)?;
+                let session = SessionId::new(session);
+                if let Some(awaited) = unapplied_commit(requests, envelope) {
+                    Probe::CloseSessionWaitsForTree.reach();
+                    self.postponed.push_back(PostponedClose {
+                        awaited,
+                        envelope: envelope.clone(),
+                        session,
+                        is_dry_run,
+                    });
+                    return Ok(());
+                }
+                let reply = close_session(requests, envelope, session, is_dry_run)?;
                 self.route(requests, envelope.answer(reply));
             }
         }
@@ -188,6 +227,14 @@ impl Controls {
             }
         }
     }
+}
+
+/// Returns the last commit, if this member leads and has not applied it, and `envelope` comes from another member.
+fn unapplied_commit(requests: &Requests<'_>, envelope: &ControlEnvelope) -> Option<Zxid> {
+    let is_relayed_to_leader = requests.state.leads() && envelope.from != own_id(requests);
+    let committed = requests.db.committed();
+    let is_unapplied = requests.db.tree().borrow().last_zxid() < committed;
+    (is_relayed_to_leader && is_unapplied).then_some(committed)
 }
 
 /// Returns the member that can close `session`.

@@ -175,8 +175,14 @@ impl Requests<'_> {
     /// Handles the leader's reply to the oldest forwarded sync. All transactions committed before it have been
     /// received.
     pub fn on_synced(&mut self) {
+        self.on_synced_after(self.db.committed());
+    }
+
+    /// Handles the leader's reply to the oldest forwarded sync, which completes once `upto` is announced. That
+    /// transaction has been received, but may not be committed yet.
+    pub fn on_synced_after(&mut self, upto: Zxid) {
         if let Some(waiter) = self.clients.syncs.forwarded.pop_front() {
-            self.complete_sync_after(self.db.committed(), waiter);
+            self.complete_sync_after(upto, waiter);
         }
     }
 
@@ -258,11 +264,12 @@ impl Requests<'_> {
         }
 
         if is_local {
+            let awaited = self.awaited_by_client(seen);
             let sessions = &mut self.clients.sessions;
             let session = sessions.create(reply_to.origin);
             let tracker = sessions.locals_mut().tracker_mut();
             tracker.track(session, timeout_ms, self.now.monotonic);
-            return sessions.grant(session, reply_to.origin);
+            return sessions.grant_after(awaited, session, reply_to.origin);
         }
 
         if let Some(leading) = self.leading()
@@ -275,7 +282,7 @@ impl Requests<'_> {
     }
 
     /// Rejects a client that has seen a later zxid than this server has, and returns whether it did. Such a client must
-    /// connect to another server.
+    /// connect to another server, unless it can [wait](Requests::awaited_by_client) for that zxid.
     ///
     /// No transaction has an epoch's first zxid. But a Java leader reports that zxid to clients until the first write,
     /// and they present it to the next server. The zxid is treated as announced once all earlier transactions are.
@@ -289,7 +296,9 @@ impl Requests<'_> {
             Zxid::ZERO
         };
         let newest_known = self.db.announced().max(epoch_start);
-        let is_ahead = seen.to_wire() > newest_known.to_wire();
+        let can_wait = self.awaited_by_client(seen).is_some();
+        Probe::ClientAheadOfLeader.reach_if(can_wait);
+        let is_ahead = seen.to_wire() > newest_known.to_wire() && !can_wait;
         if is_ahead {
             Probe::ClientAheadOfServer.reach();
             self.clients
@@ -297,6 +306,17 @@ impl Requests<'_> {
                 .post(origin.frontend, ToFrontend::Ahead(origin.conn, seen));
         }
         is_ahead
+    }
+
+    /// Returns `seen` if it is a proposal that this leader has not announced yet. A client can have seen one at a
+    /// follower that has committed it early. Its handshake then waits until the leader has announced it too.
+    fn awaited_by_client(&self, seen: Zxid) -> Option<Zxid> {
+        let ReplicaState::Leader(..) = self.state else {
+            return None;
+        };
+        let outstanding = self.db.outstanding();
+        let is_outstanding = outstanding.binary_search_by_key(&seen, |next| next.txn.zxid).is_ok();
+        is_outstanding.then_some(seen)
     }
 
     fn epoch(&self) -> Epoch {

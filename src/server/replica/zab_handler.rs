@@ -98,6 +98,7 @@ impl ZabHandler<'_> {
 
         self.while_looking(|waiting| waiting.expire(now));
         self.controls.expire(&self.clients.frontends, now);
+        self.with_requests(|requests, controls| controls.resume_postponed(requests));
         self.start_read_only_if_due();
 
         self.advance_transfers();
@@ -282,6 +283,7 @@ impl ZabHandler<'_> {
             Action::Deliver { upto } if self.state.is_serving() => self.db.commit(upto),
             Action::Deliver { upto } => self.while_looking(|waiting| waiting.deliver(upto)),
             Action::Confirmed { round } => self.with_requests(|requests, _| requests.on_confirmed(round)),
+            Action::CompleteSync { upto } => self.with_requests(|requests, _| requests.on_synced_after(upto)),
             Action::Pause => self.pause(),
             Action::KeepForeignData { leader, ours, theirs } => {
                 self.refuse_to_join(event_log::refusal(leader, ours, theirs));

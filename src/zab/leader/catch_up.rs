@@ -50,7 +50,8 @@ impl Leader {
         }
     }
 
-    /// Sends each learner its pending proposals, commits and confirmation round. Call this at the end of a turn.
+    /// Sends each learner its pending proposals, commits, reports and confirmation round. Call this at the end of a
+    /// turn.
     pub fn flush(&mut self, history: &History, out: &mut Outbox) {
         let commit_point = self.commit_point(history);
         let lacks_packets = |handler: &LearnerHandler| {
@@ -59,6 +60,7 @@ impl Leader {
         for link in self.links_where(lacks_packets) {
             self.send_pending(history, link, out);
         }
+        self.send_early(history, out);
         self.send_round(out);
     }
 

@@ -72,6 +72,8 @@ pub struct LearnerHandler {
     pub is_observer: bool,
     /// Whether it runs Ringkeeper.
     pub is_ringkeeper: bool,
+    /// Whether it understands DURABLE and SYNCAFTER.
+    pub(super) commits_early: bool,
     /// Its progress.
     pub stage: HandlerStage,
     /// Its last zxid, from ACKEPOCH.
@@ -80,8 +82,10 @@ pub struct LearnerHandler {
     pub current_epoch: Option<Epoch>,
     /// The last proposal that it was sent or already had.
     pub sent: Zxid,
-    /// The last commit that it was sent.
+    /// The last commit that it was sent, or that it is known to have made early.
     pub sent_commit: Zxid,
+    /// The zxid of the last DURABLE on this link, or 0 if there has been none.
+    sent_durable: Zxid,
     /// The last proposal that it has acknowledged on this link.
     pub acked: Zxid,
     /// When `acked` last advanced, or there was nothing to acknowledge.
@@ -144,11 +148,13 @@ impl LearnerHandler {
             sid: hello.sid,
             is_observer: hello.is_observer,
             is_ringkeeper: hello.is_ringkeeper,
+            commits_early: hello.commits_early,
             stage: HandlerStage::Greeted,
             last: Zxid::ZERO,
             current_epoch: None,
             sent: Zxid::ZERO,
             sent_commit: Zxid::ZERO,
+            sent_durable: Zxid::ZERO,
             acked: Zxid::ZERO,
             progress_at: now,
             proposal_lag: Lag::default(),
@@ -255,6 +261,33 @@ impl LearnerHandler {
             self.confirmed_syncs.pop_front();
             out.push(Action::send(link, Packet::Sync));
         }
+    }
+
+    /// Returns whether a confirmed SYNC is unanswered.
+    pub(super) fn owes_sync_answer(&self) -> bool {
+        !self.confirmed_syncs.is_empty()
+    }
+
+    /// Answers each SYNC whose proposals have been sent. The follower waits for their commit itself.
+    pub(super) fn answer_syncs_early(&mut self, link: LinkId, out: &mut Outbox) {
+        while let Some(zxid) = self.confirmed_syncs.pop_front_if(|last| *last <= self.sent) {
+            out.push(Action::send(link, Packet::SyncAfter { zxid }));
+        }
+    }
+
+    /// Returns the zxid for the next DURABLE, if that would let the follower commit more than it can now.
+    ///
+    /// There is no report while a SYNC waits for its confirmation, because a later commit must not overtake its answer.
+    pub(super) fn next_report(&self, history: &History) -> Option<Zxid> {
+        let zxid = history.durable().min(self.sent);
+        let is_new = zxid > self.sent_commit.max(self.sent_durable);
+        (is_new && !self.holds_syncs()).then_some(zxid)
+    }
+
+    /// Sends DURABLE.
+    pub(super) fn report_durable(&mut self, link: LinkId, zxid: Zxid, out: &mut Outbox) {
+        self.sent_durable = zxid;
+        out.push(Action::send(link, Packet::Durable { zxid }));
     }
 
     /// Limits `upto` to the last commit that may be sent before the next SYNC answer.
@@ -383,13 +416,17 @@ impl LearnerHandler {
         }
     }
 
-    /// Sends commits up to `upto`: one cumulative COMMIT to Ringkeeper, or one per proposal to Java.
+    /// Sends commits up to `upto`: at most one cumulative COMMIT to Ringkeeper, or one per proposal to Java.
     fn commit_upto(&mut self, link: LinkId, history: &History, upto: Zxid, out: &mut Outbox) {
         assert!(
             upto > self.sent_commit,
             "syncs up to the last commit sent were already answered"
         );
-        if self.is_ringkeeper {
+        // A follower that has these proposals on disk commits them when it reads the DURABLE, before any later packet.
+        let has_committed_early = upto <= self.sent_durable && upto <= self.acked;
+        if has_committed_early {
+            Probe::LeaderOmitsCommit.reach();
+        } else if self.is_ringkeeper {
             out.push(Action::send(link, Packet::Commit { zxid: upto }));
         } else {
             assert!(

@@ -6,11 +6,12 @@
 //!
 //! Invariant: a proposal is committed only when a quorum has it on disk. An ACK is valid only for the link on which it
 //! arrived, because a reconnecting learner may have been truncated. The leader's own disk is one vote, given once it
-//! has synced.
+//! has synced. A follower can know of a commit before its leader does (`early_commit`).
 //!
 //! Requests, sessions and encoding are handled by the caller. There are no retries: a learner that fails reconnects.
 
 mod catch_up;
+mod early_commit;
 mod epoch_wait;
 mod handler;
 mod handover;
@@ -101,8 +102,9 @@ pub struct Leader {
     excluded: BTreeMap<Sid, LinkId>,
     /// The id to give the ensemble if it has none.
     new_id: EnsembleId,
-    /// The last proposal that a quorum has on disk.
+    /// The last proposal that a quorum is known to have on disk.
     committed: Zxid,
+    reports: early_commit::DurableReports,
     /// The deadline of the current phase, until the leader is active.
     deadline: Millis,
     elected_at: Millis,
@@ -162,6 +164,7 @@ impl Leader {
             excluded: BTreeMap::new(),
             new_id: EnsembleId::default(),
             committed: Zxid::ZERO,
+            reports: early_commit::DurableReports::new(),
             deadline: now.plus(limits.init_ms),
             elected_at: now,
             looking_voters: BTreeSet::new(),

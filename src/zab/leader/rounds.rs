@@ -9,6 +9,9 @@
 //!   Ringkeeper learners copy to their reply without interpreting it.
 //! - A proposal that was made after the round's syncs arrived is committed.
 //!
+//! The sync of a follower that commits early needs no round. The follower has forwarded it after its client asked, and
+//! while it followed this leader. The request is therefore that follower's confirmation, and the two are a quorum.
+//!
 //! Invariant: a sync is confirmed before any later proposal is committed, so its answer keeps its position among the
 //! commits. Ids only grow, and a link belongs to one term, so no id is sent twice on a link. A follower has at most one
 //! unanswered round. The syncs that arrive meanwhile share its next one.
@@ -84,17 +87,24 @@ struct Answer {
 }
 
 impl Leader {
-    /// Handles a serving learner's SYNC. It is answered once a quorum has confirmed this leader and all current
-    /// proposals are committed. This method only assigns the SYNC to a confirmation round. The next `flush` sends the
-    /// PINGs of that round.
+    /// Handles a serving learner's SYNC. It completes once a quorum has confirmed this leader and all current proposals
+    /// are committed. If the SYNC needs a confirmation round, the next `flush` sends the PINGs of that round.
     pub fn on_sync(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
         let last = history.last();
-        let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.is_serving) else {
+        let Some(handler) = self.handlers.get(&link).filter(|handler| handler.is_serving) else {
             return;
         };
+        let is_confirmed = self.may_commit_early(handler);
 
-        let round = self.rounds.join(last);
-        let is_within_limit = handler.hold_sync(round, last);
+        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
+        let is_within_limit = if is_confirmed {
+            // The request also confirms the follower's earlier syncs, which may be left from a reconfiguration.
+            handler.release_syncs(link, self.rounds.newest, out);
+            handler.queue_sync(link, last, out)
+        } else {
+            let round = self.rounds.join(last);
+            handler.hold_sync(round, last)
+        };
         if !is_within_limit {
             self.close(link, CloseReason::TooMany, out);
         }

@@ -141,7 +141,10 @@ impl Peer {
         self.local.history_mut().on_durable(upto);
         match &mut self.mode {
             PeerMode::Leading { leader, .. } => leader.on_durable(self.local.history_mut(), now, out),
-            PeerMode::Learning { learner, .. } => learner.on_durable(self.local.history(), self.local.epochs(), out),
+            PeerMode::Learning { learner, .. } => {
+                let epochs = self.local.epochs();
+                learner.on_durable(self.local.history_mut(), epochs, out);
+            }
             PeerMode::Settling(_) | PeerMode::Looking => {}
         }
         self.after_input(now, out);
@@ -265,7 +268,7 @@ impl Peer {
     ///
     /// The leader obtains that confirmation in a *confirmation round*: it sends its followers a PING with the round's
     /// id, and waits until a quorum has echoed the id. This method only assigns the SYNC to a round. The next call of
-    /// `flush` sends the PINGs.
+    /// `flush` sends the PINGs. A SYNC needs no round if its follower commits early.
     pub fn on_sync(&mut self, link: LinkId, out: &mut Outbox) {
         if let Some(leader) = self.mode.leader_mut() {
             leader.on_sync(self.local.history(), link, out);

@@ -18,6 +18,7 @@ use crate::vote::{Notification, PeerState};
 
 mod damage;
 mod defects;
+mod early_commit;
 mod handover;
 mod lag;
 mod lone_learner;
@@ -52,6 +53,8 @@ struct Node {
     delivered: Zxid,
     /// The last round in which it was confirmed as the leader.
     confirmed_round: u64,
+    /// The zxid after which its last forwarded sync completes, if SYNCAFTER has answered one.
+    sync_completes_after: Option<Zxid>,
     serving: ServingState,
     /// The number of times that the member has stopped serving its clients.
     serving_stops: u32,
@@ -198,6 +201,7 @@ impl World {
             peer: Peer::new(init),
             delivered: last,
             confirmed_round: 0,
+            sync_completes_after: None,
             serving: ServingState::Idle,
             serving_stops: 0,
             is_disk_running: true,
@@ -270,6 +274,7 @@ impl World {
                 self.act(sid, |peer, _, out| peer.on_located(link, located, out));
             }
             Action::Confirmed { round } => self.node(sid).confirmed_round = round,
+            Action::CompleteSync { upto } => self.node(sid).sync_completes_after = Some(upto),
             Action::Deliver { upto } => self.node(sid).deliver(upto),
             Action::SetServing(serving) => self.node(sid).set_serving(serving),
             Action::LogEvent(event) => self.node(sid).events.push(event),

@@ -46,6 +46,7 @@ fn connect_as_observer(leader: SocketAddr, sid: u64) -> TcpStream {
         accepted_epoch: Epoch::new(0),
         config_version: 0,
         is_ringkeeper: false,
+        commits_early: false,
         origin: None,
     };
     send(&mut stream, Packet::Hello(hello));

@@ -173,6 +173,7 @@ impl FakeObserver {
             accepted_epoch: Epoch::new(0),
             config_version: 0,
             is_ringkeeper: false,
+            commits_early: false,
             origin: None,
         };
         self.send(&PeerPacket::Zab(Packet::Hello(hello)));

@@ -1,7 +1,8 @@
 //! The unanswered `sync` requests of this member's clients.
 //!
 //! The leader answers a sync once a quorum has confirmed it (`zab::leader`) and all earlier proposals are announced. A
-//! learner forwards the sync, and answers it once it has announced the commits that preceded the leader's reply.
+//! learner forwards the sync, and answers it once it has announced the commits that preceded the leader's reply, or the
+//! proposal that the reply names.
 //!
 //! Invariant: within a term, a sync is answered before any transaction that was proposed after it reached the leader is
 //! announced. After an election, the frontend answers a sync that a write has overtaken.

@@ -92,7 +92,7 @@ impl Requests<'_> {
             return self.decline_move(origin, session);
         }
 
-        self.attach(origin, resumption, is_local);
+        self.attach(origin, resumption, is_local, seen);
     }
 
     /// Declines a move that this leader cannot check, because it does not know the fences far enough back. If it has a
@@ -110,8 +110,9 @@ impl Requests<'_> {
         }
     }
 
-    /// Gives a session to the connection whose handshake has passed the checks, or asks the leader to.
-    fn attach(&mut self, origin: ClientConn, resumption: Resumption, is_local: bool) {
+    /// Gives a session to the connection whose handshake has passed the checks, or asks the leader to. `seen` is the
+    /// last zxid that the client has seen.
+    fn attach(&mut self, origin: ClientConn, resumption: Resumption, is_local: bool, seen: Zxid) {
         let session = resumption.session;
         let locals = self.clients.sessions.locals_mut().tracker_mut();
         let is_open_here = is_local && locals.renew(session, resumption.timeout_ms, self.now.monotonic);
@@ -127,8 +128,8 @@ impl Requests<'_> {
         }
 
         // The transaction that must be announced before the handshake is answered, if there is one.
-        let awaited = match self.state {
-            ReplicaState::Leader(.., fences) => fences.last(),
+        let awaited = match &*self.state {
+            ReplicaState::Leader(.., fences) => fences.last().max(self.awaited_by_client(seen)),
             // A client that reconnects and syncs must see all writes of its previous connection that will ever be
             // applied. In an ensemble, the sync waits for them. A standalone server answers it at once, so the
             // handshake waits.

@@ -72,6 +72,7 @@ fn without_a_looking_voter_the_leader_waits_for_init_limit() {
         accepted_epoch: Epoch::default(),
         config_version: 0,
         is_ringkeeper: true,
+        commits_early: false,
         origin: None,
     };
     leader.on_packet(

@@ -68,6 +68,7 @@ impl Term {
                 accepted_epoch: Epoch::default(),
                 config_version: 0,
                 is_ringkeeper: true,
+                commits_early: false,
                 origin: None,
             };
             term.receive(link, Packet::Hello(hello));

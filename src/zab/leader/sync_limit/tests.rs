@@ -64,6 +64,7 @@ impl Term {
             accepted_epoch: Epoch::new(1),
             config_version: 0,
             is_ringkeeper: false,
+            commits_early: false,
             origin: None,
         };
         self.receive(link, Packet::Hello(hello));

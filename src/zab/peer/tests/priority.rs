@@ -110,6 +110,7 @@ fn leadership_stays_while_a_zookeeper_member_is_connected() {
         accepted_epoch: Epoch::new(0),
         config_version: 0,
         is_ringkeeper: false,
+        commits_early: false,
         origin: None,
     };
 

@@ -129,6 +129,25 @@ fn a_round_needs_old_and_new_members_until_the_change_is_committed() {
 }
 
 #[test]
+fn no_follower_commits_early_until_a_change_is_committed() {
+    let mut world = started_with_reconfig();
+    world.join(4);
+    let before = world.nodes[&1].delivered;
+    let change = world.propose_change(1, adding(OBSERVER_4));
+    world.propose(2);
+    world.sync_leaders_log();
+    world.settle_without(&[3]);
+    assert_eq!(world.nodes[&1].delivered, before);
+
+    world.run(2000);
+    assert_eq!(world.versions(1), committed(change.to_u64()));
+    let later = world.propose(3);
+    world.sync_leaders_log();
+    world.settle_without(&[3]);
+    assert_eq!(world.nodes[&1].delivered, later);
+}
+
+#[test]
 fn the_commit_of_a_change_confirms_earlier_syncs() {
     let mut world = started_with_reconfig();
     let round = world.sync(3);

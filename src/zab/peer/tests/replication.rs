@@ -263,22 +263,22 @@ fn a_synced_follower_owes_no_acknowledgements() {
 /// Regression: a Java follower waited forever when a later commit overtook the answer to a sync.
 #[test]
 fn a_sync_answer_keeps_its_position_among_the_commits() {
-    let mut world = started(3);
+    // Among three voters, the follower would commit early and get its answer at once.
+    let mut world = started(5);
     let first = world.propose(1);
     let link = world.link_to(1);
-    let other_link = world.link_to(2);
-    world.act(3, |peer, _, out| peer.on_sync(link, out));
+    let other_links = [world.link_to(2), world.link_to(3)];
+    world.act(5, |peer, _, out| peer.on_sync(link, out));
     let second = world.propose(2);
 
-    // One disk sync and one ACK commit both proposals.
+    // One disk sync and one ACK from each of two followers commit both proposals.
     world.packets.retain(|(to, _)| to.sid != 1);
     let mut out = Outbox::new();
-    let leader = world.node(3);
-    leader.peer.on_durable(second, Millis::new(0), &mut out);
-
-    leader
-        .peer
-        .on_packet(other_link, Packet::Ack { zxid: second }, Millis::new(0), &mut out);
+    let leader = &mut world.node(5).peer;
+    leader.on_durable(second, Millis::new(0), &mut out);
+    for other_link in other_links {
+        leader.on_packet(other_link, Packet::Ack { zxid: second }, Millis::new(0), &mut out);
+    }
 
     let sent_on_link = |action: &Action| match action {
         Action::Send { link: to, packet } if *to == link => Some(packet.clone()),

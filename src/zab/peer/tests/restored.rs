@@ -175,6 +175,7 @@ fn a_foreign_server_does_not_replace_the_follower_with_its_number() {
         accepted_epoch: Epoch::new(50),
         config_version: 0,
         is_ringkeeper: true,
+        commits_early: false,
         origin: Some(DataOrigin::Decided(EnsembleId::new(99))),
     };
 

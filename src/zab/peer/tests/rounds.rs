@@ -19,7 +19,8 @@ impl World {
         self.down.retain(|sid| !paused.contains(sid));
     }
 
-    fn flush(&mut self, sid: u64) {
+    /// Ends a turn of the member `sid`.
+    pub(super) fn flush(&mut self, sid: u64) {
         self.act(sid, |peer, _, out| peer.flush(out));
     }
 }
@@ -30,7 +31,8 @@ fn ping(round: u64) -> Packet {
     }
 }
 
-fn started_with(members: &str) -> World {
+/// Returns a world in which the members with these configuration lines serve.
+pub(super) fn started_with(members: &str) -> World {
     let config = Arc::new(EnsembleConfig::parse(&format!("{members}\nversion=0")).unwrap());
     let mut world = World::without_members();
     for sid in config.members().keys() {
@@ -120,17 +122,17 @@ fn a_learners_sync_waits_for_the_confirmation() {
 
 #[test]
 fn a_learner_with_too_many_unconfirmed_syncs_is_disconnected() {
-    let mut world = started(3);
+    let mut world = started(5);
     let link = world.link_to(1);
     let syncs_max = 1 << 16;
 
     for _ in 0..syncs_max {
-        world.act(3, |peer, _, out| peer.on_sync(link, out));
+        world.act(5, |peer, _, out| peer.on_sync(link, out));
     }
-    assert_eq!(world.nodes[&3].peer.handlers().count(), 2);
+    assert_eq!(world.nodes[&5].peer.handlers().count(), 4);
 
-    world.act(3, |peer, _, out| peer.on_sync(link, out));
-    assert_eq!(world.nodes[&3].peer.handlers().count(), 1);
+    world.act(5, |peer, _, out| peer.on_sync(link, out));
+    assert_eq!(world.nodes[&5].peer.handlers().count(), 3);
 }
 
 #[test]

@@ -189,6 +189,7 @@ fn admit_learner(harness: &mut Harness, socket: SocketId, link: LinkId) {
         accepted_epoch: Epoch::default(),
         config_version: 0,
         is_ringkeeper: true,
+        commits_early: false,
         origin: None,
     };
     let promise = Packet::AckEpoch {

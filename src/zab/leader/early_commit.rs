@@ -1,0 +1,91 @@
+//! The leader's part of early commit, with which a follower's writes and syncs take one round trip instead of two.
+//!
+//! Among three voters, the leader and any follower are a quorum. Such a follower need not wait until its ACK has
+//! reached the leader and the COMMIT has come back:
+//!
+//! - **Writes.** When proposals are on the leader's disk but not committed, the leader sends DURABLE. The follower
+//!   commits them as soon as they are on its own disk too.
+//! - **Syncs.** The follower's request confirms the leader, so no round is needed (`rounds`). The leader answers with
+//!   SYNCAFTER, and the follower waits for the earlier proposals itself.
+//!
+//! Invariant: a follower commits only what its ACK on the same link would make this leader commit. That is safe for the
+//! same reason as a COMMIT: a quorum has stored the proposal in this epoch, so every later leader has it. It does not
+//! matter whether the ACK arrives. Only the leader decides which followers qualify, because the member lists of two
+//! members can differ. During a reconfiguration, none does.
+//!
+//! A follower can therefore be ahead of `Leader::committed`. If it loses its link with the ACK in flight, it must not
+//! be truncated to that zxid when it returns, as other learners are. [`Leader::commit_reported`] prevents that.
+
+use alloc::collections::BTreeMap;
+
+use ids::{Sid, Zxid};
+use probe::Probe;
+
+use super::{Leader, LearnerHandler};
+use crate::electorate::Electorate;
+use crate::history::History;
+use crate::message::LinkId;
+use crate::outbox::Outbox;
+
+/// The zxid of the last DURABLE that each follower was sent in this term, on any of its links. Only voters have an
+/// entry.
+pub(super) type DurableReports = BTreeMap<Sid, Zxid>;
+
+impl Leader {
+    /// Returns whether the learner of `handler` may commit early now.
+    pub(super) fn may_commit_early(&self, handler: &LearnerHandler) -> bool {
+        may_commit_early(&self.electorate, self.me, handler)
+    }
+
+    /// Sends the followers that may commit early the answers to their syncs, and the end of this leader's durable log.
+    pub(super) fn send_early(&mut self, history: &History, out: &mut Outbox) {
+        for (link, handler) in &mut self.handlers {
+            let has_news = handler.owes_sync_answer() || handler.next_report(history).is_some();
+            if !has_news || !may_commit_early(&self.electorate, self.me, handler) {
+                continue;
+            }
+
+            // The answers go first, so that the follower commits no later proposal before it knows of them.
+            handler.answer_syncs_early(*link, out);
+            if let Some(zxid) = handler.next_report(history) {
+                handler.report_durable(*link, zxid, out);
+                self.reports.insert(handler.sid, zxid);
+            }
+        }
+    }
+
+    /// Commits what the learner on `link`, which has just sent ACKEPOCH, may have committed early on another link.
+    ///
+    /// Its ACKEPOCH thereby stands in for the ACK that was lost. That is valid only up to the last DURABLE that it was
+    /// sent. A learner without such a report may have logged proposals before it has adopted this epoch, and an
+    /// election would then rank it below a member that lacks them.
+    pub(super) fn commit_reported(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
+        let handler = &self.handlers[&link];
+        // A follower that has served in this term repeats its promise, without an epoch. Otherwise its disk was wiped.
+        let has_forgotten_term = handler.current_epoch.is_some();
+        if has_forgotten_term {
+            self.reports.remove(&handler.sid);
+        }
+        let Some(&reported) = self.reports.get(&handler.sid) else {
+            return;
+        };
+
+        // A request for a snapshot has the zxid 0, and commits nothing. The follower keeps its log until it adopts the
+        // snapshot together with all proposals. The report is kept too, because that transfer may fail.
+        let on_both_disks = reported.min(handler.last);
+        let uncommitted = history.after(self.committed).map(|(zxid, _)| *zxid);
+        if let Some(upto) = uncommitted.take_while(|zxid| *zxid <= on_both_disks).last() {
+            Probe::ReturningFollowerCommits.reach();
+            self.advance_commit(history, upto, out);
+        }
+    }
+}
+
+/// Returns whether an ACK from the learner of `handler` completes a quorum with `leader`, and the learner can use that.
+///
+/// A serving learner has adopted the epoch with its whole history. It is therefore neither damaged nor without data.
+fn may_commit_early(electorate: &Electorate, leader: Sid, handler: &LearnerHandler) -> bool {
+    let is_able = handler.commits_early && handler.is_serving && !handler.is_observer;
+    let is_reconfiguring = electorate.proposed().is_some();
+    is_able && !is_reconfiguring && electorate.is_quorum(|sid| sid == leader || sid == handler.sid)
+}
