@@ -64,7 +64,8 @@ pub enum CheckEvent {
     Promised(Promise),
     /// A learner sends ACK. A zxid with the counter 0 acknowledges the epoch's initial history.
     Acknowledged(Zxid),
-    /// A learner answers a confirmation round, in which the leader asks whether a quorum still follows it.
+    /// A learner answers a confirmation round, in which the leader asks whether a quorum still follows it. If the
+    /// learner commits early, a sync that it forwards has the same meaning.
     Confirms,
     /// A member has an epoch's initial history, and starts to store the epoch.
     AdoptsEpoch(Adoption),

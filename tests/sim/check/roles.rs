@@ -78,7 +78,7 @@ impl Roles {
         Ok(())
     }
 
-    /// Records that a learner acknowledges a proposal, or answers a confirmation round.
+    /// Records that a learner acknowledges a proposal, or confirms its leader.
     pub fn on_confirmation(&mut self, now: Micros, member: NodeId) {
         self.confirmed_at.insert(member, now);
     }

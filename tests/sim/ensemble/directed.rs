@@ -1,6 +1,6 @@
 //! Directed runs: some seeds have one sequence of faults and a workload that suits it, and nothing else.
 //!
-//! Each kind of directed run reaches a branch that independent choices reach about once in 20,000 seeds. The seed still
+//! Each kind of directed run reaches a branch that independent choices reach too seldom for a sweep. The seed still
 //! chooses the members, the requests and the timing.
 
 use support::random::Random;
@@ -18,6 +18,8 @@ use crate::schedule::{MILLI, Micros};
 const LOST_SEGMENTS_PERCENT: usize = 10;
 /// The percentage of the seeds with suitable members that run [`DirectedRun::JoinerAhead`].
 const JOINER_AHEAD_PERCENT: usize = 35;
+/// The percentage of the seeds with suitable members that run [`DirectedRun::LostAcknowledgements`].
+const LOST_ACKNOWLEDGEMENTS_PERCENT: usize = 30;
 /// The time before the first fault, in which a leader is elected and the clients connect.
 const WARM_UP: Micros = 700 * MILLI;
 /// The time in which a leader fails, is replaced and returns.
@@ -43,6 +45,8 @@ pub enum DirectedRun {
     LostSegments,
     /// A leader crashes during a reconfig, and the server that it adds has the longest log.
     JoinerAhead,
+    /// A follower commits early and loses its link, while clients move between the members.
+    LostAcknowledgements,
 }
 
 impl DirectedRun {
@@ -52,6 +56,7 @@ impl DirectedRun {
         let (run, percent) = match profile {
             Profile::Crashes | Profile::Disks if voters >= 3 => (DirectedRun::LostSegments, LOST_SEGMENTS_PERCENT),
             Profile::Members if voters == 3 && params.joiners > 0 => (DirectedRun::JoinerAhead, JOINER_AHEAD_PERCENT),
+            Profile::Partitions if voters == 3 => (DirectedRun::LostAcknowledgements, LOST_ACKNOWLEDGEMENTS_PERCENT),
             _ => return None,
         };
         // A separate generator keeps this choice independent of the seed's other choices.
@@ -65,6 +70,11 @@ impl DirectedRun {
             DirectedRun::JoinerAhead => {
                 let quiet_from = WARM_UP + ROUND;
                 let faults = leader::favour_last_server(random, params.setup.servers, WARM_UP..quiet_from);
+                FaultPlan { faults, quiet_from }
+            }
+            DirectedRun::LostAcknowledgements => {
+                let quiet_from = WARM_UP + 2 * ROUND;
+                let faults = leader::lose_acknowledgements(random, params.setup.servers, WARM_UP..quiet_from);
                 FaultPlan { faults, quiet_from }
             }
         };
@@ -99,6 +109,11 @@ impl DirectedRun {
                 deployment.disk_slowness = DISK_SLOWNESS;
                 workload.reconfig_percent = 0;
                 workload.pre_fault_reconfig_percent = 100;
+            }
+            DirectedRun::LostAcknowledgements => {
+                // Some acknowledgement is then in flight at most times.
+                workload.think_time_max = 30 * MILLI;
+                workload.reconnect_percent = 20;
             }
         }
     }

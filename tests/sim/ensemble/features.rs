@@ -42,6 +42,8 @@ const SLOW_WORK_PERCENT: usize = 40;
 const OPERATOR_PERCENT: usize = 33;
 /// The percentage of suitable runs that break links while a learner synchronizes.
 const SYNC_BREAK_PERCENT: usize = 40;
+/// The percentage of runs in which followers of two versions are mixed.
+const MIXED_VERSIONS_PERCENT: usize = 15;
 /// The percentage of runs that enable read-only mode.
 const READ_ONLY_MODE_PERCENT: usize = 50;
 /// The percentage of runs with a visitor, among those that do not concentrate on sessions or limits.
@@ -132,6 +134,9 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
     );
     if random.chance(SYNC_BREAK_PERCENT) && !keeps_leader && profile != Profile::Calm {
         setup.sync_break_percent = random.pick(&[5, 20]);
+    }
+    if random.chance(MIXED_VERSIONS_PERCENT) {
+        setup.earlier_version_percent = 50;
     }
     draw_priorities(random, profile, setup);
 }

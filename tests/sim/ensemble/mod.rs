@@ -102,6 +102,9 @@ pub struct Setup {
     pub divergence_percent: usize,
     /// The percentage of a leader's transmissions to a joining learner after which their connection breaks.
     pub sync_break_percent: usize,
+    /// The percentage of connections to a leader on which a follower acts as version 0.2.0, which does not commit
+    /// early. A member thus changes its version in both directions, even within a term.
+    pub earlier_version_percent: usize,
     /// The servers whose files are damaged during the run.
     pub damaged: NodeSet,
     /// Whether a script has given a server a wrong tree.
@@ -148,6 +151,7 @@ impl Setup {
             bug: None,
             divergence_percent: 0,
             sync_break_percent: 0,
+            earlier_version_percent: 0,
             damaged: 0,
             may_trees_differ: false,
             may_fail: NodeSet::MAX,

@@ -1,7 +1,9 @@
 //! Extracts a learner's promises and acknowledgements from the bytes on its connection to the leader. This does not
 //! rely on the learner's own account of what it sent.
 
-use proto::quorum::{Decoder, Limits, RawPacket, kind};
+use proto::opcode::OpCode;
+use proto::quorum::payload::{Capabilities, LearnerInfo, RequestData};
+use proto::quorum::{Decoder, Limits, RawPacket, encode_head, kind};
 
 use crate::check::event::{CheckEvent, Promise};
 use crate::model::Zxid;
@@ -20,6 +22,7 @@ pub struct QuorumTap {
     /// The last proposal that the leader has sent.
     proposed: i64,
     epoch: Option<u32>,
+    has_hello: bool,
     /// The epoch that the learner had promised when it connected.
     accepted: u32,
     /// Whether the learner has hidden its history, so that the leader cannot count its promise. A repeated promise does
@@ -27,6 +30,8 @@ pub struct QuorumTap {
     pub has_abstained: bool,
     /// Whether the learner has adopted the epoch, which its first ACK shows.
     pub has_adopted: bool,
+    /// Whether the learner has announced that it can commit early.
+    commits_early: bool,
 }
 
 /// Splits a stream into packets.
@@ -63,13 +68,18 @@ impl QuorumTap {
             from_leader: Some(Packets::new()),
             proposed: 0,
             epoch: None,
+            has_hello: false,
             accepted: 0,
             has_abstained: false,
             has_adopted: false,
+            commits_early: false,
         }
     }
 
     /// Processes bytes from the leader.
+    ///
+    /// # Panics
+    /// If the leader sends a packet that the learner has not announced to understand.
     pub fn on_leader_bytes(&mut self, bytes: &[u8]) {
         let Some(packets) = &mut self.from_leader else { return };
         packets.received.extend_from_slice(bytes);
@@ -77,6 +87,12 @@ impl QuorumTap {
             match packet.kind {
                 kind::LEADER_INFO => self.epoch = Some(epoch_of(packet.zxid)),
                 kind::PROPOSAL => self.proposed = packet.zxid,
+                kind::DURABLE | kind::SYNC_AFTER => {
+                    assert!(
+                        self.commits_early,
+                        "alarms: a member of 0.2.0 gets a packet that it does not know"
+                    );
+                }
                 kind::SNAP => {
                     self.from_leader = None;
                     return;
@@ -84,6 +100,11 @@ impl QuorumTap {
                 _ => {}
             }
         }
+    }
+
+    /// Returns whether the learner has yet to send its first packet.
+    pub fn awaits_hello(&self) -> bool {
+        !self.has_hello && self.from_learner.received.is_empty()
     }
 
     /// Processes bytes from the learner, and returns the promises and acknowledgements in them.
@@ -95,7 +116,8 @@ impl QuorumTap {
         let mut events = Vec::new();
         while let Some(packet) = self.from_learner.next() {
             match packet.kind {
-                kind::FOLLOWER_INFO | kind::OBSERVER_INFO => self.accepted = epoch_of(packet.zxid),
+                kind::FOLLOWER_INFO | kind::OBSERVER_INFO => self.on_hello(&packet),
+                kind::REQUEST if self.commits_early && is_sync(&packet) => events.push(CheckEvent::Confirms),
                 kind::ACK_EPOCH => events.push(self.on_ack_epoch(&packet)),
                 kind::ACK => events.push(self.on_ack(packet.zxid)),
                 // Only the id of a round is negative.
@@ -104,6 +126,13 @@ impl QuorumTap {
             }
         }
         events
+    }
+
+    fn on_hello(&mut self, packet: &RawPacket) {
+        self.has_hello = true;
+        self.accepted = epoch_of(packet.zxid);
+        let capabilities = learner_info(packet).capabilities.unwrap_or_default();
+        self.commits_early = capabilities.has(Capabilities::COMMITS_EARLY);
     }
 
     /// Returns the promise in an ACKEPOCH, and records whether the learner has hidden its history.
@@ -131,6 +160,37 @@ impl QuorumTap {
         self.has_adopted = true;
         CheckEvent::Acknowledged(zxid as Zxid)
     }
+}
+
+/// Returns a learner's first packet as version 0.2.0 sends it, or `None` if `bytes` is not exactly such a packet.
+pub fn as_earlier_version(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (packet, len) = Decoder::new(LIMITS).decode(bytes).ok()??;
+    if packet.kind != kind::FOLLOWER_INFO || len != bytes.len() {
+        return None;
+    }
+    let mut info = learner_info(&packet);
+    let Capabilities(bits) = info.capabilities?;
+    info.capabilities = Some(Capabilities(bits & !Capabilities::COMMITS_EARLY));
+    let mut data = Vec::new();
+    info.encode(&mut data);
+
+    let mut altered = Vec::new();
+    encode_head(packet.kind, packet.zxid, Some(data.len()), &mut altered);
+    altered.extend(data);
+    // The rest of the packet is unchanged, and so is its length.
+    altered.extend(&bytes[altered.len()..]);
+    Some(altered)
+}
+
+fn learner_info(packet: &RawPacket) -> LearnerInfo {
+    let data = packet.data.as_ref().expect("a hello has data");
+    LearnerInfo::decode(data).expect("members send valid packets")
+}
+
+fn is_sync(request: &RawPacket) -> bool {
+    let data = request.data.as_ref().expect("a request has data");
+    let request = RequestData::decode(data).expect("members send valid packets");
+    request.opcode == OpCode::Sync.to_wire()
 }
 
 fn epoch_of(zxid: i64) -> u32 {

@@ -21,7 +21,7 @@ use super::machine::SimHost;
 use super::monitor::ServerMonitor;
 use super::operator::Start;
 use super::program::{Program, Tap};
-use super::quorum_tap::QuorumTap;
+use super::quorum_tap::{self, QuorumTap};
 use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, Setup, log_capture, remedy};
 use crate::check::event::{CheckEvent, Chore};
 use crate::faults::Fault;
@@ -51,6 +51,7 @@ pub struct Server {
 struct ServerTap {
     monitor: Rc<ServerMonitor>,
     quorum_taps: BTreeMap<StreamId, QuorumTap>,
+    earlier_version_percent: usize,
     files: FileReader,
     /// The state of the files at the last reading.
     on_disk: Option<OnDisk>,
@@ -222,6 +223,7 @@ impl ServerTap {
         ServerTap {
             monitor,
             quorum_taps: BTreeMap::new(),
+            earlier_version_percent: setup.earlier_version_percent,
             files: FileReader::new(data_dir),
             on_disk: None,
             read_at_step: None,
@@ -321,8 +323,11 @@ impl Tap for ServerTap {
         }
     }
 
-    fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
+    fn on_send(&mut self, stream: StreamId, mut bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
         if let Some(tap) = self.quorum_taps.get_mut(&stream) {
+            if tap.awaits_hello() && context.random().chance(self.earlier_version_percent) {
+                bytes = quorum_tap::as_earlier_version(&bytes).unwrap_or(bytes);
+            }
             for promise in tap.on_learner_bytes(&bytes) {
                 context.report(Report::Check(promise));
             }

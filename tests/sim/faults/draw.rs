@@ -44,6 +44,8 @@ const LOST_SEGMENTS_PERCENT: usize = 15;
 const FAVOURED_LEARNER_PERCENT: usize = 50;
 /// The percentage of suitable plans in which the link from the leader to a learner is slow.
 const DELAYED_LEARNER_PERCENT: usize = 25;
+/// The percentage of suitable plans in which a follower commits long before its leader.
+const OUTRUN_LEADER_PERCENT: usize = 25;
 /// How often the leader stalls in a plan of the `clocks` profile.
 const LEADER_STALLS: RangeInclusive<usize> = 0..=2;
 
@@ -250,6 +252,9 @@ fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> 
 
     if random.chance(DELAYED_LEARNER_PERCENT) {
         faults.push(leader::delay_learner(random, limits));
+    }
+    if random.chance(OUTRUN_LEADER_PERCENT) {
+        faults.extend(leader::outrun_leader(random, limits));
     }
     faults
 }

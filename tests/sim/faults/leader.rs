@@ -38,6 +38,10 @@ const LEADER_DISK_SLOWNESS: RangeInclusive<u64> = 32..=512;
 const REJOIN_DISK_SLOWNESS: RangeInclusive<u64> = 256..=1024;
 /// The factor by which all disks are slower before a leader favours one learner.
 const COMMIT_DELAY_SLOWNESS: u64 = 512;
+/// The additional latency to the leader from a follower that is ahead of it.
+const SLOW_REPLIES_DELAY_MS: Range<u64> = 10..60;
+/// The factor by which a follower's disk is slower, so that a sync outlasts the other follower's return.
+const BYPASSED_DISK_SLOWNESS: RangeInclusive<u64> = 1024..=4096;
 /// How often a rejoining learner's link to the leader breaks.
 const REJOINS: usize = 3;
 
@@ -80,6 +84,13 @@ pub enum LeaderFault {
     SlowLink {
         /// The receiver.
         to: NodeId,
+        /// The additional latency.
+        extra_us: Micros,
+    },
+    /// The packets of one server to the leader are slow.
+    SlowReplies {
+        /// The sender.
+        from: NodeId,
         /// The additional latency.
         extra_us: Micros,
     },
@@ -127,6 +138,11 @@ impl LeaderFault {
             LeaderFault::SlowLink { to, extra_us } => Fault::SlowLink {
                 from: leader,
                 to,
+                extra_us,
+            },
+            LeaderFault::SlowReplies { from, extra_us } => Fault::SlowLink {
+                from,
+                to: leader,
                 extra_us,
             },
             LeaderFault::Stop => Fault::Stop { node: leader },
@@ -291,6 +307,42 @@ pub(super) fn rejoin_early(random: &mut Random, limits: &PlanLimits) -> Vec<Plan
     for _ in 0..REJOINS {
         let breaks_at = random.micros_in(begin..end);
         let fault = LeaderFault::Break(spared).among(limits.servers);
+        faults.push(PlannedFault::new(breaks_at, end, fault));
+    }
+    faults
+}
+
+/// Generates the faults with which a follower commits early, and the leader learns of that late or not at all.
+pub(super) fn outrun_leader(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let begin_window = limits.span / 4;
+    let duration = limits.span / 2;
+    let begin = limits.draw_begin_after_warm_up(random, begin_window);
+    lose_acknowledgements(random, limits.servers, begin..begin + duration)
+}
+
+/// Generates faults for the time `within`: one follower's acknowledgements are slow, and its link breaks several times.
+///
+/// Another follower's disk is slow, so that among three voters only the leader and the first have the newest commits.
+/// The two are the servers with the lowest ids, which seldom lead.
+pub fn lose_acknowledgements(random: &mut Random, servers: usize, within: Range<Micros>) -> Vec<PlannedFault> {
+    let Range { start: begin, end } = within;
+    let (follower, other) = random.pick(&[(0, 1), (1, 0)]);
+    let slow_replies = LeaderFault::SlowReplies {
+        from: follower % servers,
+        extra_us: random.whole_millis_in(SLOW_REPLIES_DELAY_MS),
+    };
+    let slow_disk = Fault::SlowDisk {
+        node: other % servers,
+        times: random.doubling_in(BYPASSED_DISK_SLOWNESS),
+    };
+    let mut faults = vec![
+        PlannedFault::new(begin, end, slow_replies.among(servers)),
+        PlannedFault::new(begin, end, slow_disk),
+    ];
+
+    for _ in 0..REJOINS {
+        let breaks_at = random.micros_in(begin..end);
+        let fault = LeaderFault::Break(follower % servers).among(servers);
         faults.push(PlannedFault::new(breaks_at, end, fault));
     }
     faults

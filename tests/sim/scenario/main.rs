@@ -16,6 +16,7 @@ mod data_limit;
 mod digests;
 mod disk_space;
 mod durability;
+mod early_commit;
 mod elections;
 mod handover;
 mod healing;
