@@ -13,6 +13,7 @@
 //!
 //! An idle connection has no buffer. It uses about 1 KiB, including its reader task and the runtime's state.
 
+mod batch;
 mod handshake;
 mod polling;
 mod tls_stream;

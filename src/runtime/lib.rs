@@ -23,6 +23,7 @@ mod glommio_driver;
 pub mod mutex;
 pub mod notify;
 pub mod request_channel;
+pub mod send_batch;
 pub mod socket;
 mod source;
 mod sys;

@@ -24,7 +24,8 @@ use crate::event_loop::{EventLoop, Registration};
 use crate::glommio_driver::into_io_error;
 use crate::sys::glommio_fd::{SharedStream, adopt};
 
-const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
+/// The flags of every send: it does not wait, and a broken connection raises no signal.
+pub(crate) const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 /// A connected socket. At most one task may wait to read at a time, and at most one to write.
 ///

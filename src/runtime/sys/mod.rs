@@ -1,4 +1,5 @@
 //! The code that needs `unsafe`.
 
 pub(crate) mod glommio_fd;
+pub(crate) mod send_ring;
 pub(crate) mod uring;

@@ -4,9 +4,10 @@
 //! it describes is sent.
 
 use std::collections::VecDeque;
+use std::{iter, mem};
 
 use metrics::{Latency, Metrics};
-use net::conn::Flushed;
+use net::conn::{Connection, Flushed};
 use runtime::work;
 
 use super::auth::audit::Auditor;
@@ -23,12 +24,16 @@ pub const UNSENT_NOTIFICATIONS_MAX_BYTES: usize = 8 << 20;
 pub const UNFLUSHED_MAX_BYTES: usize = UNSENT_NOTIFICATIONS_MAX_BYTES / 2;
 /// Maximum connections flushed in one turn: about 1 ms of work.
 pub const FLUSH_TURN_MAX: usize = 128;
+/// The fewest connections whose replies are sent as a batch. Fewer save too few system calls to pay for its setup.
+const SENT_TOGETHER_MIN: usize = 4;
 
 /// The connections that have something to send.
 #[derive(Default)]
 pub struct Output {
     /// Connections to flush at the end of this turn or a following one.
     dirty: VecDeque<ConnId>,
+    /// The connections of the flush in progress. It is empty between flushes, and kept for its capacity.
+    chosen: Vec<ConnId>,
     /// The bytes of notifications that wait for a flush, over all connections. The memory budget includes these bytes
     /// only after the flush.
     unflushed_bytes: usize,
@@ -87,7 +92,7 @@ impl Output {
         self.unflushed_bytes += len;
     }
 
-    /// Flushes up to [`FLUSH_TURN_MAX`] connections, chosen by `next`, with one system call each.
+    /// Flushes up to [`FLUSH_TURN_MAX`] connections, chosen by `next`, without waiting for any.
     ///
     /// When ten thousand watchers are notified at once, most of their connections must wait for later turns. At the end
     /// of a turn, `next` takes the most recently queued connections, so that new replies do not wait for that backlog.
@@ -106,13 +111,18 @@ impl Output {
         }
 
         let started = runtime::now();
-        for _ in 0..self.dirty.len().min(FLUSH_TURN_MAX) {
-            if let Some(id) = next(&mut self.dirty)
-                && let Some(conn) = conns.get(id)
-            {
+        let mut chosen = mem::take(&mut self.chosen);
+        chosen.extend(iter::from_fn(|| next(&mut self.dirty)).take(FLUSH_TURN_MAX));
+        if chosen.len() >= SENT_TOGETHER_MIN {
+            let connections = chosen.iter().filter_map(|id| conns.peek(*id)?.link().connection());
+            Connection::send_together(connections);
+        }
+        for id in chosen.drain(..) {
+            if let Some(conn) = conns.get(id) {
                 self.flush(conn, budget);
             }
         }
+        self.chosen = chosen;
         metrics.time(Latency::StageFlush, runtime::since(started));
     }
 

@@ -51,6 +51,11 @@ pub trait ClientLink {
     fn has_peer_closed(&self) -> bool {
         false
     }
+
+    /// Returns the network connection, so that its replies can be sent together with those of others.
+    fn connection(&self) -> Option<&Connection> {
+        None
+    }
 }
 
 impl ClientLink for Connection {
@@ -98,5 +103,9 @@ impl ClientLink for Connection {
 
     fn has_peer_closed(&self) -> bool {
         self.has_peer_closed()
+    }
+
+    fn connection(&self) -> Option<&Connection> {
+        Some(self)
     }
 }

@@ -54,6 +54,12 @@ impl ConnTable {
         self.in_slot(id.slot).filter(|conn| conn.id() == id)
     }
 
+    /// Like [`get`](ConnTable::get), for callers that need several connections at once.
+    pub fn peek(&self, id: ConnId) -> Option<&Conn> {
+        let conn = self.slots.get(id.slot as usize)?.as_ref();
+        conn.filter(|conn| conn.id() == id)
+    }
+
     /// Returns the connection that has a slot now, whatever its generation.
     #[inline]
     pub fn in_slot(&mut self, slot: u32) -> Option<&mut Conn> {
