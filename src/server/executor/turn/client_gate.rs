@@ -251,19 +251,29 @@ mod tests {
         Executor::new(None).unwrap().run(async {
             let gate = Rc::new(ClientGate::default());
             let _rounds = runtime::spawn(Rc::clone(&gate).start_rounds());
-            let history = RefCell::new(Vec::new());
-            let use_round = |name| {
-                history.borrow_mut().push(name);
-                gate.on_turn(ROUND_MIN);
-                history.borrow().len() < 3
+            let history = Rc::new(RefCell::new(Vec::new()));
+            // Each turn uses up a round, and a series goes on until there have been three turns.
+            let turn_of = |name| {
+                let gate = Rc::clone(&gate);
+                let history = Rc::clone(&history);
+                move || {
+                    history.borrow_mut().push(name);
+                    gate.on_turn(ROUND_MIN);
+                    history.borrow().len() < 3
+                }
             };
 
-            let series = async {
-                gate.run_turns(|| use_round("first")).await;
-                gate.run_turns(|| use_round("second")).await;
-            };
-            let other = Rc::clone(&gate).run(async || use_round("other"));
-            future::zip(series, other).await;
+            let all_series = [turn_of("first"), turn_of("second")];
+            let series_gate = Rc::clone(&gate);
+            let series = runtime::spawn(async move {
+                for turn in all_series {
+                    series_gate.run_turns(turn).await;
+                }
+            });
+            let other_turn = turn_of("other");
+            let other = runtime::spawn(Rc::clone(&gate).run(async move || other_turn()));
+            series.await;
+            other.await;
             assert_eq!(history.take(), ["first", "first", "first", "other", "second"]);
         });
     }
