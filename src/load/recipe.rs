@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use futures_channel::oneshot;
-use proto::record::{CreateResponse, GetChildrenResponse};
+use proto::record::{CreateResponse, GetChildrenResponse, Request, SyncRequest};
 
 use crate::plan::{LoadError, RESPONSE_TIMEOUT};
 use crate::session::{Lost, OK, Session, record};
@@ -151,6 +151,17 @@ impl SessionPool {
     /// # Errors
     /// If a connection is lost, or a server does not respond.
     pub async fn prepare_watchers(&self) -> Result<(), LoadError> {
+        // Another session has created the watched znode, so a watcher's server may not have applied that yet.
+        let sync = Request::Sync(SyncRequest { path: Some("/".into()) });
+        let mut replies = Vec::new();
+        for session in self.watcher_sessions() {
+            replies.push(session.post(&sync));
+            session.flush();
+        }
+        for reply in replies {
+            with_timeout(reply).await?;
+        }
+
         let notifications = with_timeout(self.set_watches()).await?;
         self.notifications.replace(notifications);
         Ok(())
