@@ -40,9 +40,9 @@ const SEQUENCE_LEN: usize = 10;
 pub struct SketchEntry<K> {
     /// The path or session.
     pub key: K,
-    /// The number of sampled requests. Each represents [`SAMPLE_INTERVAL`] real ones.
+    /// The estimated number of requests, in units of [`SAMPLE_INTERVAL`].
     pub requests: u64,
-    /// The bytes of those requests and their replies.
+    /// The estimated bytes of those requests and their replies, in the same units.
     pub bytes: u64,
     /// The weight of the entry that this one replaced, which is the maximum overestimate.
     inherited: u64,
@@ -267,8 +267,12 @@ impl RequestSampler {
     /// Returns and clears the samples.
     pub fn take(&mut self) -> TopSamples {
         self.answering = None;
+        let is_interval_stretched = self.next_stride() > 1;
         self.sample_count = 0;
-        self.begin_interval();
+        // An ordinary interval continues. On a quiet server, restarting it at each collection would lose samples.
+        if is_interval_stretched {
+            self.begin_interval();
+        }
         mem::take(&mut self.samples)
     }
 }
@@ -342,6 +346,25 @@ mod tests {
         assert_eq!(path.bytes, path.requests * (100 + 900));
         assert!((9_000..11_000).contains(&path.requests), "{path:?}");
         assert!(sampler.take().paths.entries().is_empty());
+    }
+
+    /// Each collection once restarted the interval, so a quiet server reported about half of its requests.
+    #[test]
+    fn frequent_collections_do_not_lower_the_estimate() {
+        const REQUESTS_PER_COLLECTION: u32 = 5;
+        let mut sampler = RequestSampler::default();
+        let mut sample_count = 0;
+
+        for number in 0..160_000 {
+            if sampler.is_due() {
+                sample_count += 1;
+            }
+            if number % REQUESTS_PER_COLLECTION == 0 {
+                sampler.take();
+            }
+        }
+
+        assert!((9_000..11_000).contains(&sample_count), "{sample_count}");
     }
 
     #[test]
