@@ -207,6 +207,14 @@ impl Roles {
         }
     }
 
+    /// Charges work of a client task that makes no turn to the client gate.
+    #[cold]
+    fn charge_without_turn(&self, took: Duration) {
+        if self.gate.on_turn(took) {
+            self.frontend().metrics.count(Counter::ClientPauses, 1);
+        }
+    }
+
     /// Yields so that the executor can poll for events, if the executor's turns have taken [`ROUND_MAX`] since the
     /// calling task last yielded here. `yielded_at` is the total duration of all turns at that last yield. A task whose
     /// next message is always ready would otherwise never yield.

@@ -14,7 +14,8 @@
 //! work cannot starve them.
 //!
 //! A task's work between its turns is not counted, because it is small: one receive for each connection, which
-//! decrypts about one TLS record. The cryptography of TLS handshakes runs on another thread.
+//! decrypts about one TLS record. A receive that leads to no turn is counted with an estimate. The cryptography of TLS
+//! handshakes runs on another thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -13,6 +13,9 @@
 //! - Readers get their turns in the order in which they became ready, and have one receive or one slice in each.
 //! - A turn reads the clock after its last receive, so no request is dated before its arrival.
 //!
+//! A reader that receives in step 3 keeps that block until its next turn. The memory budget does not count these bytes
+//! yet. They are at most one block, which is less than the budget always allows a connection.
+//!
 //! A connection that ends gets a task again, which sends its last replies and removes it.
 
 mod reader;
@@ -49,6 +52,10 @@ const TURN_BYTES_MAX: usize = BLOCK_BYTES;
 /// A turn starts no further reader after this many units of work. Its fixed cost is negligible by then, and the replies
 /// that are complete should not wait longer.
 const TURN_UNITS_MAX: usize = 128;
+
+/// The estimated time for a receive that leads to no turn: a system call, and perhaps a new task. Measuring it would
+/// add a clock reading to every turn.
+const FRUITLESS_RECEIVE_TIME: Duration = Duration::from_micros(2);
 
 /// The readers of one frontend.
 pub struct Readers {
@@ -140,6 +147,7 @@ impl<'r> Turns<'r> {
     /// Makes a turn that is expected to fit into the client gate's round. Returns whether readers are still waiting.
     fn next(&mut self) -> bool {
         let count = match self.waiting.len() {
+            // One reader always fits, so a lone client does not pay for the estimate.
             1 => 1,
             _ => self.readers.roles.gate.count_fitting(self.time_per_reader),
         };
@@ -155,6 +163,8 @@ impl<'r> Turns<'r> {
         }
 
         let roles = &self.readers.roles;
+        // A small tree is not prefetched, and does not consume this iterator. The readers then stay marked as having
+        // received, which affects only prefetching.
         let received = self.current.iter_mut().filter_map(|reader| reader.take_received());
         roles.frontend().prefetch_received(received);
 
@@ -173,7 +183,10 @@ impl<'r> Turns<'r> {
     fn gather(&mut self, count: usize) {
         let mut gathered_bytes = 0;
         for _ in 0..count {
-            let Some(slot) = self.waiting.pop_front_if(|_| gathered_bytes < TURN_BYTES_MAX) else {
+            if gathered_bytes >= TURN_BYTES_MAX {
+                return;
+            }
+            let Some(slot) = self.waiting.pop_front() else {
                 return;
             };
             // A waker may outlive its reader.
@@ -186,8 +199,11 @@ impl<'r> Turns<'r> {
                 Readiness::Resumed | Readiness::Busy => {
                     gathered_bytes += reader.unhandled_bytes();
                     self.current.push_back(reader);
+                    continue;
                 }
             }
+            // Otherwise thousands of connections that close at once would be read without a poll for events.
+            self.readers.roles.charge_without_turn(FRUITLESS_RECEIVE_TIME);
         }
     }
 

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 
 use config::Define;
+use futures_lite::future;
 use ids::Millis;
 use net::buffer::Pool;
 use net::listener::{ListenAddress, ListenOptions, Listener};
@@ -150,6 +151,27 @@ fn readers_beyond_the_limit_of_work_keep_their_places() {
         let turns = Server::new().handshakes_per_turn(count, &handshake()).await;
         work::set_slice_halvings(0);
         assert_eq!(turns, [units_max, units_max, 1]);
+    });
+}
+
+#[test]
+fn receives_that_lead_to_no_turn_use_up_the_round() {
+    Executor::new(None).unwrap().run(async {
+        let server = Server::new();
+        let count = 3 * TURN_READERS_MAX as u32;
+        let mut clients = Vec::new();
+        for _ in 0..count {
+            clients.push(server.connect(&[]).await);
+        }
+        let mut turns = Turns::new(&server.readers);
+        server.readers.ready.take_all(&mut turns.waiting).await;
+        while turns.next() {}
+
+        drop(clients);
+        turns.waiting.extend(0..count);
+        let series = server.readers.roles.gate.run_turns(|| turns.next());
+        assert!(future::poll_once(series).await.is_none(), "the gate closes");
+        assert!((1..count as usize).contains(&turns.waiting.len()));
     });
 }
 
