@@ -258,8 +258,7 @@ impl Connections {
         mut inbox: ReceiveBuffer,
         tls_mode: PortTlsMode,
     ) {
-        // Box the handshake future, which needs several KiB, so that the long-lived task stays small.
-        if let Err(rejection) = Box::pin(self.tls_handshake(&connection, id, &mut inbox, tls_mode)).await {
+        if let Err(rejection) = self.tls_handshake(&connection, id, &mut inbox, tls_mode).await {
             self.roles.frontend().authenticate(id, Now::read(), |auth, client| {
                 auth.on_tls_rejection(client, &rejection);
             });

@@ -367,7 +367,7 @@ impl Links {
             for bytes in waiting {
                 socket.push(bytes);
             }
-            socket.owes_drained.set(true);
+            socket.request_drained();
             self.flush(&socket);
         }
         self.to_replica.dispatch();

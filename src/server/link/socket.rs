@@ -42,7 +42,7 @@ pub(super) struct Socket {
     /// Whether a task is sending the bytes left over from an earlier flush.
     pub(super) is_flushing: Cell<bool>,
     /// Whether `Drained` must be reported once all queued bytes have been sent.
-    pub(super) owes_drained: Cell<bool>,
+    owes_drained: Cell<bool>,
     /// The reason of the first failed send.
     send_error: RefCell<Option<LinkError>>,
 }
@@ -88,6 +88,21 @@ impl Socket {
     /// Whether events of this socket may still be reported to the replica.
     pub(super) fn is_open(&self) -> bool {
         self.phase.get() == Phase::Open
+    }
+
+    /// Notes that the replica waits for `Drained`.
+    pub(super) fn request_drained(&self) {
+        self.owes_drained.set(true);
+    }
+
+    /// Returns whether `Drained` must be reported now, because the replica waits for it and nothing is left to send. It
+    /// returns true once for each wait.
+    pub(super) fn take_drained(&self) -> bool {
+        let is_due = self.owes_drained.get() && self.is_open() && self.connection.pending_bytes() == 0;
+        if is_due {
+            self.owes_drained.set(false);
+        }
+        is_due
     }
 
     /// Reads once. `is_congested` returns whether the mailbox to the replica is full.

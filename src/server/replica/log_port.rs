@@ -58,14 +58,23 @@ impl<D: Disk> DirectLog for ServerLog<D> {
     }
 }
 
+/// How entries reach the log.
+enum Route {
+    /// The log is on another executor, so all entries are posted.
+    Mailbox,
+    /// The log of a standalone server on this executor. It is always appended to directly.
+    Standalone(Rc<dyn DirectLog>),
+    /// The log of a member on this executor. Only a learner appends to it directly.
+    Member {
+        log: Rc<dyn DirectLog>,
+        /// Whether this turn has appended directly.
+        has_appended: Cell<bool>,
+    },
+}
+
 /// Passes transactions and commands from the replica to the log.
 pub struct LogPort {
-    /// The log of a standalone server, if it is on this executor. It is always appended to directly.
-    log: Option<Rc<dyn DirectLog>>,
-    /// The log of a member, if it is on this executor.
-    member_log: Option<Rc<dyn DirectLog>>,
-    /// Whether this turn has appended to `member_log`.
-    has_appended: Cell<bool>,
+    route: Route,
     to_log: Outlet<ToLog>,
     shared: Arc<Shared>,
     record_len_max: usize,
@@ -87,9 +96,7 @@ impl LogPort {
         record_len_max: usize,
     ) -> LogPort {
         LogPort {
-            log,
-            member_log: None,
-            has_appended: Cell::new(false),
+            route: log.map_or(Route::Mailbox, Route::Standalone),
             to_log,
             shared,
             record_len_max,
@@ -106,8 +113,12 @@ impl LogPort {
         shared: Arc<Shared>,
         record_len_max: usize,
     ) -> LogPort {
+        let route = member_log.map_or(Route::Mailbox, |log| Route::Member {
+            log,
+            has_appended: Cell::new(false),
+        });
         LogPort {
-            member_log,
+            route,
             ..LogPort::new(to_log, None, shared, record_len_max)
         }
     }
@@ -115,7 +126,7 @@ impl LogPort {
     /// Appends a transaction and returns its encoded length. The caller must have checked [`room`](LogPort::room).
     pub fn append(&self, txn: &mut Txn) -> usize {
         monitor::notify(|monitor| monitor.on_appended(txn));
-        let Some(log) = &self.log else {
+        let Route::Standalone(log) = &self.route else {
             let zxid = txn.zxid;
             let mut gathered = self.gathered.borrow_mut();
             return gathered.push(zxid, |out| encode_within(self.record_len_max, txn, out));
@@ -130,11 +141,11 @@ impl LogPort {
     /// Appends an entry that a learner has received. It is posted instead if it would overtake a message, or if it has
     /// to wait for space.
     pub fn append_received(&self, zxid: Zxid, bytes: Bytes) {
-        if let Some(log) = &self.member_log
+        if let Route::Member { log, has_appended } = &self.route
             && self.to_log.is_receiver_idle()
             && log.try_append(zxid, &bytes)
         {
-            self.has_appended.set(true);
+            has_appended.set(true);
             monitor::notify(|monitor| monitor.on_log_command(&ToLog::Entry { zxid, bytes }));
         } else {
             self.post(ToLog::Entry { zxid, bytes });
@@ -164,7 +175,7 @@ impl LogPort {
     /// If `message` is an entry and the log is appended to directly, because entries could then be reordered.
     pub fn post(&self, message: ToLog) {
         assert!(
-            self.log.is_none() || !matches!(message, ToLog::Entry { .. }),
+            !matches!(self.route, Route::Standalone(_)) || !matches!(message, ToLog::Entry { .. }),
             "entries must not be posted to a log that is appended to directly"
         );
         monitor::notify(|monitor| monitor.on_log_command(&message));
@@ -183,17 +194,17 @@ impl LogPort {
     /// If the log is reached through its mailbox, the value may be slightly stale. A write that does not fit then waits
     /// at the log until there is room, and is neither lost nor acknowledged.
     pub fn room(&self) -> LogRoom {
-        match &self.log {
-            Some(log) => log.room(),
-            None => self.shared.log_pressure.room(),
+        match &self.route {
+            Route::Standalone(log) => log.room(),
+            Route::Mailbox | Route::Member { .. } => self.shared.log_pressure.room(),
         }
     }
 
     /// Returns whether [`room`](LogPort::room) is `Out`.
     pub fn is_out_of_room(&self) -> bool {
-        match &self.log {
-            Some(log) => log.is_out_of_room(),
-            None => self.shared.log_pressure.room() == LogRoom::Out,
+        match &self.route {
+            Route::Standalone(log) => log.is_out_of_room(),
+            Route::Mailbox | Route::Member { .. } => self.shared.log_pressure.room() == LogRoom::Out,
         }
     }
 
@@ -211,18 +222,18 @@ impl LogPort {
     pub fn dispatch(&self) {
         self.post_gathered();
         self.to_log.dispatch();
-        if self.has_appended.take() {
-            self.publish_lack_of_room();
+        if let Route::Member { log, has_appended } = &self.route
+            && has_appended.take()
+        {
+            self.publish_lack_of_room(&**log);
         }
     }
 
     /// Publishes that this turn's entries have used up the room, as the log role does for posted entries. All other
     /// changes are left to that role, because it must report them.
-    fn publish_lack_of_room(&self) {
+    fn publish_lack_of_room(&self, log: &dyn DirectLog) {
         let pressure = &self.shared.log_pressure;
-        if let Some(log) = &self.member_log
-            && pressure.room() == LogRoom::Free
-        {
+        if pressure.room() == LogRoom::Free {
             pressure.set_room(log.room());
         }
     }

@@ -17,7 +17,7 @@ impl Links {
     /// Queues bytes for the next flush, or passes them to the heartbeat thread if the socket is not this link's.
     pub(super) fn send(&self, id: SocketId, bytes: Bytes) {
         if let Some(socket) = self.sockets.get_open(id) {
-            socket.owes_drained.set(true);
+            socket.request_drained();
         }
         if let Err(bytes) = self.sockets.push(id, bytes) {
             self.forward_to_heartbeat(ToLink::Send { socket: id, bytes });
@@ -81,8 +81,7 @@ impl Links {
 
     /// Reports `Drained` if the replica waits for it, and the socket has nothing left to send.
     fn report_if_drained(&self, socket: &Socket) {
-        if socket.owes_drained.get() && socket.is_open() && socket.connection.pending_bytes() == 0 {
-            socket.owes_drained.set(false);
+        if socket.take_drained() {
             self.to_replica.post(FromLink::Drained(socket.id));
         }
     }
