@@ -14,19 +14,19 @@ use crate::error::SnapshotError;
 /// The flags of every chunk but the last.
 const NO_FLAGS: u32 = 0;
 
-/// The length of the pieces in which a paced chunk is written. A sync of the log waits until the disk has flushed its
-/// cache, so the sync after a piece takes longer by about the time that the disk needs for that piece.
-const PIECE_LEN: usize = 64 * 1024;
-/// The pause after each piece, which limits a paced writer to 25 MB/s on any disk.
-const PIECE_PAUSE: Duration = Duration::from_micros(2_500);
+/// The length of each write of a paced chunk. A sync of the log waits until the disk has flushed its cache, so the sync
+/// after such a write takes longer by about the time that the disk needs for it.
+const PACED_WRITE_LEN: usize = 64 * 1024;
+/// The pause after each such write, which limits a paced writer to 25 MB/s on any disk.
+const PACED_WRITE_PAUSE: Duration = Duration::from_micros(2_500);
 
 /// How a chunk is written.
 #[derive(Clone, Copy)]
 enum Pace {
     /// With one write.
     FullSpeed,
-    /// In pieces of [`PIECE_LEN`], with a pause after each.
-    InPieces,
+    /// In writes of [`PACED_WRITE_LEN`], with a pause after each.
+    Paced,
 }
 
 /// A snapshot that is being written.
@@ -101,7 +101,7 @@ impl<D: Disk> SnapshotWriter<D> {
         self.add(bytes, Pace::FullSpeed).await
     }
 
-    /// Like [`write`](SnapshotWriter::write), but in small pieces with pauses, so that the log's syncs stay fast.
+    /// Like [`write`](SnapshotWriter::write), but in short writes with pauses, so that the log's syncs stay fast.
     ///
     /// One call pauses for at most one chunk. Small additions are thus written at 25 MB/s, and additions of 1 MB at up
     /// to 100 MB/s.
@@ -112,7 +112,7 @@ impl<D: Disk> SnapshotWriter<D> {
     /// # Cancel safety
     /// As [`write`](SnapshotWriter::write).
     pub async fn write_paced(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        self.add(bytes, Pace::InPieces).await
+        self.add(bytes, Pace::Paced).await
     }
 
     /// Completes the snapshot, makes it durable and gives it its final name. The reader returns `metadata` unchanged.
@@ -215,7 +215,7 @@ impl<D: Disk> SnapshotWriter<D> {
                 let full = std::mem::replace(&mut self.buffer, self.file.buffer(CHUNK_LEN));
                 self.file.write(full, len, offset).await
             }
-            Pace::InPieces => self.write_in_pieces(&self.buffer.as_ref()[..len], offset).await,
+            Pace::Paced => self.write_with_pauses(&self.buffer.as_ref()[..len], offset).await,
         };
         written.map_err(SnapshotError::io("write", &self.tmp))?;
 
@@ -225,12 +225,12 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok(())
     }
 
-    /// Writes `chunk` at `offset`, and pauses after each piece.
-    async fn write_in_pieces(&self, chunk: &[u8], mut offset: u64) -> io::Result<()> {
-        for piece in chunk.chunks(PIECE_LEN) {
-            write_padded(&self.file, piece, offset).await?;
-            offset += piece.len() as u64;
-            self.disk.rest(PIECE_PAUSE).await;
+    /// Writes `chunk` at `offset` in short writes, and pauses after each.
+    async fn write_with_pauses(&self, chunk: &[u8], mut offset: u64) -> io::Result<()> {
+        for bytes in chunk.chunks(PACED_WRITE_LEN) {
+            write_padded(&self.file, bytes, offset).await?;
+            offset += bytes.len() as u64;
+            self.disk.rest(PACED_WRITE_PAUSE).await;
         }
         Ok(())
     }

@@ -30,15 +30,16 @@ pub struct SharedProposals {
 /// The packets of this turn for one connection.
 #[derive(Debug, Default)]
 pub struct SendQueue {
-    pieces: Vec<Piece>,
-    /// Encoded packets that follow `pieces`.
+    spans: Vec<Span>,
+    /// Encoded packets that follow `spans`.
     encoded: Vec<u8>,
     /// The index of the shared proposal that this connection probably gets next.
     next_shared: usize,
 }
 
+/// Consecutive bytes of a queue.
 #[derive(Debug)]
-enum Piece {
+enum Span {
     Own(Bytes),
     /// A range of the bytes of the shared proposals.
     Shared(Range<usize>),
@@ -67,7 +68,7 @@ impl SharedProposals {
 impl SendQueue {
     /// Whether nothing is queued.
     pub fn is_empty(&self) -> bool {
-        self.pieces.is_empty() && self.encoded.is_empty()
+        self.spans.is_empty() && self.encoded.is_empty()
     }
 
     /// Encodes a packet.
@@ -88,33 +89,33 @@ impl SendQueue {
         let (_, packet) = &shared.packets[index];
 
         self.seal_encoded();
-        match self.pieces.last_mut() {
-            Some(Piece::Shared(run)) if run.end == packet.start => run.end = packet.end,
-            _ => self.pieces.push(Piece::Shared(packet.clone())),
+        match self.spans.last_mut() {
+            Some(Span::Shared(run)) if run.end == packet.start => run.end = packet.end,
+            _ => self.spans.push(Span::Shared(packet.clone())),
         }
     }
 
     /// Adds bytes without encoding or copying them.
     pub fn push_raw(&mut self, bytes: Bytes) {
         self.seal_encoded();
-        self.pieces.push(Piece::Own(bytes));
+        self.spans.push(Span::Own(bytes));
     }
 
     /// Empties the queue, and returns its bytes. `proposals` is the result of [`SharedProposals::take`].
     pub fn drain(&mut self, proposals: &Bytes) -> impl Iterator<Item = Bytes> {
         self.seal_encoded();
         self.next_shared = 0;
-        self.pieces.drain(..).map(|piece| match piece {
-            Piece::Own(bytes) => bytes,
-            Piece::Shared(run) => proposals.slice(run),
+        self.spans.drain(..).map(|span| match span {
+            Span::Own(bytes) => bytes,
+            Span::Shared(run) => proposals.slice(run),
         })
     }
 
-    /// Moves the encoded packets to `pieces`, so that bytes queued later cannot overtake them.
+    /// Moves the encoded packets to `spans`, so that bytes queued later cannot overtake them.
     #[inline]
     fn seal_encoded(&mut self) {
         if !self.encoded.is_empty() {
-            self.pieces.push(Piece::Own(take_encoded(&mut self.encoded)));
+            self.spans.push(Span::Own(take_encoded(&mut self.encoded)));
         }
     }
 }
