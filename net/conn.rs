@@ -1,9 +1,9 @@
 //! A TCP connection to a client or peer, shared by several tasks of one executor.
 //!
-//! The reader task awaits `receive`. Any task may append replies to `outbox`. At the end of a turn the server calls
-//! `try_flush`, which sends as much as the socket accepts in one system call. A task that awaits `flush` is needed only
-//! if bytes are left over. Both directions need only `&Connection`, so tasks share an `Rc` instead of read and write
-//! halves.
+//! One reader calls `receive` or `poll_receive`. Any task may append replies to `outbox`. At the end of a turn the
+//! server calls `try_flush`, which sends as much as the socket accepts in one system call. A task that awaits `flush`
+//! is needed only if bytes are left over. Both directions need only `&Connection`, so tasks share an `Rc` instead of
+//! read and write halves.
 //!
 //! Invariant: bytes are sent in the order in which they entered the outbox, because every send takes from the front and
 //! advances it in the same poll. No borrow of the stream or the outbox is held across an await.
@@ -11,7 +11,7 @@
 //! TLS (`handshake`, `tls_stream`) does not change any of this. It only encrypts the bytes that pass through the
 //! socket.
 //!
-//! An idle connection has no buffer. It uses about 1 KiB, including its reader task and the runtime's state.
+//! An idle connection has no buffer. It uses about 1 KiB, including the state of its reader and of the runtime.
 
 mod batch;
 mod handshake;
@@ -313,7 +313,7 @@ impl Connection {
     /// Sends as much as the socket accepts in one system call, without waiting.
     ///
     /// # Errors
-    /// If the connection is broken. The reader task will also notice that.
+    /// If the connection is broken. The reader will also notice that.
     pub fn try_flush(&self) -> io::Result<Flushed> {
         if self.is_flushing.get() {
             return Ok(Flushed::InProgress);
@@ -407,7 +407,7 @@ impl Connection {
         self.is_closed.get()
     }
 
-    /// Closes the connection gracefully after a last reply, within `timeout`. Called by the reader task.
+    /// Closes the connection gracefully after a last reply, within `timeout`. Only the reader may call it.
     ///
     /// Sends the outbox, shuts down the write side, and discards incoming bytes until the peer closes too. Closing a
     /// socket with unread bytes would make the kernel send a reset, which can destroy the last reply on the peer's

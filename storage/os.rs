@@ -44,7 +44,7 @@ use file::is_direct;
 pub use file::{AlignedBuffer, OsBuffer, OsFile};
 use space::SpaceTracker;
 
-/// The space of a removed large file is freed in steps of this size, at the interval below: 400 MB/s.
+/// The space of a removed large file is freed in steps of this size, with the pause below: at most 420 MB/s.
 ///
 /// With the `discard` mount option, a step can occupy the disk for a millisecond per MiB, and a sync of the log waits
 /// for it. The steps are therefore small and frequent.

@@ -213,7 +213,7 @@ names! {
 names! {
     /// Latencies with percentiles. ZooKeeper's are in milliseconds; Ringkeeper's stage latencies are in microseconds.
     Latency {
-        /// From receiving a read to its reply, ms.
+        /// From receiving a read to its reply, including the work for other connections in the same turn, ms.
         Read = "readlatency",
         /// From receiving a write to its reply, ms.
         Update = "updatelatency",

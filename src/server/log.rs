@@ -192,8 +192,8 @@ where
         self.reports.dispatch();
     }
 
-    /// Publishes whether the log can accept writes. A replica on another executor needs this; one on the same executor
-    /// asks the log directly.
+    /// Publishes whether the log can accept writes. Only a standalone server's replica on the same executor does not
+    /// need this, because it asks the log directly.
     fn publish_room(&self) {
         self.log.append_queued();
         if self.shared.log_pressure.set_room(self.log.room()) {

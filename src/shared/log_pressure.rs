@@ -53,6 +53,9 @@ impl LogPressure {
     }
 
     /// Publishes whether the log can take writes, and returns whether that has changed.
+    ///
+    /// Called by the log role. A learner that appends directly also calls it when it has used up the room. It is then
+    /// on the log's executor, so only one thread writes the value.
     pub fn set_room(&self, room: LogRoom) -> bool {
         let is_new = self.room() != room;
         if is_new {

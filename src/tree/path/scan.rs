@@ -8,8 +8,8 @@
 
 const WORD_LEN: usize = size_of::<u64>();
 
-/// Returns whether a path that starts with '/' is certainly valid: it is printable ASCII, and no '/' is last or followed
-/// by '/' or '.'. Nearly all paths pass, unless they are too short to be worth it.
+/// Returns whether a path that starts with '/' is certainly valid: it is printable ASCII, and no '/' is last or
+/// followed by '/' or '.'. Nearly all paths pass, unless they are too short to be worth it.
 pub(super) fn is_plain(path: &[u8]) -> bool {
     let Some(last_start) = path.len().checked_sub(WORD_LEN + 1) else {
         return false;
@@ -50,8 +50,8 @@ pub(super) fn has_nul(path: &[u8]) -> bool {
     is_in(last) || words.iter().any(is_in)
 }
 
-/// Returns the mask of those among the eight bytes after `start` that are not printable ASCII, or are a '/' or '.' after
-/// a '/'.
+/// Returns the mask of those among the eight bytes after `start` that are not printable ASCII, or are a '/' or '.'
+/// after a '/'.
 #[inline]
 fn suspects_after(path: &[u8], start: usize) -> u64 {
     let window = &path[start..][..=WORD_LEN];

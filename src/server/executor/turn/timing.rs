@@ -44,7 +44,7 @@ pub enum Cause {
 impl Cause {
     fn description(self) -> &'static str {
         match self {
-            Cause::Client => "handling a client connection",
+            Cause::Client => "handling client connections",
             Cause::Frontend => "building long replies or checking connections",
             Cause::Replies => "sending replies and notifications",
             Cause::Requests => "ordering requests from another executor",
