@@ -171,8 +171,8 @@ probes! {
     ClientAheadOfServer,
     /// A leader accepts a client that has seen a transaction which a follower has committed early.
     ClientAheadOfLeader,
-    /// A leader postpones an operator's `close-session` until it has applied what it has committed.
-    CloseSessionWaitsForTree,
+    /// A leader postpones an operator's request until it has applied what it has committed.
+    ControlWaitsForTree,
     /// A leader orders a fence for a session that another learner owns, and notifies that learner.
     FenceDismissesLearner,
     /// A session moves again while the leader's reply to a learner waits for the fence.

@@ -33,6 +33,8 @@ use refusal::{Program, Refusal};
 const REPLY_TIMEOUT_MS: i64 = 3_000;
 /// The most unanswered status requests of one member's clients. Each visits all connections of a member.
 const STATUS_REQUESTS_MAX: usize = 16;
+/// The most postponed requests. Further ones are handled at once, with a tree that may lack the newest commits.
+const POSTPONED_MAX: usize = 64;
 /// The frontend that collects the status and writes the audit log for control requests. Every server has this one.
 const CONTROL_FRONTEND: u16 = 0;
 
@@ -42,21 +44,19 @@ pub struct Controls {
     last_number: i64,
     /// The requests, oldest first.
     waiting: Vec<PendingCall>,
-    /// Other members' requests that wait for the tree, oldest first. They usually wait only until the next tick.
-    postponed: VecDeque<PostponedClose>,
+    /// Other members' requests that wait for the tree, oldest first. They are handled at the next tick.
+    postponed: VecDeque<PostponedRequest>,
 }
 
-/// A request to close a session, which has reached the leader before the leader has applied all that it has committed.
+/// A request for a change, which has reached the leader before the leader has applied all that it has committed.
 ///
-/// The operator may have seen the session or its ephemeral znodes at a follower that has committed them early. That
-/// follower's ACK precedes the request, so the leader has committed them too, but perhaps only in this turn.
+/// The operator may have seen a session, its ephemeral znodes or a new ACL at a follower that has committed them early.
+/// That follower's ACK precedes the request, so the leader has committed them too, but perhaps only in this turn.
 #[derive(Debug)]
-struct PostponedClose {
+struct PostponedRequest {
     /// The transaction that the tree must have.
     awaited: Zxid,
     envelope: ControlEnvelope,
-    session: SessionId,
-    is_dry_run: bool,
 }
 
 /// A request that waits for its reply.
@@ -114,13 +114,24 @@ impl Controls {
         }
     }
 
-    /// Executes the postponed requests whose transactions have been applied.
+    /// Like [`route`](Controls::route), for an envelope from another member. A leader may postpone it.
+    pub fn on_received(&mut self, requests: &mut Requests<'_>, envelope: ControlEnvelope) {
+        let awaited = requests.db.committed();
+        let is_unapplied = requests.db.tree().borrow().last_zxid() < awaited;
+        let must_wait = requests.state.leads() && is_unapplied && asks_for_change(&envelope.message);
+        if must_wait && self.postponed.len() < POSTPONED_MAX {
+            Probe::ControlWaitsForTree.reach();
+            self.postponed.push_back(PostponedRequest { awaited, envelope });
+        } else {
+            self.route(requests, envelope);
+        }
+    }
+
+    /// Handles the postponed requests whose transactions have been applied.
     pub fn resume_postponed(&mut self, requests: &mut Requests<'_>) {
         let applied = requests.db.tree().borrow().last_zxid();
-        while let Some(close) = self.postponed.pop_front_if(|close| close.awaited <= applied) {
-            let result = close_session(requests, &close.envelope, close.session, close.is_dry_run);
-            let reply = result.unwrap_or_else(|refusal| refused(&refusal));
-            self.route(requests, close.envelope.answer(reply));
+        while let Some(request) = self.postponed.pop_front_if(|request| request.awaited <= applied) {
+            self.route(requests, request.envelope);
         }
     }
 
@@ -179,18 +190,7 @@ impl Controls {
                 }
             }
             ControlRequest::CloseSession { session, is_dry_run } => {
-                let session = SessionId::new(session);
-                if let Some(awaited) = unapplied_commit(requests, envelope) {
-                    Probe::CloseSessionWaitsForTree.reach();
-                    self.postponed.push_back(PostponedClose {
-                        awaited,
-                        envelope: envelope.clone(),
-                        session,
-                        is_dry_run,
-                    });
-                    return Ok(());
-                }
-                let reply = close_session(requests, envelope, session, is_dry_run)?;
+                let reply = close_session(requests, envelope, SessionId::new(session), is_dry_run)?;
                 self.route(requests, envelope.answer(reply));
             }
         }
@@ -229,12 +229,12 @@ impl Controls {
     }
 }
 
-/// Returns the last commit, if this member leads and has not applied it, and `envelope` comes from another member.
-fn unapplied_commit(requests: &Requests<'_>, envelope: &ControlEnvelope) -> Option<Zxid> {
-    let is_relayed_to_leader = requests.state.leads() && envelope.from != own_id(requests);
-    let committed = requests.db.committed();
-    let is_unapplied = requests.db.tree().borrow().last_zxid() < committed;
-    (is_relayed_to_leader && is_unapplied).then_some(committed)
+/// Returns whether `message` is a request other than one for the status.
+fn asks_for_change(message: &ControlMessage) -> bool {
+    match message {
+        ControlMessage::Request { request, .. } => !matches!(request, ControlRequest::Status { .. }),
+        ControlMessage::Reply { .. } => false,
+    }
 }
 
 /// Returns the member that can close `session`.

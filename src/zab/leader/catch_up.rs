@@ -66,13 +66,15 @@ impl Leader {
 
     /// Starts to synchronise a learner that has sent ACKEPOCH.
     pub(super) fn begin_sync(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
-        let handler = &self.handlers[&link];
-        if self.is_foreign(handler.sid) {
+        if self.is_foreign(self.handlers[&link].sid) {
             // The learner has another ensemble's data, but was admitted because this ensemble's id was not known yet.
             // When it reconnects, `admit` sends it the id and rejects it.
             return self.close(link, CloseReason::OtherEnsemble, out);
         }
 
+        self.commit_reported(history, link, out);
+
+        let handler = &self.handlers[&link];
         // A learner requests a snapshot by sending zxid 0 and no epoch.
         let wants_snapshot = handler.current_epoch.is_none() && handler.last == Zxid::ZERO;
         // An abstaining Java learner sends the zxid -1.

@@ -104,6 +104,7 @@ pub struct Leader {
     new_id: EnsembleId,
     /// The last proposal that a quorum is known to have on disk.
     committed: Zxid,
+    /// How far each follower may have committed early.
     reports: early_commit::DurableReports,
     /// The deadline of the current phase, until the leader is active.
     deadline: Millis,

@@ -41,7 +41,6 @@ impl Leader {
 
         if self.phase != Phase::AwaitingPromises {
             // The epoch already has its quorum.
-            self.commit_reported(history, link, out);
             self.begin_sync(history, link, out);
         } else if let Some(current_epoch) = current_epoch
             && !abstains

@@ -393,7 +393,7 @@ impl ZabHandler<'_> {
         let is_from_leader = self.member.leader_link() == Some(link);
         let is_for_this_learner = is_from_leader && envelope.to == wire_id(self.member.me());
         if is_for_this_learner || self.member.is_serving(link) {
-            self.with_requests(|requests, controls| controls.route(requests, envelope));
+            self.with_requests(|requests, controls| controls.on_received(requests, envelope));
         }
     }
 
