@@ -250,7 +250,11 @@ impl Options {
     }
 
     fn run_zab(mut self) -> Result<ExitCode, String> {
-        let bugs = [ServerBug::ForgedConfirmation, ServerBug::TrustsStaleList];
+        let bugs = [
+            ServerBug::ForgedConfirmation,
+            ServerBug::ForgedReport,
+            ServerBug::TrustsStaleList,
+        ];
         let bug = self.bug(bugs.map(with_name))?;
         if bug == Some(ServerBug::TrustsStaleList) {
             self.profile = Profile::Members;

@@ -129,6 +129,8 @@ pub struct Setup {
 pub enum ServerBug {
     /// The network [forges](forger) the followers' confirmations.
     ForgedConfirmation,
+    /// The network adds a DURABLE to each proposal, so that a follower commits without its leader's report.
+    ForgedReport,
     /// Servers take the configured member list as the committed one.
     TrustsStaleList,
 }

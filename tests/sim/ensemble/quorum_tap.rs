@@ -1,9 +1,11 @@
 //! Extracts a learner's promises and acknowledgements from the bytes on its connection to the leader. This does not
 //! rely on the learner's own account of what it sent.
 
+use codec::quorum::{PeerPacket, encode};
 use proto::opcode::OpCode;
 use proto::quorum::payload::{Capabilities, LearnerInfo, RequestData};
 use proto::quorum::{Decoder, Limits, RawPacket, encode_head, kind};
+use zab::message::Packet;
 
 use crate::check::event::{CheckEvent, Promise};
 use crate::model::Zxid;
@@ -32,6 +34,8 @@ pub struct QuorumTap {
     pub has_adopted: bool,
     /// Whether the learner has announced that it can commit early.
     commits_early: bool,
+    /// Whether the leader has sent UPTODATE.
+    is_up_to_date: bool,
 }
 
 /// Splits a stream into packets.
@@ -73,6 +77,7 @@ impl QuorumTap {
             has_abstained: false,
             has_adopted: false,
             commits_early: false,
+            is_up_to_date: false,
         }
     }
 
@@ -86,6 +91,7 @@ impl QuorumTap {
         while let Some(packet) = packets.next() {
             match packet.kind {
                 kind::LEADER_INFO => self.epoch = Some(epoch_of(packet.zxid)),
+                kind::UP_TO_DATE => self.is_up_to_date = true,
                 kind::PROPOSAL => self.proposed = packet.zxid,
                 kind::DURABLE | kind::SYNC_AFTER => {
                     assert!(
@@ -100,6 +106,18 @@ impl QuorumTap {
                 _ => {}
             }
         }
+    }
+
+    /// Returns a DURABLE for the last proposal, if the learner would accept one after the bytes so far.
+    pub fn forge_report(&self) -> Option<Vec<u8>> {
+        let is_between_packets = self.from_leader.as_ref()?.received.is_empty();
+        if !is_between_packets || !self.commits_early || !self.is_up_to_date || self.proposed == 0 {
+            return None;
+        }
+        let zxid = ids::Zxid::from_wire(self.proposed);
+        let mut bytes = Vec::new();
+        encode(&PeerPacket::Zab(Packet::Durable { zxid }), &mut bytes);
+        Some(bytes)
     }
 
     /// Returns whether the learner has yet to send its first packet.

@@ -22,7 +22,7 @@ use super::monitor::ServerMonitor;
 use super::operator::Start;
 use super::program::{Program, Tap};
 use super::quorum_tap::{self, QuorumTap};
-use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, Setup, log_capture, remedy};
+use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, ServerBug, Setup, log_capture, remedy};
 use crate::check::event::{CheckEvent, Chore};
 use crate::faults::Fault;
 use crate::files::{FileReader, OnDisk};
@@ -45,6 +45,8 @@ pub struct Server {
     stop: Stop,
     tap: ServerTap,
     sync_break_percent: usize,
+    /// Whether the run has [`ServerBug::ForgedReport`].
+    forges_reports: bool,
 }
 
 /// Follows the server's files, and its connections to its leaders.
@@ -96,6 +98,7 @@ impl Server {
             stop,
             tap: ServerTap::new(monitor, &start.data_dir, setup),
             sync_break_percent: setup.sync_break_percent,
+            forges_reports: setup.bug == Some(ServerBug::ForgedReport),
         };
         server.run(context);
         server
@@ -138,12 +141,15 @@ impl Server {
     }
 
     /// Handles an event.
-    pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
+    pub fn on_event(&mut self, mut event: Event<()>, context: &mut Context<'_, Process>) {
         let mut joining_conn = None;
-        if let Event::Bytes { conn, bytes } = &event
+        if let Event::Bytes { conn, bytes } = &mut event
             && let Some(tap) = self.tap.quorum_taps.get_mut(conn)
         {
             tap.on_leader_bytes(bytes);
+            if self.forges_reports {
+                bytes.extend(tap.forge_report().unwrap_or_default());
+            }
             if !tap.has_adopted && !context.is_quiet() {
                 joining_conn = Some(*conn);
             }

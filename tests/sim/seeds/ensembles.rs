@@ -62,6 +62,18 @@ fn a_forged_confirmation_is_found_as_a_stale_sync() {
 }
 
 #[test]
+fn a_commit_without_the_leaders_report_is_found_as_a_missing_quorum() {
+    let trial = ServerBugTrial {
+        profile: Profile::Calm,
+        bug: ServerBug::ForgedReport,
+    };
+    let known_seed = 1;
+    let found = find_bug(&trial, known_seed, 1..=50);
+    let (seed, message) = found.expect("a follower commits what only its own disk has");
+    assert!(message.starts_with("quorum"), "seed {seed}: {message}");
+}
+
+#[test]
 fn a_member_that_trusts_a_stale_list_is_found() {
     let trial = ServerBugTrial {
         profile: Profile::Members,
