@@ -34,7 +34,7 @@ const MAGIC: &[u8; 8] = b"ringsnap";
 const TRAILER_MAGIC: &[u8; 8] = b"ringtail";
 const FOOTER_MAGIC: &[u8; 8] = b"ringfoot";
 const VERSION: u32 = 1;
-/// The length of a chunk with its header, in bytes. No write is longer, which bounds the delay for other I/O.
+/// The length of a chunk with its header, in bytes. Each write is one chunk, which bounds the delay for other I/O.
 pub const CHUNK_LEN: usize = 256 * 1024;
 const CHUNK_HEADER_LEN: usize = 16;
 const CHUNK_LAST: u32 = 1;

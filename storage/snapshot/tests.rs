@@ -51,26 +51,6 @@ fn load(disk: &MemDisk) -> Result<Option<Loaded<Vec<u8>>>, SnapshotError> {
 }
 
 #[test]
-fn a_paced_writer_writes_the_same_file_in_more_pieces() {
-    let payload = payload(3 * CHUNK_LEN + 5000);
-    let plain = disk();
-    block_on(write(&plain, 9, &payload)).unwrap();
-
-    let paced = disk();
-    let mut writer = block_on(SnapshotWriter::create(paced.clone(), &dir(), 9)).unwrap();
-    // The first call fills one chunk, and the second fills two, of which it paces only one.
-    let (first, second) = payload.split_at(CHUNK_LEN);
-    block_on(writer.write_paced(first)).unwrap();
-    block_on(writer.write_paced(second)).unwrap();
-    block_on(writer.finish(&9_u64.to_le_bytes())).unwrap();
-
-    let path = dir().join(name(9));
-    assert!(paced.bytes(&path).unwrap() == plain.bytes(&path).unwrap());
-    let further_writes_per_paced_chunk = 3;
-    assert_eq!(paced.recorded(), plain.recorded() + 2 * further_writes_per_paced_chunk);
-}
-
-#[test]
 fn every_length_survives_a_round_trip_with_its_metadata() {
     let chunk = CHUNK_LEN - CHUNK_HEADER_LEN;
     for len in [

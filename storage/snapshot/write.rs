@@ -1,8 +1,6 @@
 //! Writes a snapshot: collects bytes into chunks, writes each full chunk, and renames the file at the end.
 
-use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use super::{
     CHUNK_HEADER_LEN, CHUNK_LAST, CHUNK_LEN, FOOTER_LEN, FOOTER_MAGIC, MAGIC, METADATA_LEN_MAX, TMP_SUFFIX,
@@ -13,21 +11,6 @@ use crate::error::SnapshotError;
 
 /// The flags of every chunk but the last.
 const NO_FLAGS: u32 = 0;
-
-/// The length of each write of a paced chunk. A sync of the log waits until the disk has flushed its cache, so the sync
-/// after such a write takes longer by about the time that the disk needs for it.
-const PACED_WRITE_LEN: usize = 64 * 1024;
-/// The pause after each such write, which limits a paced writer to 25 MB/s on any disk.
-const PACED_WRITE_PAUSE: Duration = Duration::from_micros(2_500);
-
-/// How a chunk is written.
-#[derive(Clone, Copy)]
-enum Pace {
-    /// With one write.
-    FullSpeed,
-    /// In writes of [`PACED_WRITE_LEN`], with a pause after each.
-    Paced,
-}
 
 /// A snapshot that is being written.
 ///
@@ -97,22 +80,18 @@ impl<D: Disk> SnapshotWriter<D> {
     ///
     /// # Cancel safety
     /// Not cancel safe: a chunk may be lost, so drop the writer too.
-    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        self.add(bytes, Pace::FullSpeed).await
-    }
-
-    /// Like [`write`](SnapshotWriter::write), but in short writes with pauses, so that the log's syncs stay fast.
-    ///
-    /// One call pauses for at most one chunk. Small additions are thus written at 25 MB/s, and additions of 1 MB at up
-    /// to 100 MB/s.
-    ///
-    /// # Errors
-    /// As [`write`](SnapshotWriter::write).
-    ///
-    /// # Cancel safety
-    /// As [`write`](SnapshotWriter::write).
-    pub async fn write_paced(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        self.add(bytes, Pace::Paced).await
+    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
+        while !bytes.is_empty() {
+            if self.used == CHUNK_LEN {
+                self.flush(NO_FLAGS).await?;
+            }
+            let len = bytes.len().min(CHUNK_LEN - self.used);
+            let (now, later) = bytes.split_at(len);
+            self.buffer.as_mut()[self.used..self.used + len].copy_from_slice(now);
+            self.used += len;
+            bytes = later;
+        }
+        Ok(())
     }
 
     /// Completes the snapshot, makes it durable and gives it its final name. The reader returns `metadata` unchanged.
@@ -153,26 +132,10 @@ impl<D: Disk> SnapshotWriter<D> {
         self.payload_len + (self.used - CHUNK_HEADER_LEN) as u64
     }
 
-    /// Adds bytes. Writes the first chunk that they fill at `pace`, and any further ones at full speed.
-    async fn add(&mut self, mut bytes: &[u8], mut pace: Pace) -> Result<(), SnapshotError> {
-        while !bytes.is_empty() {
-            if self.used == CHUNK_LEN {
-                self.flush(NO_FLAGS, pace).await?;
-                pace = Pace::FullSpeed;
-            }
-            let len = bytes.len().min(CHUNK_LEN - self.used);
-            let (now, later) = bytes.split_at(len);
-            self.buffer.as_mut()[self.used..self.used + len].copy_from_slice(now);
-            self.used += len;
-            bytes = later;
-        }
-        Ok(())
-    }
-
     /// Writes the last chunk and the trailer, and makes the file durable under its final name.
     async fn complete(&mut self, metadata: &[u8]) -> Result<(), SnapshotError> {
         let last_used = self.used;
-        self.flush(CHUNK_LAST, Pace::FullSpeed).await?;
+        self.flush(CHUNK_LAST).await?;
 
         let last_chunk_at = BLOCK as u64 + u64::from(self.chunks - 1) * CHUNK_LEN as u64;
         let trailer_at = last_chunk_at + block_up(last_used as u64);
@@ -194,7 +157,7 @@ impl<D: Disk> SnapshotWriter<D> {
     }
 
     /// Writes the current chunk and starts a new one.
-    async fn flush(&mut self, flags: u32, pace: Pace) -> Result<(), SnapshotError> {
+    async fn flush(&mut self, flags: u32) -> Result<(), SnapshotError> {
         let payload_len = self.used - CHUNK_HEADER_LEN;
         let len = block_up(self.used as u64) as usize;
         let chunk = &mut self.buffer.as_mut()[..len];
@@ -209,29 +172,16 @@ impl<D: Disk> SnapshotWriter<D> {
         );
         chunk[0..4].copy_from_slice(&self.chain.to_le_bytes());
 
+        let full = std::mem::replace(&mut self.buffer, self.file.buffer(CHUNK_LEN));
         let offset = BLOCK as u64 + u64::from(self.chunks) * CHUNK_LEN as u64;
-        let written = match pace {
-            Pace::FullSpeed => {
-                let full = std::mem::replace(&mut self.buffer, self.file.buffer(CHUNK_LEN));
-                self.file.write(full, len, offset).await
-            }
-            Pace::Paced => self.write_with_pauses(&self.buffer.as_ref()[..len], offset).await,
-        };
-        written.map_err(SnapshotError::io("write", &self.tmp))?;
+        self.file
+            .write(full, len, offset)
+            .await
+            .map_err(SnapshotError::io("write", &self.tmp))?;
 
         self.chunks += 1;
         self.payload_len += payload_len as u64;
         self.used = CHUNK_HEADER_LEN;
-        Ok(())
-    }
-
-    /// Writes `chunk` at `offset` in short writes, and pauses after each.
-    async fn write_with_pauses(&self, chunk: &[u8], mut offset: u64) -> io::Result<()> {
-        for bytes in chunk.chunks(PACED_WRITE_LEN) {
-            write_padded(&self.file, bytes, offset).await?;
-            offset += bytes.len() as u64;
-            self.disk.rest(PACED_WRITE_PAUSE).await;
-        }
         Ok(())
     }
 

@@ -25,6 +25,14 @@ use tree::tree::Tree;
 use super::log_port::LogPort;
 use crate::mailbox::messages::ToLog;
 
+/// The writer pauses for `PAUSE` after this many bytes, which limits it to 25 MB/s on any disk.
+///
+/// The limit protects the latency of the log: snapshots bypass the page cache, and every log sync waits until the disk
+/// has flushed its own cache, including the snapshot's bytes. A znode with more data than this causes only one pause,
+/// so znodes of 1 MB are written at up to 100 MB/s.
+const PAUSE_AFTER_BYTES: usize = 256 * 1024;
+const PAUSE: Duration = Duration::from_millis(10);
+
 /// The most by which the log's growth since the start of a snapshot may exceed the bytes of that snapshot written so
 /// far. Beyond it, the writer *catches up*: it does not pause, and its slices are [`CATCH_UP_FACTOR`] times as large.
 /// Otherwise a restart would spend far longer on the log than on the snapshot.
@@ -429,6 +437,7 @@ async fn write_items<D: Disk>(
     guard: &SnapshotGuard<'_>,
 ) -> Result<Outcome, WriteError> {
     let mut encoder = Encoder::new(head.sessions);
+    let mut bytes_since_pause = 0;
     let mut written = 0;
     loop {
         if guard.is_abandoned() {
@@ -447,16 +456,18 @@ async fn write_items<D: Disk>(
         if progress.done {
             break;
         }
-        if must_hurry {
-            writer.write(encoder.bytes()).await?;
-        } else {
-            writer.write_paced(encoder.bytes()).await?;
-        }
+        writer.write(encoder.bytes()).await?;
 
+        bytes_since_pause += encoder.bytes().len();
         written += encoder.bytes().len() as u64;
         guard.control.space.written_bytes.set(written);
         encoder.clear();
-        disk.rest(YIELD_TIME).await;
+        if bytes_since_pause >= PAUSE_AFTER_BYTES && !must_hurry {
+            bytes_since_pause = 0;
+            disk.rest(PAUSE).await;
+        } else {
+            disk.rest(YIELD_TIME).await;
+        }
     }
 
     encoder.end();
