@@ -10,9 +10,9 @@
 //! - The promised epoch and the adopted epoch never decrease.
 //! - A member that has adopted an epoch has that epoch's initial history, unless the leader of a later epoch truncated
 //!   it.
-//! - A member keeps every committed transaction that it has acknowledged. The exception is a transaction that was
-//!   uncommitted when the member connected: the leader may truncate that one from the member's log, even if the leader
-//!   commits it with other members in the meantime.
+//! - A member keeps every committed transaction that it has acknowledged. The exception is a transaction of the
+//!   leader's own epoch that neither the leader nor the member had committed when the member connected. The leader may
+//!   truncate that one from the member's log, even if it is committed with other members, early or in the meantime.
 
 use std::collections::BTreeMap;
 
@@ -41,8 +41,10 @@ struct MemberPromises {
     adopted: u32,
     /// The member has acknowledged everything up to this zxid.
     acknowledged: Zxid,
-    /// The last acknowledged zxid that was committed when the member connected to its leader. No truncation may
-    /// remove it.
+    /// The last transaction that the member has applied as committed, in any of its runs.
+    committed: Zxid,
+    /// The last acknowledged zxid that the member or its leader knew to be committed when they connected. No truncation
+    /// may remove it.
     kept: Zxid,
     /// The member's last zxid when it began to adopt the epoch of its current leader.
     last_at_adoption: Option<Zxid>,
@@ -132,8 +134,8 @@ impl Promises {
         Ok(())
     }
 
-    /// Checks that a member's disk still has the transactions that the member has acknowledged and that were committed
-    /// when it connected.
+    /// Checks that a member's disk still has the transactions that the member has acknowledged and that were known to
+    /// be committed when it connected.
     ///
     /// # Errors
     /// If the disk has lost one of them, although no fault has damaged it.
@@ -171,6 +173,7 @@ impl Promises {
     /// If it has promised a later epoch, or if its disk lacks the promise or the history that it reports.
     pub fn on_promise(&mut self, member: NodeId, promise: Promise, history: &History) -> Result<(), String> {
         let Promise { epoch, last, .. } = promise;
+        let known_committed = self.known_committed(member, promise);
         let promises = self.members.entry(member).or_default();
         if epoch < promises.promised {
             return Err(format!(
@@ -206,11 +209,26 @@ impl Promises {
         promises.kept = if is_deposed {
             0
         } else {
-            history.last_upto(promises.acknowledged)
+            history.last_upto(promises.acknowledged.min(known_committed))
         };
         promises.last_at_adoption = None;
         promises.logged_members = None;
         Ok(())
+    }
+
+    /// Returns the zxid up to which `member` or the leader that receives its `promise` knows of every commit.
+    ///
+    /// A leader has all commits of earlier epochs. In its own epoch, a third member may have committed more, early.
+    fn known_committed(&self, member: NodeId, promise: Promise) -> Zxid {
+        let committed_by = |node| self.members.get(&node).map_or(0, |promises| promises.committed);
+        let known_to_leader = committed_by(promise.leader).max(start_of_epoch(promise.epoch));
+        known_to_leader.max(committed_by(member))
+    }
+
+    /// Records that a member regards the history up to `zxid` as committed.
+    pub fn on_committed(&mut self, member: NodeId, zxid: Zxid) {
+        let promises = self.members.entry(member).or_default();
+        promises.committed = promises.committed.max(zxid);
     }
 
     /// Records that a member acknowledges everything up to `zxid`, or the initial history of its epoch if the counter
@@ -265,7 +283,7 @@ impl Promises {
     /// Records that the leader has told a member to truncate everything after `last`.
     ///
     /// # Errors
-    /// If that removes a transaction that was committed when the member connected.
+    /// If that removes a transaction that the member or the leader knew to be committed when they connected.
     pub fn on_truncation(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
         let promises = self.members.entry(member).or_default();
         if last < promises.kept {

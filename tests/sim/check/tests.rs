@@ -203,6 +203,26 @@ fn a_commit_needs_the_disks_of_a_quorum_and_keeps_them() {
 }
 
 #[test]
+fn a_returning_follower_may_drop_only_what_neither_it_nor_its_leader_has_committed() {
+    let truncation_after_commit_by = |member| {
+        [
+            (LEADER, proposal(Change::Nothing)),
+            (LEADER, logged_on_disk(FIRST_ZXID)),
+            (FOLLOWER, logged_on_disk(FIRST_ZXID)),
+            (CANDIDATE, logged_on_disk(FIRST_ZXID)),
+            (CANDIDATE, CheckEvent::Acknowledged(FIRST_ZXID)),
+            (member, commit()),
+            (CANDIDATE, promise(1, LEADER)),
+            (CANDIDATE, CheckEvent::Truncates(EMPTY)),
+            (CANDIDATE, logged_on_disk(EMPTY)),
+        ]
+    };
+    assert_eq!(failed_check(truncation_after_commit_by(FOLLOWER)), None);
+    assert_eq!(failed_check(truncation_after_commit_by(LEADER)).unwrap(), "promises");
+    assert_eq!(failed_check(truncation_after_commit_by(CANDIDATE)).unwrap(), "promises");
+}
+
+#[test]
 fn a_reconfig_needs_a_quorum_of_both_lists() {
     // The new list keeps only the leader, and adds the outsider and one more server.
     let change = || Change::Members(members(&[1, 4, 5]));
