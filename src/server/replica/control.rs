@@ -8,13 +8,12 @@
 //! repeated. Every member that a change passes through checks the client's permission. An envelope is sent only to a
 //! member that has announced the capability, because any other would disconnect.
 
+mod postponed;
 mod refusal;
 mod transfer;
 
-use std::collections::VecDeque;
-
 use codec::quorum::PeerPacket;
-use ids::{Millis, SessionId, Sid, Zxid};
+use ids::{Millis, SessionId, Sid};
 use probe::Probe;
 use proto::quorum::payload::Capabilities;
 use proto::record::{ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
@@ -27,14 +26,13 @@ use super::member::Member;
 use super::requests::Requests;
 use super::sessions::local::is_created_by;
 use crate::mailbox::messages::{ControlCall, ToFrontend};
+use postponed::Postponed;
 use refusal::{Program, Refusal};
 
 /// How long a member waits for another member's reply, in ms.
 const REPLY_TIMEOUT_MS: i64 = 3_000;
 /// The most unanswered status requests of one member's clients. Each visits all connections of a member.
 const STATUS_REQUESTS_MAX: usize = 16;
-/// The most postponed requests. Further ones are handled at once, with a tree that may lack the newest commits.
-const POSTPONED_MAX: usize = 64;
 /// The frontend that collects the status and writes the audit log for control requests. Every server has this one.
 const CONTROL_FRONTEND: u16 = 0;
 
@@ -44,19 +42,8 @@ pub struct Controls {
     last_number: i64,
     /// The requests, oldest first.
     waiting: Vec<PendingCall>,
-    /// Other members' requests that wait for the tree, oldest first. They are handled at the next tick.
-    postponed: VecDeque<PostponedRequest>,
-}
-
-/// A request for a change, which has reached the leader before the leader has applied all that it has committed.
-///
-/// The operator may have seen a session, its ephemeral znodes or a new ACL at a follower that has committed them early.
-/// That follower's ACK precedes the request, so the leader has committed them too, but perhaps only in this turn.
-#[derive(Debug)]
-struct PostponedRequest {
-    /// The transaction that the tree must have.
-    awaited: Zxid,
-    envelope: ControlEnvelope,
+    /// Other members' requests that wait for the tree. They are handled at the next tick.
+    postponed: Postponed,
 }
 
 /// A request that waits for its reply.
@@ -119,9 +106,9 @@ impl Controls {
         let awaited = requests.db.committed();
         let is_unapplied = requests.db.tree().borrow().last_zxid() < awaited;
         let must_wait = requests.state.leads() && is_unapplied && asks_for_change(&envelope.message);
-        if must_wait && self.postponed.len() < POSTPONED_MAX {
+        if must_wait && self.postponed.has_room() {
             Probe::ControlWaitsForTree.reach();
-            self.postponed.push_back(PostponedRequest { awaited, envelope });
+            self.postponed.push(envelope, awaited);
         } else {
             self.route(requests, envelope);
         }
@@ -130,8 +117,8 @@ impl Controls {
     /// Handles the postponed requests whose transactions have been applied.
     pub fn resume_postponed(&mut self, requests: &mut Requests<'_>) {
         let applied = requests.db.tree().borrow().last_zxid();
-        while let Some(request) = self.postponed.pop_front_if(|request| request.awaited <= applied) {
-            self.route(requests, request.envelope);
+        while let Some(envelope) = self.postponed.pop_due(applied) {
+            self.route(requests, envelope);
         }
     }
 

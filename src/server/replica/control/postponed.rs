@@ -1,0 +1,81 @@
+//! The requests for a change that have reached the leader before the leader has applied all that it has committed.
+//!
+//! The operator may have seen a session, its ephemeral znodes or a new ACL at a follower that has committed them early.
+//! That follower's ACK precedes the request, so the leader has committed them too, but perhaps only in this turn.
+//!
+//! A request needs no deadline here. It waits only for transactions that are committed, and a client whose request
+//! times out is told that the request may still execute.
+
+use std::collections::VecDeque;
+
+use ids::Zxid;
+use proto::record::ControlEnvelope;
+
+/// The most postponed requests. Further ones are handled at once, with a tree that may lack the newest commits.
+const POSTPONED_MAX: usize = 64;
+
+/// The requests that wait for the tree, oldest first.
+#[derive(Debug, Default)]
+pub struct Postponed {
+    requests: VecDeque<PostponedRequest>,
+}
+
+#[derive(Debug)]
+struct PostponedRequest {
+    /// The transaction that the tree must have.
+    awaited: Zxid,
+    envelope: ControlEnvelope,
+}
+
+impl Postponed {
+    /// Returns whether another request may be postponed.
+    pub fn has_room(&self) -> bool {
+        self.requests.len() < POSTPONED_MAX
+    }
+
+    /// Postpones a request until the tree has the transaction `awaited`.
+    pub fn push(&mut self, envelope: ControlEnvelope, awaited: Zxid) {
+        self.requests.push_back(PostponedRequest { awaited, envelope });
+    }
+
+    /// Removes the oldest request, if a tree with the transactions up to `applied` can handle it.
+    pub fn pop_due(&mut self, applied: Zxid) -> Option<ControlEnvelope> {
+        let request = self.requests.pop_front_if(|request| request.awaited <= applied)?;
+        Some(request.envelope)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ids::Epoch;
+    use proto::record::{ControlMessage, ControlReply};
+
+    use super::*;
+
+    fn envelope(number: i64) -> ControlEnvelope {
+        let reply = ControlReply::Refused { reason: String::new() };
+        ControlEnvelope {
+            from: 1,
+            to: 2,
+            number,
+            list_len_max: 0,
+            message: ControlMessage::Reply { reply },
+        }
+    }
+
+    #[test]
+    fn a_full_queue_has_room_again_once_its_oldest_request_is_due() {
+        let mut postponed = Postponed::default();
+        for counter in 1..=POSTPONED_MAX as u32 {
+            assert!(postponed.has_room());
+            postponed.push(envelope(counter.into()), Zxid::new(Epoch::new(1), counter));
+        }
+        assert!(!postponed.has_room());
+        assert_eq!(postponed.pop_due(Zxid::ZERO), None);
+
+        let applied = Zxid::new(Epoch::new(1), 1);
+        assert_eq!(postponed.pop_due(applied), Some(envelope(1)));
+        assert_eq!(postponed.pop_due(applied), None);
+        assert!(postponed.has_room());
+    }
+}
