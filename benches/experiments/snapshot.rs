@@ -88,10 +88,15 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 /// reads the file.
 fn measure_requested(trial: &Trial<'_>, load: &Load, server: &Server, admin: SocketAddr) -> io::Result<MixResult> {
     let ask = || http::as_text(http::get_as(admin, "/commands/snapshot?streaming=false", Some("ip")));
+    let earlier = server.snapshots()?;
     thread::scope(|scope| {
         let mut asking = None;
         let outcome = trial.run_during(load, || {
-            asking = Some(scope.spawn(ask));
+            let request = asking.insert(scope.spawn(ask));
+            // A refused request ends without a new file.
+            while !request.is_finished() && !has_new_snapshot(server, &earlier)? {
+                thread::sleep(POLL_INTERVAL);
+            }
             wait_until_written(server)
         })?;
         let asking = asking.expect("the measurement has run");
@@ -124,6 +129,11 @@ fn wait_until_written(server: &Server) -> io::Result<()> {
         thread::sleep(POLL_INTERVAL);
     }
     Ok(())
+}
+
+/// Returns whether the server has begun a snapshot that is not among the `earlier` ones.
+fn has_new_snapshot(server: &Server, earlier: &[String]) -> io::Result<bool> {
+    Ok(server.snapshots()?.iter().any(|name| !earlier.contains(name)))
 }
 
 fn is_writing(server: &Server) -> io::Result<bool> {
