@@ -14,6 +14,9 @@ import os
 import pwd
 import resource
 import subprocess
+from typing import Any
+
+Rule = dict[str, Any]
 
 ALLOW = 0x7FFF0000
 KILL_PROCESS = 0x80000000
@@ -59,26 +62,36 @@ def unit(text):
 def profile(text):
     told = json.loads(text)
     assert told["defaultAction"] == "SCMP_ACT_ERRNO"
-    assert all(rule["action"] == "SCMP_ACT_ALLOW" for rule in told["syscalls"])
+    for rule in told["syscalls"]:
+        if rule["action"] != "SCMP_ACT_ALLOW":
+            assert rule["action"] == "SCMP_ACT_ERRNO"
+            rule["verdict"] = refuse(rule["errnoRet"])
     return told["defaultErrnoRet"], told["syscalls"]
+
+
+def without(names: list[str], rules: list[Rule]) -> list[Rule]:
+    """Removes these calls from the rules, so that the filter's default applies to them."""
+    return [{**rule, "names": [name for name in rule["names"] if name not in names]} for rule in rules]
 
 
 def with_io_uring(action, default, rules):
     """Changes what a filter does with the io_uring calls. An errno also becomes the filter's default."""
     if action == "allow":
         return default, rules
-    rules = [{**rule, "names": [name for name in rule["names"] if name not in IO_URING]} for rule in rules]
+    rules = without(IO_URING, rules)
     if action == "kill":
         return default, [*rules, {"names": IO_URING, "verdict": KILL_PROCESS}]
-    # Like the engines, report clone3 as missing. After any other error, glibc does not fall back to clone.
-    missing = [] if action == "ENOSYS" else [{"names": ["clone3"], "verdict": refuse(errno.ENOSYS)}]
-    return getattr(errno, action), rules + missing
+    return getattr(errno, action), rules
 
 
 def load(library, default, rules):
     context = library.seccomp_init(refuse(default))
     assert context, "no filter can be made"
     for rule in rules:
+        verdict = rule.get("verdict", ALLOW)
+        # libseccomp rejects a rule that repeats the default, so runc skips it too.
+        if verdict == refuse(default):
+            continue
         arguments = [
             Comparison(each["index"], OPERATORS[each["op"]], each["value"], each.get("valueTwo", 0))
             for each in rule.get("args", [])
@@ -88,7 +101,6 @@ def load(library, default, rules):
             number = library.seccomp_syscall_resolve_name(name.encode())
             # A negative number means that the call does not exist on this architecture.
             if number >= 0:
-                verdict = rule.get("verdict", ALLOW)
                 refused = library.seccomp_rule_add_array(context, verdict, number, len(arguments), array)
                 assert refused == 0, f"{name}: {os.strerror(-refused)}"
     return context
@@ -97,6 +109,9 @@ def load(library, default, rules):
 def parse():
     parser = argparse.ArgumentParser()
     parser.add_argument("--io-uring", choices=["allow", "EPERM", "ENOSYS", "kill"], default="allow")
+    parser.add_argument("--ignore-default-errno", action="store_true", help="use EPERM instead, as Docker 20.10 does")
+    parser.add_argument("--without-rule", action="append", default=[], help="leave this call to the filter's default")
+    parser.add_argument("--tasks", type=int, help="the limit on the user's processes and threads")
     parser.add_argument("--memlock-kib", type=int, help="the soft and hard limit on locked memory")
     parser.add_argument("--open-first", action="store_true", help="run a binary in a directory that USER may not enter")
     for name in ["root", "user", "file"]:
@@ -128,9 +143,14 @@ def main():
     with open(file, encoding="utf-8") as opened:
         text = opened.read()
     default, rules = profile(text) if file.endswith(".json") else unit(text)
+    if options.ignore_default_errno:
+        default = errno.EPERM
+    rules = without(options.without_rule, rules)
     context = load(library, *with_io_uring(options.io_uring, default, rules))
     if options.memlock_kib is not None:
         resource.setrlimit(resource.RLIMIT_MEMLOCK, (options.memlock_kib * 1024,) * 2)
+    if options.tasks is not None:
+        resource.setrlimit(resource.RLIMIT_NPROC, (options.tasks,) * 2)
     os.chroot(options.root)
     os.chdir("/")
     program = os.open(command[0], os.O_RDONLY) if options.open_first else None
