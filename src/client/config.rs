@@ -3,8 +3,8 @@
 //! Each connected client has one thread, which drives its session. The thread keeps the session alive however busy the
 //! caller's executor is. It closes the session and ends when the last handle is dropped.
 
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, thread};
 
 use futures_channel::oneshot;
 use futures_lite::future;
@@ -17,7 +17,7 @@ use crate::error::ClientError;
 use crate::handle::{Client, ClientOptions, millis};
 use crate::retry::RetryPolicy;
 use crate::transport::Tls;
-use crate::{members, sockets};
+use crate::{members, sockets, threads};
 
 const SESSION_TIMEOUT_MS: i32 = 10_000;
 /// The default connect timeout. It outlasts an election, and the default session timeout.
@@ -177,12 +177,10 @@ impl Client {
         let (client, handles_dropped) = config.into_client().track_handles();
         let background = client.for_background();
 
-        thread::Builder::new()
-            .name("ringkeeper".to_owned())
-            .spawn(move || drive(&background, handles_dropped, followed_servers.as_deref()))
-            .map_err(|error| ClientError::Unreachable {
-                cause: Some(error.to_string().into()),
-            })?;
+        let run = move || drive(&background, handles_dropped, followed_servers.as_deref());
+        threads::start("ringkeeper", run).map_err(|error| ClientError::Unreachable {
+            cause: Some(error.to_string().into()),
+        })?;
 
         client.connected().await?;
         Ok(client)

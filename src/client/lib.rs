@@ -40,6 +40,7 @@ pub mod servers;
 #[doc(hidden)]
 pub mod sockets;
 pub mod survey;
+mod threads;
 #[doc(hidden)]
 pub mod transport;
 mod watcher;

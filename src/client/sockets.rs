@@ -252,7 +252,7 @@ impl DrivenSession {
             Action::Look(address) => {
                 let tls = self.client.tls().cloned();
                 let probe = move || is_writable(&address, tls.as_ref()).then_some(address);
-                self.writable_probe = Some(spawn_blocking(waker, probe));
+                self.writable_probe = spawn_blocking(waker, probe).ok();
             }
             Action::Answer(..) | Action::Event(_) | Action::Become(_) => {
                 unreachable!("the client handles these actions itself")

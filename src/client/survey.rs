@@ -6,7 +6,7 @@
 //! Values are missing if `4lw.commands.whitelist` does not allow their command. By default it allows only `srvr`.
 
 use std::collections::BTreeMap;
-use std::{io, thread};
+use std::io;
 
 use futures_channel::oneshot;
 use ids::Sid;
@@ -14,6 +14,7 @@ use zab::config::EnsembleConfig;
 
 use crate::connect_string::Address;
 use crate::four_letter::send_command;
+use crate::threads;
 
 /// The key in [`ServerStats::monitored`] for the reason why a server refuses writes, which `srvr` reports. The reason
 /// is stored there because a new field would break users' patterns on the struct.
@@ -78,8 +79,8 @@ pub async fn survey<T: Send + 'static>(
         let ask = ask.clone();
         // The send fails if the survey was cancelled.
         let query = move || drop(sender.send(ask(&server)));
-        let started = thread::Builder::new().name("ask".to_owned()).spawn(query);
-        queries.push(started.map(|_| receiver));
+        let started = threads::start("ask", query);
+        queries.push(started.map(|()| receiver));
     }
 
     let mut answers = Vec::new();

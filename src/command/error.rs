@@ -20,6 +20,18 @@ const HINTS: [(Code, &str); 5] = [
     (Code::QuotaExceeded, "; `ringkeeper cli listquota` shows the limits"),
 ];
 
+/// Logs why a server or a proxy exits. If the log level hides that line, prints it as other commands print an error.
+macro_rules! log_failure {
+    ($($part:tt)*) => {
+        if tracing::enabled!(tracing::Level::ERROR) {
+            tracing::error!($($part)*);
+        } else {
+            output::errln!("error: {}", format_args!($($part)*));
+        }
+    };
+}
+pub(super) use log_failure;
+
 /// Why a command failed, and its exit code if that differs from the default.
 #[derive(Debug)]
 pub struct CommandError {

@@ -34,6 +34,7 @@ use futures_lite::{FutureExt, StreamExt, future};
 use ids::Millis;
 use output::{errln, logging};
 use recipe::ephemerals::Ephemerals;
+use runtime::task_limit::{explain_limit, explain_thread};
 use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
 use time_format::duration;
@@ -117,6 +118,7 @@ impl Job<'_> {
             sender.unbounded_send(signal).is_ok()
         };
         if let Err(error) = signals::listen(&[], deliver) {
+            let error = explain_thread(error);
             return fail(FAILED, format!("cannot set up signal handling: {error}"));
         }
 
@@ -411,7 +413,7 @@ impl Job<'_> {
         let client = self.client;
         let started = RunningJob::start(command, input, held.held_until());
         let failed = |error| CommandError::new(FAILED, format!("cannot start {}: {error}", command[0]));
-        let (running, report) = started.map_err(failed)?;
+        let (running, report) = started.map_err(explain_limit).map_err(failed)?;
 
         let extending = async {
             while let Some(timeout_ms) = client.timeout_ms() {
@@ -526,7 +528,10 @@ fn exit_code(report: JobReport, command: &[String]) -> Result<u8, CommandError> 
     match report {
         JobReport::Ended(exit) | JobReport::Killed(exit) => Ok(to_exit_code(exit)),
         JobReport::Interrupted(signal) => Ok(to_exit_code(SIGNALLED + signal)),
-        JobReport::NotStarted(number) => Err(not_started(command, &io::Error::from_raw_os_error(number))),
+        JobReport::NotStarted(number) => Err(not_started(
+            command,
+            &explain_limit(io::Error::from_raw_os_error(number)),
+        )),
     }
 }
 

@@ -28,6 +28,7 @@ pub mod job;
 pub(crate) mod options;
 mod packaging;
 mod preflight;
+mod refused_thread;
 pub(crate) mod servers;
 pub mod signals;
 pub(crate) mod znodes;
@@ -231,7 +232,7 @@ pub fn run() -> ExitCode {
         return exit;
     }
     let exit = match prepare() {
-        Ok(command) => dispatch(command),
+        Ok(command) => refused_thread::report_as_error(|| dispatch(command)),
         Err(error) => error::fail(Exit::Configuration, error),
     };
     logging::flush();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use futures_channel::mpsc;
+use runtime::task_limit::explain_thread;
 use signal_hook::consts::{SIGCHLD, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -35,6 +36,7 @@ pub fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
         .name("signals".to_owned())
         .spawn(pass_on)
         .map(|_| receiver)
+        .map_err(explain_thread)
 }
 
 /// Returns the signals to catch. One that nohup(1) or a shell has set to be ignored stays ignored, also for child

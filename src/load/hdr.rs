@@ -13,6 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
+use runtime::task_limit::explain_thread;
 
 /// The log's maximum-value column is in ms, as in other HdrHistogram writers.
 const NS_PER_MS: f64 = 1e6;
@@ -50,7 +51,8 @@ impl HdrLog {
         let (sender, receiver) = sync_channel(QUEUE_LEN_MAX);
         let thread = thread::Builder::new()
             .name("hdr log".to_owned())
-            .spawn(move || write(file, &receiver))?;
+            .spawn(move || write(file, &receiver))
+            .map_err(explain_thread)?;
         Ok(HdrLog {
             sender,
             has_dropped_entries: AtomicBool::new(false),

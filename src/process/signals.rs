@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::{fs, io, thread};
 
+use runtime::task_limit::explain_thread;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::signal_name;
@@ -65,11 +66,15 @@ impl Stop {
         }
 
         let handler_stop = stop.clone();
-        thread::Builder::new().name("signals".to_owned()).spawn(move || {
+        let handle = move || {
             for signal in signals.forever() {
                 handler_stop.on_signal(signal, &dump, reloader.as_mut());
             }
-        })?;
+        };
+        thread::Builder::new()
+            .name("signals".to_owned())
+            .spawn(handle)
+            .map_err(explain_thread)?;
         Ok(stop)
     }
 

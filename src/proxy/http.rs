@@ -14,6 +14,7 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use runtime::task_limit::explain_thread;
 use tokio::time::timeout;
 
 use crate::admission::Admission;
@@ -43,7 +44,8 @@ pub fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<
     let accept = http_server::accept(listener, move |stream, _| serve(stream, Arc::clone(&monitored)));
     thread::Builder::new()
         .name("http".to_owned())
-        .spawn(move || runtime.block_on(accept))?;
+        .spawn(move || runtime.block_on(accept))
+        .map_err(explain_thread)?;
     Ok(())
 }
 

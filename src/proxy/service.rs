@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use async_channel::Receiver;
 use client::connect_string::Address;
+use runtime::task_limit::explain_thread;
 use runtime::{Driver, Executor};
 
 use crate::admission::Admission;
@@ -44,7 +45,7 @@ pub enum StartError {
         cause: io::Error,
     },
     /// A thread cannot be created.
-    #[error("cannot start a thread: {0}")]
+    #[error(transparent)]
     Thread(io::Error),
     /// A thread's event loop cannot be created.
     #[error(transparent)]
@@ -221,7 +222,7 @@ impl Proxy {
         let handle = thread::Builder::new()
             .name(name)
             .spawn(body)
-            .map_err(StartError::Thread)?;
+            .map_err(|cause| StartError::Thread(explain_thread(cause)))?;
         self.threads.push(handle);
         outcome.recv().unwrap_or(Err(StartError::Panicked))
     }

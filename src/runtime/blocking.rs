@@ -15,6 +15,7 @@ use rustix::process::getpid;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 use crate::environment;
+use crate::task_limit::explain_thread;
 
 /// A thread exits after it has been idle for this long, unless its pool keeps it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +33,7 @@ pub enum BlockingError {
     #[error("{0} earlier calls have not finished yet")]
     Busy(usize),
     /// The operating system refused to start a thread.
-    #[error("cannot start a thread: {0}")]
+    #[error(transparent)]
     Spawn(io::Error),
     /// The call panicked.
     #[error("the call panicked")]
@@ -163,7 +164,7 @@ impl ThreadPool {
         let builder = thread::Builder::new().name(self.shared.name.into());
         match builder.spawn(move || shared.run_worker()) {
             Ok(_) => state.threads += 1,
-            Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(error)),
+            Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(explain_thread(error))),
             // The new thread could not be started, but the pool has others. The call waits for one of them.
             Err(_) => {}
         }

@@ -23,6 +23,7 @@ use glommio::io::BufferedFile;
 use rustix::io::Errno;
 
 use crate::blocking::ThreadPool;
+use crate::environment;
 use crate::event_loop::EventLoop;
 use crate::glommio_driver::into_io_error;
 use crate::sys::glommio_fd::adopt;
@@ -55,6 +56,18 @@ pub struct File {
 /// The call fails, or no thread can be started.
 pub async fn unblock<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     THREADS.with(Rc::clone).run(call).await.map_err(io::Error::other)?
+}
+
+/// Starts this executor's first file thread, after which [`unblock`] never fails for lack of a thread. A simulated
+/// machine needs none.
+///
+/// # Errors
+/// No thread can be started.
+pub async fn start_thread() -> io::Result<()> {
+    if environment::current().is_some() {
+        return Ok(());
+    }
+    unblock(|| Ok(())).await
 }
 
 /// Runs a blocking read on a read thread, so that no write or sync waits behind it. Calls queue while all read threads

@@ -9,6 +9,7 @@
 pub(crate) mod timers;
 
 use std::io;
+use std::panic::{self, AssertUnwindSafe};
 use std::time::{Duration, Instant};
 
 use glommio::{CpuSet, GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
@@ -16,6 +17,7 @@ use rustix::process::{Resource, getrlimit};
 use tuning::Pin;
 
 use crate::sys::uring;
+use crate::task_limit::explain_panic;
 
 /// The least memory that glommio registers with its rings. We do not use its direct I/O, which is what needs more.
 const IO_MEMORY_BYTES: usize = 64 << 10;
@@ -75,7 +77,12 @@ pub(crate) fn make(builder: LocalExecutorBuilder) -> io::Result<LocalExecutor> {
             "locked memory is limited to {limit_kib} KiB, and it needs {needed_kib}"
         )));
     }
-    builder.make().map_err(|error| io::Error::other(error.to_string()))
+
+    // glommio starts a thread of its own, and panics if it cannot.
+    match panic::catch_unwind(AssertUnwindSafe(|| builder.make())) {
+        Ok(made) => made.map_err(|error| io::Error::other(error.to_string())),
+        Err(payload) => Err(explain_panic(&*payload).unwrap_or_else(|| panic::resume_unwind(payload))),
+    }
 }
 
 /// Runs a future on an executor. If the executor `has_many_sockets`, the [`pulse`] tasks run too. An executor with few

@@ -28,6 +28,7 @@ pub mod socket;
 mod source;
 mod sys;
 mod task;
+pub mod task_limit;
 #[cfg(test)]
 mod tests;
 mod thread;

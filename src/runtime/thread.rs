@@ -4,6 +4,7 @@ use std::{io, process, thread};
 
 use futures_channel::oneshot;
 
+use crate::task_limit::explain_thread;
 use crate::{Executor, environment};
 
 /// The exit code after a panic on an executor's thread. It is the same as for a panic on the main thread.
@@ -38,7 +39,7 @@ where
             drop(sender.send(result));
         };
         let name = name.chars().take(NAME_LEN_MAX).collect();
-        thread::Builder::new().name(name).spawn(run)?;
+        thread::Builder::new().name(name).spawn(run).map_err(explain_thread)?;
     }
     Ok(ExecutorThread { result })
 }

@@ -1,5 +1,5 @@
-//! Runs a program with the restrictions of a container: an unprivileged user, a seccomp filter, and a limit on locked
-//! memory. This requires root, but no container engine.
+//! Runs a program with the restrictions of a container: an unprivileged user, a seccomp filter, and limits on locked
+//! memory and threads. This requires root, but no container engine.
 //!
 //! The filter is the profile that we ship. Without its three io_uring calls, it is the engines' default profile.
 
@@ -35,11 +35,21 @@ pub enum IoUring {
     Kills,
 }
 
+/// What keeps the sandbox's user from starting threads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ThreadLimit {
+    /// The user may have this many processes and threads. Further ones fail with EAGAIN, as with `--pids-limit`.
+    Tasks(u32),
+    /// `clone3` fails with EPERM, after which glibc starts no thread.
+    Seccomp,
+}
+
 /// A set of restrictions.
 #[derive(Clone, Copy, Debug)]
 pub struct Sandbox {
     io_uring: IoUring,
     memlock_kib: u32,
+    thread_limit: Option<ThreadLimit>,
     /// Each sandbox has its own user, because the kernel adds up the locked memory of all of a user's rings.
     uid: u32,
 }
@@ -60,6 +70,7 @@ impl Sandbox {
         Self {
             io_uring,
             memlock_kib: MEMLOCK_KIB,
+            thread_limit: None,
             uid: UID_FIRST + process::id() * UIDS_PER_PROCESS + number,
         }
     }
@@ -68,6 +79,13 @@ impl Sandbox {
     #[must_use]
     pub fn memlock_kib(self, memlock_kib: u32) -> Self {
         Self { memlock_kib, ..self }
+    }
+
+    /// Adds a limit on threads.
+    #[must_use]
+    pub fn thread_limit(self, limit: ThreadLimit) -> Self {
+        let thread_limit = Some(limit);
+        Self { thread_limit, ..self }
     }
 
     /// Gives `directory` and its contents to the sandbox's user, and wraps `command` so that it runs in the sandbox.
@@ -91,7 +109,13 @@ impl Sandbox {
         inside
             .arg(peers::sources().join("confined.py"))
             .args(["--open-first", "--io-uring", io_uring])
-            .args(["--memlock-kib", &self.memlock_kib.to_string()])
+            .args(["--memlock-kib", &self.memlock_kib.to_string()]);
+        match self.thread_limit {
+            Some(ThreadLimit::Tasks(count)) => _ = inside.args(["--tasks", &count.to_string()]),
+            Some(ThreadLimit::Seccomp) => _ = inside.args(["--ignore-default-errno", "--without-rule", "clone3"]),
+            None => {}
+        }
+        inside
             .args(["/", &uid])
             .arg(checkout::path("tuning/package/seccomp.json"))
             .arg(command.get_program())

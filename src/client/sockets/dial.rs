@@ -11,7 +11,6 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::task::Waker;
-use std::thread;
 use std::time::Duration;
 
 use ids::Millis;
@@ -21,6 +20,7 @@ use sasl::gssapi::{self, GssContext, Service, Source};
 use crate::connect_string::Address;
 use crate::core::frames::framed;
 use crate::handle::Client;
+use crate::threads;
 use crate::transport::{self, Stream, Tls};
 
 /// How long an attempt runs alone, before the next one starts.
@@ -132,9 +132,13 @@ impl Dial {
         tracing::debug!(%server, "connecting");
         let service = client.with_core(|core, _, _| core.service().cloned());
         let tls = client.tls().cloned();
-        let attempt = spawn_blocking(waker, move || Some(connect(server, service.as_ref(), tls.as_ref())));
-        self.connecting.push(attempt);
-        self.next_start = client.now().plus(STAGGER_MS);
+        match spawn_blocking(waker, move || Some(connect(server, service.as_ref(), tls.as_ref()))) {
+            Ok(attempt) => {
+                self.connecting.push(attempt);
+                self.next_start = client.now().plus(STAGGER_MS);
+            }
+            Err(error) => self.on_failure(client, Some(error.to_string())),
+        }
     }
 
     /// Returns a connection on which the response to the handshake has begun, and drops those that have failed.
@@ -200,7 +204,7 @@ pub(super) fn is_retryable(error: &io::Error) -> bool {
 pub(super) fn spawn_blocking<T: Send + 'static>(
     waker: &Waker,
     work: impl FnOnce() -> Option<T> + Send + 'static,
-) -> Receiver<T> {
+) -> io::Result<Receiver<T>> {
     let (sender, receiver) = mpsc::channel();
     let waker = waker.clone();
     let work = move || {
@@ -211,9 +215,8 @@ pub(super) fn spawn_blocking<T: Send + 'static>(
         drop(sender);
         waker.wake();
     };
-    // If the thread cannot start, the sender is dropped, which the caller treats as a failure.
-    let _ = thread::Builder::new().name("client".to_owned()).spawn(work);
-    receiver
+    threads::start("client", work)?;
+    Ok(receiver)
 }
 
 /// Resolves the server's name and connects to one of its addresses. If `service` is given, first obtains a Kerberos

@@ -50,7 +50,7 @@ impl RefusalCheck {
         if is_idle && client.disconnected_at().is_some_and(is_due) {
             let client = client.for_background();
             let ended = spawn_blocking(Waker::noop(), move || query(&client, &server));
-            self.last = Some(Query { started: now, ended });
+            self.last = ended.ok().map(|ended| Query { started: now, ended });
         }
     }
 }

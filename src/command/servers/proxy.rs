@@ -13,6 +13,7 @@ use proxy::service::Proxy;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::command::error::log_failure;
 use crate::command::exit::Exit;
 
 /// How often a stopping proxy checks for a second signal.
@@ -55,12 +56,12 @@ pub fn run(arguments: Arguments) -> ExitCode {
     let config = match Config::load(arguments.flags, arguments.config) {
         Ok(config) => config,
         Err(error) => {
-            tracing::error!("{error}");
+            log_failure!("{error}");
             return Exit::Configuration.into();
         }
     };
     if let Err(error) = serve(config) {
-        tracing::error!("{error}");
+        log_failure!("{error}");
         return Exit::Unexpected.into();
     }
     Exit::Success.into()

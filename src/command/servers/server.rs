@@ -22,6 +22,7 @@ use tuning::claim::{self, Claims};
 use tuning::host::Severity;
 use tuning::{Machine, Plan, PlanError, PlanOptions};
 
+use crate::command::error::log_failure;
 use crate::command::exit::Exit;
 use crate::command::options::defines::Defines;
 use crate::command::preflight;
@@ -93,13 +94,13 @@ fn log_invalid(error: &LoadError) {
         tracing::warn!("{warning}");
     }
     for problem in &error.problems {
-        tracing::error!("{problem}");
+        log_failure!("{problem}");
     }
 }
 
 /// Logs why the server has failed, and returns the exit code.
 fn report_failure(error: &RunError, permanent_error_code: Option<u8>) -> ExitCode {
-    tracing::error!("{}", with_cause(error));
+    log_failure!("{}", with_cause(error));
     match (preflight::exit_for_error(error), permanent_error_code) {
         (Exit::Unexpected, Some(code)) if error.is_permanent() => code.into(),
         (exit, _) => exit.into(),
@@ -179,7 +180,7 @@ pub fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
     let findings = preflight::unmet_requirements(config, plan);
     for finding in &findings {
         match finding.severity {
-            Severity::Fatal => tracing::error!("{finding}"),
+            Severity::Fatal => log_failure!("{finding}"),
             Severity::Warning => tracing::warn!("{finding}"),
             Severity::Advice => tracing::info!("{finding}"),
         }
@@ -217,7 +218,7 @@ fn restart() -> ExitCode {
         .unwrap_or_else(|| "/proc/self/exe".into());
     logging::flush();
     let error = Command::new(program).arg0(name).args(words).exec();
-    tracing::error!("cannot restart the server: {error}");
+    log_failure!("cannot restart the server: {error}");
     Exit::Unexpected.into()
 }
 

@@ -12,6 +12,7 @@ use clap::Args;
 use cli::session::Cli;
 use cli::shell::{Shell, final_signal};
 use client::core::SessionConfig;
+use runtime::task_limit::{explain_limit, explain_thread};
 use time_format::duration::{millis, to_millis};
 
 use crate::command::error::{CommandError, report_exit};
@@ -133,7 +134,11 @@ fn start(arguments: &Arguments) -> Result<ExitCode, CommandError> {
 fn run_shell(cli: Cli, words: &[String], stop_on_error: bool) -> Result<ExitCode, CommandError> {
     let sessions = cli.sessions.clone();
     let is_interactive = words.is_empty() && io::stdin().is_terminal();
-    let signals = if is_interactive { signals() } else { final_signal() };
+    let signals = if is_interactive {
+        signals()
+    } else {
+        final_signal().map_err(explain_thread)
+    };
     let signals = signals.map_err(|error| format!("cannot set up signal handling: {error}"))?;
     let mut shell = Shell::new(cli, signals).stop_on_error(stop_on_error);
 
@@ -148,6 +153,8 @@ fn run_shell(cli: Cli, words: &[String], stop_on_error: bool) -> Result<ExitCode
     });
     match outcome {
         Ok(Ok(code)) => Ok(code.into()),
-        Ok(Err(error)) | Err(error) => Err(CommandError::other(error)),
+        // The shell reads its input on a thread.
+        Ok(Err(error)) => Err(CommandError::other(explain_limit(error))),
+        Err(error) => Err(CommandError::other(error)),
     }
 }

@@ -16,6 +16,7 @@ use client::error::ClientError;
 use client::handle::Client;
 use futures_channel::mpsc;
 use futures_lite::future;
+use runtime::task_limit::explain_thread;
 
 use super::line_stream::{Batches, INPUT_LEN_MAX, LineStream};
 use crate::command::error::{CommandError, report_exit};
@@ -232,4 +233,5 @@ pub fn lines() -> io::Result<mpsc::Receiver<String>> {
         .name("lines".to_owned())
         .spawn(read)
         .map(|_| receiver)
+        .map_err(explain_thread)
 }

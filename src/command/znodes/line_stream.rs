@@ -8,6 +8,7 @@ use std::thread;
 
 use futures_channel::mpsc;
 use futures_lite::{StreamExt, future};
+use runtime::task_limit::explain_thread;
 
 /// The maximum length of a line or value, in bytes. The client could not read a longer znode.
 pub const INPUT_LEN_MAX: usize = 64 << 20;
@@ -41,6 +42,7 @@ impl LineStream {
             .name("lines".to_owned())
             .spawn(read)
             .map(|_| LineStream(receiver))
+            .map_err(explain_thread)
     }
 
     /// Waits for the next batch. Returns `None` at the end of the input.

@@ -99,6 +99,11 @@ pub struct ShortLog {
 /// # Errors
 /// If they cannot be read.
 pub async fn check<D: Disk>(disk: &D, config: &Config, configured_paths: &DataPaths) -> Result<DirCheck<D>, RunError> {
+    // A missing thread would otherwise be reported as a fault of the directory, which no restart is expected to fix.
+    runtime::file::start_thread()
+        .await
+        .map_err(|error| RunError::Runtime(error.into()))?;
+
     let identity_file = IdentityFile::open(disk, configured_paths.identity()).await?;
     let register = epochs::open_register(disk, configured_paths)
         .await

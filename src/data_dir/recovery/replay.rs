@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ids::{Epoch, Zxid};
 use proto::error::DecodeError;
+use runtime::task_limit::explain_thread;
 use storage::{Disk, DiskMap, Log, LogReader, LogScan, OpenError, ReadError};
 use tree::effects::Effects;
 use tree::node_hashes::{NodeHasher, NodeHashes};
@@ -126,9 +127,9 @@ pub fn replay<M: DiskMap + Send>(
 
 fn spawn_error(source: io::Error) -> OpenError {
     OpenError::Io {
-        action: "start a thread to read",
+        action: "read",
         path: "the log".into(),
-        source,
+        source: explain_thread(source),
     }
 }
 

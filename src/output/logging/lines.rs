@@ -3,6 +3,9 @@
 //! Invariant: `push` never waits for the reader and never fails. A line that does not fit in the queue or cannot be
 //! written is dropped and counted. When writing works again, the count is logged.
 //!
+//! While the thread cannot be started, `push` writes what the reader can take at once. The line that explains such a
+//! failed start would otherwise be lost.
+//!
 //! At most `WAITING_BYTES_MAX` bytes are queued, and as many again are being written. The standard library's lock on
 //! standard error is not taken, so other writers are not blocked.
 
@@ -13,7 +16,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
 /// The maximum size of the queued lines in bytes: about 30,000 lines. That is enough for a burst at level `trace` while
@@ -22,6 +25,9 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// How long an exiting process waits for a stalled reader.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How many bytes a pipe that is ready for writing takes without blocking.
+const PIPE_BUF: usize = 4096;
 
 /// The queue of lines to be written.
 pub struct LineQueue {
@@ -38,6 +44,8 @@ struct State {
     waiting_bytes: usize,
     is_writing: bool,
     has_writer: bool,
+    /// Whether the last line that was written without the thread is incomplete.
+    is_torn: bool,
 }
 
 impl LineQueue {
@@ -48,6 +56,7 @@ impl LineQueue {
             waiting_bytes: 0,
             is_writing: false,
             has_writer: false,
+            is_torn: false,
         };
         LineQueue {
             state: Mutex::new(state),
@@ -70,11 +79,18 @@ impl LineQueue {
     pub fn push(&'static self, line: &[u8]) {
         let mut state = self.state();
         if !state.has_writer {
-            // If the thread cannot start, this line is dropped and the next one tries again.
+            // If the thread cannot start, the next line tries again.
+            let is_torn = state.is_torn;
             let writer = thread::Builder::new().name("log-lines".to_owned());
-            state.has_writer = writer.spawn(|| self.run_writer()).is_ok();
+            state.has_writer = writer.spawn(move || self.run_writer(is_torn)).is_ok();
         }
-        if !state.has_writer || state.waiting_bytes + line.len() > WAITING_BYTES_MAX {
+        if !state.has_writer {
+            if write_line(line, &mut state.is_torn, write_if_ready).is_err() {
+                self.dropped.fetch_add(1, Ordering::Relaxed);
+            }
+            return;
+        }
+        if state.waiting_bytes + line.len() > WAITING_BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
@@ -91,14 +107,13 @@ impl LineQueue {
     }
 
     /// The main loop of the writer thread.
-    fn run_writer(&self) {
+    fn run_writer(&self, mut is_torn: bool) {
         let mut reported = 0;
-        let mut is_torn = false;
         loop {
             let lines = self.take();
             let mut lost = 0;
             for line in &lines {
-                if write_line(line, &mut is_torn).is_err() {
+                if write_line(line, &mut is_torn, write).is_err() {
                     lost += 1;
                 }
             }
@@ -140,8 +155,8 @@ fn report_lost(lost: u64) {
     );
 }
 
-/// Writes a whole line. If the previous line was only partly written, a newline is written first.
-fn write_line(line: &[u8], is_torn: &mut bool) -> Result<(), Errno> {
+/// Writes a whole line with `write`. If the previous line was only partly written, a newline is written first.
+fn write_line(line: &[u8], is_torn: &mut bool, write: fn(&[u8]) -> Result<usize, Errno>) -> Result<(), Errno> {
     if *is_torn {
         write(b"\n")?;
         *is_torn = false;
@@ -157,6 +172,16 @@ fn write_line(line: &[u8], is_torn: &mut bool) -> Result<(), Errno> {
         }
     }
     Ok(())
+}
+
+/// Writes the start of `bytes`, or fails if that would wait for the reader.
+fn write_if_ready(bytes: &[u8]) -> Result<usize, Errno> {
+    let target = io::stderr();
+    let no_wait = Timespec::default();
+    if poll(&mut [PollFd::new(&target, PollFlags::OUT)], Some(&no_wait))? == 0 {
+        return Err(Errno::AGAIN);
+    }
+    write(&bytes[..bytes.len().min(PIPE_BUF)])
 }
 
 fn write(bytes: &[u8]) -> Result<usize, Errno> {

@@ -3,6 +3,8 @@
 //! The tests also cover a container that allows io_uring, and a filter that kills a process that uses it. Each sets
 //! `ringkeeper.runtime`, so `RINGKEEPER_DRIVER` has no effect here.
 
+mod threads;
+
 use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;

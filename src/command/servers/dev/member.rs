@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use client::four_letter::send_command;
+use runtime::task_limit::explain_limit;
 
 use super::error::DevError;
 use super::setup::{CONFIG_FILE, MemberSetup, Ports};
@@ -44,7 +45,10 @@ impl Member {
     /// Starts the process. Only the main thread may call this, because the process dies with the calling thread.
     pub fn spawn(&mut self) -> Result<(), DevError> {
         let process = self.command().and_then(|mut command| command.spawn());
-        let process = process.map_err(|source| DevError::Spawn { id: self.id, source })?;
+        let process = process.map_err(|cause| DevError::Spawn {
+            id: self.id,
+            source: explain_limit(cause),
+        })?;
         self.process = Some(process);
         Ok(())
     }
