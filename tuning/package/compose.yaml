@@ -2,14 +2,20 @@
 #
 #   docker compose -f tuning/package/compose.yaml up --build
 #   ringkeeper status --server 127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183
+#
+# In a release's archive, build the image as its Containerfile describes, and leave out --build.
+#
+# The members have the image's health check, which runs every 5 s and tolerates 90 s of failures.
 
 x-member: &member
   image: ringkeeper
   restart: unless-stopped
   # Container engines block io_uring by default, so the server uses epoll. To allow io_uring, uncomment the two settings below.
+  # In a release's archive, the profile is ../seccomp.json.
   # security_opt: ["seccomp=seccomp.json"]
   ulimits:
     # memlock: -1
+    # Each client needs one file. If the engine may not set this limit, no container starts; lower it to what the host allows.
     nofile: 65536
   # A graceful shutdown completes in-flight requests and transfers leadership.
   stop_grace_period: 90s

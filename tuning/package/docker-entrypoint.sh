@@ -7,6 +7,8 @@
 # An existing zoo.cfg is never modified. Variables that only fill in zoo.cfg are then ignored; ZOO_MY_ID and JVMFLAGS still apply.
 # If secureClientPort is set, a plaintext client port is opened only if the operator configures one.
 #
+# The word `ringkeeper` may be left out of the container's command, as in `docker run ringkeeper --help`.
+#
 # The image also links zkServer.sh and zkCli.sh to this script, because health checks and `docker exec` bypass the entry point.
 set -eu
 # Disable globbing: lists are split on whitespace, and a * in them is literal.
@@ -260,9 +262,48 @@ has_only_options() {
     done
 }
 
+# Succeeds if $1 is a program on PATH. `command -v` would also find the shell's own commands, such as `export`.
+is_program() {
+    remaining=$PATH:
+    while [ -n "$remaining" ]; do
+        candidate=${remaining%%:*}/$1 remaining=${remaining#*:}
+        if [ -f "$candidate" ] && [ -x "$candidate" ]; then return 0; fi
+    done
+    return 1
+}
+
+# Succeeds if $1 is an option or a subcommand of ringkeeper. A program of the same name takes precedence.
+is_for_ringkeeper() {
+    case $1 in
+    -*) return 0 ;;
+    '' | */* | healthcheck | zkServer.sh | zkCli.sh) return 1 ;;
+    esac
+    # Without the subshell, the redirection would also hide this shell's message if it cannot fork.
+    ! is_program "$1" && (exec ringkeeper help "$1" >/dev/null 2>&1)
+}
+
+if is_for_ringkeeper "${1:-}"; then
+    # The rest of this script expects the subcommand first, so the log options before it become their variables.
+    while [ $# -gt 1 ]; do
+        case $1 in
+        --log-level=*) export RINGKEEPER_LOG="${1#*=}" ;;
+        --log-format=*) export RINGKEEPER_LOG_FORMAT="${1#*=}" ;;
+        --log-level) export RINGKEEPER_LOG="$2" && shift ;;
+        --log-format) export RINGKEEPER_LOG_FORMAT="$2" && shift ;;
+        *) break ;;
+        esac
+        shift
+    done
+    set -- ringkeeper "$@"
+fi
+
 # Any other command, such as a shell or `ringkeeper status`, runs unchanged.
 case "${1:-} ${2:-}" in
-'ringkeeper server') action=server ;;
+'ringkeeper server')
+    action=server
+    # Help must not write zoo.cfg and myid, which a later start would keep.
+    case " $* " in *' --help '* | *' -h '*) exec "$@" ;; esac
+    ;;
 'zkServer.sh start-foreground')
     action=server
     set -- ringkeeper server ${3:+"$configuration"}

@@ -111,7 +111,8 @@ spec:
           lifecycle:
             preStop:
               exec: { command: [sleep, "35"] }
-          # Allows an hour for loading the data.
+          # Kubernetes ignores the image's health check. The next two probes have its interval and its tolerance.
+          # The first allows an hour for loading the data.
           startupProbe:
             httpGet: { path: /live, port: admin }
             periodSeconds: 5
@@ -120,9 +121,9 @@ spec:
           # /live does not depend on a quorum, which a restart would not bring back.
           livenessProbe:
             httpGet: { path: /live, port: admin }
-            periodSeconds: 10
+            periodSeconds: 5
             timeoutSeconds: 5
-            failureThreshold: 6
+            failureThreshold: 18
           readinessProbe:
             httpGet: { path: /ready, port: admin }
             periodSeconds: 2

@@ -6,6 +6,7 @@
 
 mod files;
 mod fixture;
+mod image;
 mod limits;
 
 use std::fs;
@@ -25,6 +26,7 @@ use support::wait::until;
 
 use self::fixture::Container;
 pub use self::fixture::Running;
+pub use self::image::health_check_option;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::exit_code;
 
@@ -367,7 +369,12 @@ fn the_image_has_the_scripts_and_the_kerberos_library() {
 
 /// Returns the arguments of each instruction of this kind in the Containerfile.
 fn instructions(kind: &str) -> Vec<String> {
-    let text = fs::read_to_string(package_file("Containerfile"))
+    instructions_of("Containerfile", kind)
+}
+
+/// Returns the arguments of each instruction of this kind in the file `name`.
+fn instructions_of(name: &str, kind: &str) -> Vec<String> {
+    let text = fs::read_to_string(package_file(name))
         .expect("it exists")
         .replace("\\\n", "");
     text.lines()
@@ -437,6 +444,20 @@ fn the_images_health_check_passes_before_any_name_resolves() {
 #[test]
 fn a_server_starts_from_the_variables_under_the_seccomp_profile() {
     start_confined(&[]);
+}
+
+/// Regression: Docker 20.10 refused `clone3` with EPERM, so no thread could start.
+#[test]
+fn a_server_starts_under_the_seccomp_profile_where_its_default_errno_is_ignored() {
+    start_confined(&["--ignore-default-errno"]);
+}
+
+#[test]
+fn the_seccomp_profile_has_a_rule_for_every_recent_system_call() {
+    let mut python = peers::python();
+    python.arg(peers::sources().join("recent_calls.py"));
+    let missing = run(python.arg(package_file("seccomp.json")), LIMIT).expect_success("recent_calls.py");
+    assert_eq!(missing.stdout, "", "allow these calls, or make them fail with ENOSYS");
 }
 
 #[test]

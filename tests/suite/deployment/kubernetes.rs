@@ -24,7 +24,7 @@ use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::binary;
 use crate::command_line::exit_code;
 use crate::command_line::suggested_commands::install;
-use crate::deployment::container::{Running, package_file};
+use crate::deployment::container::{Running, health_check_option, package_file};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -93,6 +93,16 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
     // before they are ready. If either setting is missing, no pod ever becomes ready.
     assert_eq!(spec["podManagementPolicy"], "Parallel");
     assert_eq!(headless_service["spec"]["publishNotReadyAddresses"], true);
+
+    // Kubernetes ignores the image's health check, so the probes repeat its values.
+    let interval_s = health_check_option("interval", "s");
+    let start_checks = health_check_option("start-period", "h") * 3600 / interval_s;
+    let retries = health_check_option("retries", "");
+    for (name, failures) in [("startupProbe", start_checks), ("livenessProbe", retries)] {
+        let probe = &pod["containers"][0][name];
+        assert_eq!(probe["periodSeconds"], interval_s, "{name}");
+        assert_eq!(probe["failureThreshold"], failures, "{name}");
+    }
 
     // Regression: a rolling update stopped the next pod while DNS still had the old address of the pod that had just
     // been replaced. The `preStop` hook therefore sleeps for longer than that address is cached.
