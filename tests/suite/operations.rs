@@ -11,3 +11,4 @@ mod monitoring_agents;
 mod namespaces;
 mod slow_requests;
 mod status_all;
+mod status_lag;

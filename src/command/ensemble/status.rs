@@ -1,5 +1,7 @@
 //! `status`: reports the role, lag and size of each server.
 
+mod lag;
+
 use std::io;
 use std::process::ExitCode;
 
@@ -15,6 +17,7 @@ use futures_lite::future;
 use output::{errln, outln};
 use serde_json::json;
 
+use self::lag::Baseline;
 use crate::command::error::fail;
 use crate::command::exit::Exit;
 use crate::command::options::client::ClientArguments;
@@ -73,7 +76,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         .collect();
     future::block_on(roster.ask(&responding));
     if !arguments.all && arguments.member.is_empty() {
-        return print_status(arguments, seeds, responses, &roster);
+        return future::block_on(print_status(arguments, seeds, responses, &roster));
     }
 
     if roster.list.is_some() {
@@ -81,11 +84,11 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
     let none_serves = responses.iter().flatten().all(|server| server.mode.is_empty());
     if none_serves {
-        // If no server responds at all, their rows already name the cause and the next step.
+        // If no server responds at all, `print_status` reports the cause and the next step.
         if !responding.is_empty() {
             errln!("error: no server in --server provides the member list; list all members there");
         }
-        return print_status(arguments, seeds, responses, &roster);
+        return future::block_on(print_status(arguments, seeds, responses, &roster));
     }
 
     // The member list was not available without a session, so open one to read it. ZooKeeper always requires a session
@@ -125,7 +128,7 @@ async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
     // A standalone server has no member list.
     let servers = if ids.is_empty() { seeds } else { &servers };
     let responses = survey(servers, server_stats).await;
-    let exit = print_status(arguments, servers, responses, &roster);
+    let exit = print_status(arguments, servers, responses, &roster).await;
     if has_all_addresses {
         exit
     } else {
@@ -134,12 +137,13 @@ async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
 }
 
 /// Prints the response of each server, followed by warnings. Returns success if all of them serve clients.
-fn print_status(
+async fn print_status(
     arguments: &Arguments,
     servers: &[Address],
     mut responses: Vec<io::Result<ServerStats>>,
     roster: &Roster,
 ) -> ExitCode {
+    let baseline = Baseline::measure(servers, &mut responses).await;
     for (server, response) in servers.iter().zip(&mut responses) {
         if let Ok(stats) = response
             && !stats.mode.is_empty()
@@ -148,18 +152,16 @@ fn print_status(
             NON_MEMBER.clone_into(&mut stats.mode);
         }
     }
-    let zxids = responses.iter().flatten().map(|stats| stats.zxid);
-    let newest_zxid = zxids.max().unwrap_or_default();
 
     if arguments.json {
-        print_json(servers, &responses, newest_zxid);
+        print_json(servers, &responses, baseline);
     } else {
         let has_priority = responses.iter().flatten().any(|stats| priority(stats).is_some());
         let mut head = COLUMNS.to_vec();
         if arguments.all && has_priority {
             head.push("priority");
         }
-        print_table(&head, servers, &responses, newest_zxid);
+        print_table(&head, servers, &responses, baseline);
     }
     print_warnings(servers, &responses);
 
@@ -172,22 +174,22 @@ fn print_status(
     }
 }
 
-fn print_json(servers: &[Address], responses: &[io::Result<ServerStats>], newest_zxid: u64) {
+fn print_json(servers: &[Address], responses: &[io::Result<ServerStats>], baseline: Baseline) {
     for (server, response) in servers.iter().zip(responses) {
         let line = match response {
-            Ok(stats) => as_json(server, stats, newest_zxid),
+            Ok(stats) => as_json(server, stats, baseline),
             Err(error) => json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }),
         };
         outln!("{line}");
     }
 }
 
-fn print_table(head: &[&str], servers: &[Address], responses: &[io::Result<ServerStats>], newest_zxid: u64) {
+fn print_table(head: &[&str], servers: &[Address], responses: &[io::Result<ServerStats>], baseline: Baseline) {
     let mut rows = Vec::new();
     for (server, response) in servers.iter().zip(responses) {
         let mut row = match response {
             Ok(stats) if stats.mode.is_empty() => vec![server.to_string(), mode(stats)],
-            Ok(stats) => row(server, stats, newest_zxid),
+            Ok(stats) => row(server, stats, baseline),
             Err(_) => vec![server.to_string(), "not responding".to_owned()],
         };
         row.truncate(head.len());
@@ -222,6 +224,14 @@ fn print_warnings(servers: &[Address], responses: &[io::Result<ServerStats>]) {
             errln!("warning: {server} refuses writes: {reason}");
         }
     }
+
+    let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+    if responses
+        .iter()
+        .all(|response| response.as_ref().is_err_and(is_refused))
+    {
+        errln!("error: no server accepts the connection; start the server, or pass its client address in --server");
+    }
 }
 
 /// Returns why a server refuses writes, and the next step.
@@ -250,16 +260,6 @@ fn mode(server: &ServerStats) -> String {
     }
 }
 
-/// Returns how many transactions `server` lags behind `newest_zxid`, or `None` if their epochs differ.
-fn behind(server: &ServerStats, newest_zxid: u64) -> Option<u64> {
-    let epoch = |zxid: u64| zxid >> 32;
-    if epoch(server.zxid) == epoch(newest_zxid) {
-        Some(newest_zxid - server.zxid)
-    } else {
-        None
-    }
-}
-
 /// Returns a member's leader priority. With the Prometheus metrics provider, `mntr` appends `.0` to integers.
 fn priority(server: &ServerStats) -> Option<u8> {
     server
@@ -270,10 +270,10 @@ fn priority(server: &ServerStats) -> Option<u8> {
         .ok()
 }
 
-fn row(address: &Address, server: &ServerStats, newest_zxid: u64) -> Vec<String> {
+fn row(address: &Address, server: &ServerStats, baseline: Baseline) -> Vec<String> {
     let sessions = server.monitored.get("global_sessions");
     let disk = server.disk_bytes.map(|bytes| format!("{} MiB", bytes >> 20));
-    let lag = match behind(server, newest_zxid) {
+    let lag = match baseline.lag_of(server) {
         Some(count) => count.to_string(),
         None => "older epoch".to_owned(),
     };
@@ -298,7 +298,7 @@ fn cell(value: Option<impl ToString>) -> String {
     }
 }
 
-fn as_json(address: &Address, server: &ServerStats, newest_zxid: u64) -> serde_json::Value {
+fn as_json(address: &Address, server: &ServerStats, baseline: Baseline) -> serde_json::Value {
     let (latency_avg_ms, latency_max_ms) = server.latency_ms;
     json!({
         "server": address.to_string(),
@@ -307,7 +307,7 @@ fn as_json(address: &Address, server: &ServerStats, newest_zxid: u64) -> serde_j
         "writes_refused": write_refusal(server),
         "leader_priority": priority(server),
         "zxid": format!("{:#x}", server.zxid),
-        "behind": behind(server, newest_zxid),
+        "behind": baseline.lag_of(server),
         "connections": server.connections,
         "sessions": server.monitored.get("global_sessions").and_then(|count| count.parse::<u64>().ok()),
         "nodes": server.nodes,

@@ -325,6 +325,6 @@ fn status_reports_the_leader_and_fails_for_a_dead_member() {
 
     ensemble.kill(leader);
     let dead = status(&[&all[leader]]);
-    assert_eq!(dead.status.code(), Some(exit_code::FAILURE), "{dead:?}");
+    assert_refused(&dead, "start the server, or pass its client address in --server");
     assert_contains(&dead.stdout, "not responding");
 }
