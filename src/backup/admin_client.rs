@@ -250,6 +250,7 @@ impl AdminClient {
         Err(RequestError::LocatedPort {
             address,
             located: location.address,
+            host: location.host,
             cause,
         })
     }

@@ -79,7 +79,7 @@ impl Catalog {
             Err(error) => (None, Some(tolerate_manifest_error(dir, error)?)),
         };
 
-        let on_disk = timelines(dir).map_err(|error| DamagedFile::io(dir, &error))?;
+        let on_disk = timelines(dir).map_err(|error| unlisted_directory(dir, &error))?;
         let is_marked = || on_disk.iter().any(|known| known.dir.join(manifest::MARKER).exists());
         // A marker without a manifest means that the manifest was lost. Look for the manifest once more, because a
         // backup's first run may have written both files since the read above.
@@ -135,6 +135,15 @@ impl Catalog {
     }
 }
 
+/// Returns the error for a backup directory that cannot be listed.
+fn unlisted_directory(dir: &Path, error: &io::Error) -> DamagedFile {
+    let damage = DamagedFile::io(dir, error);
+    match error.kind() {
+        io::ErrorKind::NotFound => damage.with_note("Check the path, or copy the backup to this host"),
+        _ => damage,
+    }
+}
+
 /// Returns the description of a manifest error if the backup can be read without the manifest, and fails otherwise.
 fn tolerate_manifest_error(dir: &Path, error: ManifestError) -> Result<String, DamagedFile> {
     match error {
@@ -143,7 +152,11 @@ fn tolerate_manifest_error(dir: &Path, error: ManifestError) -> Result<String, D
         ManifestError::Io(error) if error.kind() != io::ErrorKind::PermissionDenied => {
             Ok(format!("the manifest cannot be read: {error}"))
         }
-        error => Err(DamagedFile::new(&dir.join(manifest::FILE), error)),
+        ManifestError::Io(_) => {
+            let advice = "Only the owner of a backup can read it, so run this as that user, or with sudo";
+            Err(DamagedFile::new(&dir.join(manifest::FILE), error).with_note(advice))
+        }
+        ManifestError::Unsupported(_) => Err(DamagedFile::new(&dir.join(manifest::FILE), error)),
     }
 }
 

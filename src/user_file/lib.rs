@@ -41,7 +41,8 @@ impl From<EncodingError> for io::Error {
 pub fn read(path: &Path, len_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     // One more byte shows whether the file exceeds the limit.
-    File::open(path)?.take(len_max + 1).read_to_end(&mut bytes)?;
+    let file = File::open(path).map_err(with_permission_advice)?;
+    file.take(len_max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > len_max {
         let text = format!("the file is longer than {len_max} bytes");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
@@ -95,6 +96,15 @@ pub fn utf16_unit(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
         [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => Some(u16::from_be_bytes),
         _ => None,
     }
+}
+
+/// Adds the next step to an error that is caused by missing permissions.
+fn with_permission_advice(error: io::Error) -> io::Error {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return error;
+    }
+    let advice = "run this as a user that may read the file, for example with sudo, or change the file's owner";
+    io::Error::new(error.kind(), format!("{error}; {advice}"))
 }
 
 fn without_mark(bytes: &[u8]) -> Result<&[u8], EncodingError> {

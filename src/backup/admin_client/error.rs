@@ -25,12 +25,14 @@ pub(crate) enum RequestError {
     #[error("{address}: {cause}")]
     LocatorAborted { address: String, cause: JoinError },
     #[error(
-        "{address}: cannot use its admin port at {located}: {cause}. Run the command on that server's host, check its \
-         admin.serverAddress and admin.serverPort, or pass an admin address that leads to it"
+        "{address}: cannot use its admin port at {located}: {cause}. Run the command on that server's host \
+         ({host}), check its admin.serverAddress and admin.serverPort, or pass an admin address that leads to it"
     )]
     LocatedPort {
         address: String,
         located: Address,
+        /// The host of the server's client port.
+        host: Box<str>,
         cause: ConnectionError,
     },
     #[error("{address}: {cause}")]

@@ -20,8 +20,8 @@ use futures_lite::future;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use output::cause::with_cause;
-use output::outln;
 use output::stdout::print;
+use output::{errln, outln};
 use tokio::runtime;
 
 use super::tune;
@@ -84,6 +84,9 @@ fn gather(arguments: &Arguments) -> String {
         Ok(planned) => planned,
         Err(LoadError { problems, .. }) => {
             section("configuration errors", &lines(&problems));
+            for problem in &problems {
+                errln!("warning: the report is incomplete: {problem}");
+            }
             return text;
         }
     };

@@ -35,10 +35,12 @@ const LEADER_ADVICE: &str = " A handover needs a quorum of Ringkeeper voters, an
     after_help = "Exits with 0 once the member has no clients and is not the leader, and with 1 otherwise.
 
 Examples:
-  ringkeeper drain 2 --server one.example:2181
-      Empty member 2 before it is stopped
+  ringkeeper drain 2
+      Empty member 2 before it is stopped, on its own host
   ringkeeper drain --undo 2
-      Let it accept clients again, with the ensemble in RINGKEEPER_CONNECT
+      Let it accept clients again
+  ringkeeper drain 2 --server one.example:2181
+      Empty member 2 from another host, if its admin.serverAddress allows that
   ringkeeper drain http://two.example:8080/
       Select a member by its admin port"
 )]

@@ -39,8 +39,10 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 Observers that are left out do not count.
 
 Examples:
+  ringkeeper rebalance
+      Let the member on this host close its excess connections, as after a rolling restart
   ringkeeper rebalance --server one.example:2181 --all
-      Even out the members after a rolling restart
+      Even out all members, if this host can reach their admin ports
   ringkeeper rebalance --dry-run
       Show how many connections each member has, and how many it would close"
 )]
@@ -280,7 +282,8 @@ fn why_stuck(members: &[MemberLoad], rounds: &[RebalanceRound]) -> RebalanceErro
         let cause = if rounds.iter().any(|round| round.id == id) {
             "its clients are spared, or have been disconnected before"
         } else {
-            "it runs ZooKeeper, its admin port is unreachable, or it is not in --server (see --all)"
+            "it took no part: run the command on its host, or with --all if its admin port is reachable from here \
+             (a ZooKeeper member cannot take part)"
         };
         format!("member {id} has {excess} more than the mean, but {cause}")
     };

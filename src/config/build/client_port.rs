@@ -33,10 +33,14 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, own_line: Opti
         let shares_address = addresses.is_empty() || addresses.iter().any(|address| listed_addresses.contains(address));
         let agrees_with_list = port == *listed_port && shares_address;
         if port != NO_PORT && !agrees_with_list {
-            let text = format!(
-                "found {port}, but this server's line in the server list has a different client address, with port \
-                 {listed_port}"
-            );
+            let text = if port == *listed_port {
+                format!(
+                    "found {port}, but clientPortAddress differs from the client address in {key}; remove \
+                     clientPortAddress"
+                )
+            } else {
+                format!("found {port}, but {key} has the client port {listed_port}; remove clientPort")
+            };
             settings.problem("clientPort", text);
         }
 

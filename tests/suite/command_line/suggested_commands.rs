@@ -162,6 +162,29 @@ fn the_printed_command_changes_the_owner_of_server_files_only() {
     run_unprivileged(&["check-config"], &zoo_cfg).expect_success("check-config");
 }
 
+/// Regression: an operator who forgot `sudo` got no next step, and from `doctor` an almost empty report without notice.
+#[test]
+fn unreadable_files_and_a_missing_backup_are_reported_with_the_next_step() {
+    needs::root();
+    let folder = create_folder();
+    let zoo_cfg = write_zoo_cfg(folder.path(), folder.path());
+    for name in ["myid", "manifest"] {
+        let file = folder.path().join(name);
+        fs::write(&file, "1\n").expect("the test owns the directory");
+        fs::set_permissions(&file, Permissions::from_mode(0o000)).expect("the test owns the directory");
+    }
+
+    let checked = run_unprivileged(&["check-config"], &zoo_cfg);
+    assert_exit(&checked, exit_code::USAGE, "for example with sudo");
+    let report = run_unprivileged(&["doctor", "--output", "-"], &zoo_cfg).expect_success("doctor");
+    assert_contains(&report.stderr, "the report is incomplete: myid: cannot read");
+
+    let verified = run_unprivileged(&["verify"], folder.path());
+    assert_exit(&verified, exit_code::FAILURE, "run this as that user, or with sudo");
+    let missing = ringkeeper(&["verify"], Some(&folder.path().join("elsewhere")));
+    assert_exit(&missing, exit_code::FAILURE, "copy the backup to this host");
+}
+
 #[test]
 fn a_dangling_symlink_is_reported_with_its_target() {
     let folder = create_folder();

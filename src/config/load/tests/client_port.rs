@@ -17,17 +17,17 @@ fn the_client_port_must_agree_with_the_server_list() {
     let found = problems("server.1=zoo1:2888:3888;2182");
     assert_eq!(
         found,
-        [
-            "zoo.cfg:2: clientPort: found 2181, but this server's line in the server list has a different client \
-             address, with port 2182"
-        ]
+        ["zoo.cfg:2: clientPort: found 2181, but server.1 has the client port 2182; remove clientPort"]
     );
 
     let same_port = config("server.1=zoo1:2888:3888;2181", &[]);
     assert!(same_port.local.client_addresses.is_empty());
 
     let elsewhere = problems("clientPortAddress=127.0.0.1\nserver.1=zoo1:2888:3888;127.0.0.2:2181");
-    assert_only(&elsewhere, "zoo.cfg:2: clientPort: found 2181,");
+    assert_only(
+        &elsewhere,
+        "zoo.cfg:2: clientPort: found 2181, but clientPortAddress differs",
+    );
 }
 
 #[test]
