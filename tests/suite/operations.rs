@@ -9,6 +9,7 @@ mod log_output;
 mod monitoring;
 mod monitoring_agents;
 mod namespaces;
+mod procedures;
 mod slow_requests;
 mod status_all;
 mod status_lag;

@@ -46,6 +46,23 @@ fn start_member(ensemble: &mut Ensemble, index: usize) {
     ensemble.restart(index);
 }
 
+/// Returns the commands of the page. Its members have a host each, so their lines have only a client port. The members
+/// of `ensemble` share one host, so theirs have a whole client address.
+fn documented_commands(ensemble: &Ensemble) -> Transcript {
+    let binary = env!("CARGO_BIN_EXE_ringkeeper");
+    let mut transcript = Transcript::section(binary, "operating/members.md", "Growing from one server to three");
+    for (index, host) in ["one.example", "two.example", "three.example"].into_iter().enumerate() {
+        let election_port = ensemble.election_address(index).port();
+        let peer = format!("{}:{election_port}", ensemble.quorum_address(index));
+        let client = ensemble.address(index);
+        let printed = format!("{host}:2888:3888:participant;0.0.0.0:2181");
+        transcript = transcript
+            .alias(&format!("{host}:2888:3888;2181"), format!("{peer};{client}"))
+            .alias(&printed, format!("{peer}:participant;{client}"));
+    }
+    transcript.on(ensemble).varying("version=[0-9a-f]+|[0-9]+ transactions")
+}
+
 fn reconfig(ensemble: &Ensemble, options: &[&str]) -> Finished {
     let server = ensemble.address(0).to_string();
     let command = ["reconfig", "--server", &server, "--auth", "digest:super:secret"];
@@ -72,13 +89,7 @@ fn keep_writing(mut session: Session) -> (Sender<()>, JoinHandle<i32>) {
 #[test]
 fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_write() {
     let mut ensemble = prepare_servers();
-    let mut transcript = Transcript::section(
-        env!("CARGO_BIN_EXE_ringkeeper"),
-        "operating/members.md",
-        "Growing from one server to three",
-    )
-    .on(&ensemble)
-    .varying("version=[0-9a-f]+|[0-9]+ transactions");
+    let mut transcript = documented_commands(&ensemble);
 
     ensemble.spawn(0);
     ensemble

@@ -167,6 +167,7 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
 
     let mut transcript = Transcript::page(BINARY, "operating/lost-majority.md")
         .on(&ensemble)
+        .alias("sudo ringkeeper recover", "ringkeeper recover")
         .alias("/etc/ringkeeper/zoo.cfg", ensemble.member(0).config_path().display())
         .alias("/app", "/kept")
         .varying("0x[0-9a-f]+|5afe[0-9a-f]{12}|epoch [0-9]+|[0-9]+ znodes");
