@@ -3,6 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
+/// How many digits of the commit's hash are shown.
+const COMMIT_DIGITS: usize = 10;
+
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rustc-env=RINGKEEPER_COMMIT={}", commit().unwrap_or_default());
@@ -26,7 +29,10 @@ fn commit() -> Option<String> {
     for path in paths.lines().filter(|path| Path::new(path).exists()) {
         println!("cargo:rerun-if-changed={path}");
     }
-    rev_parse(&["--short=10", "HEAD"])
+    // With `--short`, the length would depend on the other objects in the clone.
+    let mut hash = rev_parse(&["HEAD"])?;
+    hash.truncate(COMMIT_DIGITS);
+    Some(hash)
 }
 
 fn rev_parse(arguments: &[&str]) -> Option<String> {
