@@ -3,7 +3,8 @@ name: ringkeeper
 version: ${VERSION}
 arch: ${ARCHITECTURE}
 section: net
-maintainer: The Ringkeeper developers <ringkeeper@localhost>
+# See "What the owner must fill in" in CONTRIBUTING.md.
+maintainer: The Ringkeeper developers
 license: Apache-2.0
 description: |
   Coordination server, compatible with ZooKeeper
@@ -16,15 +17,16 @@ contents:
   - src: target/package/root/usr/bin/ringkeeper
     dst: /usr/bin/ringkeeper
   # Upgrades preserve local changes to this file.
-  - src: tuning/package/zoo.cfg
+  - src: target/package/root/usr/share/ringkeeper/zoo.cfg
     dst: /etc/ringkeeper/zoo.cfg
     type: config|noreplace
   - src: target/package/root/usr/lib/systemd/system/ringkeeper.service
     dst: /usr/lib/systemd/system/ringkeeper.service
   - src: target/package/root/usr/lib/sysctl.d/10-ringkeeper.conf
     dst: /usr/lib/sysctl.d/10-ringkeeper.conf
-  - src: tuning/package/seccomp.json
-    dst: /usr/share/ringkeeper/seccomp.json
+  - src: target/package/root/usr/share/ringkeeper
+    dst: /usr/share/ringkeeper
+    type: tree
   - src: target/package/root/usr/share/man/man1/*.gz
     dst: /usr/share/man/man1/
   - src: target/package/root/usr/share/bash-completion/completions/ringkeeper
@@ -37,8 +39,10 @@ contents:
   - src: target/package/root/usr/share/zsh/site-functions/_ringkeeper
     dst: /usr/share/zsh/site-functions/_ringkeeper
     packager: rpm
-  - src: tuning/package/copyright
-    dst: /usr/share/doc/ringkeeper/copyright
+  # The manual and the licenses.
+  - src: target/package/root/usr/share/doc/ringkeeper
+    dst: /usr/share/doc/ringkeeper
+    type: tree
 
 overrides:
   deb:
@@ -59,3 +63,5 @@ deb:
   compression: zstd
 rpm:
   compression: zstd
+  # The default is the name of the host, which would make two builds differ.
+  buildhost: localhost

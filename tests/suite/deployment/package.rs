@@ -1,10 +1,16 @@
-//! The deb and rpm packages. `tuning/package/build` builds them from the binary under test, and the tests install, use,
-//! upgrade and remove them in a clean root.
+//! The archive and the deb and rpm packages. `tuning/package/build` builds them from the binary under test, and the
+//! tests install, use, upgrade and remove them in a clean root.
 //!
 //! The root is a copy of the minimal Debian that `tests/setup` creates. The server is started with the unit file's
 //! command, user and system call filter.
 //!
 //! systemd does not run as init here, so what the unit and the scripts ask it to do is checked but not executed.
+
+mod checkout;
+mod compiling;
+mod licenses;
+mod release;
+mod sample;
 
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
@@ -25,14 +31,16 @@ use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 
 /// How long a command may take. Only a hang comes close to it.
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_secs(480);
 const ZOO_CFG: &str = "etc/ringkeeper/zoo.cfg";
 const DATA: &str = "var/lib/ringkeeper";
 const UNIT: &str = "usr/lib/systemd/system/ringkeeper.service";
+const ARCHIVE_UNIT: &str = "usr/local/lib/systemd/system/ringkeeper.service";
+const INSTALLING: &str = include_str!("../../../docs/getting-started/installing.md");
 
 /// The directory with the packages and their unpacked contents. The first test that needs the packages builds them.
 static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
-    needs::programs(&["strip", "objdump"]);
+    needs::programs(&["strip", "objdump", "python3"]);
     // The build installs nfpm with Python.
     peers::python();
 
@@ -66,9 +74,21 @@ fn package(kind: &str) -> PathBuf {
         .unwrap_or_else(|| panic!("no {kind} in {}", PACKAGES.display()))
 }
 
+/// Returns the first block of commands after a heading of the page on installing.
+fn documented_commands(heading: &str) -> &'static str {
+    let (_, section) = INSTALLING
+        .split_once(&format!("# {heading}\n"))
+        .expect("the page has the heading");
+    let (_, block) = section.split_once("```sh\n").expect("the section has commands");
+    let (commands, _) = block.split_once("```").expect("the block ends");
+    commands
+}
+
 /// A private copy of the minimal Debian root.
 struct Root {
     folder: TempDir,
+    /// Where the unit file is installed.
+    unit: &'static str,
 }
 
 impl Root {
@@ -78,7 +98,7 @@ impl Root {
         let mut command = Command::new("cp");
         command.arg("-aT").arg(peers::clean_root()).arg(folder.path());
         run(&mut command, LIMIT).expect_success("cp");
-        Root { folder }
+        Root { folder, unit: UNIT }
     }
 
     fn path(&self, inside: &str) -> PathBuf {
@@ -115,7 +135,7 @@ impl Root {
 
     /// Returns the value of a setting in the installed unit. `key` includes the equals sign.
     fn unit_value(&self, key: &str) -> String {
-        self.text(UNIT)
+        self.text(self.unit)
             .lines()
             .find_map(|line| line.strip_prefix(key))
             .expect("the unit has it")
@@ -135,7 +155,7 @@ impl Root {
         command.arg(peers::python().get_program());
         command.arg(peers::sources().join("confined.py"));
         command.arg(self.folder.path()).arg(self.unit_value("User="));
-        command.arg(self.path(UNIT)).args(line.split(' '));
+        command.arg(self.path(self.unit)).args(line.split(' '));
         command
     }
 
@@ -289,6 +309,34 @@ fn the_rpm_package_keeps_data_and_configuration() {
 }
 
 #[test]
+fn the_archive_installs_a_service_as_documented() {
+    let root = Root {
+        unit: ARCHIVE_UNIT,
+        ..Root::new()
+    };
+    let archive = package("gz");
+    let name = archive.file_name().expect("the archive is a file");
+    fs::copy(&archive, root.folder.path().join(name)).expect("the disk has room");
+    fs::copy(PACKAGES.join("SHA256SUMS"), root.path("SHA256SUMS")).expect("the disk has room");
+
+    let script = [
+        documented_commands("The files of a release"),
+        documented_commands("From the archive"),
+    ]
+    .concat();
+    fs::write(root.path("install.sh"), script.replace("sudo ", "")).expect("the test owns the directory");
+    let output = root.run("chroot $ROOT sh -e /install.sh").stdout;
+    assert_contains(&output, "-linux.tar.gz: OK");
+
+    root.configure();
+    let service = root.start();
+    root.session()
+        .create("/served", b"", PERSISTENT)
+        .expect("the server accepts clients once it is ready");
+    service.stop();
+}
+
+#[test]
 fn the_unit_is_valid_and_has_a_low_exposure_score() {
     let unit = PACKAGES.join("root").join(UNIT);
     let text = fs::read_to_string(&unit).expect("the path was created");
@@ -322,6 +370,8 @@ fn shell_scripts_pass_shellcheck() {
     let repository = Path::new(env!("CARGO_MANIFEST_DIR"));
     let package = [
         "build",
+        "check",
+        "release",
         "docker-entrypoint.sh",
         "deb/postinst",
         "deb/prerm",
@@ -347,4 +397,19 @@ fn shell_scripts_pass_shellcheck() {
     ]
     .map(|name| repository.join(name));
     run(needs::program("shellcheck").args(package).args(others), LIMIT).expect_success("shellcheck");
+}
+
+#[test]
+fn python_scripts_pass_the_linter_and_the_type_checker() {
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package");
+    for (tool, words) in [
+        ("ruff", "check --no-cache --config ../../tests/clients/ruff.toml"),
+        (
+            "ruff",
+            "format --check --no-cache --config ../../tests/clients/ruff.toml",
+        ),
+        ("ty", "check --error-on-warning --python-version 3.11"),
+    ] {
+        run(peers::tool(tool).current_dir(&sources).args(words.split(' ')), LIMIT).expect_success(tool);
+    }
 }

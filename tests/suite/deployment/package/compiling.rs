@@ -1,0 +1,49 @@
+//! `tuning/package/compiler.py`, on a small project: its binary must not depend on where and when it is built.
+
+use std::fs;
+use std::process::Command;
+
+use support::command::run;
+
+use super::LIMIT;
+use super::sample::Sample;
+use crate::command_line::assertions::{assert_contains, assert_failed, assert_lacks};
+
+/// Runs the script, and returns the path of the binary.
+fn compile(script: &mut Command) -> String {
+    let finished = run(script, LIMIT).expect_success("compiler.py");
+    finished.stdout.trim_end().to_owned()
+}
+
+#[test]
+fn two_compilations_give_the_same_binary_and_a_repetition_compiles_nothing() {
+    let first = Sample::new("");
+    let first_program = compile(&mut first.script("compiler.py"));
+    let origins = run(&mut Command::new(&first_program), LIMIT).expect_success("the binary");
+    assert_contains(&origins.stdout, "/crates/native/native.c Jan  1 1970 00:00:00");
+    assert_contains(&origins.stdout, "/crates/native/src/lib.rs /target/release/build/");
+
+    let second = Sample::new("");
+    let mut script = second.script("compiler.py");
+    script.envs([
+        ("CARGO_TARGET_DIR", "../elsewhere"),
+        ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1"),
+        ("RUSTFLAGS", "-C overflow-checks"),
+        ("SOURCE_DATE_EPOCH", "1"),
+    ]);
+    let second_program = compile(&mut script);
+    let first_bytes = fs::read(first_program).expect("the binary was built");
+    let second_bytes = fs::read(second_program).expect("the binary was built");
+    assert!(first_bytes == second_bytes, "the two binaries differ");
+
+    let repeated = run(&mut script, LIMIT).expect_success("compiler.py");
+    assert_lacks(&repeated.stderr, "Compiling");
+}
+
+#[test]
+fn a_path_of_the_build_in_the_binary_is_reported() {
+    let sample = Sample::new("");
+    let code = r#"pub fn print_origins() { println!(env!("CARGO_MANIFEST_DIR")); }"#;
+    sample.add_to_dependency("src/lib.rs", code);
+    assert_failed(&run(&mut sample.script("compiler.py"), LIMIT), "contains the path");
+}
