@@ -20,7 +20,7 @@ use futures_lite::future;
 use proto::frame::REPLY_TOO_LARGE;
 
 use crate::background::{Background, Shared};
-use crate::paths::{SUBTREE_ROOT, absolute, validate};
+use crate::paths::{SUBTREE_ROOT, absolute, validate, without_outer_slashes};
 use crate::recovery::recovering;
 use crate::view::{Depth, View, ZnodeChange};
 use batch::{Batch, ZnodeState};
@@ -99,8 +99,12 @@ impl Cache {
         Ok(Cache { task: handle })
     }
 
-    /// Returns the znode at `path`, which is relative to the root, as in `db/url`. It sends no request.
+    /// Returns the znode at `path` below the root. It sends no request.
+    ///
+    /// The path is always relative to the root, and slashes at its ends are ignored. In a cache of `/shop`, both
+    /// `db/url` and `/db/url` mean `/shop/db/url`. For the root itself, use [`Snapshot::root`].
     pub fn get(&self, path: &str) -> Option<Znode> {
+        let path = without_outer_slashes(path);
         self.task
             .read(|contents| contents.snapshot.view.znodes().get(path).cloned())
     }

@@ -14,7 +14,7 @@ use proto::record::{DeleteRequest, MultiOp, SetDataRequest, Stat};
 use tree::code::Code;
 
 use crate::cache::{ROUNDS_MAX, Snapshot};
-use crate::paths::{child, or_root, validate};
+use crate::paths::{child, or_root, validate, without_outer_slashes};
 use crate::reads::NO_WATCH;
 use crate::view::{Depth, View};
 
@@ -25,7 +25,7 @@ const CONFLICTS: [Code; 3] = [Code::NodeExists, Code::NotEmpty, Code::BadVersion
 /// The version that matches any other, on the wire.
 const ANY_VERSION: i32 = -1;
 
-/// Setting values by key.
+/// Setting values by key, as in `db.url`.
 pub type Settings = BTreeMap<String, String>;
 
 /// Setting values by key, as they are stored. [`text`] decodes one.
@@ -127,6 +127,8 @@ fn has_children(view: &View, path: &str) -> bool {
 /// A setting that exists is changed in its znode, in either layout. A new one gets Archaius's layout if a child of
 /// `root` has a dot in its name. Removing a setting also removes the empty parents that it would leave behind.
 ///
+/// A key can also be written as a path below `root`: `db.url`, `db/url` and `/db/url` are the same setting.
+///
 /// # Errors
 /// If the server rejects a request, or if [`ATTEMPTS_MAX`] attempts are lost or conflict with other writes.
 pub async fn write(
@@ -197,9 +199,10 @@ impl<'a> Plan<'a> {
             .keys()
             .any(|path| path.contains('.') && !path.contains('/'));
         for (key, value) in wanted {
+            let key = without_outer_slashes(key);
             let mut paths = self.paths_of(key);
             if paths.is_empty() {
-                paths.push(if is_flat { key.clone() } else { key.replace('.', "/") });
+                paths.push(if is_flat { key.to_owned() } else { key.replace('.', "/") });
             }
             for path in paths {
                 self.create_ancestors(&path);
@@ -242,8 +245,9 @@ impl<'a> Plan<'a> {
 
     /// Returns the znodes that hold the setting `key`. There are several if both layouts were used for it.
     fn paths_of(&self, key: &str) -> Vec<String> {
+        let key = key_of(without_outer_slashes(key));
         // In both layouts, the path starts with the key's first component.
-        let first = key.split('.').next().unwrap_or(key);
+        let first = key.split('.').next().unwrap_or(&key);
         let following = self.view.znodes().range(first.to_owned()..);
 
         let mut paths = Vec::new();

@@ -16,6 +16,11 @@ pub(crate) fn or_root(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
 }
 
+/// Returns the form in which a subtree stores a caller's relative path: `db/url` for `/db/url` and `db/url/`.
+pub(crate) fn without_outer_slashes(below: &str) -> &str {
+    below.trim_matches('/')
+}
+
 /// Converts a path that is relative to `root`, whose own relative path is empty.
 pub(crate) fn absolute(root: &str, below: &str) -> String {
     if below.is_empty() {

@@ -7,6 +7,7 @@ mod client_api;
 mod lock_example;
 mod locks;
 mod recovery;
+mod relative_paths;
 mod roots;
 mod service;
 #[path = "../../../docs/examples/service.rs"]
