@@ -182,8 +182,14 @@ impl Client {
             cause: Some(error.to_string().into()),
         })?;
 
-        client.connected().await?;
-        Ok(client)
+        match client.connected().await {
+            Ok(_session) => Ok(client),
+            // The caller has no handle yet, so the thread has closed the client, because it could not do its I/O.
+            Err(ClientError::Closed) => Err(ClientError::Unreachable {
+                cause: client.connect_error(),
+            }),
+            Err(error) => Err(error),
+        }
     }
 }
 

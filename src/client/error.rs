@@ -36,7 +36,7 @@ pub enum ClientError {
     AuthFailed,
     /// The connection was lost before the reply, so the operation may or may not have been applied.
     ConnectionLoss,
-    /// The session is closed, or expired while the operation depended on it.
+    /// The session ended while the operation depended on it. The client continues with a new session.
     SessionExpired,
     /// A znode's data or a reply is not in the expected format. [`invalid_data`](ClientError::invalid_data) creates
     /// this error, and [`as_invalid_data`](ClientError::as_invalid_data) matches it.
@@ -60,6 +60,11 @@ pub enum ClientError {
         /// The path of the lock.
         path: Box<str>,
     },
+    /// The client is [closed](crate::Client::close), so a retry cannot succeed. A write that was in flight at that time
+    /// may have been applied.
+    ///
+    /// ZooKeeper has no separate code for this error, so its [code](ClientError::code) is [`Code::SessionExpired`].
+    Closed,
 }
 
 /// User-facing descriptions of error codes.
@@ -166,7 +171,7 @@ impl ClientError {
             ClientError::Refused { code, .. } => *code,
             ClientError::AuthFailed => Code::AuthFailed.to_i32(),
             ClientError::ConnectionLoss => CONNECTION_LOSS,
-            ClientError::SessionExpired => Code::SessionExpired.to_i32(),
+            ClientError::SessionExpired | ClientError::Closed => Code::SessionExpired.to_i32(),
             ClientError::Nonsense { .. } | ClientError::LockLost { .. } => DATA_INCONSISTENCY,
             ClientError::Unreachable { .. } => OPERATION_TIMEOUT,
             ClientError::InvalidConnectString(_) => Code::BadArguments.to_i32(),
@@ -215,6 +220,7 @@ impl fmt::Display for ClientError {
                     "{path}: the lock was lost before it was released; check the work that was done under it"
                 )
             }
+            ClientError::Closed => f.write_str("the client is closed; connect again"),
         }
     }
 }

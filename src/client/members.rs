@@ -197,7 +197,7 @@ pub async fn preflight(
     let write_error = match client.without_chroot().set(CONFIG, &[], NO_NODE_VERSION).await {
         Ok(_) => None,
         Err(Failure::Code(code)) => unexpected_error(code),
-        Err(_) => return Err(ClientError::ConnectionLoss),
+        Err(failure) => return Err(client.error(failure, NO_PATH)),
     };
     Ok(PreflightErrors {
         before_list: reconfig_error.or(version_error),

@@ -478,10 +478,10 @@ impl Client {
 
     /// Returns the error for a request that failed because its session ended.
     pub(crate) fn session_error(&self) -> ClientError {
-        if self.state() == State::AuthFailed {
-            ClientError::AuthFailed
-        } else {
-            ClientError::SessionExpired
+        match self.state() {
+            State::AuthFailed => ClientError::AuthFailed,
+            State::Closed => ClientError::Closed,
+            State::Connected { .. } | State::Suspended | State::Lost => ClientError::SessionExpired,
         }
     }
 

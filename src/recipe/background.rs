@@ -114,7 +114,7 @@ impl<T: Send + 'static> Background<T> {
 
             if has_ended {
                 // The driver drops its tasks when the client is closed.
-                return Err(ClientError::SessionExpired);
+                return Err(ClientError::Closed);
             }
             future::or(changed, closed(&self.finished)).await;
         }

@@ -11,7 +11,7 @@
 
 mod offsets;
 
-use client::core::Failure;
+use client::core::{Failure, State};
 use client::error::ClientError;
 use client::handle::Client;
 use client::znodes::{CreateMode, OpOutcome, delete};
@@ -401,6 +401,7 @@ impl Subscription {
         match writes_since {
             1 if node.data == data => Ok(true),
             0 if is_held => Ok(false),
+            _ if self.client.state() == State::Closed => Err(ClientError::Closed),
             _ => Err(ClientError::SessionExpired),
         }
     }

@@ -122,7 +122,31 @@ fn a_backoff_ends_with_its_limit_a_permanent_error_or_the_client() {
     assert_eq!(poll_after(&client, 0, pause.as_mut()), None);
 
     client.end();
-    assert_eq!(poll_after(&client, 0, pause), Some(Err(ClientError::SessionExpired)));
+    assert_eq!(poll_after(&client, 0, pause), Some(Err(ClientError::Closed)));
+}
+
+/// Regression: both writes failed with `SessionExpired`, although a retry helps only after an expiry.
+#[test]
+fn a_waiting_write_reports_whether_the_session_expired_or_the_client_was_closed() {
+    let client = disconnected().retrying();
+    connect(&client);
+    let mut write = pin!(client.set_data("/a", b"", None));
+    assert_eq!(poll_after(&client, 0, write.as_mut()), None);
+    client.end();
+    assert_eq!(poll_after(&client, 0, write), Some(Err(ClientError::Closed)));
+
+    let client = disconnected().retrying();
+    connect(&client);
+    // This read fills the queue, so that the write is not sent before the session expires.
+    let mut read = pin!(client.get("/a", NO_WATCH));
+    assert_eq!(poll_after(&client, 0, read.as_mut()), None);
+    let bound = client.bound_to(client.session().unwrap());
+    let mut write = pin!(bound.set_data("/a", b"", None));
+    assert_eq!(poll_after(&client, 0, write.as_mut()), None);
+    assert_eq!(
+        poll_after(&client, DAY_MS, write),
+        Some(Err(ClientError::SessionExpired))
+    );
 }
 
 /// Regression: a reply that a proxy would not pass on closed 20 connections without a pause, so no lease was renewed.

@@ -3,6 +3,7 @@
 mod barriers;
 mod cache;
 mod client_api;
+mod closing;
 #[path = "../../../docs/examples/lock.rs"]
 mod lock_example;
 mod locks;
@@ -203,11 +204,6 @@ fn a_failed_transaction_names_its_operation_and_changes_nothing() {
     assert_eq!(block_on(client.exists("/a", NO_WATCH)), Ok(None));
 
     assert_single_operations_report_their_errors(&client);
-    block_on(client.close());
-    assert_eq!(
-        create(&client, "/late", CreateMode::Persistent),
-        Err(ClientError::SessionExpired)
-    );
 }
 
 /// Checks that an ephemeral znode with a TTL and a delete of the wrong version fail, and that the valid forms succeed.

@@ -19,7 +19,7 @@ use super::{connect, wait_on};
 use crate::clients::watch_flag::{NO_WATCH, WATCH};
 use crate::start;
 
-const RECIPES: [&str; 13] = [
+pub(super) const RECIPES: [&str; 13] = [
     "lock",
     "election",
     "semaphore",
@@ -36,7 +36,7 @@ const RECIPES: [&str; 13] = [
 ];
 
 /// Uses each operation of the named recipe once at `path`, and returns the first error.
-fn use_recipe(recipe: &str, client: &Client, path: &str) -> Result<(), ClientError> {
+pub(super) fn use_recipe(recipe: &str, client: &Client, path: &str) -> Result<(), ClientError> {
     match recipe {
         "lock" => use_lock(client, path),
         "election" => use_election(client, path),
