@@ -7,7 +7,7 @@
 //! events.
 //!
 //! ```no_run
-#![doc = include_str!("../../docs/examples/znodes.rs")]
+#![doc = include_str!("example.rs")]
 //! ```
 
 // The hidden modules are the implementation. `core` is the protocol, as a pure state machine, and `handle` turns it

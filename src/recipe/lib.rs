@@ -5,7 +5,7 @@
 //! [`Registration`] run in the background, and recover from outages by themselves. This example uses a [`Lock`]:
 //!
 //! ```no_run
-#![doc = include_str!("../../docs/examples/lock.rs")]
+#![doc = include_str!("example.rs")]
 //! ```
 
 // A recipe reads the tree, and reads it again after each event or state change. `ephemerals` manages the znodes through
