@@ -114,7 +114,7 @@ const CHARTS = [
 
 /** @type {[applies: (member: Member) => boolean | undefined, note: (names: string) => string][]} */
 const GAPS = [
-  [(member) => member.cannot_be_asked, (names) => `No data from ${names}: the server list has no distinct client address to query.`],
+  [(member) => member.cannot_be_asked, (names) => `No data from ${names}: the member list has no distinct client address to query.`],
   [(member) => member.problem !== undefined, (names) => `No current data from ${names}: not responding.`],
   [(member) => member.is_mntr_denied, (names) => `No latencies or bytes from ${names}: add mntr to 4lw.commands.whitelist there.`],
   [(member) => member.lacks_stages, (names) => `No latencies from ${names}: only Ringkeeper reports the stages of a write.`],
@@ -145,7 +145,7 @@ function periodOf(recording, lengthMs) {
   const elections = terms.filter(({ cause }) => cause !== 'rejoin').map((term) => ({
     at: term.at_ms,
     // A server that was cut off learns of an election late, so the label does not claim the election's time.
-    text: term.cause === 'handover' ? `transfer to ${term.leader}` : `leader: server ${term.leader}`,
+    text: term.cause === 'handover' ? `transfer to ${term.leader}` : `leader: member ${term.leader}`,
   }));
   return { samples, outages, elections };
 }

@@ -130,5 +130,5 @@ async function showSettings() {
   const [chosen, defaults] = [settings.filter((setting) => !setting.is_default), settings.filter((setting) => setting.is_default)];
   fill(find('#chosen tbody', HTMLElement), chosen.map(row));
   fill(find('#defaults tbody', HTMLElement), defaults.map((setting) => row(setting).slice(0, 2)));
-  say(find('#settings summary', HTMLElement), `${defaults.length} settings with default values`);
+  say(find('#settings summary', HTMLElement), counted(defaults.length, 'setting with its default value', 'settings with default values'));
 }

@@ -16,9 +16,14 @@ const charts = new Charts();
  * @param {number} [id]
  */
 function identify(server, id) {
-  const figure = (/** @type {string} */ name, /** @type {Format} */ format) => known(recording.at(recording.rows.length - 1, name), format);
-  const name = id === undefined ? location.host : `server ${id} at ${location.host}`;
-  const tree = `${figure('nodes', count)} nodes (${figure('data_bytes', size)}), ${figure('watches', count)} watches, ${figure('sessions', count)} sessions`;
+  const latest = (/** @type {string} */ figure) => recording.at(recording.rows.length - 1, figure);
+  /** @type {(one: string, many: string) => string} The plural is also the name of the figure. */
+  const amount = (one, many) => {
+    const value = latest(many);
+    return value === null ? `${NONE} ${many}` : counted(value, one, many);
+  };
+  const name = id === undefined ? location.host : `member ${id} at ${location.host}`;
+  const tree = `${amount('node', 'nodes')} (${known(latest('data_bytes'), size)}), ${amount('watch', 'watches')}, ${amount('session', 'sessions')}`;
   say(find('#identity', HTMLElement), `Ringkeeper, ${name}, up ${span(server.uptime_ms)}. ${tree}, zxid ${server.zxid}`);
 }
 

@@ -10,7 +10,7 @@
  * @property {Record<string, number | null>} [metrics] some values of `mntr`, by name
  * @property {string} [mode] empty while the member is not serving clients
  * @property {string} [problem] why the last poll of the member failed
- * @property {boolean} [cannot_be_asked] the server list has no distinct client address for the member
+ * @property {boolean} [cannot_be_asked] the member list has no distinct client address for the member
  * @property {number | null} [since_ms] when the member took its role, if known
  * @property {[number, number]} [zxid] epoch and counter
  * @property {number | null} [lag] transactions behind the leader

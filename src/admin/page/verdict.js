@@ -3,7 +3,7 @@
 /** @typedef {{ level: '' | 'warn' | 'bad', text: string }} Remark */
 
 /** @param {Member} member */
-const nameOf = ({ id }) => (id === undefined ? 'this server' : `server ${id}`);
+const nameOf = ({ id }) => (id === undefined ? 'this server' : `member ${id}`);
 
 /** @param {string} text */
 const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
@@ -55,11 +55,11 @@ function leaderlessText({ mode, leaderless_since_ms: since, quorum_size: voterCo
   const serves = mode === 'read-only' ? 'It serves only reads.' : 'It serves no clients.';
   const own = `This server has had no leader${since === null ? '' : ` since ${moment(since)}`}. ${serves}`;
   const leader = members.find((member) => member.mode === 'leader');
-  if (leader) return `${own} Server ${leader.id} reports that it is the leader.`;
+  if (leader) return `${own} Member ${leader.id} reports that it is the leader.`;
   const voters = members.filter((member) => !member.is_observer);
   if (voters.some((member) => member.mode === undefined && member.problem === undefined)) return own;
   const there = voters.filter((member) => member.mode !== undefined).length;
-  return `${own} ${there} of ${voterCount} voting members ${there === 1 ? 'is' : 'are'} responding.`;
+  return `${own} ${there} of ${counted(voterCount ?? voters.length, 'voting member')} ${there === 1 ? 'is' : 'are'} responding.`;
 }
 
 /**
@@ -72,7 +72,7 @@ function leaderlessText({ mode, leaderless_since_ms: since, quorum_size: voterCo
 function ensembleHeadline(server, members, isAtTheEdge) {
   // Members keep their modes during a handover.
   if (server.leader === null || server.leaderless_since_ms !== null) return { level: '', text: 'Leadership is being transferred.' };
-  const leads = `Server ${server.leader} is the leader.`;
+  const leads = `Member ${server.leader} is the leader.`;
   const refusing = members.find((member) => member.write_refusal && member.id === server.leader) ?? members.find((member) => member.write_refusal);
   if (refusing) return { level: 'bad', text: `${leads} ${capital(nameOf(refusing))} refuses writes: ${refusing.write_refusal}.` };
   const problems = CONDITIONS.flatMap(([text], at) => {
@@ -84,7 +84,7 @@ function ensembleHeadline(server, members, isAtTheEdge) {
   if (problems.length) return { level: 'warn', text: `${leads} ${problems.join(' ')}${risk}` };
   const hidden = unknown.filter((member) => member.cannot_be_asked && member.state === undefined);
   if (hidden.length) {
-    return { level: '', text: `${leads} ${capital(list(hidden.map(nameOf)))} cannot be queried: the server list has no distinct client address for ${hidden.length > 1 ? 'them' : 'it'}.` };
+    return { level: '', text: `${leads} ${capital(list(hidden.map(nameOf)))} cannot be queried: the member list has no distinct client address for ${hidden.length > 1 ? 'them' : 'it'}.` };
   }
   const isWhole = members.length > 1 && unknown.every((member) => member.state !== undefined) && members.every(({ id, mode }) => mode !== 'leader' || id === server.leader);
   return { level: '', text: isWhole ? `${leads} All ${members.length} members are ${server.leader_serves ? 'serving' : 'up'}.` : leads };
@@ -110,7 +110,7 @@ function remarks({ server, members }, recording) {
   if (held) found.push({ level: 'warn', text: `${counted(held, 'connection is', 'connections are')} paused until the server has room for more requests.` });
   found.push(...usageRemarks(members ?? []));
   for (const { at_ms: at, leader, waited_ms: waited, cause } of recording.terms.filter((term) => term.cause !== 'start').slice(-TERM_NOTES_MAX).reverse()) {
-    const text = cause === 'handover' ? `Leadership was transferred to server ${leader}` : `This server had no leader for ${millis(waited)}, ending`;
+    const text = cause === 'handover' ? `Leadership was transferred to member ${leader}` : `This server had no leader for ${millis(waited)}, ending`;
     found.push({ level: '', text: `${text} at ${clock(at)}.` });
   }
   return found;

@@ -66,14 +66,18 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     }
     let leader = ensemble.wait_for_agreement();
     let page_member = (leader + 1) % 3;
-    // The first letter is left out, because the headline has "Server" at its start and "server" elsewhere.
-    let name = |index: usize| format!("erver {} ", index + 1);
+    // The first letter is left out, because the headline has "Member" at its start and "member" elsewhere.
+    let name = |index: usize| format!("ember {} ", index + 1);
     let directory = ensemble.member(page_member).directory().join("browser");
     let mut browser = Browser::open(&directory, &format!("http://{}/", ensemble.admin_address(page_member)));
     wait_for_headline(
         &mut browser,
         &[&name(leader), "is the leader. All 3 members are serving."],
     );
+    let identity = format!("Ringkeeper, member {} at ", page_member + 1);
+    browser.wait_for(&format!(
+        "document.querySelector('#identity').textContent.startsWith({identity:?})"
+    ));
     assert_eq!(browser.take_errors(), NO_ERRORS);
 
     let page = ensemble.admin_address(page_member);
@@ -141,6 +145,18 @@ fn change_as(browser: &mut Browser, user: &str, path: &str, change: &Value) -> V
 fn assert_rejected(problem: &Value, reason: &str) {
     let text = problem.as_str().expect("the change is rejected");
     assert!(text.contains(reason), "{text}");
+}
+
+/// Regression: the header had "1 watches, 1 sessions".
+#[test]
+fn the_header_uses_the_singular_only_for_one() {
+    let (server, page) = start_one(Settings::new());
+    let mut browser = open(&server, page, "");
+    browser.wait_for("document.querySelector('#identity').textContent.includes(', 0 watches, 0 sessions,')");
+
+    let mut session = Session::open(server.address());
+    session.exists("/", true).expect("the root exists");
+    browser.wait_for("document.querySelector('#identity').textContent.includes(', 1 watch, 1 session,')");
 }
 
 #[test]

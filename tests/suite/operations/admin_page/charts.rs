@@ -77,7 +77,7 @@ fn every_member_is_charted_or_has_a_note() {
     assert_eq!(browser.value(&format!("new Set({colors}).size")), 3);
 
     browser.wait_for(
-        "document.querySelector('#gaps').innerText.startsWith('No latencies or bytes from server 3: add mntr')",
+        "document.querySelector('#gaps').innerText.startsWith('No latencies or bytes from member 3: add mntr')",
     );
     assert_eq!(member_cell(&mut browser, leader, LAG_COLUMN), "–");
     ensemble.wait_for("a role that is older than the page", |_| {
@@ -94,7 +94,7 @@ fn every_member_is_charted_or_has_a_note() {
         "/total [\\d.]+ .?s/.test(document.querySelector('#stages > .legend').textContent)",
     );
     browser.value(&format!("{menu}.value = '3'"));
-    browser.wait_for("document.querySelector('#stages .message').textContent.includes('server 3')");
+    browser.wait_for("document.querySelector('#stages .message').textContent.includes('member 3')");
     assert_eq!(browser.take_errors(), NO_ERRORS);
 }
 

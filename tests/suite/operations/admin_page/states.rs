@@ -67,7 +67,7 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
     wait_for_text(
         &mut browser,
         "#remarks",
-        &format!("to server {id} at {}", time.as_str().unwrap()),
+        &format!("to member {id} at {}", time.as_str().unwrap()),
     );
     browser.wait_for(&format!(
         "document.querySelector('#requests svg').textContent.includes('transfer to {id}')"
@@ -86,7 +86,7 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
         let admin = ensemble.admin_address(drained).to_string();
         ringkeeper(&["drain", "--force", &admin], None).expect_success("a drain");
         // The first letter is left out, because the headline has "Server" at its start and "server" elsewhere.
-        wait_for_headline(&mut browser, &[&format!("erver {} ", drained + 1), text]);
+        wait_for_headline(&mut browser, &[&format!("ember {} ", drained + 1), text]);
         wait_for_text(
             &mut browser,
             "#members",
@@ -157,20 +157,21 @@ fn memory_disk_and_scrubbing_are_displayed() {
 
 /// Calls the page's `headline` function directly, because a real ensemble reaches these states slowly or leaves them
 /// quickly. Each state once had a false headline.
+/// The scripts that compute the headline.
+const HEADLINE_SCRIPT: &str = concat!(
+    include_str!("../../../../src/admin/page/words.js"),
+    include_str!("../../../../src/admin/page/verdict.js"),
+);
+
 #[test]
 fn the_headline_claims_only_what_is_known() {
-    let script = [
-        include_str!("../../../../src/admin/page/words.js"),
-        include_str!("../../../../src/admin/page/verdict.js"),
-    ]
-    .concat();
     let (server, page) = start_one(Settings::new());
     let mut browser = open(&server, page, "");
 
     // `server` overrides the state of the page's server, and `other_member` is the state of the other member.
     let mut check = |server: Value, other_member: Value, ending: &str| {
         let text = browser.value(&format!(
-            "(() => {{ {script}
+            "(() => {{ {HEADLINE_SCRIPT}
                 const server = {{
                     mode: 'leader', leader: 2, has_room: true, leader_serves: true, leaderless_since_ms: null,
                     ...{server}
@@ -188,24 +189,24 @@ fn the_headline_claims_only_what_is_known() {
     check(
         json!({}),
         json!({ "mode": "read-only" }),
-        "Server 1 is not connected to the leader.",
+        "Member 1 is not connected to the leader.",
     );
     check(
         json!({}),
         json!({ "mode": "", "state": "down" }),
-        "Server 1 is not connected to the leader.",
+        "Member 1 is not connected to the leader.",
     );
     check(
         json!({}),
         json!({ "mode": "follower", "metrics": { "log_has_room": 0 } }),
-        "Server 1 is out of disk space.",
+        "Member 1 is out of disk space.",
     );
     check(
         json!({}),
         json!({ "mode": "follower", "write_refusal": "a; b" }),
-        "Server 1 refuses writes: a; b.",
+        "Member 1 refuses writes: a; b.",
     );
-    check(json!({}), json!({ "mode": "leader" }), "Server 2 is the leader.");
+    check(json!({}), json!({ "mode": "leader" }), "Member 2 is the leader.");
     check(
         json!({ "leader_serves": false }),
         json!({ "mode": "follower" }),
@@ -222,8 +223,13 @@ fn the_headline_claims_only_what_is_known() {
         "no leader. It serves no clients.",
     );
     check(
+        json!({ "mode": "", "quorum_size": 1 }),
+        json!({ "mode": "", "is_observer": true }),
+        "1 of 1 voting member is responding.",
+    );
+    check(
         json!({ "mode": "read-only" }),
         json!({ "mode": "leader" }),
-        "only reads. Server 1 reports that it is the leader.",
+        "only reads. Member 1 reports that it is the leader.",
     );
 }
