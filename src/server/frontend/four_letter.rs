@@ -353,6 +353,7 @@ impl<'a> Reporter<'a> {
         let drop_probability = drop_probabilities.fold(0.0, f64::max);
 
         gauge(out, "log_has_room", i64::from(query.replica.has_room));
+        gauge(out, "disk_space_low", i64::from(shared.disk_space.obstacle().is_some()));
         gauge(out, "writes_refused", refusal_code);
         gauge(out, "outstanding_txns", query.replica.outstanding);
         gauge(out, "connection_memory_bytes", sum(query, |part| part.held_bytes));
