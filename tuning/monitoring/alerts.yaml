@@ -163,6 +163,15 @@ groups:
 
   - name: ringkeeper-limits
     rules:
+      - alert: RingkeeperDiskSpaceLow
+        expr: disk_space_low{job=~".*ringkeeper.*"} == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} cannot free the disk space that it needs, and will refuse writes.'
+          runbook: docs/operating/alerts.md#ringkeeperdiskspacelow
+
       # Any voter can become the leader, so the smallest limit matters. The limit 0 means that there is none.
       - alert: RingkeeperDataNearLimit
         expr: max by (job) (data_memory_bytes{job=~".*ringkeeper.*"} / (data_memory_limit_bytes{job=~".*ringkeeper.*"} > 0)) > 0.8
