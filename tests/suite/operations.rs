@@ -2,6 +2,7 @@
 
 mod admin;
 mod admin_page;
+mod alerts;
 mod doctor;
 mod draining;
 mod four_letter;
