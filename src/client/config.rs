@@ -185,7 +185,7 @@ impl Client {
         match client.connected().await {
             Ok(_session) => Ok(client),
             // The caller has no handle yet, so the thread has closed the client, because it could not do its I/O.
-            Err(ClientError::Closed) => Err(ClientError::Unreachable {
+            Err(error) if error.is_closed() => Err(ClientError::Unreachable {
                 cause: client.connect_error(),
             }),
             Err(error) => Err(error),

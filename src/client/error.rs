@@ -10,6 +10,8 @@ use crate::connect_string::ConnectStringError;
 /// The code of a request that the client rejects, because servers keep closing the connection when it is sent. It is
 /// not one of ZooKeeper's codes.
 pub const REQUEST_TOO_LARGE: i32 = -1000;
+/// The code in the error of a closed client. No server sends it.
+const CLIENT_CLOSED: i32 = -1002;
 /// The path in the error of an operation that concerns no znode.
 pub(crate) const NO_PATH: &str = "";
 /// ZooKeeper's codes for errors that no server sends.
@@ -25,7 +27,8 @@ pub(crate) const REFUSES_CLIENTS: &str = " refuses clients because ";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The server rejected the operation, or the client found its arguments invalid.
+    /// The server rejected the operation, the client found its arguments invalid, or the client
+    /// [is closed](ClientError::is_closed).
     Refused {
         /// The ZooKeeper error code.
         code: i32,
@@ -60,11 +63,6 @@ pub enum ClientError {
         /// The path of the lock.
         path: Box<str>,
     },
-    /// The client is [closed](crate::Client::close), so a retry cannot succeed. A write that was in flight at that time
-    /// may have been applied.
-    ///
-    /// ZooKeeper has no separate code for this error, so its [code](ClientError::code) is [`Code::SessionExpired`].
-    Closed,
 }
 
 /// User-facing descriptions of error codes.
@@ -120,6 +118,9 @@ pub fn describe_code(code: i32) -> String {
     if code == REPLY_TOO_LARGE {
         return "the reply exceeds the client's limit of 64 MiB; give the znode fewer children or less data".to_owned();
     }
+    if code == CLIENT_CLOSED {
+        return "the client is closed; connect again".to_owned();
+    }
     describe_from(&CODE_DESCRIPTIONS, code)
 }
 
@@ -149,6 +150,17 @@ impl ClientError {
         }
     }
 
+    /// Creates the error for an operation of a closed client.
+    pub fn closed() -> ClientError {
+        ClientError::refused(CLIENT_CLOSED, NO_PATH)
+    }
+
+    /// Returns whether the client is [closed](crate::Client::close), so that a retry cannot succeed. A recipe's write
+    /// that was in flight at that time may have been applied.
+    pub fn is_closed(&self) -> bool {
+        matches!(self, ClientError::Refused { code, .. } if *code == CLIENT_CLOSED)
+    }
+
     /// Creates the error for unexpected data in the znode at `path`.
     pub fn invalid_data(path: &str, problem: impl Into<Box<str>>) -> ClientError {
         ClientError::Nonsense {
@@ -166,12 +178,15 @@ impl ClientError {
     }
 
     /// Returns ZooKeeper's number for this error, as in `KeeperException.Code`, or [`REQUEST_TOO_LARGE`].
+    ///
+    /// ZooKeeper has no number for a closed client, and reports [`Code::SessionExpired`]. So does this method.
     pub fn code(&self) -> i32 {
         match self {
+            ClientError::Refused { .. } if self.is_closed() => Code::SessionExpired.to_i32(),
             ClientError::Refused { code, .. } => *code,
             ClientError::AuthFailed => Code::AuthFailed.to_i32(),
             ClientError::ConnectionLoss => CONNECTION_LOSS,
-            ClientError::SessionExpired | ClientError::Closed => Code::SessionExpired.to_i32(),
+            ClientError::SessionExpired => Code::SessionExpired.to_i32(),
             ClientError::Nonsense { .. } | ClientError::LockLost { .. } => DATA_INCONSISTENCY,
             ClientError::Unreachable { .. } => OPERATION_TIMEOUT,
             ClientError::InvalidConnectString(_) => Code::BadArguments.to_i32(),
@@ -220,7 +235,6 @@ impl fmt::Display for ClientError {
                     "{path}: the lock was lost before it was released; check the work that was done under it"
                 )
             }
-            ClientError::Closed => f.write_str("the client is closed; connect again"),
         }
     }
 }

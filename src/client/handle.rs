@@ -100,7 +100,8 @@ impl Client {
     /// Closes the session for all its handles, which deletes its ephemeral znodes. If no server replies within a
     /// second, the session is left to expire.
     ///
-    /// Waiting and later operations of the client and its recipes then fail with [`ClientError::Closed`].
+    /// Waiting and later operations of the client and its recipes then fail with an error that
+    /// [says so](ClientError::is_closed).
     pub async fn close(&self) {
         let closed = async {
             // If the request fails, the session is left to expire.

@@ -190,6 +190,7 @@ pub async fn preflight(
     let version_error = is_outdated.then_some(Code::BadVersion.to_i32());
     let reconfig_error = match change(client, requested, Some(NO_VERSION)).await {
         Ok(_) => None,
+        Err(error) if error.is_closed() => return Err(error),
         Err(ClientError::Refused { code, .. }) => unexpected_error(code),
         Err(error) => return Err(error),
     };
@@ -236,6 +237,7 @@ pub async fn voters_min(
     };
     match change(client, &probe, Some(current.version())).await {
         Err(ClientError::Refused { code, .. }) if code == Code::NewConfigNoQuorum.to_i32() => Ok(1),
+        Err(error) if error.is_closed() => Err(error),
         Ok(_) | Err(ClientError::Refused { .. }) => Ok(VOTERS_MIN_DEFAULT),
         Err(error) => Err(error),
     }

@@ -480,7 +480,7 @@ impl Client {
     pub(crate) fn session_error(&self) -> ClientError {
         match self.state() {
             State::AuthFailed => ClientError::AuthFailed,
-            State::Closed => ClientError::Closed,
+            State::Closed => ClientError::closed(),
             State::Connected { .. } | State::Suspended | State::Lost => ClientError::SessionExpired,
         }
     }

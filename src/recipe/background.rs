@@ -114,7 +114,7 @@ impl<T: Send + 'static> Background<T> {
 
             if has_ended {
                 // The driver drops its tasks when the client is closed.
-                return Err(ClientError::Closed);
+                return Err(ClientError::closed());
             }
             future::or(changed, closed(&self.finished)).await;
         }

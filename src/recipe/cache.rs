@@ -223,7 +223,7 @@ async fn run(client: &Client, root: &str, depth: Depth, shared: &Shared<Contents
     };
 
     let (Ok(error) | Err(error)) = recovering(client, attempt).await;
-    if is_loaded() && error != ClientError::Closed {
+    if is_loaded() && !error.is_closed() {
         tracing::warn!(path = root, %error, "the cache has stopped");
     }
     error

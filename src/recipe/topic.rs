@@ -401,7 +401,7 @@ impl Subscription {
         match writes_since {
             1 if node.data == data => Ok(true),
             0 if is_held => Ok(false),
-            _ if self.client.state() == State::Closed => Err(ClientError::Closed),
+            _ if self.client.state() == State::Closed => Err(ClientError::closed()),
             _ => Err(ClientError::SessionExpired),
         }
     }

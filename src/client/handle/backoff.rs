@@ -83,7 +83,7 @@ impl Backoff {
         let is_transient = match error {
             ClientError::ConnectionLoss => true,
             // It has the code of an expired session, which is transient.
-            ClientError::Closed => false,
+            _ if error.is_closed() => false,
             // If the policy has a limit, the operation has already waited for all of it.
             ClientError::Unreachable { .. } => deadline.is_none(),
             _ => is_oversized || TRANSIENT_CODES.iter().any(|code| error.is(*code)),

@@ -122,7 +122,7 @@ fn a_backoff_ends_with_its_limit_a_permanent_error_or_the_client() {
     assert_eq!(poll_after(&client, 0, pause.as_mut()), None);
 
     client.end();
-    assert_eq!(poll_after(&client, 0, pause), Some(Err(ClientError::Closed)));
+    assert_eq!(poll_after(&client, 0, pause), Some(Err(ClientError::closed())));
 }
 
 /// Regression: both writes failed with `SessionExpired`, although a retry helps only after an expiry.
@@ -133,7 +133,7 @@ fn a_waiting_write_reports_whether_the_session_expired_or_the_client_was_closed(
     let mut write = pin!(client.set_data("/a", b"", None));
     assert_eq!(poll_after(&client, 0, write.as_mut()), None);
     client.end();
-    assert_eq!(poll_after(&client, 0, write), Some(Err(ClientError::Closed)));
+    assert_eq!(poll_after(&client, 0, write), Some(Err(ClientError::closed())));
 
     let client = disconnected().retrying();
     connect(&client);

@@ -23,7 +23,7 @@ impl Client {
             .when(|session| match (session.state, session.core.session()) {
                 (State::Connected { .. }, Some(id)) => Some(Ok(id)),
                 (State::AuthFailed, _) => Some(Err(ClientError::AuthFailed)),
-                (State::Closed, _) => Some(Err(ClientError::Closed)),
+                (State::Closed, _) => Some(Err(ClientError::closed())),
                 _ => None,
             });
         let unreachable = async {

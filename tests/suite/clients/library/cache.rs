@@ -168,7 +168,7 @@ fn a_transaction_is_reported_as_a_whole_and_within_the_depth() {
     assert_unfetched_changes_are_merged(&client, &deep, &shallow);
 
     block_on(client.close());
-    assert_eq!(wait_on(deep.changed()), Err(ClientError::Closed));
+    assert_eq!(wait_on(deep.changed()), Err(ClientError::closed()));
     assert!(wait_on(Cache::start(&client, "/c", Depth::All)).is_err());
 }
 

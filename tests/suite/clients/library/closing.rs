@@ -19,7 +19,7 @@ use crate::start;
 
 #[track_caller]
 fn assert_closed<T>(operation: impl Future<Output = Result<T, ClientError>>) {
-    assert_eq!(wait_on(operation).err(), Some(ClientError::Closed));
+    assert_eq!(wait_on(operation).err(), Some(ClientError::closed()));
 }
 
 #[test]
@@ -48,7 +48,11 @@ fn every_operation_and_recipe_reports_that_the_client_is_closed() {
         assert_closed(members::change(&client, &members::MembershipChange::default(), None));
 
         for recipe in RECIPES {
-            assert_eq!(use_recipe(recipe, &client, "/a"), Err(ClientError::Closed), "{recipe}");
+            assert_eq!(
+                use_recipe(recipe, &client, "/a"),
+                Err(ClientError::closed()),
+                "{recipe}"
+            );
         }
     }
 }
@@ -66,7 +70,7 @@ fn closing_ends_the_recipes_that_run_in_the_background() {
 
     assert_closed(cache.changed());
     assert_closed(cache.sync());
-    assert_eq!(wait_on(registration.failed()), ClientError::Closed);
+    assert_eq!(wait_on(registration.failed()), ClientError::closed());
     wait_on(registration.deregister());
     wait_on(term.lost());
     assert_closed(election.elected());
@@ -115,6 +119,6 @@ fn closing_ends_the_operations_that_wait() {
 /// Programs for earlier versions may end their loops on this code.
 #[test]
 fn a_closed_client_keeps_the_code_of_an_expired_session() {
-    assert!(ClientError::Closed.is(Code::SessionExpired));
-    assert_eq!(ClientError::Closed.code(), ClientError::SessionExpired.code());
+    assert!(ClientError::closed().is(Code::SessionExpired));
+    assert_eq!(ClientError::closed().code(), ClientError::SessionExpired.code());
 }
