@@ -4,7 +4,7 @@
 use std::panic::{self, AssertUnwindSafe};
 use std::process::ExitCode;
 
-use output::errln;
+use output::{errln, logging};
 use runtime::task_limit::explain_panic;
 
 use super::exit::Exit;
@@ -14,7 +14,11 @@ use super::exit::Exit;
 pub(super) fn report_as_error(command: impl FnOnce() -> ExitCode) -> ExitCode {
     let report_bug = panic::take_hook();
     panic::set_hook(Box::new(move |panic| match explain_panic(panic.payload()) {
-        Some(error) => errln!("error: {error}"),
+        Some(error) => {
+            errln!("error: {error}");
+            // A panic on an executor's thread exits the process at once.
+            logging::flush();
+        }
         None => report_bug(panic),
     }));
 
