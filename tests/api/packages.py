@@ -52,12 +52,15 @@ def main() -> str | None:
     target = Path(metadata["target_directory"])
     version = members[LIBRARIES[0]]["version"]
     selection = [f"--package={name}" for name in published]
-    run(["cargo", "package", "--quiet", "--offline", "--no-verify", "--allow-dirty", *selection], ROOT)
+    options = ["--quiet", "--offline", "--no-verify", "--allow-dirty"]
 
     with TemporaryDirectory() as name:
         program = Path(name).resolve()
+        # The workspace's target/package has the files of a release, and tuning/package/build empties it.
+        output = program / "output"
+        run(["cargo", "package", *options, f"--target-dir={output}", *selection], ROOT)
         for package in published:
-            unpack(target / "package" / f"{package}-{version}.crate", program / package)
+            unpack(output / "package" / f"{package}-{version}.crate", program / package)
         problems = [problem for package in published for problem in content_problems(program / package)]
         if problems:
             return "\n".join(problems)
