@@ -423,6 +423,7 @@ impl Client {
         loop {
             match client.create_each_level(path, mode).await {
                 Err(error) if error.is(Code::NoNode) && retries_left > 0 => retries_left -= 1,
+                Err(error) if error.is_closed() => return Err(error),
                 Err(ClientError::Refused { code, path }) => {
                     return Err(ClientError::refused(code, &self.relative(&path)));
                 }
