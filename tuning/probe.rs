@@ -85,10 +85,23 @@ pub fn sync(directory: &Path, files: usize, pause: Duration) -> io::Result<Perce
     let barrier = Barrier::new(files);
     let pause = pause.min(PAUSE_MAX);
     thread::scope(|scope| {
-        let others: Vec<_> = (1..files)
-            .map(|_| scope.spawn(|| sync_one(directory, &barrier, pause)))
-            .collect();
-        let own_result = sync_one(directory, &barrier, pause);
+        // The threads begin only when all exist. If one were refused, the others would wait at the barrier forever.
+        let barrier = &barrier;
+        let mut starters = Vec::new();
+        let mut others = Vec::new();
+        for _ in 1..files {
+            let (starter, started) = mpsc::channel();
+            starters.push(starter);
+            others.push(scope.spawn(move || {
+                started.recv().map_err(io::Error::other)?;
+                sync_one(directory, barrier, pause)
+            }));
+        }
+        for starter in starters {
+            starter.send(()).expect("its thread waits for this");
+        }
+
+        let own_result = sync_one(directory, barrier, pause);
         for other in others {
             other.join().expect("it does not panic")?;
         }
