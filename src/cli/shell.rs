@@ -286,8 +286,10 @@ impl Shell {
             Ok(()) => self.exit_code = 0,
             Err(mut error) => {
                 // A request reports only that its session has ended, so name the cause if it is known.
-                if client.state() == State::AuthFailed && error.is_session_loss {
-                    error.text = ClientError::AuthFailed.to_string();
+                match client.state() {
+                    State::AuthFailed if error.is_session_loss => error.text = ClientError::AuthFailed.to_string(),
+                    State::Closed if error.is_session_loss => error.text = ClientError::closed().to_string(),
+                    _ => {}
                 }
                 let error = acls.abandon(error).await;
                 self.fail(&error);
