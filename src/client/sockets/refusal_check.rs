@@ -74,6 +74,8 @@ fn reason(response: &str, last_zxid_seen: i64) -> Option<&'static str> {
         Some("it has no leader and is read-only; check that a majority of the members is running and connected")
     } else if !stats.mode.is_empty() && stats.zxid.cast_signed() < last_zxid_seen {
         Some("it lacks writes that this session has seen; if it was set up again, wait for the session to expire")
+    } else if stats.mode == "leader" && stats.write_refusal().is_some() {
+        Some("it is the leader, and refuses writes; `ringkeeper status` shows the cause and the next step")
     } else if stats.mode == "leader" {
         Some("it is the leader, probably with leaderServes=no; connect to another member")
     } else {
@@ -94,6 +96,8 @@ mod tests {
         let reason = |response| reason(response, 0);
         assert!(reason("Mode: read-only\n").unwrap().contains("read-only"));
         assert!(reason("Mode: leader\n").unwrap().contains("leaderServes"));
+        let is_full = reason("Mode: leader\nRefusing writes: the disk is full\n").unwrap();
+        assert!(is_full.contains("refuses writes"));
 
         for response in ["", "Mode: follower\n", "HTTP/1.1 400"] {
             assert_eq!(reason(response), None, "{response}");
