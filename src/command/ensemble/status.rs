@@ -226,10 +226,10 @@ fn print_warnings(servers: &[Address], responses: &[io::Result<ServerStats>]) {
     }
 
     let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-    if responses
+    let all_refuse = responses
         .iter()
-        .all(|response| response.as_ref().is_err_and(is_refused))
-    {
+        .all(|response| response.as_ref().is_err_and(is_refused));
+    if all_refuse && !responses.is_empty() {
         errln!("error: no server accepts the connection; start the server, or pass its client address in --server");
     }
 }
