@@ -35,9 +35,9 @@ const LEADER_ADVICE: &str = " A handover needs a quorum of Ringkeeper voters, an
     after_help = "Exits with 0 once the member has no clients and is not the leader, and with 1 otherwise.
 
 Examples:
-  ringkeeper drain 2
-      Empty member 2 before it is stopped, on its own host
-  ringkeeper drain --undo 2
+  ringkeeper drain 127.0.0.1:8080
+      Empty the member on this host before it is stopped
+  ringkeeper drain --undo 127.0.0.1:8080
       Let it accept clients again
   ringkeeper drain 2 --server one.example:2181
       Empty member 2 from another host, if its admin.serverAddress allows that

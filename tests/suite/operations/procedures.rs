@@ -67,7 +67,7 @@ fn the_documented_rolling_restart_works_with_the_default_admin_address() {
         for (index, machine) in machines.iter().enumerate() {
             let old_process = machine.server_process_id();
             let restarted = machine.run(&restart).expect_success(&restart);
-            assert_contains(&restarted.stdout, &format!("member {} is drained", index + 1));
+            assert_contains(&restarted.stdout, "127.0.0.1:8080 is drained");
             assert_ne!(machine.server_process_id(), old_process);
 
             // The client moves to the member that is restarted next.
