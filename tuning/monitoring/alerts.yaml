@@ -57,11 +57,14 @@ groups:
           runbook: docs/operating/alerts.md#ringkeepersessionlimitreached
 
       # A missing leader and a full disk have their own alerts.
+      # If the `replica` executor hangs, the server reports no waiting writes, and no room without a cause. In an ensemble, the others take over.
       - alert: RingkeeperWritesStalled
         expr: |
           outstanding_txns{job=~".*ringkeeper.*"} > 0
             and increase(ringkeeper_stage_apply_seconds_count{job=~".*ringkeeper.*"}[2m]) == 0
             unless writes_refused{job=~".*ringkeeper.*"} >= 1 <= 4
+          or writes_refused{job=~".*ringkeeper.*"} == 0
+            and on (job) max by (job) (log_has_room{job=~".*ringkeeper.*"}) == 0
         for: 2m
         labels:
           severity: critical

@@ -139,6 +139,27 @@ tests:
               summary: Writes wait on a1, but none has been committed for minutes.
               runbook: docs/operating/alerts.md#ringkeeperwritesstalled
 
+  - name: the replica executor of a standalone server hangs, but not that of one member, or a full disk
+    interval: 1m
+    input_series:
+      - { series: 'log_has_room{job="ringkeeper-a", instance="a1"}', values: 0+0x20 }
+      - { series: 'writes_refused{job="ringkeeper-a", instance="a1"}', values: 0+0x20 }
+      - { series: 'log_has_room{job="ringkeeper-b", instance="b1"}', values: 0+0x20 }
+      - { series: 'writes_refused{job="ringkeeper-b", instance="b1"}', values: 0+0x20 }
+      - { series: 'log_has_room{job="ringkeeper-b", instance="b2"}', values: 1+0x20 }
+      - { series: 'writes_refused{job="ringkeeper-b", instance="b2"}', values: 0+0x20 }
+      - { series: 'log_has_room{job="ringkeeper-c", instance="c1"}', values: 0+0x20 }
+      - { series: 'writes_refused{job="ringkeeper-c", instance="c1"}', values: 2+0x20 }
+    alert_rule_test:
+      - { alertname: RingkeeperWritesStalled, eval_time: 1m, exp_alerts: [] }
+      - alertname: RingkeeperWritesStalled
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: ringkeeper-a, instance: a1 }
+            exp_annotations:
+              summary: Writes wait on a1, but none has been committed for minutes.
+              runbook: docs/operating/alerts.md#ringkeeperwritesstalled
+
   - name: one member is down, but not a restart, or a standalone server
     interval: 1m
     input_series:
