@@ -213,6 +213,8 @@ impl Drop for Service {
 
 /// Installs the package, serves, reinstalls it over the changed files, and removes it. The data must survive.
 fn check_package_life_cycle(root: &Root, install: &str, reinstall: &str, remove: &str) {
+    // The data directory is the mount point of a new volume.
+    fs::create_dir_all(root.path(DATA).join("lost+found")).expect("the test owns the directory");
     root.run(install);
 
     let owners = root
