@@ -62,6 +62,8 @@ pub struct Checks {
     clients: Clients,
     /// When the deadlines are checked next.
     deadlines_at: Micros,
+    /// Whether the checks have ended, because the members have returned to a history that the checks have forgotten.
+    has_ended: bool,
 }
 
 /// What is known about the servers at one moment.
@@ -101,6 +103,7 @@ impl Checks {
             chores: Chores::default(),
             clients: Clients::default(),
             deadlines_at: 0,
+            has_ended: false,
             rules,
         }
     }
@@ -130,6 +133,11 @@ impl Checks {
     /// # Errors
     /// If it reveals a violation.
     pub fn on_event(&mut self, now: Micros, node: NodeId, event: CheckEvent) -> Result<(), String> {
+        self.has_ended |= self.resumes_earlier_ensemble(node, &event);
+        if self.has_ended {
+            return Ok(());
+        }
+
         self.check_deadlines(now)?;
         // A foreign member holds the data of an ensemble that has been replaced, so its reports about that history are
         // ignored. Only a report that it serves is checked, because that is a violation.
@@ -205,6 +213,10 @@ impl Checks {
     /// # Errors
     /// If it reveals a violation.
     pub fn on_traffic(&mut self, now: Micros, client: NodeId, conn: StreamId, traffic: Traffic) -> Result<(), String> {
+        if self.has_ended {
+            return Ok(());
+        }
+
         self.check_deadlines(now)?;
         let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
         self.clients.on_traffic(client, conn, traffic, facts)
@@ -239,7 +251,20 @@ impl Checks {
     /// # Errors
     /// If one fails.
     pub fn finish(&self, now: Micros) -> Result<(), String> {
+        if self.has_ended {
+            return Ok(());
+        }
         self.clients.finish(self.facts(now))
+    }
+
+    /// Returns whether a member with the data of the earlier ensemble begins a term with that data, before the new
+    /// ensemble has ever served. The founders have then learned of that data in time, and have given up.
+    fn resumes_earlier_ensemble(&self, member: NodeId, event: &CheckEvent) -> bool {
+        let CheckEvent::AdoptsEpoch(adoption) = event else {
+            return false;
+        };
+        let has_new_ensemble_served = self.roles.newest_epoch() > 0;
+        self.quorums.is_foreign(member) && adoption.last != 0 && !has_new_ensemble_served
     }
 
     fn facts(&self, now: Micros) -> Facts<'_> {

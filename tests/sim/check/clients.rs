@@ -28,10 +28,10 @@ use super::Facts;
 use super::event::{Change, ProxyEvent, Txn};
 use super::history::Entry;
 use super::rules::Rules;
-use crate::model::Session;
 use crate::model::wire::decode::decode_handshake;
 use crate::model::wire::encode::Handshake;
 use crate::model::wire::next_frame;
+use crate::model::{Session, Zxid};
 use crate::network::{NodeId, NodeSet, set_of};
 use crate::schedule::Micros;
 use crate::stream::StreamId;
@@ -88,6 +88,8 @@ pub struct SessionRecord {
     /// The server that opened the session. It is `None` if the client connected through a proxy, which hides the
     /// server, or if no client has been granted the session yet.
     opened_by: Option<NodeId>,
+    /// The zxid with which the client opened the session, if that zxid was already lost then.
+    lost_before: Option<Zxid>,
     /// Its latest connection.
     conn: Option<StreamId>,
     /// The handshakes that resume the session and have no known outcome, oldest first.
@@ -185,6 +187,10 @@ impl Clients {
         event: ProxyEvent,
         facts: Facts<'_>,
     ) -> Result<(), String> {
+        if let ProxyEvent::Moves(member) = event {
+            self.admissions.on_move(conn, member, facts.now);
+        }
+
         let Some(stream) = self.streams.get_mut(&conn) else {
             return Ok(());
         };

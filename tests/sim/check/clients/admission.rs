@@ -24,6 +24,14 @@ pub struct Admissions {
     unanswered: Vec<Unanswered>,
     /// The connections that got a new session, each with the time.
     opened: Vec<(Route, Micros)>,
+    moves: Vec<Move>,
+}
+
+/// A proxy's attempt to resume the session of a connection on another member.
+struct Move {
+    conn: StreamId,
+    member: NodeId,
+    sent_at: Micros,
 }
 
 /// A connection that a client has started.
@@ -75,6 +83,15 @@ impl Admissions {
         self.opened.push((route, now));
     }
 
+    /// Records that a proxy asks `member` to resume the session of `conn`.
+    pub fn on_move(&mut self, conn: StreamId, member: NodeId, now: Micros) {
+        self.moves.push(Move {
+            conn,
+            member,
+            sent_at: now,
+        });
+    }
+
     /// Forgets the handshakes, because the history of the ensemble that got them is gone.
     pub fn forget_handshakes(&mut self) {
         self.unanswered.clear();
@@ -91,18 +108,14 @@ impl Admissions {
         sessions: &BTreeMap<Session, SessionRecord>,
         facts: Facts<'_>,
     ) -> Result<(), String> {
-        for Unanswered {
-            route,
-            attempt,
-            closed_at,
-        } in &self.unanswered
-        {
-            let at = *closed_at;
+        for unanswered in &self.unanswered {
+            let Unanswered { route, attempt, .. } = unanswered;
+            let at = unanswered.closed_at;
             let handshake = &attempt.handshake;
             let record = sessions.get(&handshake.session);
             let may_be_ending = record.is_some_and(|record| record.lifetime.may_have_ended_at(at, facts));
-            let has_reason =
-                may_be_ending || self.may_turn_away(*route, handshake, at, facts) || is_contested(attempt, at, facts);
+            let has_rival = is_contested(attempt, at, facts) || self.may_have_met_move(unanswered, served, facts);
+            let has_reason = may_be_ending || has_rival || self.may_turn_away(*route, handshake, at, facts);
             if !has_reason {
                 let Route { conn, client, .. } = route;
                 let at = ms(at);
@@ -120,6 +133,22 @@ impl Admissions {
             check_connection_limits(summary, served, facts)?;
         }
         Ok(())
+    }
+
+    /// Returns whether a proxy's move of the same session may have reached the server while the handshake waited there.
+    /// The server then closes the handshake, even if the leader refuses the move.
+    fn may_have_met_move(&self, unanswered: &Unanswered, served: &[Summary], facts: Facts<'_>) -> bool {
+        let Unanswered { route, attempt, .. } = unanswered;
+        let in_flight = CLOSE_TIME + facts.rules.round_trips(2);
+        let period = attempt.sent_at.saturating_sub(in_flight)..=unanswered.closed_at;
+        let is_of_session = |conn: StreamId| {
+            let summary = served.iter().find(|summary| summary.route.conn == conn);
+            summary.is_some_and(|summary| summary.session == attempt.handshake.session)
+        };
+        let meets = |other: &Move| {
+            route.server == Some(other.member) && period.contains(&other.sent_at) && is_of_session(other.conn)
+        };
+        self.moves.iter().any(meets)
     }
 
     /// Returns whether the server had a reason to close a connection at the time `at` without answering its handshake.

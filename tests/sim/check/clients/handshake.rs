@@ -99,6 +99,7 @@ impl Attempt {
         if self.handshake.session == 0 {
             self.check_new(record, &response, facts).map_err(with_context)?;
             record.opened_by = route.server;
+            record.lost_before = Some(self.handshake.seen).filter(|seen| !facts.history.is_committed(*seen));
         } else {
             self.check_resumed(record, session, is_password_right, facts)
                 .map_err(with_context)?;
@@ -139,9 +140,8 @@ impl Attempt {
     /// Returns whether a proxy may have sent the handshake to a second member. The first member could then still
     /// execute its copy.
     fn may_be_repeated(&self, route: Route, facts: Facts<'_>) -> bool {
-        let Facts { now, rules, .. } = facts;
-        let is_slow = now > self.sent_at + PROMPT_ANSWER_TIME;
-        route.server.is_none() && is_slow && !rules.plan.is_undisturbed(rules.all_servers(), self.sent_at, now)
+        let is_slow = facts.now > self.sent_at + PROMPT_ANSWER_TIME;
+        route.server.is_none() && is_slow
     }
 
     /// Checks the timeout and the read-only flag of the answer against those of the handshake.
@@ -184,11 +184,14 @@ impl Attempt {
     ) -> Result<(), &'static str> {
         let history = facts.history;
         let seen = self.handshake.seen;
+        let is_lost = history.get(seen).is_some() && !history.is_committed(seen);
+        // A client that has had no reply yet still presents the zxid of its previous session.
+        let is_from_this_session = record.lost_before != Some(seen);
         if session != self.handshake.session || !is_password_right {
             Err("passwords: a client gets a session whose password it does not have")
         } else if record.lifetime.has_ended_by(self.committed, history) {
             Err("sessions: a closed session is resumed")
-        } else if history.get(seen).is_some() && !history.is_committed(seen) {
+        } else if is_lost && is_from_this_session {
             Err("lost state: a session is resumed, although its client has seen a write that is lost")
         } else {
             Ok(())
