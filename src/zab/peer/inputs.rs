@@ -58,6 +58,17 @@ impl Peer {
         }
     }
 
+    /// Records that bytes have arrived on `link`, but cannot be passed to `on_packet` yet. The peer has answered, even
+    /// if they belong to its first packet.
+    pub fn on_bytes_waiting(&mut self, link: LinkId, now: Millis) {
+        if let PeerMode::Learning { learner, joining } = &mut self.mode
+            && learner.link() == link
+        {
+            joining.on_contact();
+        }
+        self.on_read_paused(link, now);
+    }
+
     /// Called when a requested connection to the leader is established.
     pub fn on_connected(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
         match self.mode.learner_on(link) {

@@ -8,7 +8,7 @@ use support::client::Handshake;
 use support::proxied::Proxied;
 use support::wire::{code, opcode};
 
-use super::ensemble::{SYNC_LIMIT, Session, Settings, SimEnsemble};
+use super::ensemble::{INIT_LIMIT, SYNC_LIMIT, Session, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
@@ -268,6 +268,30 @@ fn a_follower_whose_disk_stays_full_survives_the_loss_of_its_leader() {
         ensemble.lift(full);
         ensemble.run_for(SYNC_LIMIT);
         assert_version(&ensemble, LARGE_WRITES);
+    });
+}
+
+/// Regression: the follower did not read the leader's first packet, because its log had no room. It then reported that
+/// the leader did not answer, and started another election.
+#[test]
+fn a_follower_with_a_full_disk_does_not_blame_its_leader() {
+    for_seeds(2, |seed| {
+        let ensemble = SimEnsemble::start(seed.with_log(), 3, Settings::default());
+        let [leader, follower, _] = ensemble.roles();
+        let mut session = session_with_data(&ensemble, leader, 1);
+
+        let full = ensemble.inject(Fault::FullDisk { node: follower });
+        assert_eq!(overwrite_until_refused(&mut session), WRITES);
+        let cut = ensemble.isolate(follower);
+        ensemble.run_for(2 * SYNC_LIMIT);
+        ensemble.lift(cut);
+        ensemble.run_for(3 * INIT_LIMIT);
+        assert!(!ensemble.status()[follower].is_serving, "the disk had room");
+        assert!(!ensemble.has_logged(follower, "quorum port does not answer"));
+
+        ensemble.lift(full);
+        ensemble.wait_until_serving(&[follower]);
+        assert_version(&ensemble, WRITES);
     });
 }
 

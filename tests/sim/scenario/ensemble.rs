@@ -444,14 +444,18 @@ impl SimEnsemble {
         value_of(&self.four_letter(node, "mntr"), name)
     }
 
-    /// Asserts that a server has logged `text`. The run must have been started [with its log](Seed::with_log).
-    #[track_caller]
-    pub fn assert_logged(&self, node: NodeId, text: &str) {
+    /// Returns whether a server has logged `text`. The run must have been started [with its log](Seed::with_log).
+    pub fn has_logged(&self, node: NodeId, text: &str) -> bool {
         let run = self.run.borrow();
         let name = format!(" n{node} ");
         let mut lines = run.world.trace().tail(usize::MAX);
-        let is_logged = lines.any(|line| line.contains(&name) && line.contains(text));
-        assert!(is_logged, "n{node} has not logged {text:?}");
+        lines.any(|line| line.contains(&name) && line.contains(text))
+    }
+
+    /// Asserts that a server [has logged](SimEnsemble::has_logged) `text`.
+    #[track_caller]
+    pub fn assert_logged(&self, node: NodeId, text: &str) {
+        assert!(self.has_logged(node, text), "n{node} has not logged {text:?}");
     }
 }
 

@@ -299,7 +299,7 @@ impl ZabHandler<'_> {
     /// Keeps a connection alive while its input cannot be handled. The peer is not treated as silent, and if it is our
     /// leader, it gets a pong.
     fn keep_alive(&mut self, link: LinkId) {
-        self.drive(|peer, clock, _| peer.on_read_paused(link, clock));
+        self.drive(|peer, clock, _| peer.on_bytes_waiting(link, clock));
         let clock = self.member.clock();
         let last = self.member.peer().history().last();
         if self.member.leader_link() == Some(link)
