@@ -272,7 +272,7 @@ fn a_follower_whose_disk_stays_full_survives_the_loss_of_its_leader() {
 }
 
 /// Regression: the follower did not read the leader's first packet, because its log had no room. It then reported that
-/// the leader did not answer, and started another election.
+/// the leader did not answer.
 #[test]
 fn a_follower_with_a_full_disk_does_not_blame_its_leader() {
     for_seeds(2, |seed| {
@@ -287,7 +287,9 @@ fn a_follower_with_a_full_disk_does_not_blame_its_leader() {
         ensemble.lift(cut);
         ensemble.run_for(3 * INIT_LIMIT);
         assert!(!ensemble.status()[follower].is_serving, "the disk had room");
-        assert!(!ensemble.has_logged(follower, "quorum port does not answer"));
+        for blame in ["quorum port does not answer", "without a reply"] {
+            assert!(!ensemble.has_logged(follower, blame), "{blame}");
+        }
 
         ensemble.lift(full);
         ensemble.wait_until_serving(&[follower]);

@@ -253,6 +253,9 @@ impl ZabHandler<'_> {
                 if !self.zab.blocked.contains(&socket) {
                     self.zab.blocked.push(socket);
                 }
+                if direction == Direction::FromLeader {
+                    self.zab.redial.on_reply();
+                }
                 return self.keep_alive(link);
             }
             let has_read = if is_raw {
