@@ -162,6 +162,11 @@ impl CliError {
 
     /// Creates the error for a server's error code. `path` is the path as the user typed it.
     pub fn refused(code: i32, path: &str) -> CliError {
+        // A closed client's error is not about any znode.
+        if ClientError::refused(code, path).is_closed() {
+            return CliError::client(ClientError::closed());
+        }
+
         let text = match (lookup(code, &ZKCLI_MESSAGES), lookup(code, &JAVA_ERROR_NAMES)) {
             (Some(message), _) => format!("{message}{path}"),
             (None, Some(name)) if path.is_empty() => format!("KeeperErrorCode = {name}"),
@@ -223,5 +228,16 @@ impl CliError {
             hint: Some("run help to list the commands"),
             is_session_loss: false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_of_a_closed_client_names_no_path() {
+        let error = CliError::about(ClientError::closed(), "/a");
+        assert_eq!(error.text, "the client is closed; connect again");
     }
 }
