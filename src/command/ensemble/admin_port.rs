@@ -20,6 +20,9 @@ use crate::command::options::credentials::{Credentials, authorization};
 /// seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The server's reason if the credentials are valid, but lack a permission. The text is ZooKeeper's.
+const LACKS_PERMISSION: &str = "Not authorized";
+
 /// Why a command failed. Each text begins with the server's address.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
@@ -86,7 +89,7 @@ impl AdminPort {
         // A body that is not JSON is treated as `null`, which has no fields.
         let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
         match (status, fields["error"].as_str()) {
-            (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(reason)) => Err(AdminError::Rejected(format!(
+            (_, Some(reason)) if is_about_credentials(status, reason) => Err(AdminError::Rejected(format!(
                 "{address}: {reason}. The command needs all permissions on the znode /: check the credentials in --auth-file"
             ))),
             (status, Some(reason)) if status.is_client_error() => {
@@ -103,10 +106,29 @@ impl AdminPort {
     }
 }
 
+/// Returns whether other credentials may help. A setting can also forbid a request, and the reason then names it.
+fn is_about_credentials(status: StatusCode, reason: &str) -> bool {
+    status == StatusCode::UNAUTHORIZED || (status == StatusCode::FORBIDDEN && reason == LACKS_PERMISSION)
+}
+
 /// Runs a command to its end, prints its error if it has one, and returns the exit code.
 pub fn run(command: impl Future<Output = Result<(), impl Display>>) -> ExitCode {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => exit_code(runtime.block_on(command)),
         Err(error) => fail(Exit::Unexpected, error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_that_a_setting_forbids_is_not_blamed_on_the_credentials() {
+        assert!(is_about_credentials(StatusCode::UNAUTHORIZED, "Not authenticated"));
+        assert!(is_about_credentials(StatusCode::FORBIDDEN, "Not authorized"));
+
+        let reason = "ringkeeper.admin.loopbackOnly=true allows only health checks and metrics from other hosts";
+        assert!(!is_about_credentials(StatusCode::FORBIDDEN, reason));
     }
 }
