@@ -247,6 +247,10 @@ pub fn check_scrubbed(member: NodeId, facts: Facts<'_>) -> Result<(), String> {
     let Some(stopped_at) = roles.last_stop_of(member) else {
         return Ok(());
     };
+    // After a failed snapshot, the next attempt comes later than the end of the run.
+    if contains(rules.plan.failed_disks(stopped_at), member) {
+        return Ok(());
+    }
     // The scrubber cannot tell that a file is missing.
     if rules.plan.has(deletes_file) {
         return Ok(());
