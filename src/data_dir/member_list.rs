@@ -13,10 +13,11 @@
 //! The data has up to two lists: the committed one (`member_store::members`), and the last one in the tree, which
 //! may only have been proposed. An edit replaces both.
 //!
-//! Invariant: an edit replaces only the lists that the data had when the edit was first seen. An edited list keeps its
-//! own version, so a newer list that another member reports in an election still wins, as in ZooKeeper. A reported
-//! list that is older than the replaced one does not win: its members may have been removed, and could elect a second
-//! leader.
+//! Invariant: an edit replaces only the lists that the data had when the edit was first seen. A newer list that another
+//! member reports in an election still wins, as in ZooKeeper. A reported list that is older than the replaced one does
+//! not win: its members may have been removed, and could elect a second leader. `replaced` has the exception.
+
+mod replaced;
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -34,9 +35,10 @@ use zab::config::EnsembleConfig;
 use crate::host::Host;
 use crate::recovery::data_paths::DataPaths;
 use crate::snapshot::{config_in_tree, erase_config_in_tree};
+pub use replaced::ReplacedVersions;
 
 /// Records the configured list, and removes `committed` and the list in `tree` if an edit has replaced them. Returns
-/// the version of the newest removed list, or 0.
+/// the versions of the removed lists.
 ///
 /// # Errors
 /// An edit could not be recorded. Without a record, the same edit would replace newer lists at every later start.
@@ -46,9 +48,9 @@ pub async fn apply_edits(
     paths: &DataPaths,
     tree: &mut Tree,
     committed: &mut Option<Arc<EnsembleConfig>>,
-) -> Result<u64, RunError> {
+) -> Result<ReplacedVersions, RunError> {
     let Some(membership) = reconfigurable(config) else {
-        return Ok(0);
+        return Ok(ReplacedVersions::default());
     };
     let configured = configured_list(membership);
     let in_tree = config_in_tree(tree);
@@ -78,18 +80,22 @@ pub async fn apply_edits(
                  whose name ends in .dynamic.{newest_version:x}"
             );
         }
-        return Ok(0);
+        return Ok(ReplacedVersions::default());
     };
 
     tracing::warn!(
         stored = %Zxid::from_u64(replaced_version),
         "the configured member list was edited: using it instead of the list in the data"
     );
-    committed.take_if(|list| list.version() <= replaced_version);
+    let removed = committed.take_if(|list| list.version() <= replaced_version);
     if in_tree.is_some_and(|list| list.version() <= replaced_version) {
         erase_config_in_tree(tree);
     }
-    Ok(replaced_version)
+    Ok(ReplacedVersions::new(
+        replaced_version,
+        removed.as_deref(),
+        membership.my_id,
+    ))
 }
 
 /// Returns the versions of the lists in the data that are newer than the configured one. Returns none if
@@ -354,6 +360,7 @@ mod tests {
             .unwrap()
             .run(apply_edits(&OsDisk::new(), config, paths, tree, committed))
             .unwrap()
+            .newest()
     }
 
     /// Starts a member with `list` in the file of `version`, and [`THREE_MEMBERS`] in its data. Returns whether the

@@ -261,7 +261,7 @@ impl<H: Host> ExecutorState<H> {
         }
 
         let is_damaged = store.is_damaged();
-        let mut superseded_config = 0;
+        let mut replaced = member_list::ReplacedVersions::default();
         if is_damaged {
             self.context.shared.observations.set_damaged(true);
             // Damaged data does not show which member lists it held, so an operator's edit of the list cannot be
@@ -275,13 +275,13 @@ impl<H: Host> ExecutorState<H> {
                 took = ?cost.took,
                 "data loaded"
             );
-            superseded_config = member_list::apply_edits(disk, config, &self.paths, tree, &mut committed).await?;
+            replaced = member_list::apply_edits(disk, config, &self.paths, tree, &mut committed).await?;
         }
 
         Ok(RecoveredMember {
             epochs,
             committed,
-            superseded_config,
+            replaced,
             is_damaged,
         })
     }

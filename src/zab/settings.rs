@@ -41,6 +41,9 @@ pub struct ZabLimits {
     /// The lowest epoch for the first term after a restore or a recovery. Earlier restores may have used those below
     /// it.
     pub restored_epoch_min: Epoch,
+    /// The version of the member list in the configuration. A leader accepts learners with a list up to this version,
+    /// even if it uses its own without the version because an operator has edited it.
+    pub configured_version: u64,
 }
 
 impl ZabLimits {
@@ -70,6 +73,7 @@ impl Default for ZabLimits {
             cache_bytes: 16 << 20,
             priority_wait_ms: 10_000,
             restored_epoch_min: Epoch::default(),
+            configured_version: 0,
         }
     }
 }

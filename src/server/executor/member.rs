@@ -34,11 +34,13 @@ pub fn parts<H: Host>(
     stop: Stop,
 ) -> MemberParts {
     let is_dynamic = config.ensemble.reconfig_enabled;
-    let members = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
+    let configured = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
+    let members = recovered.replaced.starting_list(configured);
+    let recorded_version = member_list::replaced_version(&H::disk(), membership, paths);
     let read_only_after_ms = i64::from(membership.tick_time_ms).max(READ_ONLY_AFTER_MIN_MS);
     let election = ElectionSettings {
         takes_newer_config: is_dynamic,
-        config_version_min: member_list::replaced_version(&H::disk(), membership, paths),
+        config_version_min: recovered.replaced.adoptable_min(recorded_version),
         resend_min_ms: i64::from(membership.election.notification_min_ms),
         resend_max_ms: i64::from(membership.election.notification_max_ms),
         final_wait_ms: H::limits().election_settle_ms,
@@ -49,7 +51,7 @@ pub fn parts<H: Host>(
         me: membership.my_id,
         config: Arc::new(members),
         committed: recovered.committed,
-        superseded_config: recovered.superseded_config,
+        superseded_config: recovered.replaced.newest(),
         is_damaged: recovered.is_damaged,
         leader_priority,
         is_dynamic,
@@ -92,6 +94,7 @@ fn zab_limits<H: Host>(membership: &Membership, restored_epoch_min: Epoch) -> Za
         cache_bytes: host.history_bytes,
         priority_wait_ms: host.priority_wait_ms,
         restored_epoch_min,
+        configured_version: membership.version,
     }
 }
 

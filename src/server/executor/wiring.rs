@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use data_dir::member_list::ReplacedVersions;
 use data_dir::recovery::generation::RecoveryStats;
 use futures_channel::oneshot;
 use runtime::notify::Notify;
@@ -65,8 +66,8 @@ pub struct RecoveredMember {
     pub epochs: Epochs,
     /// The newest member list that the data shows to be committed, unless an edit has replaced it.
     pub committed: Option<Arc<EnsembleConfig>>,
-    /// The newest version of the member list in the data that an edit has replaced, or 0.
-    pub superseded_config: u64,
+    /// The member lists in the data that an edit has replaced.
+    pub replaced: ReplacedVersions,
     /// Whether the data is damaged. The recovered tree is then empty.
     pub is_damaged: bool,
 }

@@ -296,7 +296,11 @@ impl Leader {
         if !is_admitted {
             return;
         }
-        if hello.config_version > self.electorate.committed().version() {
+        let known_version = self
+            .limits
+            .configured_version
+            .max(self.electorate.committed().version());
+        if hello.config_version > known_version {
             return out.push(Action::close(link, CloseReason::NewerConfig));
         }
         let earlier = self.handlers().find(|(_, handler)| handler.sid == hello.sid);

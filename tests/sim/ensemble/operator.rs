@@ -139,6 +139,18 @@ impl Operator {
         }
     }
 
+    /// Edits the file with a server's saved list, so that it also has the member `joining`. The version stays.
+    pub fn edit_saved_list(&mut self, node: NodeId, joining: &str) {
+        let change = MembershipChange {
+            joining: Some(joining),
+            ..MembershipChange::default()
+        };
+        let saved = &self.saved_configs[&node];
+        let voters_min = 1;
+        let edited = change.apply(saved, saved.version(), voters_min);
+        self.saved_configs.insert(node, edited.expect("the line is valid"));
+    }
+
     /// Handles the exit of a server with `error`. Returns whether the operator has fixed its cause.
     ///
     /// After a change of ports, a server's data and its configuration may have no member's address in common. The error

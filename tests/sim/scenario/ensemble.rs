@@ -200,6 +200,14 @@ impl SimEnsemble {
         operator.replace_percent = 0;
     }
 
+    /// Adds the line `joining` to the list that a stopped server has saved.
+    pub fn edit_saved_list(&self, node: NodeId, joining: &str) {
+        let mut run = self.run.borrow_mut();
+        let operator = run.world.setup_mut().operator.as_ref();
+        let mut operator = operator.expect("there are joiners").borrow_mut();
+        operator.edit_saved_list(node, joining);
+    }
+
     /// Changes the size of log segments, for the servers that start from now on.
     pub fn set_segment_kib(&self, segment_kib: u32) {
         self.run.borrow_mut().world.setup_mut().deployment.segment_kib = segment_kib;

@@ -73,6 +73,32 @@ fn start_grown_to_five(seed: Seed) -> SimEnsemble {
     ensemble
 }
 
+/// The members that have logged an interrupted change.
+#[derive(Clone, Copy, PartialEq)]
+enum LoggedBy {
+    All,
+    Leader,
+}
+
+/// Sends `change` to the leader, which is the first of `members`, and kills them before any has committed it.
+fn kill_during_change(ensemble: &mut SimEnsemble, members: [NodeId; 3], change: &[u8], logged_by: LoggedBy) {
+    let [leader, learners @ ..] = members;
+    let mut operator = ensemble.session(leader);
+    let mut pauses = Vec::from(learners.map(|node| ensemble.pause(node)));
+    operator.send(opcode::RECONFIG, change);
+    ensemble.run_for(50 * MILLI);
+
+    // The leader never reads the acknowledgements.
+    let leader_pause = ensemble.pause(leader);
+    if logged_by == LoggedBy::All {
+        ensemble.lift_all(pauses.drain(..));
+        ensemble.run_for(50 * MILLI);
+    }
+    ensemble.kill(&members);
+    ensemble.lift_all(pauses);
+    ensemble.lift(leader_pause);
+}
+
 /// Starts `members`, and asserts that none serves within `initLimit`.
 fn assert_no_leader(ensemble: &mut SimEnsemble, members: &[NodeId]) {
     let before = role_changes(ensemble);
@@ -215,6 +241,85 @@ fn a_member_with_an_edited_list_adopts_none_that_is_older_than_the_one_it_replac
         ensemble.wait_until_serving(&[1]);
         assert_eq!(served_members(&ensemble, 1), 1);
     });
+}
+
+/// Regression: no leader was elected. The edited member ignored the list in effect, because that was older than the
+/// proposal in its log. It therefore voted for itself, and the others needed its vote but could not elect it.
+#[test]
+fn a_member_with_an_edited_list_votes_in_the_interrupted_change_that_adds_it() {
+    const REMOVED: NodeId = 2;
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings {
+            joiners: 1,
+            ..Settings::with(&DYNAMIC)
+        };
+        let mut ensemble = SimEnsemble::prepare(seed.with_log(), 4, settings);
+        ensemble.keep_saved_lists();
+        ensemble.restart(&[0, 1, REMOVED, 3]);
+        ensemble.session(0).send(opcode::RECONFIG, &remove_members("3,4"));
+        ensemble.run_for(SECOND);
+        ensemble.kill(&[3]);
+        assert_eq!(served_members(&ensemble, REMOVED), 2);
+
+        let leader = ensemble.wait_for_agreement();
+        let follower = 1 - leader;
+        let follower_id = (follower + 1).to_string();
+        let swap = reconfig(Some(&line(REMOVED, "participant")), Some(&follower_id));
+        kill_during_change(&mut ensemble, [leader, follower, REMOVED], &swap, LoggedBy::All);
+
+        ensemble.restart(&[0, 1, REMOVED]);
+        ensemble.assert_logged(REMOVED, "the configured member list was edited");
+        ensemble.run_for(SECOND);
+        ensemble.kill(&[follower]);
+        ensemble.wait_until_serving(&[leader, REMOVED]);
+        ensemble.create(REMOVED, "/swapped", b"");
+    });
+}
+
+/// Regression: the edited file kept its version, which was lower than that of the interrupted change. A new member
+/// received that change with the log, and took it for the list in effect.
+#[test]
+fn a_change_that_an_edit_has_replaced_does_not_return() {
+    for_seeds(SEEDS, |seed| assert_edit_replaces_change(seed, LoggedBy::All));
+}
+
+/// Only the old leader's list loses its version, and that member must still accept the others.
+#[test]
+fn an_edit_also_replaces_a_change_that_only_the_leader_has_logged() {
+    for_seeds(SEEDS, |seed| assert_edit_replaces_change(seed, LoggedBy::Leader));
+}
+
+/// Interrupts a change that adds two observers, and edits the saved lists to add only one. Asserts that all members
+/// then serve with the edited list, also after a restart.
+fn assert_edit_replaces_change(seed: Seed, logged_by: LoggedBy) {
+    const ADDED: NodeId = 3;
+    let settings = Settings {
+        joiners: 2,
+        ..Settings::with(&DYNAMIC)
+    };
+    let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
+    ensemble.keep_saved_lists();
+    ensemble.restart(&[0, 1, 2]);
+    ensemble.run_for(SECOND);
+
+    let observers = [ADDED, 4].map(|node| line(node, "observer"));
+    let members @ [leader, follower, other] = ensemble.roles();
+    kill_during_change(&mut ensemble, members, &add_members(&observers), logged_by);
+    for node in members {
+        ensemble.edit_saved_list(node, &line(ADDED, "observer"));
+    }
+
+    let running = [0, 1, 2, ADDED];
+    for _ in 0..2 {
+        // The first quorum needs the old leader.
+        ensemble.restart(&[leader, follower]);
+        ensemble.restart(&[other, ADDED]);
+        ensemble.run_for(SECOND);
+        for node in running {
+            assert_eq!(served_members(&ensemble, node), running.len(), "n{node}");
+        }
+        ensemble.kill(&running);
+    }
 }
 
 /// Regression: an earlier release stores no member list. After an upgrade, members therefore also required a quorum of

@@ -77,6 +77,37 @@ fn an_auth_packet_that_a_move_repeats_is_not_taken_for_the_first() {
     assert_passes(&ProxyTrial::new(Profile::Partitions, None), [51_200_092]);
 }
 
+#[test]
+fn a_local_session_may_be_resumed_with_the_lost_zxid_of_an_earlier_session() {
+    assert_passes(&disaster(Profile::Chaos), [349_449]);
+    assert_passes(&disaster(Profile::Elections), [361_016]);
+}
+
+#[test]
+fn a_proxys_late_handshake_may_close_a_direct_connection() {
+    assert_passes(&ProxyTrial::new(Profile::Wipes, None), [354_511, 357_810]);
+}
+
+#[test]
+fn a_repair_may_wait_after_its_snapshot_has_failed() {
+    assert_passes(&ensemble(Profile::Disks), [369_571]);
+}
+
+#[test]
+fn founders_may_give_up_for_a_member_with_data() {
+    assert_passes(&KeeperTrial::new(Profile::Wipes, None), [347_014]);
+}
+
+#[test]
+fn a_stalled_thread_may_answer_a_ping_before_it_closes_the_connection() {
+    let trial = RecipeTrial {
+        recipe: None,
+        profile: Profile::Chaos,
+        bug: None,
+    };
+    assert_passes(&trial, [345_851]);
+}
+
 /// A single voter elected itself again after its log had ended, and ordered a transaction.
 #[test]
 fn a_member_that_has_stopped_begins_no_term() {
@@ -107,4 +138,9 @@ fn a_consumer_knows_that_it_has_completed_an_item_whose_name_is_claimed_again() 
 #[test]
 fn a_member_at_other_addresses_suggests_the_committed_list() {
     assert_passes(&ProxyTrial::new(Profile::Members, None), [195_751]);
+}
+
+#[test]
+fn an_interrupted_change_that_adds_an_edited_member_does_not_prevent_an_election() {
+    assert_passes(&KeeperTrial::new(Profile::Members, None), [346_096, 347_294]);
 }
