@@ -73,6 +73,9 @@ pub struct Progress {
     /// The description of the first activity that exceeded its `steady_max` during [`STEADY`]. It is reported only in a
     /// run with lasting faults.
     steady_violation: Option<String>,
+    /// A member that could have led, at the last check during [`STEADY`]. Later the faults are over, and a new leader
+    /// may already have changed the members' histories.
+    candidate: Option<NodeId>,
     /// Whether the end of [`STEADY`] has been checked.
     has_checked_steady: bool,
 }
@@ -111,15 +114,20 @@ impl Progress {
     /// If a member could have led, but the service was not steady.
     pub fn check_lasting_faults(&mut self, facts: Facts<'_>, quorums: &Quorums) -> Result<(), String> {
         let rules = facts.rules;
-        if !rules.has_lasting_faults || facts.now < STEADY.end || self.has_checked_steady {
+        if !rules.has_lasting_faults || self.has_checked_steady {
             return Ok(());
         }
+        if facts.now < STEADY.end {
+            self.candidate = (0..rules.servers).find(|member| can_lead(*member, facts, quorums));
+            return Ok(());
+        }
+
         self.has_checked_steady = true;
         if let Some(storm) = self.steady_violation.take() {
             return Err(storm);
         }
 
-        let Some(candidate) = (0..rules.servers).find(|member| can_lead(*member, facts, quorums)) else {
+        let Some(candidate) = self.candidate else {
             return Ok(());
         };
         if hits_known_limitation(rules) {

@@ -282,9 +282,9 @@ fn check_session_limit(
         return Ok(());
     };
     // Local sessions have no transaction, so the history does not count them. Count those that the same server
-    // certainly had throughout this handshake.
+    // certainly had throughout this handshake. The server counts them once per tick, so it may miss the newest.
     let is_local = |other: &&Summary| {
-        let is_open = other.served.start < route.dialed_at && at < other.served.end;
+        let is_open = other.served.start + facts.rules.timing.tick < from && at < other.served.end;
         is_open && other.route.server == route.server && !sessions[&other.session].lifetime.was_opened()
     };
     let local_sessions = served.iter().filter(is_local).count();
