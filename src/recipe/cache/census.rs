@@ -3,7 +3,7 @@
 //! The server's count of the subtree's znodes is compared with the cache's. That takes one request, however large the
 //! subtree is. A creation and a deletion that both cause no event cancel out, if they fall between the same two counts.
 
-use std::mem::{replace, take};
+use std::mem::replace;
 
 use client::znodes::decoded;
 use client::{Client, ClientError, Code};
@@ -38,8 +38,17 @@ pub(super) struct Census {
     /// By how many znodes the server's count exceeded the cache's after the last full read. The difference is normally
     /// the descendants of unreadable znodes, which the cache cannot list. Later counts must show the same difference.
     surplus: i64,
-    /// Whether no count was compared since the last full read.
-    is_after_full_read: bool,
+    /// The last full read, if no count was compared since.
+    unchecked_read: Option<FullRead>,
+}
+
+/// What has happened between a full read and the first count that is compared with it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FullRead {
+    /// No event has arrived.
+    Current,
+    /// Events have arrived, and their znodes were read again.
+    Amended,
 }
 
 impl Count {
@@ -71,7 +80,14 @@ impl Count {
 impl Census {
     /// Records that the whole subtree was read, so that the next count sets the expected surplus.
     pub fn on_full_read(&mut self) {
-        self.is_after_full_read = true;
+        self.unchecked_read = Some(FullRead::Current);
+    }
+
+    /// Records that only the znodes with events were read.
+    pub fn on_partial_read(&mut self) {
+        if let Some(read) = &mut self.unchecked_read {
+            *read = FullRead::Amended;
+        }
     }
 
     /// Returns whether the server's count agrees with the cache's contents. If not, the caller reads the whole subtree.
@@ -85,8 +101,13 @@ impl Census {
             Count::RootDenied => return contents.is_denied(SUBTREE_ROOT),
             Count::Unavailable => return true,
         };
-        let is_after_full_read = take(&mut self.is_after_full_read);
-        if !is_after_full_read {
+        let Some(read) = self.unchecked_read.take() else {
+            return surplus == self.surplus;
+        };
+        // The transactions behind those events may also have deleted a znode that was read and then became unreadable.
+        // Such a read therefore does not show how the server counts.
+        let may_have_deleted_znode = read == FullRead::Amended && surplus < 0;
+        if may_have_deleted_znode {
             return surplus == self.surplus;
         }
         // If a full read leaves the same difference as the previous one, the server counts differently from the cache.
@@ -171,5 +192,30 @@ mod tests {
         assert!(census.reconcile(Count::Znodes(2), &contents));
         assert!(!census.reconcile(Count::Znodes(0), &contents));
         assert!(!census.reconcile(Count::Znodes(3), &contents));
+    }
+
+    /// Regression: the same race in two full reads passed for a server that counts differently, so the cache kept a
+    /// deleted znode.
+    #[test]
+    fn a_znode_too_many_is_not_accepted_after_reads_that_changes_have_overtaken() {
+        let mut batch = Batch {
+            is_full: true,
+            ..Batch::default()
+        };
+        batch.znodes.insert("deleted".to_owned(), ZnodeState::Denied);
+        let contents = PendingContents {
+            published: &Snapshot::default(),
+            batch: &batch,
+        };
+
+        let mut census = Census::default();
+        for _ in 0..2 {
+            census.on_full_read();
+            census.on_partial_read();
+            assert!(!census.reconcile(Count::Znodes(0), &contents));
+        }
+        census.on_full_read();
+        census.on_partial_read();
+        assert!(census.reconcile(Count::Znodes(1), &contents));
     }
 }

@@ -185,6 +185,7 @@ impl<'a> Reader<'a> {
         }
 
         let (states, count) = future::try_zip(self.read_znodes(stale), self.count()).await?;
+        self.census.on_partial_read();
         self.record_round();
         // The children of a znode that has become unreadable are left out too.
         if states.iter().any(|(_, state)| state.is_denied()) {

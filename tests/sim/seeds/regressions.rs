@@ -94,6 +94,16 @@ fn a_repair_may_wait_after_its_snapshot_has_failed() {
 }
 
 #[test]
+fn a_burst_of_local_sessions_may_exceed_the_limit() {
+    assert_passes(&ensemble(Profile::Disks), [417_471]);
+}
+
+#[test]
+fn a_member_that_can_lead_only_after_the_faults_is_no_candidate() {
+    assert_passes(&KeeperTrial::new(Profile::Lasting, None), [407_139]);
+}
+
+#[test]
 fn founders_may_give_up_for_a_member_with_data() {
     assert_passes(&KeeperTrial::new(Profile::Wipes, None), [347_014]);
 }
@@ -143,4 +153,14 @@ fn a_member_at_other_addresses_suggests_the_committed_list() {
 #[test]
 fn an_interrupted_change_that_adds_an_edited_member_does_not_prevent_an_election() {
     assert_passes(&KeeperTrial::new(Profile::Members, None), [346_096, 347_294]);
+}
+
+#[test]
+fn a_cache_does_not_keep_a_znode_that_was_hidden_and_deleted_during_its_reads() {
+    let trial = RecipeTrial {
+        recipe: None,
+        profile: Profile::Clocks,
+        bug: None,
+    };
+    assert_passes(&trial, [417_797]);
 }
