@@ -144,7 +144,11 @@ impl Checks {
         if self.quorums.is_foreign(node) && !matches!(event, CheckEvent::Serving { .. }) {
             return Ok(());
         }
+        self.check_event(now, node, event)
+    }
 
+    /// Passes a report to the checks that it concerns.
+    fn check_event(&mut self, now: Micros, node: NodeId, event: CheckEvent) -> Result<(), String> {
         match event {
             CheckEvent::Proposed { txn, prev, applied } => self.on_proposed(now, node, txn, prev, applied)?,
             CheckEvent::Applied {
