@@ -104,8 +104,8 @@ impl Census {
         let Some(read) = self.unchecked_read.take() else {
             return surplus == self.surplus;
         };
-        // The transactions behind those events may also have deleted a znode that was read and then became unreadable.
-        // Such a read therefore does not show how the server counts.
+        // If the subtree has changed during the read, a znode that was read may have become unreadable and then been
+        // deleted, which causes no event. A count that is too low then does not show how the server counts.
         let may_have_deleted_znode = read == FullRead::Amended && surplus < 0;
         if may_have_deleted_znode {
             return surplus == self.surplus;
