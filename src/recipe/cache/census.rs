@@ -114,8 +114,9 @@ impl Census {
         // Accept that difference, because another full read would not remove it.
         let previous = replace(&mut self.surplus, surplus);
         let is_repeated = surplus == previous;
-        // The descendants of an unreadable znode explain any difference.
-        surplus == 0 || is_repeated || contents.has_denied()
+        // The descendants of an unreadable znode explain any count that is too high, but none that is too low.
+        let has_hidden_descendants = surplus > 0 && contents.has_denied();
+        surplus == 0 || is_repeated || has_hidden_descendants
     }
 }
 
@@ -192,6 +193,27 @@ mod tests {
         assert!(census.reconcile(Count::Znodes(2), &contents));
         assert!(!census.reconcile(Count::Znodes(0), &contents));
         assert!(!census.reconcile(Count::Znodes(3), &contents));
+    }
+
+    /// Regression: an unreadable znode also excused a count that was too low, so the cache kept a deleted znode.
+    #[test]
+    fn an_unreadable_znode_explains_only_a_count_that_is_too_high() {
+        let mut batch = Batch {
+            is_full: true,
+            ..Batch::default()
+        };
+        batch.znodes.insert("hidden".to_owned(), ZnodeState::Denied);
+        let contents = PendingContents {
+            published: &Snapshot::default(),
+            batch: &batch,
+        };
+
+        for (count, is_accepted) in [(0, false), (1, true), (2, true)] {
+            let mut census = Census::default();
+            census.on_full_read();
+            let agrees = census.reconcile(Count::Znodes(count), &contents);
+            assert_eq!(agrees, is_accepted, "{count}");
+        }
     }
 
     /// Regression: the same race in two full reads passed for a server that counts differently, so the cache kept a
