@@ -121,9 +121,14 @@ impl Candidate {
         self.yielding.on_missed_handover();
     }
 
-    /// Ends a yield after failed terms, and resets its backoff.
-    pub fn forget_failed_terms(&mut self) {
-        self.yielding = Yielding::default();
+    /// Records that this member serves as the leader, which ends a yield after failed terms.
+    pub fn on_leading(&mut self) {
+        self.yielding.on_leading();
+    }
+
+    /// Records that this member serves as a learner, which ends a yield after failed terms.
+    pub fn on_following(&mut self, limits: &ZabLimits, now: Millis) {
+        self.yielding.on_following(limits, now);
     }
 
     /// Ends a yield whose time is up. Returns whether there was one.

@@ -289,8 +289,12 @@ impl Peer {
 
     /// Ends a yield once this member serves, or if the others have not elected a leader in time.
     pub(super) fn end_yield_if_due(&mut self, now: Millis, out: &mut Outbox) {
-        if self.mode.is_serving() {
-            self.candidate.forget_failed_terms();
+        match &self.mode {
+            PeerMode::Leading { leader, .. } if leader.is_active() => self.candidate.on_leading(),
+            PeerMode::Learning { learner, .. } if learner.is_serving() => {
+                self.candidate.on_following(self.member.limits(), now);
+            }
+            _ => {}
         }
         let has_ended = self.candidate.end_yield_if_due(now);
         if has_ended && self.is_looking() {

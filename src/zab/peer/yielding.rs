@@ -5,6 +5,9 @@
 //! their ids, and otherwise abstains. If the voters cannot reach several winners, these yield one after the other,
 //! until one wins that they can reach. If no other member can win, yielding is the backoff between elections.
 //!
+//! A member that was not reached yields once more if the leader that it then follows fails soon. Otherwise the voters
+//! would wait for it again, and a leader that keeps restarting could be back in time to win every election.
+//!
 //! A member also yields to a successor that has missed its handover, and while it is in a [minority](super::minority).
 //!
 //! Invariant: a yield after a failed term always ends. A yield never lets a shorter history win, and never leaves the
@@ -48,6 +51,10 @@ pub(super) struct Yielding {
     /// The winners that this member has tried to follow during the current yield, each with its failed attempts.
     tried: BTreeMap<Sid, u32>,
     attempt: Option<Attempt>,
+    /// Whether one of the failed terms had the cause [`FailureCause::Unreached`].
+    was_unreached: bool,
+    /// If the next election begins before this time, this member yields in it.
+    repeat_until: Option<Millis>,
 }
 
 /// An attempt to follow the winner of an election.
@@ -78,6 +85,7 @@ impl Yielding {
     /// Records a term as leader that did not begin.
     pub fn on_failed_term(&mut self, cause: FailureCause) {
         self.failed_terms = self.failed_terms.saturating_add(1);
+        self.was_unreached |= cause == FailureCause::Unreached;
         if cause == FailureCause::Unreached || self.failed_terms >= FAILED_TERMS_MAX {
             self.state = State::Due;
         }
@@ -86,6 +94,26 @@ impl Yielding {
     /// Makes this member a candidate again, whether a yield is due or has begun.
     pub fn cancel(&mut self) {
         self.state = State::Candidate;
+        self.repeat_until = None;
+    }
+
+    /// Ends a yield and resets its backoff, because this member serves as the leader.
+    pub fn on_leading(&mut self) {
+        *self = Yielding::default();
+    }
+
+    /// Ends a yield and resets its backoff, because this member serves as a learner. That does not show that the voters
+    /// can reach it, so it remembers for `initLimit` that they could not.
+    pub fn on_following(&mut self, limits: &ZabLimits, now: Millis) {
+        let repeat_until = if self.was_unreached {
+            Some(now.plus(limits.init_ms))
+        } else {
+            self.repeat_until
+        };
+        *self = Yielding {
+            repeat_until,
+            ..Yielding::default()
+        };
     }
 
     /// Moves the end of the current yield to `end`.
@@ -150,6 +178,9 @@ impl Yielding {
     /// Begins a yield that is due, and limits a yield to the time that an election may take.
     pub fn on_election(&mut self, limits: &ZabLimits, now: Millis) {
         self.end_attempt(limits, now);
+        if self.repeat_until.take().is_some_and(|end| now < end) {
+            self.state = State::Due;
+        }
         if self.state == State::Due {
             Probe::MemberYields.reach();
             self.yields = self.yields.saturating_add(1);
@@ -195,6 +226,49 @@ mod tests {
         assert!(fail_attempt(winner, 10), "a short attempt does not count");
         assert!(fail_attempt(other_winner, 2000), "each winner has its own attempts");
         assert!(!fail_attempt(winner, 4000));
+    }
+
+    /// Returns a member whose term has failed for `cause`, and that has followed another leader since the time 0.
+    fn following_after(cause: FailureCause) -> Yielding {
+        let limits = ZabLimits::default();
+        let mut yielding = Yielding::default();
+        yielding.on_failed_term(cause);
+        yielding.on_election(&limits, Millis::new(0));
+        yielding.on_following(&limits, Millis::new(0));
+        yielding
+    }
+
+    #[test]
+    fn a_member_that_was_not_reached_yields_again_if_its_leader_fails_within_init_limit() {
+        let limits = ZabLimits::default();
+        for (cause, term_ms, yields) in [
+            (FailureCause::Unreached, limits.init_ms - 1, true),
+            (FailureCause::Unreached, limits.init_ms, false),
+            (FailureCause::Other, 1, false),
+        ] {
+            let mut yielding = following_after(cause);
+            let now = Millis::new(term_ms);
+            yielding.on_following(&limits, now);
+            yielding.on_election(&limits, now);
+            assert_eq!(yielding.is_active(), yields, "{cause:?}, {term_ms} ms");
+        }
+    }
+
+    #[test]
+    fn a_yield_is_repeated_only_once_and_not_after_a_term_as_leader() {
+        let limits = ZabLimits::default();
+        let now = Millis::new(1);
+
+        let mut repeated = following_after(FailureCause::Unreached);
+        repeated.on_election(&limits, now);
+        repeated.on_following(&limits, now);
+        repeated.on_election(&limits, now);
+        assert!(!repeated.is_active());
+
+        let mut successor = following_after(FailureCause::Unreached);
+        successor.on_leading();
+        successor.on_election(&limits, now);
+        assert!(!successor.is_active());
     }
 
     #[test]

@@ -124,6 +124,34 @@ fn a_winner_that_its_only_voter_cannot_reach_votes_for_that_voter() {
     });
 }
 
+/// Regression: the unreachable member was a candidate again as soon as it had served. The voters then waited for it in
+/// each election, until the restarting member was back and won.
+#[test]
+fn a_member_that_keeps_restarting_does_not_win_while_the_voters_wait_for_an_unreachable_one() {
+    const UNREACHABLE: usize = 3;
+    const RESTARTING: usize = 4;
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 5, Settings::default());
+        assert_eq!(ensemble.wait_for_agreement(), RESTARTING);
+        for node in 0..UNREACHABLE {
+            let target = UNREACHABLE;
+            ensemble.inject(Fault::StaleDns { node, target });
+        }
+        ensemble.run_for(SECOND);
+
+        ensemble.kill(&[RESTARTING]);
+        ensemble.run_for(SECOND);
+        ensemble.spawn(&[RESTARTING]);
+        assert_eq!(ensemble.wait_for_agreement(), RESTARTING);
+        ensemble.run_for(SECOND);
+
+        ensemble.kill(&[RESTARTING]);
+        ensemble.run_for(SECOND);
+        ensemble.spawn(&[RESTARTING]);
+        assert_eq!(ensemble.wait_for_agreement(), 2);
+    });
+}
+
 /// The winner has a write that the other member lacks. No leader is possible until the other member learns the winner's
 /// address.
 #[test]

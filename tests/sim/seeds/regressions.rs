@@ -164,3 +164,13 @@ fn a_cache_does_not_keep_a_znode_that_was_hidden_and_deleted_during_its_reads() 
     };
     assert_passes(&trial, [417_797]);
 }
+
+#[test]
+fn a_member_that_keeps_restarting_does_not_win_every_election() {
+    let trial = RecipeTrial {
+        recipe: None,
+        profile: Profile::Lasting,
+        bug: None,
+    };
+    assert_passes(&trial, [426_930]);
+}
