@@ -33,6 +33,9 @@ use crate::schedule::{MILLI, Micros, SECOND};
 const WAIT_MAX: Micros = SECOND;
 /// The longest time for which a proxy may let a connection wait while the proxy hides a fault from the client.
 const SEAMLESS_WAIT_MAX: Micros = 2 * SECOND;
+/// The time that each operation of a multiRead may add in a run with slow work. An operation can take several slices,
+/// and the executor delays all its other turns between them while it writes a snapshot.
+const SLOW_READ_TIME: Micros = 50 * MILLI;
 /// The time for which a member waits for another member's reply to an operator's request.
 const CONTROL_TIMEOUT: Micros = 3 * SECOND;
 /// The most time between a proxy's decision to move a session and its handshake, apart from the network's latency.
@@ -311,6 +314,11 @@ impl Connection {
         let has_had_fault = || facts.rules.plan.faults.iter().any(|planned| planned.begin <= facts.now);
         if is_control && has_had_fault() {
             since += CONTROL_TIMEOUT;
+        }
+        if facts.rules.has_slow_work
+            && let Some(Request::MultiRead(ops)) = self.oldest_pending()
+        {
+            since += ops.len() as Micros * SLOW_READ_TIME;
         }
 
         if self.is_overdue(since, facts) {
