@@ -239,21 +239,15 @@ where
     /// Durably removes the snapshots that contain transactions after `last`.
     async fn remove_above(&self, last: Zxid, snapshots: &[SnapshotEntry]) -> Result<(), CannotTruncate> {
         let dir = self.paths.borrow().snapshots();
-        let mut is_changed = false;
         for snapshot in snapshots.iter().filter(|snapshot| snapshot.seq > last.to_u64()) {
             let path = dir.join(storage::snapshot::name(snapshot.seq));
             let removed = self.disk.remove(&path).await;
             removed.map_err(|source| self.snapshot_dir_error("remove a snapshot in", source))?;
-            is_changed = true;
         }
 
-        if is_changed {
-            self.disk
-                .sync_dir(&dir)
-                .await
-                .map_err(|source| self.snapshot_dir_error("sync", source))?;
-        }
-        Ok(())
+        // Always sync, because an earlier attempt may have failed or been killed between a removal and its sync.
+        let synced = self.disk.sync_dir(&dir).await;
+        synced.map_err(|source| self.snapshot_dir_error("sync", source))
     }
 
     fn snapshot_dir_error(&self, action: &'static str, source: io::Error) -> CannotTruncate {

@@ -108,6 +108,25 @@ fn truncation_cancels_a_purge_that_relied_on_a_removed_snapshot() {
     assert_sessions(&tree, in_epoch_1(1..=2).chain([zxid(2, 1)]));
 }
 
+/// Regression: the second attempt found no snapshot to remove, and skipped the sync. After a power failure, the member
+/// loaded that snapshot with the truncated transaction.
+#[test]
+fn a_repeated_truncation_makes_the_removals_of_the_failed_one_durable() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, in_epoch_1(1..=3));
+    write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=3)));
+
+    disk.fail(Call::SyncDir, 0, 1, io::ErrorKind::Other);
+    assert!(truncate(&store, zxid(1, 2)).is_none());
+    assert!(disk.bytes(&snapshot_path(zxid(1, 3))).is_none(), "it is removed");
+    assert!(truncate(&store, zxid(1, 2)).is_some());
+
+    append_synced(&store, [zxid(2, 1)]);
+    let (_, tree) = open(&disk.crash());
+    assert_sessions(&tree, in_epoch_1(1..=2).chain([zxid(2, 1)]));
+}
+
 #[test]
 fn truncation_waits_for_a_sync_in_flight() {
     let disk = new_disk();
