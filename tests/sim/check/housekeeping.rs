@@ -37,6 +37,8 @@ const SCRUB_TIME: Micros = 4 * SECOND;
 pub struct Chores {
     /// Each piece of work, with the time since when it is due.
     due: BTreeMap<(NodeId, Chore), Micros>,
+    /// For each server, the state of its files when its newest snapshot appeared.
+    at_snapshot: BTreeMap<NodeId, OnDisk>,
     /// The largest size that the tree has had.
     tree_bytes_max: u64,
     /// The servers that have logged that they repaired their files, in a run that damages only one file. These servers
@@ -65,20 +67,26 @@ impl Chores {
         let tree_bytes = history.committed_state().memory().bytes;
         self.tree_bytes_max = self.tree_bytes_max.max(tree_bytes);
 
+        let counted_from = self.log_end_at_snapshot(member, disk);
         let txns_max = self.txns_after_snapshot_max(rules);
         let was_due = self.due.contains_key(&(member, Chore::Snapshot));
         let should_count = was_due || disk.durable.last.is_multiple_of(COUNT_INTERVAL);
-        let has_long_log = || {
-            history
-                .between(disk.snapshot, disk.durable.last)
-                .nth(txns_max)
-                .is_some()
-        };
+        let has_long_log = || history.between(counted_from, disk.durable.last).nth(txns_max).is_some();
         let is_due = should_count && !rules.is_scripted && has_long_log();
         self.set(member, Chore::Snapshot, is_due, now, rules);
     }
 
-    /// Returns the most transactions that a log may have after its newest snapshot.
+    /// Returns where the log of `member` ended when its newest snapshot appeared. A server counts the transactions that
+    /// it logs after a snapshot has begun, and the tree of a learner that catches up can be far behind its log.
+    fn log_end_at_snapshot(&mut self, member: NodeId, disk: OnDisk) -> Zxid {
+        let recorded = self.at_snapshot.entry(member).or_insert(disk);
+        if recorded.snapshot != disk.snapshot {
+            *recorded = disk;
+        }
+        recorded.durable.last.max(disk.snapshot)
+    }
+
+    /// Returns the most transactions that a log may gain after its newest snapshot has appeared.
     fn txns_after_snapshot_max(&self, rules: &Rules) -> usize {
         // An unset `snapCount` is `usize::MAX`, which would overflow below.
         let snap_count = rules.snap_count.min(u32::MAX as usize);
