@@ -5,8 +5,9 @@
 //! their ids, and otherwise abstains. If the voters cannot reach several winners, these yield one after the other,
 //! until one wins that they can reach. If no other member can win, yielding is the backoff between elections.
 //!
-//! A member that was not reached yields once more if the leader that it then follows fails soon. Otherwise the voters
-//! would wait for it again, and a leader that keeps restarting could be back in time to win every election.
+//! For `initLimit` after it has found another leader, a member that was not reached also yields whenever its leader
+//! fails. Otherwise the voters would wait for it again, and a leader that keeps restarting could be back in time to win
+//! every election.
 //!
 //! A member also yields to a successor that has missed its handover, and while it is in a [minority](super::minority).
 //!
@@ -14,6 +15,7 @@
 //! election to empty members that this member hears.
 
 use alloc::collections::btree_map::{BTreeMap, Entry};
+use core::mem::take;
 
 use ids::{Millis, Sid};
 use probe::Probe;
@@ -39,7 +41,7 @@ pub(super) enum FailureCause {
     Other,
 }
 
-/// This member's failed terms as leader since it last served.
+/// This member's failed terms as leader, and the yield that results from them. Serving resets all but `unreached_until`.
 #[derive(Debug, Default)]
 pub(super) struct Yielding {
     failed_terms: u32,
@@ -53,8 +55,10 @@ pub(super) struct Yielding {
     attempt: Option<Attempt>,
     /// Whether one of the failed terms had the cause [`FailureCause::Unreached`].
     was_unreached: bool,
-    /// If the next election begins before this time, this member yields in it.
-    repeat_until: Option<Millis>,
+    /// Until this time, the voters are assumed to be still unable to reach this member.
+    unreached_until: Option<Millis>,
+    /// Whether this member has served as a learner since its last election.
+    has_followed: bool,
 }
 
 /// An attempt to follow the winner of an election.
@@ -94,7 +98,7 @@ impl Yielding {
     /// Makes this member a candidate again, whether a yield is due or has begun.
     pub fn cancel(&mut self) {
         self.state = State::Candidate;
-        self.repeat_until = None;
+        self.has_followed = false;
     }
 
     /// Ends a yield and resets its backoff, because this member serves as the leader.
@@ -102,16 +106,17 @@ impl Yielding {
         *self = Yielding::default();
     }
 
-    /// Ends a yield and resets its backoff, because this member serves as a learner. That does not show that the voters
-    /// can reach it, so it remembers for `initLimit` that they could not.
+    /// Ends a yield and resets its backoff, because this member serves as a learner. Call this on each tick of that term.
     pub fn on_following(&mut self, limits: &ZabLimits, now: Millis) {
-        let repeat_until = if self.was_unreached {
+        // A learner connects to its leader, so its term is no evidence that others can connect to it.
+        let unreached_until = if self.was_unreached {
             Some(now.plus(limits.init_ms))
         } else {
-            self.repeat_until
+            self.unreached_until
         };
         *self = Yielding {
-            repeat_until,
+            unreached_until,
+            has_followed: true,
             ..Yielding::default()
         };
     }
@@ -178,7 +183,9 @@ impl Yielding {
     /// Begins a yield that is due, and limits a yield to the time that an election may take.
     pub fn on_election(&mut self, limits: &ZabLimits, now: Millis) {
         self.end_attempt(limits, now);
-        if self.repeat_until.take().is_some_and(|end| now < end) {
+        // Only the first election after a term begins such a yield, so that the member can win if no other can.
+        let has_lost_leader = take(&mut self.has_followed);
+        if has_lost_leader && self.unreached_until.is_some_and(|end| now < end) {
             self.state = State::Due;
         }
         if self.state == State::Due {
@@ -254,21 +261,32 @@ mod tests {
         }
     }
 
+    /// Regression: the yield was repeated only once, so two unreachable members took turns as the winner.
     #[test]
-    fn a_yield_is_repeated_only_once_and_not_after_a_term_as_leader() {
+    fn a_yield_is_repeated_after_each_term_and_ends_if_no_other_member_wins() {
         let limits = ZabLimits::default();
-        let now = Millis::new(1);
+        let mut yielding = following_after(FailureCause::Unreached);
+        for now in [Millis::new(1), Millis::new(2)] {
+            yielding.on_following(&limits, now);
+            yielding.on_election(&limits, now);
+            assert!(yielding.is_active());
+        }
 
-        let mut repeated = following_after(FailureCause::Unreached);
-        repeated.on_election(&limits, now);
-        repeated.on_following(&limits, now);
-        repeated.on_election(&limits, now);
-        assert!(!repeated.is_active());
+        let now = Millis::new(1002);
+        assert!(yielding.end_if_due(now));
+        yielding.on_election(&limits, now);
+        assert!(!yielding.is_active());
+    }
 
-        let mut successor = following_after(FailureCause::Unreached);
-        successor.on_leading();
-        successor.on_election(&limits, now);
-        assert!(!successor.is_active());
+    #[test]
+    fn a_yield_is_not_repeated_after_it_is_cancelled_or_the_member_has_led() {
+        let limits = ZabLimits::default();
+        for end_repeat in [Yielding::cancel, Yielding::on_leading] {
+            let mut yielding = following_after(FailureCause::Unreached);
+            end_repeat(&mut yielding);
+            yielding.on_election(&limits, Millis::new(1));
+            assert!(!yielding.is_active());
+        }
     }
 
     #[test]

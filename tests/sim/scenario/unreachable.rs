@@ -124,6 +124,15 @@ fn a_winner_that_its_only_voter_cannot_reach_votes_for_that_voter() {
     });
 }
 
+/// Lets the ensemble serve for a second, and keeps `node` down for another. Returns the next leader.
+fn leader_after_restart(ensemble: &mut SimEnsemble, node: usize) -> usize {
+    ensemble.run_for(SECOND);
+    ensemble.kill(&[node]);
+    ensemble.run_for(SECOND);
+    ensemble.spawn(&[node]);
+    ensemble.wait_for_agreement()
+}
+
 /// Regression: the unreachable member was a candidate again as soon as it had served. The voters then waited for it in
 /// each election, until the restarting member was back and won.
 #[test]
@@ -137,18 +146,27 @@ fn a_member_that_keeps_restarting_does_not_win_while_the_voters_wait_for_an_unre
             let target = UNREACHABLE;
             ensemble.inject(Fault::StaleDns { node, target });
         }
-        ensemble.run_for(SECOND);
 
-        ensemble.kill(&[RESTARTING]);
-        ensemble.run_for(SECOND);
-        ensemble.spawn(&[RESTARTING]);
+        for expected_leader in [RESTARTING, 2] {
+            assert_eq!(leader_after_restart(&mut ensemble, RESTARTING), expected_leader);
+        }
+    });
+}
+
+/// Regression: each unreachable member yielded in only one further election, so the two took turns as the winner.
+#[test]
+fn a_member_that_keeps_restarting_does_not_win_while_two_unreachable_ones_take_turns() {
+    const RESTARTING: usize = 4;
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 5, Settings::default());
         assert_eq!(ensemble.wait_for_agreement(), RESTARTING);
-        ensemble.run_for(SECOND);
+        for (node, target) in [(0, 2), (1, 2), (3, 2), (0, 3), (1, 3), (2, 3)] {
+            ensemble.inject(Fault::StaleDns { node, target });
+        }
 
-        ensemble.kill(&[RESTARTING]);
-        ensemble.run_for(SECOND);
-        ensemble.spawn(&[RESTARTING]);
-        assert_eq!(ensemble.wait_for_agreement(), 2);
+        for expected_leader in [RESTARTING, RESTARTING, 1] {
+            assert_eq!(leader_after_restart(&mut ensemble, RESTARTING), expected_leader);
+        }
     });
 }
 

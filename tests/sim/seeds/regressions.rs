@@ -166,11 +166,22 @@ fn a_cache_does_not_keep_a_znode_that_was_hidden_and_deleted_during_its_reads() 
 }
 
 #[test]
-fn a_member_that_keeps_restarting_does_not_win_every_election() {
+fn a_leader_is_elected_while_one_member_restarts_and_the_next_is_unreachable() {
     let trial = RecipeTrial {
         recipe: None,
         profile: Profile::Lasting,
         bug: None,
     };
     assert_passes(&trial, [426_930]);
+}
+
+/// A multiRead with 48 operations advanced steadily, but for longer than `progress` allowed.
+#[test]
+fn a_long_multi_read_may_take_its_time_in_a_run_with_slow_work() {
+    assert_passes(&KeeperTrial::new(Profile::Rolling, None), [426_322]);
+}
+
+#[test]
+fn a_snapshot_that_a_failed_truncation_has_removed_does_not_return() {
+    assert_passes(&KeeperTrial::new(Profile::Disks, None), [515_342]);
 }

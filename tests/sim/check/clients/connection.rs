@@ -33,8 +33,8 @@ use crate::schedule::{MILLI, Micros, SECOND};
 const WAIT_MAX: Micros = SECOND;
 /// The longest time for which a proxy may let a connection wait while the proxy hides a fault from the client.
 const SEAMLESS_WAIT_MAX: Micros = 2 * SECOND;
-/// The time that each operation of a multiRead may add in a run with slow work. An operation can take several slices,
-/// and the executor delays all its other turns between them while it writes a snapshot.
+/// The time that each operation of a multiRead may add in a run with slow work. During a snapshot, a slice may wait
+/// about 15 ms for the other turns of its executor, and an operation takes about four slices on average.
 const SLOW_READ_TIME: Micros = 50 * MILLI;
 /// The time for which a member waits for another member's reply to an operator's request.
 const CONTROL_TIMEOUT: Micros = 3 * SECOND;
