@@ -43,7 +43,7 @@ impl Candidate {
 
     /// Prepares `election` for a new round, and returns the candidacy to start it with.
     pub fn enter(&mut self, member: &Member, local: &LocalState, election: &mut Election, now: Millis) -> Candidacy {
-        if !self.may_yield(member, local, election) {
+        if !self.may_yield(member, local, election, now) {
             self.yielding.cancel();
         }
         self.yielding.on_election(member.limits(), now);
@@ -150,7 +150,7 @@ impl Candidate {
         if !self.yielding.is_active() {
             return;
         }
-        if !self.may_yield(member, local, election) {
+        if !self.may_yield(member, local, election, now) {
             return self.yielding.end_at(now);
         }
         match notification.state {
@@ -195,9 +195,10 @@ impl Candidate {
         local.is_new() && !self.abstains(local)
     }
 
-    /// Returns whether this member may yield, assuming that every reachable voter that was empty still is.
-    fn may_yield(&self, member: &Member, local: &LocalState, election: &Election) -> bool {
-        let is_heard = |_: Sid| true;
+    /// Returns whether this member may yield, assuming that every voter that was empty still is, unless it has stopped
+    /// answering.
+    fn may_yield(&self, member: &Member, local: &LocalState, election: &Election, now: Millis) -> bool {
+        let is_heard = |sid: Sid| !self.minority.has_stopped_answering(sid, member.limits(), now);
         self.founding.permits_yield(member, local, election, is_heard)
     }
 }

@@ -278,6 +278,27 @@ fn a_paused_voter_that_joined_late_does_not_keep_a_member_a_candidate() {
     });
 }
 
+/// Regression: the winner did not yield, because the others might have needed the vote of a member that had last
+/// reported to be empty. That member had long been silent.
+#[test]
+fn a_paused_voter_that_joined_late_does_not_keep_an_unreachable_winner_from_yielding() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 5, Settings::default());
+        ensemble.restart(&[0, 2, 3, 4]);
+        ensemble.run_for(SECOND);
+        ensemble.restart(&[1]);
+        assert_eq!(ensemble.wait_for_agreement(), 4);
+
+        ensemble.pause(1);
+        for node in [0, 2] {
+            ensemble.inject(Fault::StaleDns { node, target: 3 });
+        }
+        ensemble.kill(&[4]);
+        let took = ensemble.wait_for("other leader", |servers| servers[2].leads);
+        assert!(took < INIT_LIMIT / 2, "{took} µs");
+    });
+}
+
 /// Regression: among five voters, the member waited to hear another follower.
 #[test]
 fn a_member_that_reaches_only_the_leader_follows_it() {

@@ -185,3 +185,8 @@ fn a_long_multi_read_may_take_its_time_in_a_run_with_slow_work() {
 fn a_snapshot_that_a_failed_truncation_has_removed_does_not_return() {
     assert_passes(&KeeperTrial::new(Profile::Disks, None), [515_342]);
 }
+
+#[test]
+fn an_unreachable_winner_yields_although_it_is_cut_off_from_an_empty_voter() {
+    assert_passes(&KeeperTrial::new(Profile::Lasting, None), [539_948]);
+}
