@@ -9,6 +9,7 @@ use std::{fs, io};
 use crate::catalog::{Catalog, TimelineFiles, file_name};
 use crate::damage::invalid;
 use crate::manifest::Manifest;
+use crate::private::sync_dir;
 use crate::repair::check_last_state;
 use crate::timeline::clear_receiving;
 
@@ -100,6 +101,7 @@ impl<'c> Expired<'c> {
             // Rename first, so that a partly deleted timeline never has a valid name.
             let temporary = clear_receiving(root)?;
             fs::rename(&listing.dir, temporary)?;
+            sync_dir(root)?;
             clear_receiving(root)?;
         }
         for path in self.files.iter().filter(|path| path.exists()) {

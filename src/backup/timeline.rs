@@ -409,9 +409,11 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     if let Some((_, existing)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
         let file = OpenOptions::new().write(true).open(existing)?;
         file.set_modified(SystemTime::now())?;
-        return fs::remove_file(path);
+        fs::remove_file(path)?;
+    } else {
+        fs::rename(path, name)?;
     }
-    fs::rename(path, name)?;
+    // Always sync, because an earlier attempt may have failed between its rename and its sync.
     sync_dir(dir)
 }
 
