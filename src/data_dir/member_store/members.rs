@@ -95,6 +95,7 @@ where
         let paths = self.paths();
         let removed = match self.disk.remove(&paths.committed_members()).await {
             Ok(()) => self.disk.sync_dir(&paths.base).await,
+            // If an earlier process has removed it, opening the register has synced the directory.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
         };

@@ -31,7 +31,7 @@ pub struct Truncation {
     pub tree: Option<Box<Tree>>,
 }
 
-/// Why the log was not truncated. The state is unchanged.
+/// Why the log was not truncated. Snapshots beyond the truncation point may have been removed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CannotTruncate {
     /// Another state is staged, and its log is the active one.
@@ -75,8 +75,8 @@ where
     /// Truncates the log after `last` and removes every later snapshot. If `reload` is set, also loads the tree at
     /// `last`.
     ///
-    /// Returns `None`, leaving the state unchanged, if the log cannot be truncated exactly there. No snapshot may be
-    /// written or purged during the call.
+    /// Returns `None` if the log cannot be truncated exactly there. Later snapshots may then be gone. No snapshot may
+    /// be written or purged during the call.
     ///
     /// # Errors
     /// It is unknown how much of the log is durable. The process must exit.

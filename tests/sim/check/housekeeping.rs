@@ -80,7 +80,8 @@ impl Chores {
     /// it logs after a snapshot has begun, and the tree of a learner that catches up can be far behind its log.
     fn log_end_at_snapshot(&mut self, member: NodeId, disk: OnDisk) -> Zxid {
         let recorded = self.at_snapshot.entry(member).or_insert(disk);
-        if recorded.snapshot != disk.snapshot {
+        let is_truncated = disk.durable.last < recorded.durable.last;
+        if recorded.snapshot != disk.snapshot || is_truncated {
             *recorded = disk;
         }
         recorded.durable.last.max(disk.snapshot)
