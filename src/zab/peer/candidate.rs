@@ -195,10 +195,14 @@ impl Candidate {
         local.is_new() && !self.abstains(local)
     }
 
-    /// Returns whether this member may yield, assuming that every voter that was empty still is, unless it has stopped
-    /// answering.
+    /// Returns whether this member may yield after a failed term.
+    ///
+    /// An empty voter that has stopped answering does not prevent that, because it abstains as soon as it hears any
+    /// other Ringkeeper member with data. It would vote for a ZooKeeper member, whose history may be shorter.
     fn may_yield(&self, member: &Member, local: &LocalState, election: &Election, now: Millis) -> bool {
-        let is_heard = |sid: Sid| !self.minority.has_stopped_answering(sid, member.limits(), now);
-        self.founding.permits_yield(member, local, election, is_heard)
+        let counts_silent_voters = self.founding.knows_zookeeper_voter();
+        let is_silent = |sid: Sid| self.minority.has_stopped_answering(sid, member.limits(), now);
+        let is_counted = |sid: Sid| counts_silent_voters || !is_silent(sid);
+        self.founding.permits_yield(member, local, election, is_counted)
     }
 }

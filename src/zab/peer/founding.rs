@@ -32,8 +32,9 @@ const GRACE_TIMEOUT_FACTOR: i64 = 6;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Answer {
     Empty,
-    /// It has data, or runs ZooKeeper, which does not report that.
     MayHaveData,
+    /// It runs ZooKeeper, which does not report its data.
+    Unreported,
 }
 
 /// The state of the grace period, which runs at most once.
@@ -58,8 +59,11 @@ pub(super) struct Founding {
 impl Founding {
     /// Records that a voter has answered. Other senders, and members that are no longer voters, are forgotten.
     pub fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
-        let is_empty = notification.is_ringkeeper && notification.holds == HeldData::Nothing;
-        let answer = if is_empty { Answer::Empty } else { Answer::MayHaveData };
+        let answer = match notification.holds {
+            _ if !notification.is_ringkeeper => Answer::Unreported,
+            HeldData::Nothing => Answer::Empty,
+            HeldData::Data | HeldData::DataOf(_) => Answer::MayHaveData,
+        };
         self.answers.insert(from, answer);
         self.answers.retain(|sid, _| member.electorate().is_voter(*sid));
     }
@@ -71,7 +75,7 @@ impl Founding {
             return;
         }
         self.served_in = epoch;
-        for answer in self.answers.values_mut() {
+        for answer in self.answers.values_mut().filter(|answer| **answer == Answer::Empty) {
             *answer = Answer::MayHaveData;
         }
     }
@@ -133,7 +137,7 @@ impl Founding {
     /// Returns whether this member may yield. It may not if the others might then need the vote of an empty member,
     /// which has forgotten what it acknowledged.
     ///
-    /// `is_heard` returns whether a voter has been heard recently. Only such a voter is assumed to be still empty: a
+    /// `is_heard` returns whether this member still hears a voter. Only such a voter is assumed to be still empty: a
     /// voter sends no notification when it receives data, so a silent one may have data by now.
     pub fn permits_yield(
         &self,
@@ -149,6 +153,11 @@ impl Founding {
         let others_suffice = electorate.is_quorum(|sid| is_present(sid) && !self.is_known_empty(sid));
         let has_nothing_to_lose = local.holds() == HeldData::Nothing;
         has_nothing_to_lose || !has_empty_voter || others_suffice
+    }
+
+    /// Returns whether a voter has answered that runs ZooKeeper. An empty member does not abstain for such a voter.
+    pub fn knows_zookeeper_voter(&self) -> bool {
+        self.answers.values().any(|answer| *answer == Answer::Unreported)
     }
 
     fn has_answered(&self, sid: Sid) -> bool {

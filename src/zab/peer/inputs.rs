@@ -348,6 +348,7 @@ impl Peer {
             .on_notification(from, notification, &self.member, &self.local, out);
         self.note_held_data(from, notification.holds, now, out);
         self.candidate.note_answer(from, notification, &self.member);
+        self.candidate.note_heard(from, &self.member, now);
 
         // End the term first, so that the notification is counted in the next election.
         self.end_term_if_it_cannot_begin(from, notification, now, out);
@@ -363,7 +364,6 @@ impl Peer {
             self.candidate
                 .note_progress(notification, &self.member, &self.local, &self.election, now);
         }
-        self.candidate.note_heard(from, &self.member, now);
         self.update_minority(now, out);
         self.update_grace(now, out);
         self.after_input(now, out);

@@ -19,7 +19,7 @@ use crate::settings::ZabLimits;
 /// repeated less often than that. A member may then yield briefly, until the voters have answered its new round.
 const SILENCE_FACTOR: i64 = 4;
 
-/// Which voters a member hears while it has no leader.
+/// Which voters a member hears while it has no leader, and which have stopped answering.
 #[derive(Debug, Default)]
 pub(super) struct Minority {
     /// When it last heard each voter.
@@ -54,8 +54,8 @@ impl Minority {
             .retain(|sid, _| *sid != from && member.is_other_voter(*sid));
     }
 
-    /// Returns whether `voter` has left this member's votes unanswered for a whole period. Silence alone does not show
-    /// that, because members send no notifications between elections.
+    /// Returns whether `voter` has left this member's votes unanswered for [`SILENCE_FACTOR`] suspect timeouts. Silence
+    /// alone does not show that, because members send no notifications between elections.
     pub fn has_stopped_answering(&self, voter: Sid, limits: &ZabLimits, now: Millis) -> bool {
         let silence_ms = limits.suspect_timeouts_ms(SILENCE_FACTOR);
         let since = self.unanswered_since.get(&voter);

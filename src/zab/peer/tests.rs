@@ -108,6 +108,8 @@ struct World {
     refused: BTreeSet<u64>,
     /// Members whose quorum port is unreachable.
     quorum_port_blocked: BTreeSet<u64>,
+    /// The members whose notifications look like those of ZooKeeper.
+    posing_as_zookeeper: BTreeSet<u64>,
     limits: ZabLimits,
 }
 
@@ -155,6 +157,7 @@ impl World {
             reader,
             refused: BTreeSet::new(),
             quorum_port_blocked: BTreeSet::new(),
+            posing_as_zookeeper: BTreeSet::new(),
             limits: ZabLimits::default(),
         };
         for sid in 1..=count {
@@ -241,7 +244,8 @@ impl World {
     /// Performs an action of the member `sid`. Disk operations are only queued.
     fn perform(&mut self, sid: u64, action: Action) {
         match action {
-            Action::Notify { to, notification } => {
+            Action::Notify { to, mut notification } => {
+                notification.is_ringkeeper &= !self.posing_as_zookeeper.contains(&sid);
                 let to = to.to_u64();
                 self.last_notifications.insert((sid, to), (*notification).clone());
                 self.notifications.push_back(InFlightNotification {

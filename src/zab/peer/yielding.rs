@@ -41,7 +41,7 @@ pub(super) enum FailureCause {
     Other,
 }
 
-/// This member's failed terms as leader, and the yield that results from them. Serving resets all but `unreached_until`.
+/// This member's failed terms as leader, and the yield that results from them.
 #[derive(Debug, Default)]
 pub(super) struct Yielding {
     failed_terms: u32,

@@ -1,6 +1,7 @@
 //! Tests of wiped members, and of members with another ensemble's data.
 
 use super::*;
+use crate::vote::Vote;
 
 /// The epochs that a leader skips when it needs a founder's vote.
 const SKIPPED_EPOCHS: u32 = 8192;
@@ -290,6 +291,54 @@ fn a_leader_with_data_does_not_yield_to_empty_voters() {
     world.quorum_port_blocked.clear();
     world.run(3000);
     assert_eq!(world.leader(), 1);
+}
+
+/// Returns three members. Member 1 has reported that it is empty, and has then fallen silent. Member 3 wins the
+/// election, but cannot be reached. Member 2 has `log`.
+fn with_silent_empty_voter(log: Vec<Zxid>) -> World {
+    let mut world = World::new(3);
+    world.add(2, config(3), epochs_of(ENSEMBLE, 4), log);
+    world.add(3, config(3), epochs_of(ENSEMBLE, 4), vec![zxid(4, 1), zxid(4, 2)]);
+    world.quorum_port_blocked.insert(3);
+    world.run(500);
+    world.down.insert(1);
+    world
+}
+
+#[test]
+fn a_silent_empty_voter_prevents_a_yield_only_if_another_voter_runs_zookeeper() {
+    for (zookeepers, expected_leaders) in [(vec![], vec![2]), (vec![2], vec![])] {
+        let mut world = with_silent_empty_voter(vec![zxid(4, 1), zxid(4, 2)]);
+        world.posing_as_zookeeper.extend(zookeepers);
+        world.run(20_000);
+        let serving_leaders: Vec<_> = world
+            .leaders()
+            .into_iter()
+            .filter(|sid| is_serving(&world, *sid))
+            .collect();
+        assert_eq!(serving_leaders, expected_leaders);
+    }
+}
+
+#[test]
+fn a_yield_ends_when_a_silent_empty_voter_is_heard_again() {
+    let mut world = with_silent_empty_voter(vec![zxid(4, 1)]);
+    let yields = |world: &World| world.last_notifications[&(3, 2)].vote.is_abstention();
+    while !yields(&world) {
+        assert!(world.now < 20_000, "member 3 does not yield");
+        world.run(TICK_MS);
+    }
+
+    // Member 1 has restarted, so it does not know of any data and votes for itself.
+    let notification = Notification {
+        vote: Vote::new(Sid::new(1), Zxid::default(), Epoch::default()),
+        ..world.last_notifications[&(1, 3)].clone()
+    };
+    world.act(3, |peer, now, out| {
+        peer.on_notification(Sid::new(1), &notification, now, out)
+    });
+    world.run(TICK_MS);
+    assert!(!yields(&world));
 }
 
 /// Regression: the hello of any founder made the leader skip epochs.
