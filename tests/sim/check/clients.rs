@@ -153,6 +153,9 @@ impl Clients {
             }
             Traffic::Received(bytes) => {
                 stream.received.extend(bytes);
+                if let Phase::Served(connection) = &mut stream.phase {
+                    connection.on_bytes(facts.now);
+                }
                 while let Some(frame) = next_frame(&mut stream.received) {
                     self.on_received(&mut stream, &frame, facts).map_err(with_context)?;
                 }

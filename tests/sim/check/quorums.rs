@@ -37,9 +37,8 @@ pub struct Quorums {
     /// list is therefore fixed only when the first leader serves.
     may_initial_list_change: bool,
     members: Vec<MemberDisk>,
-    /// For each epoch and leader, the members that have promised that epoch to that leader, each with what its disk had
-    /// at that moment.
-    promises: BTreeMap<(u32, NodeId), Vec<(NodeId, Stored)>>,
+    /// For each epoch and leader, the members that have promised that epoch to that leader.
+    promises: BTreeMap<(u32, NodeId), Vec<Promiser>>,
     /// The members that hold committed transactions of an earlier ensemble.
     foreign: NodeSet,
     /// The epochs that `recover` or `restore` has superseded.
@@ -55,6 +54,14 @@ struct MemberDisk {
     may_be_damaged: bool,
     /// Whether it has lost data, and no leader has given it a new state yet.
     has_lost_data: bool,
+}
+
+/// A member that has promised an epoch, as it was at that moment.
+#[derive(Debug)]
+struct Promiser {
+    member: NodeId,
+    stored: Stored,
+    had_lost_data: bool,
 }
 
 /// The member lists in each of which a leader needs a quorum.
@@ -155,9 +162,13 @@ impl Quorums {
     /// Records a learner's promise.
     pub fn on_promise(&mut self, member: NodeId, promise: Promise) {
         if promise.is_new {
-            let stored = self.stored(member);
+            let promiser = Promiser {
+                member,
+                stored: self.stored(member),
+                had_lost_data: self.members[member].has_lost_data,
+            };
             let promises = self.promises.entry((promise.epoch, promise.leader)).or_default();
-            promises.push((member, stored));
+            promises.push(promiser);
         }
     }
 
@@ -192,7 +203,11 @@ impl Quorums {
         let Adoption { epoch, last, .. } = *adoption;
         let ListsInEffect { list, earlier } = self.lists_at(last, history);
         let Support { promised, not_ahead } = self.support_of(leader, adoption);
-        let intact = self.select(|member| !member.has_lost_data);
+        // A leader cannot know that a member has lost its data after its promise.
+        let promisers = self.promises_to(leader, epoch).iter();
+        let intact_promisers = promisers.filter(|promiser| !promiser.had_lost_data);
+        let were_intact = set_of(intact_promisers.map(|promiser| promiser.member));
+        let intact = were_intact | self.select(|member| !member.has_lost_data);
         let change = history.get(last).and_then(|entry| entry.members.as_deref());
         let joiners = change.map_or(0, |change| {
             list.voters & !self.list_of(change.previous.as_deref()).voters
@@ -289,7 +304,7 @@ impl Quorums {
             promised |= only(leader);
         }
         let mut not_ahead = promised;
-        for &(member, stored) in self.promises_to(leader, adoption.epoch) {
+        for &Promiser { member, stored, .. } in self.promises_to(leader, adoption.epoch) {
             promised |= only(member);
             let rank = (stored.epochs.current, stored.last);
             if rank <= leader_rank {
@@ -300,7 +315,7 @@ impl Quorums {
     }
 
     /// Returns the members that have promised `epoch` to `leader`, each with what it had stored then.
-    fn promises_to(&self, leader: NodeId, epoch: u32) -> &[(NodeId, Stored)] {
+    fn promises_to(&self, leader: NodeId, epoch: u32) -> &[Promiser] {
         self.promises.get(&(epoch, leader)).map_or(&[], Vec::as_slice)
     }
 
@@ -379,7 +394,7 @@ impl Quorums {
             ));
         }
 
-        let promised = set_of(self.promises_to(leader, epoch).iter().map(|(member, _)| *member));
+        let promised = set_of(self.promises_to(leader, epoch).iter().map(|promiser| promiser.member));
         let founders = (promised & !survivors) | only(leader);
         let waited = longest_uptime(founders);
         // A clock can be fast by a tenth, so nine tenths of the grace period suffice.

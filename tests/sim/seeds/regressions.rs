@@ -190,3 +190,12 @@ fn a_snapshot_that_a_failed_truncation_has_removed_does_not_return() {
 fn an_unreachable_winner_yields_although_it_is_cut_off_from_an_empty_voter() {
     assert_passes(&KeeperTrial::new(Profile::Lasting, None), [539_948]);
 }
+
+/// The server and its clients were correct in these runs, but a check failed. A short stall of the leader delayed a
+/// report of sessions, a streamed reply arrived for longer than a second, and voters were wiped just after their promise.
+#[test]
+fn late_reports_long_streams_and_wipes_after_a_promise_are_no_violations() {
+    assert_passes(&disaster(Profile::Clocks), [706_375]);
+    assert_passes(&KeeperTrial::new(Profile::Lasting, None), [742_945]);
+    assert_passes(&KeeperTrial::new(Profile::Wipes, None), [778_856]);
+}
