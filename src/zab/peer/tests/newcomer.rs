@@ -335,7 +335,7 @@ fn a_yield_ends_when_a_silent_empty_voter_is_heard_again() {
         ..world.last_notifications[&(1, 3)].clone()
     };
     world.act(3, |peer, now, out| {
-        peer.on_notification(Sid::new(1), &notification, now, out)
+        peer.on_notification(Sid::new(1), &notification, now, out);
     });
     world.run(TICK_MS);
     assert!(!yields(&world));
