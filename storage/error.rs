@@ -176,7 +176,7 @@ pub enum PrepareError {
     },
 }
 
-/// Why old files could not be removed. They do no harm, and the caller can retry after the next snapshot.
+/// Why files could not be removed. The caller can retry.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
 pub struct PurgeError {

@@ -31,7 +31,7 @@ impl<D: Disk> Log<D> {
     /// Removes every record above `seq`, durable or pending, and returns once the removal is durable.
     ///
     /// Snapshots above `seq` must be durably removed first
-    /// ([`Snapshots::truncate_after`](crate::Snapshots::truncate_after)), because they contain the removed records.
+    /// ([`remove_durably`](crate::snapshot::remove_durably)), because they contain the removed records.
     /// Existing cursors return [`ReadError::Truncated`] afterwards.
     ///
     /// # Errors

@@ -24,7 +24,7 @@ mod write;
 
 pub(crate) use read::{ChunkScan, DamageAt, OTHER_SEQ, TAIL_LEN_MAX};
 pub use read::{SnapshotReader, fuzz_snapshot};
-pub use store::{LoadError, Loaded, Snapshots};
+pub use store::{LoadError, Loaded, Snapshots, remove_durably};
 pub use write::SnapshotWriter;
 
 use crate::disk::BLOCK;

@@ -131,24 +131,6 @@ impl<D: Disk> Snapshots<D> {
         }
     }
 
-    /// Durably removes all snapshots above `seq`, newest first, and returns the seq of the newest remaining one.
-    ///
-    /// Call this before truncating the log, because those snapshots contain the truncated records.
-    ///
-    /// # Errors
-    /// Some snapshots may have been removed. Retry, and do not truncate the log until this succeeds.
-    pub async fn truncate_after(&mut self, seq: u64) -> Result<Option<u64>, PurgeError> {
-        while let Some(&newest) = self.seqs.last()
-            && newest > seq
-        {
-            let path = self.path(newest);
-            self.disk.remove(&path).await.map_err(PurgeError::io("remove", &path))?;
-            self.seqs.pop();
-        }
-        self.sync_dir().await?;
-        Ok(self.seqs.last().copied())
-    }
-
     /// Removes all but the `keep` newest snapshots, oldest first. At least one is kept.
     ///
     /// Returns the seq of the oldest remaining snapshot. Log records below it are no longer needed.
@@ -170,6 +152,27 @@ impl<D: Disk> Snapshots<D> {
         let synced = self.disk.sync_dir(&self.dir).await;
         synced.map_err(PurgeError::io("sync the directory", &self.dir))
     }
+}
+
+/// Durably removes the snapshots in `dir` that have these seqs.
+///
+/// Remove the snapshots above a seq before truncating the log there, because they contain the truncated records.
+///
+/// # Errors
+/// Some snapshots may have been removed. Retry, and do not truncate the log until this succeeds.
+pub async fn remove_durably<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    seqs: impl IntoIterator<Item = u64>,
+) -> Result<(), PurgeError> {
+    for seq in seqs {
+        let path = dir.join(name(seq));
+        disk.remove(&path).await.map_err(PurgeError::io("remove", &path))?;
+    }
+
+    // Always sync, because an earlier attempt may have failed or been killed between a removal and its sync.
+    let synced = disk.sync_dir(dir).await;
+    synced.map_err(PurgeError::io("sync the directory", dir))
 }
 
 /// Why a caller could not load a snapshot.

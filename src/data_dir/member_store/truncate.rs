@@ -15,7 +15,8 @@ use ids::Zxid;
 use output::cause::with_cause;
 use probe::Probe;
 use process::error::RunError;
-use storage::{Disk, DiskMap, LoadError, Log, ReadError, SnapshotError, SnapshotReader, TruncateError};
+use storage::snapshot::remove_durably;
+use storage::{Disk, DiskMap, LoadError, Log, PurgeError, ReadError, SnapshotError, SnapshotReader, TruncateError};
 use tree::tree::Tree;
 
 use super::{MemberStore, MemberStoreError, SnapshotEntry, YIELD_PAUSE};
@@ -56,12 +57,10 @@ pub(super) enum CannotTruncate {
     Read(#[from] ReadError),
     #[error(transparent)]
     CatchUp(CatchUpError),
-    #[error("cannot {action} {path}: {source}")]
-    Io {
-        action: &'static str,
-        path: PathBuf,
-        source: io::Error,
-    },
+    #[error("cannot list {path}: {source}")]
+    List { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Remove(#[from] PurgeError),
     #[error(transparent)]
     Log(TruncateError),
     #[error(transparent)]
@@ -106,10 +105,10 @@ where
         if floor != last.to_u64() {
             return Err(CannotTruncate::NoSuchRecord { floor });
         }
-        let snapshots = self
-            .snapshots()
-            .await
-            .map_err(|source| self.snapshot_dir_error("list", source))?;
+        let snapshots = self.snapshots().await.map_err(|source| CannotTruncate::List {
+            path: self.paths.borrow().snapshots(),
+            source,
+        })?;
         let tree = self.check_remaining_state(&log, last, &snapshots, reload).await?;
 
         // Lower the recorded end of the log first. If the log were truncated first, a crash in between would leave a
@@ -239,23 +238,9 @@ where
     /// Durably removes the snapshots that contain transactions after `last`.
     async fn remove_above(&self, last: Zxid, snapshots: &[SnapshotEntry]) -> Result<(), CannotTruncate> {
         let dir = self.paths.borrow().snapshots();
-        for snapshot in snapshots.iter().filter(|snapshot| snapshot.seq > last.to_u64()) {
-            let path = dir.join(storage::snapshot::name(snapshot.seq));
-            let removed = self.disk.remove(&path).await;
-            removed.map_err(|source| self.snapshot_dir_error("remove a snapshot in", source))?;
-        }
-
-        // Always sync, because an earlier attempt may have failed or been killed between a removal and its sync.
-        let synced = self.disk.sync_dir(&dir).await;
-        synced.map_err(|source| self.snapshot_dir_error("sync", source))
-    }
-
-    fn snapshot_dir_error(&self, action: &'static str, source: io::Error) -> CannotTruncate {
-        CannotTruncate::Io {
-            action,
-            path: self.paths.borrow().snapshots(),
-            source,
-        }
+        let seqs = snapshots.iter().map(|snapshot| snapshot.seq);
+        let later = seqs.filter(|seq| *seq > last.to_u64());
+        Ok(remove_durably(&self.disk, &dir, later).await?)
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::{newer, newer_records, write_newer, written_log};
 use crate::log::tests::{crash_point, expected, open, open_from};
 use crate::mem::{MemDisk, block_on};
-use crate::snapshot::{SnapshotWriter, Snapshots};
+use crate::snapshot::{SnapshotWriter, Snapshots, remove_durably};
 
 /// Whether the next segment exists before the truncation.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -134,12 +134,7 @@ fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state()
     let disk = disk.copy();
 
     let (log, ..) = open_from(&disk, NEWEST_SNAPSHOT_SEQ).unwrap();
-    let mut snapshots = block_on(Snapshots::open(disk.clone(), dir)).unwrap();
-    assert_eq!(
-        block_on(snapshots.truncate_after(TRUNCATED_SEQ)).unwrap(),
-        Some(KEPT_SNAPSHOT_SEQ)
-    );
-    assert_eq!(snapshots.seqs(), [KEPT_SNAPSHOT_SEQ]);
+    block_on(remove_durably(&disk, dir, [NEWEST_SNAPSHOT_SEQ, 150])).unwrap();
     block_on(log.truncate_after(TRUNCATED_SEQ)).unwrap();
     disk.note(TRUNCATED_SEQ);
 
