@@ -28,6 +28,7 @@ mod observer_delay;
 mod priority;
 mod support;
 mod transitions;
+mod unanswered;
 mod warnings;
 mod yielding;
 

@@ -15,6 +15,7 @@ use super::local_state::LocalState;
 use super::member::Member;
 use super::minority::Minority;
 use super::newcomer::{Abstention, Newcomer};
+use super::unanswered::Unanswered;
 use super::yielding::{FailureCause, Yielding};
 use crate::election::{Candidacy, Election};
 use crate::outbox::Outbox;
@@ -28,6 +29,7 @@ pub(super) struct Candidate {
     founding: Founding,
     yielding: Yielding,
     minority: Minority,
+    unanswered: Unanswered,
 }
 
 impl Candidate {
@@ -38,6 +40,7 @@ impl Candidate {
             founding: Founding::default(),
             yielding: Yielding::default(),
             minority: Minority::default(),
+            unanswered: Unanswered::default(),
         }
     }
 
@@ -48,6 +51,7 @@ impl Candidate {
         }
         self.yielding.on_election(member.limits(), now);
         self.minority.on_election(now);
+        self.unanswered.on_election(now);
 
         let history = local.candidacy();
         let abstains = self.abstains(local);
@@ -162,9 +166,10 @@ impl Candidate {
         }
     }
 
-    /// Records that a notification from `from` has arrived, for the check whether this member hears a quorum.
+    /// Records that a notification from `from` has arrived.
     pub fn note_heard(&mut self, from: Sid, member: &Member, now: Millis) {
         self.minority.note_heard(from, member, now);
+        self.unanswered.note_heard(from, member);
     }
 
     /// Ends a yield in a minority.
@@ -201,7 +206,7 @@ impl Candidate {
     /// other Ringkeeper member with data. It would vote for a ZooKeeper member, whose history may be shorter.
     fn may_yield(&self, member: &Member, local: &LocalState, election: &Election, now: Millis) -> bool {
         let counts_silent_voters = self.founding.knows_zookeeper_voter();
-        let is_silent = |sid: Sid| self.minority.has_stopped_answering(sid, member.limits(), now);
+        let is_silent = |sid: Sid| self.unanswered.has_stopped_answering(sid, member.limits(), now);
         let is_counted = |sid: Sid| counts_silent_voters || !is_silent(sid);
         self.founding.permits_yield(member, local, election, is_counted)
     }

@@ -19,13 +19,11 @@ use crate::settings::ZabLimits;
 /// repeated less often than that. A member may then yield briefly, until the voters have answered its new round.
 const SILENCE_FACTOR: i64 = 4;
 
-/// Which voters a member hears while it has no leader, and which have stopped answering.
+/// Which voters a member hears while it has no leader.
 #[derive(Debug, Default)]
 pub(super) struct Minority {
     /// When it last heard each voter.
     heard_at: BTreeMap<Sid, Millis>,
-    /// For each voter that it has heard: when it began the first election since then, if it has begun one.
-    unanswered_since: BTreeMap<Sid, Millis>,
     /// When its current election began.
     looking_since: Millis,
     /// While it yields: the start of the period in which it must hear a quorum.
@@ -41,25 +39,12 @@ impl Minority {
     /// Records that an election begins.
     pub fn on_election(&mut self, now: Millis) {
         self.looking_since = now;
-        for voter in self.heard_at.keys() {
-            self.unanswered_since.entry(*voter).or_insert(now);
-        }
     }
 
     /// Records a notification. Only those from other voters are kept.
     pub fn note_heard(&mut self, from: Sid, member: &Member, now: Millis) {
         self.heard_at.insert(from, now);
         self.heard_at.retain(|sid, _| member.is_other_voter(*sid));
-        self.unanswered_since
-            .retain(|sid, _| *sid != from && member.is_other_voter(*sid));
-    }
-
-    /// Returns whether `voter` has left this member's votes unanswered for [`SILENCE_FACTOR`] suspect timeouts. Silence
-    /// alone does not show that, because members send no notifications between elections.
-    pub fn has_stopped_answering(&self, voter: Sid, limits: &ZabLimits, now: Millis) -> bool {
-        let silence_ms = limits.suspect_timeouts_ms(SILENCE_FACTOR);
-        let since = self.unanswered_since.get(&voter);
-        since.is_some_and(|since| now >= since.plus(silence_ms))
     }
 
     /// Returns the start of the period in which the member must have heard a quorum.
