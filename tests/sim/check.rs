@@ -304,6 +304,7 @@ impl Checks {
             applied,
         };
         self.clients.on_proposed(&txn, now);
+        self.progress.on_proposed(now, leader);
         self.history.propose(txn, prev, proposal, &self.rules)
     }
 

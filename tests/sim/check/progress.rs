@@ -76,6 +76,8 @@ pub struct Progress {
     /// A member that could have led, at the last check during [`STEADY`]. Later the faults are over, and a new leader
     /// may already have changed the members' histories.
     candidate: Option<NodeId>,
+    /// When the first transaction after [`BEGUN_BY`] was proposed, and by which leader.
+    first_write: Option<(Micros, NodeId)>,
     /// Whether the end of [`STEADY`] has been checked.
     has_checked_steady: bool,
 }
@@ -107,6 +109,13 @@ impl Progress {
         if *count > burst_max { Err(describe()) } else { Ok(()) }
     }
 
+    /// Records that `leader` has proposed a transaction.
+    pub fn on_proposed(&mut self, now: Micros, leader: NodeId) {
+        if now >= BEGUN_BY {
+            self.first_write.get_or_insert((now, leader));
+        }
+    }
+
     /// Checks at the end of [`STEADY`] that one leader has served throughout, and so has every healthy member that can
     /// reach it.
     ///
@@ -130,7 +139,7 @@ impl Progress {
         let Some(candidate) = self.candidate else {
             return Ok(());
         };
-        if hits_known_limitation(rules) {
+        if hits_known_limitation(rules) || self.notices_hung_disk_late(facts) {
             return Ok(());
         }
         let Some((leader, serving)) = steady_quorum(facts) else {
@@ -147,6 +156,21 @@ impl Progress {
             ));
         }
         Ok(())
+    }
+
+    /// Returns whether a leader with a hung disk has had nothing to write for most of [`SETTLING_TIME`]. A leader
+    /// notices that fault only when it writes, so its successor may then be elected too late for [`STEADY`].
+    fn notices_hung_disk_late(&self, facts: Facts<'_>) -> bool {
+        let Some((written_at, leader)) = self.first_write else {
+            return false;
+        };
+        let has_hung_disk = facts.rules.plan.has(|fault| match fault {
+            Fault::SlowDisk { node, .. } | Fault::Stall { node, role: "log" } => *node == leader,
+            _ => false,
+        });
+        let has_led_since_faults = facts.roles.steady_epoch(leader, BEGUN_BY, written_at).is_some();
+        let is_late = written_at + 2 * facts.rules.timing.sync_limit > STEADY.start;
+        has_hung_disk && has_led_since_faults && is_late
     }
 }
 

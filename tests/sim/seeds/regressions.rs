@@ -199,3 +199,15 @@ fn late_reports_long_streams_and_wipes_after_a_promise_are_no_violations() {
     assert_passes(&KeeperTrial::new(Profile::Lasting, None), [742_945]);
     assert_passes(&KeeperTrial::new(Profile::Wipes, None), [778_856]);
 }
+
+/// No session was on a member while that failed, and a leader with a hung disk had nothing to write for seven seconds.
+#[test]
+fn faults_that_no_client_or_write_meets_are_no_violations() {
+    assert_passes(&KeeperTrial::new(Profile::Rolling, None), [835_878]);
+    let trial = RecipeTrial {
+        recipe: None,
+        profile: Profile::Lasting,
+        bug: None,
+    };
+    assert_passes(&trial, [802_907]);
+}

@@ -62,7 +62,7 @@ pub struct Connection {
     /// The period in which the server certainly had the connection open. It lasts from the grant of the session until
     /// the client sent the newest request that has a reply.
     served: Range<Micros>,
-    /// When the last bytes arrived.
+    /// When the last frame of any kind arrived, or the last part of a reply that may be streamed.
     received_at: Micros,
     /// When the close of the connection became due, or `None` if it is not due. For example, the client has sent a
     /// close request, or a committed transaction has ended the session.
@@ -262,9 +262,11 @@ impl Connection {
         });
     }
 
-    /// Records that bytes have arrived. A part of a streamed reply is progress too.
+    /// Records that bytes have arrived. That is progress only for a multiRead, whose reply may be streamed.
     pub fn on_bytes(&mut self, now: Micros) {
-        self.received_at = now;
+        if let Some(Request::MultiRead(_)) = self.oldest_pending() {
+            self.received_at = now;
+        }
     }
 
     /// Checks a reply or a notification.
@@ -273,6 +275,7 @@ impl Connection {
     /// If the model does not allow it.
     pub fn on_frame(&mut self, frame: &[u8], record: &mut SessionRecord, facts: Facts<'_>) -> Result<(), String> {
         let (header, body): (ReplyHeader, _) = wire::split(frame).ok_or("results: a frame has no header")?;
+        self.received_at = facts.now;
         match header.xid {
             AUTH_XID if header.err == 0 && self.answered_auths < self.sent_auths => {
                 self.answered_auths += 1;

@@ -249,16 +249,11 @@ impl ProxyTrial {
         let (mut params, proxies) = self.draw(&mut Random::new(seed));
         adjust(&mut params.setup);
         let profile = self.ensemble.profile;
-        // A plan that is being shrunk may leave a session's member untouched.
-        let must_move = profile == Profile::Rolling && plan == self.plan(seed);
         let (mut world, mut checker) = params.start(profile, seed, plan, detail, NoProtocolChecker);
 
-        let mut result = checker.run(&mut world);
+        let result = checker.run(&mut world);
         let stats = self.collect_stats(&world, &proxies);
-        result = result.and(check_closes(&stats, &proxies));
-        if stats.moves.is_empty() && must_move {
-            result = result.and(Err("harness: no session moved".to_owned()));
-        }
+        let result = result.and(check_closes(&stats, &proxies));
 
         Outcome {
             result,
