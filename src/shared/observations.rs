@@ -36,6 +36,9 @@ impl Observations {
 
     /// Returns whether a proxy has connected since startup. From then on, the frontends keep recent results for
     /// sessions that a proxy moves here. A frontend that sees the flag late only has fewer results to replay.
+    ///
+    /// A standalone server also logs resumes from then on. The flag is set before the proxy's handshake is posted to
+    /// the replica, so the replica sees it in time.
     pub fn has_proxy(&self) -> bool {
         self.has_proxy.load(Ordering::Relaxed)
     }

@@ -17,9 +17,17 @@ use crate::hash::NumberMap;
 pub enum LastResume {
     /// With the fence that has this zxid.
     Fenced(Zxid),
-    /// The client resumed the session before this zxid, and no fence was logged. Only this copy of the tree has a
-    /// record of that resume.
+    /// The client resumed the session before this zxid, and the tree has applied no fence for that. Only this copy of
+    /// the tree has a record of that resume.
     Unfenced(Zxid),
+}
+
+impl LastResume {
+    fn zxid(self) -> Zxid {
+        match self {
+            LastResume::Fenced(zxid) | LastResume::Unfenced(zxid) => zxid,
+        }
+    }
 }
 
 /// The sessions that a transaction has created and none has closed.
@@ -77,9 +85,13 @@ impl SessionTable {
             .map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
     }
 
-    /// Records the latest resume of a session. Ignores unknown sessions.
+    /// Records a resume of a session, unless the session is unknown or has a later resume. That happens if a fence is
+    /// applied only after the next resume.
     pub(crate) fn record_resume(&mut self, session: SessionId, resume: LastResume) {
-        if self.contains(session) {
+        let is_latest = self
+            .last_resume(session)
+            .is_none_or(|last| last.zxid() <= resume.zxid());
+        if self.contains(session) && is_latest {
             self.resumes.insert(session.to_i64(), resume);
         }
     }

@@ -62,6 +62,11 @@ impl<S: Read + Write> Proxied<S> {
         Self::attach(connection, &Handshake::default(), last_xid)
     }
 
+    /// Returns the handshake with which a client resumes the session.
+    pub fn handshake(&self) -> &Handshake {
+        &self.handshake
+    }
+
     /// Attaches the session to a new connection and syncs, as the proxy does. The xids continue.
     pub fn moved_to(&self, connection: Connection<S>) -> Self {
         let mut moved = Self::attach(connection, &self.handshake, self.xid);

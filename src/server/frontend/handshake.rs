@@ -63,6 +63,7 @@ pub fn begin(
 
     client.conn.begin_establishing(record, timeout_ms);
     if let Some(hello) = ProxyHello::find(frame) {
+        client.context.shared.observations.set_has_proxy();
         client.conn.set_proxy(hello);
         if let Some(wanted) = ProxyExtensions::of_client(frame) {
             client.conn.decide_extensions(wanted.min(settings.extensions()));

@@ -52,7 +52,6 @@ pub(super) fn welcome(
     sender: IpAddr,
     response: ConnectResponse<'_>,
 ) -> Vec<u8> {
-    context.shared.observations.set_has_proxy();
     // Start the ring now, so that the proxy learns the zxid after which this member can replay.
     ensure_recording(context, results);
 

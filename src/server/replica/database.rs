@@ -109,6 +109,11 @@ impl Database {
         &self.log
     }
 
+    /// Returns the flags and counters that all executors share.
+    pub fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
     /// Returns the state that is shared with the task that writes snapshots.
     pub fn snapshots(&self) -> &Rc<SnapshotControl> {
         &self.snapshots

@@ -34,6 +34,7 @@ pub struct Sessions {
     owners: HashMap<SessionId, Owner>,
     /// The handshakes that wait for a transaction, in the order of the awaited zxids.
     handshakes: VecDeque<DelayedHandshake>,
+    first_id: i64,
     next_id: i64,
     locals: LocalSessionSet,
     /// The timeouts, in ms, of the sessions whose activity this member reports to its leader.
@@ -56,6 +57,7 @@ impl Sessions {
             frontends,
             owners: HashMap::default(),
             handshakes: VecDeque::new(),
+            first_id: first.to_i64(),
             next_id: first.to_i64(),
             locals,
             reported: HashMap::default(),
@@ -89,6 +91,11 @@ impl Sessions {
         self.next_id = self.next_id.wrapping_add(1);
         self.transfer(session, Owner::Here(origin));
         session
+    }
+
+    /// Whether this process has created the session.
+    pub fn has_created(&self, session: SessionId) -> bool {
+        (self.first_id..self.next_id).contains(&session.to_i64())
     }
 
     /// Gives a session to `owner`, and returns the previous owner. If the previous owner is another learner, the caller

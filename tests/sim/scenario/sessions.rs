@@ -88,6 +88,59 @@ fn a_proxy_cannot_take_a_session_back_from_its_client() {
     }
 }
 
+/// Regression: a standalone server kept a resume only in memory.
+#[test]
+fn a_restarted_standalone_server_refuses_only_the_move_of_an_abandoned_connection() {
+    for_seeds(2, |seed| {
+        let mut server = SimEnsemble::start(seed, 1, Settings::default());
+        let idle = Proxied::open_on(server.connection(0));
+        let mut abandoned = Proxied::open_on(server.connection(0));
+        let (_, old_zxid) = abandoned.sync();
+        let current = abandoned.moved_to(server.connection(0));
+
+        server.kill(&[0]);
+        server.restart(&[0]);
+        assert!(!abandoned.is_movable_to(server.connection(0), old_zxid));
+        assert!(current.is_movable_to(server.connection(0), current.zxid));
+        assert!(idle.is_movable_to(server.connection(0), idle.zxid));
+    });
+}
+
+#[test]
+fn a_standalone_server_logs_the_resume_of_a_recovered_session_before_any_proxy_connects() {
+    for_seeds(2, |seed| {
+        let mut server = SimEnsemble::start(seed, 1, Settings::default());
+        let abandoned = Proxied::open_on(server.connection(0));
+        server.kill(&[0]);
+        server.restart(&[0]);
+        server.session_with(0, abandoned.handshake());
+
+        server.kill(&[0]);
+        server.restart(&[0]);
+        assert!(!abandoned.is_movable_to(server.connection(0), abandoned.zxid));
+    });
+}
+
+#[test]
+fn a_standalone_server_refuses_a_move_from_before_its_snapshot() {
+    for_seeds(2, |seed| {
+        let mut server = SimEnsemble::start(seed, 1, Settings::with(&["snapCount=20"]));
+        let mut writer = server.session(0);
+        let abandoned = Proxied::open_on(server.connection(0));
+        abandoned.moved_to(server.connection(0));
+
+        // These writes cause snapshots that cover the resume.
+        for _ in 0..100 {
+            writer.set("/", &[0; 1000], ANY_VERSION).expect("it serves");
+        }
+        server.run_for(SECOND);
+
+        server.kill(&[0]);
+        server.restart(&[0]);
+        assert!(!abandoned.is_movable_to(server.connection(0), abandoned.zxid));
+    });
+}
+
 /// Regression: a snapshot has no fences, so the restarted members accepted the move.
 #[test]
 fn a_proxy_cannot_take_a_session_back_after_the_members_have_restarted() {

@@ -27,6 +27,7 @@ impl Harness {
         let frontend = &mut self.frontend;
         let sender = [127, 0, 0, 1].into();
         let response = ConnectResponse::refused(None);
+        frontend.context.shared.observations.set_has_proxy();
         let frame = welcome(&frontend.context, &mut frontend.results, sender, response);
         ProxyWelcome::find(&frame).expect("it follows the response")
     }

@@ -17,11 +17,12 @@
 //! then send that connection's writes after those of the client's next connection. A move is therefore refused if the
 //! client has resumed the session since the last zxid on the proxy's connection.
 //!
-//! A standalone server orders no fences, so that its zxids are those of ZooKeeper, and a leader with a full disk cannot
-//! order any. Both remember a resume in memory instead. Until the next write, the old and the new connection have seen
-//! the same zxid and cannot be told apart, so a move of either is refused.
+//! A standalone server orders a fence only if a proxy may have the session, so that its zxids are otherwise those of
+//! ZooKeeper. A server with a full disk cannot order any, and remembers a resume in memory instead. Until the next
+//! write, the old and the new connection have then seen the same zxid and cannot be told apart, so a move of either is
+//! refused.
 //!
-//! A snapshot contains no fences, so a member knows only the fences that follow the snapshot that it has loaded. A move
+//! A snapshot contains no fences, so a server knows only the fences that follow the snapshot that it has loaded. A move
 //! is refused unless the leader or the session's new member knows all fences since the last zxid on the proxy's
 //! connection.
 //!
@@ -49,6 +50,9 @@ use crate::replica::member::Member;
 use crate::replica::sessions::Owner;
 use crate::replica::sessions::pending::{Resumption, Revalidated};
 use crate::replica::state::ReplicaState;
+
+/// The cxid of a standalone server's fences, which name no member.
+const STANDALONE_CXID: i32 = i32::MIN;
 
 impl Requests<'_> {
     /// Handles the handshake of a client of this server.
@@ -95,7 +99,7 @@ impl Requests<'_> {
         self.attach(origin, resumption, is_local, seen);
     }
 
-    /// Declines a move that this leader cannot check, because it does not know the fences far enough back. If it has a
+    /// Declines a move that this server cannot check, because it does not know the fences far enough back. If it has a
     /// learner, which may know them, the connection is closed so that the proxy tries another member. Otherwise the
     /// session is rejected.
     fn decline_move(&self, origin: ClientConn, session: SessionId) {
@@ -247,20 +251,10 @@ impl Requests<'_> {
         fences.release(|link| Some(member.learner(link)?.sent_commit))
     }
 
-    /// Gives an open global session to `owner`, and orders a fence. Returns false if this server tracks no such
-    /// session.
-    ///
-    /// A leader orders a fence in two cases:
-    ///
-    /// - Another member may still have the old connection. That is not so if the session stays on its member, or if it
-    ///   leaves the leader, which closes its own connections when it is deposed.
-    /// - The client itself resumes the session, and the leader does not refuse writes. The client may start its xids
-    ///   again, so the writes of its previous connection must be finished first.
-    ///
-    /// If a client's own resume gets no fence, as on a standalone server, the tree records the resume in memory.
+    /// Gives an open global session to `owner`, and orders a fence if one is needed. Returns false if this server
+    /// tracks no such session.
     fn change_owner(&mut self, resumption: Resumption, owner: Owner) -> bool {
         let session = resumption.session;
-        let is_by_client = resumption.moved_after.is_none();
         let Some(mut leading) = self.leading() else {
             return false;
         };
@@ -268,30 +262,69 @@ impl Requests<'_> {
             return false;
         }
         let previous = leading.sessions.transfer(session, owner);
-        // Only another member can keep the old connection open without this leader's knowledge.
-        let may_have_stale_owner = previous != Some(owner) && !matches!(previous, Some(Owner::Here(_)));
-        let needs_fence = may_have_stale_owner || (is_by_client && !leading.db.refuses_writes());
 
-        if needs_fence && let Some(member) = &mut leading.member {
-            if may_have_stale_owner && let Some(Owner::There(link)) = previous {
-                Probe::FenceDismissesLearner.reach();
-                member.dismiss(link, session);
-            }
-            let cxid = fence_cxid(member, owner, resumption);
-            let source = RequestSource {
-                cxid,
-                ..RequestSource::by_server(session)
-            };
-            leading.order(&Request::Refused(Code::SessionMoved), &source);
-
-            self.record_fence(resumption);
-        } else if is_by_client {
-            // No fence is logged, so record the resume in the tree's memory, at the next zxid. The previous connection
-            // is closed and never sees that zxid, so `is_superseded` refuses any later move of it.
-            let next_zxid = Zxid::from_u64(self.db.prepared().to_u64() + 1);
-            self.db.tree().borrow_mut().note_resume(session, next_zxid);
+        if self.member.is_some() {
+            self.fence_as_leader(resumption, previous, owner);
+        } else if resumption.moved_after.is_none() {
+            self.fence_as_standalone(session);
         }
         true
+    }
+
+    /// Orders a fence in two cases:
+    ///
+    /// - Another member may still have the old connection. That is not so if the session stays on its member, or if it
+    ///   leaves the leader, which closes its own connections when it is deposed.
+    /// - The client itself resumes the session, and the leader does not refuse writes. The client may start its xids
+    ///   again, so the writes of its previous connection must be finished first.
+    fn fence_as_leader(&mut self, resumption: Resumption, previous: Option<Owner>, owner: Owner) {
+        let session = resumption.session;
+        let is_by_client = resumption.moved_after.is_none();
+        // Only another member can keep the old connection open without this leader's knowledge.
+        let may_have_stale_owner = previous != Some(owner) && !matches!(previous, Some(Owner::Here(_)));
+        let needs_fence = may_have_stale_owner || (is_by_client && !self.db.refuses_writes());
+        if !needs_fence {
+            if is_by_client {
+                self.remember_resume(session);
+            }
+            return;
+        }
+
+        let member = self.member.as_deref_mut().expect("a leader is a member");
+        if may_have_stale_owner && let Some(Owner::There(link)) = previous {
+            Probe::FenceDismissesLearner.reach();
+            member.dismiss(link, session);
+        }
+        let cxid = fence_cxid(member, owner, resumption);
+        self.order_fence(session, cxid);
+        self.record_fence(resumption);
+    }
+
+    /// Records that a client has resumed its own session. If a proxy may have the session too, a fence makes that
+    /// record outlast a restart. A proxy may have had any session of an earlier process.
+    fn fence_as_standalone(&mut self, session: SessionId) {
+        self.remember_resume(session);
+
+        let has_proxy = self.db.shared().observations.has_proxy();
+        let may_be_proxied = has_proxy || !self.clients.sessions.has_created(session);
+        if may_be_proxied && !self.db.refuses_writes() {
+            self.order_fence(session, Xid::new(STANDALONE_CXID));
+        }
+    }
+
+    /// Records a client's resume in the tree's memory, at the next zxid. The previous connection is closed and never
+    /// sees that zxid, so `is_superseded` refuses any later move of it.
+    fn remember_resume(&self, session: SessionId) {
+        let next_zxid = Zxid::from_u64(self.db.prepared().to_u64() + 1);
+        self.db.tree().borrow_mut().note_resume(session, next_zxid);
+    }
+
+    fn order_fence(&mut self, session: SessionId, cxid: Xid) {
+        let source = RequestSource {
+            cxid,
+            ..RequestSource::by_server(session)
+        };
+        self.if_leading(|leading| leading.order(&Request::Refused(Code::SessionMoved), &source));
     }
 
     /// Remembers the fence that has just been ordered for `resumption`.
@@ -399,11 +432,11 @@ impl Requests<'_> {
         has_resumed || fences.is_some_and(|fences| fences.has_resumed(session, seen))
     }
 
-    /// Returns whether this member cannot check a proxy's move, because it does not know all fences since the last zxid
+    /// Returns whether this server cannot check a proxy's move, because it does not know all fences since the last zxid
     /// on the proxy's connection.
     fn may_have_forgotten_resume(&self, resumption: Resumption) -> bool {
         let is_forgotten = |seen| !self.db.tree().borrow().knows_resumes_after(seen);
-        self.member.is_some() && resumption.moved_after.is_some_and(is_forgotten)
+        resumption.moved_after.is_some_and(is_forgotten)
     }
 
     /// Reports a session as expired to a client that has seen a lost write, and closes the session. If the leader does
