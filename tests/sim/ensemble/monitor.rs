@@ -84,7 +84,7 @@ struct State {
     epoch: u32,
     /// The current epoch that the member had stored after its last turn.
     stored_epoch: u32,
-    /// The last term that this process led.
+    /// The last term that this process led, unless its tree has been replaced since.
     led_term: Option<Term>,
     /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
     commands: Vec<LogCommand>,

@@ -211,3 +211,9 @@ fn faults_that_no_client_or_write_meets_are_no_violations() {
     };
     assert_passes(&trial, [802_907]);
 }
+
+/// A former leader received its own proposals again after a snapshot, and the checks took them for new ones.
+#[test]
+fn a_former_leader_may_receive_its_own_proposals() {
+    assert_passes(&KeeperTrial::new(Profile::Partitions, None), [871_262]);
+}
