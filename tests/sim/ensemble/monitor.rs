@@ -84,7 +84,8 @@ struct State {
     epoch: u32,
     /// The current epoch that the member had stored after its last turn.
     stored_epoch: u32,
-    /// The last term that this process led, unless its tree has been replaced since.
+    /// The last term that this process led. It is forgotten at a truncation and when the tree is replaced, because a
+    /// later leader may then send this member its own proposals again.
     led_term: Option<Term>,
     /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
     commands: Vec<LogCommand>,
@@ -220,7 +221,10 @@ impl ServerMonitor {
                     };
                     self.report(CheckEvent::AdoptsEpoch(adoption));
                 }
-                LogCommand::Truncate(last) => self.report(CheckEvent::Truncates(last)),
+                LogCommand::Truncate(last) => {
+                    state.led_term = None;
+                    self.report(CheckEvent::Truncates(last));
+                }
             }
         }
     }

@@ -205,7 +205,6 @@ impl Monitor for ServerMonitor {
         state.position = position;
         state.applied = position.zxid;
         state.is_tree_discarded = false;
-        // A former leader may receive its own proposals again, after a snapshot of the next leader.
         state.led_term = None;
         state.digests.insert(position.zxid, position.digest);
         self.report(CheckEvent::Loaded(position));
