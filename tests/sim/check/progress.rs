@@ -139,11 +139,15 @@ impl Progress {
         let Some(candidate) = self.candidate else {
             return Ok(());
         };
-        if hits_known_limitation(rules) || self.notices_hung_disk_late(facts) {
+        if hits_known_limitation(rules) {
             return Ok(());
         }
-        let Some((leader, serving)) = steady_quorum(facts) else {
-            let since = ms(STEADY.start);
+        let start = self.steady_start(facts);
+        if start >= STEADY.end {
+            return Ok(());
+        }
+        let Some((leader, serving)) = steady_quorum(start, facts) else {
+            let since = ms(start);
             return Err(format!(
                 "progress: no leader has served a quorum since {since}, although n{candidate} can lead"
             ));
@@ -158,19 +162,22 @@ impl Progress {
         Ok(())
     }
 
-    /// Returns whether a leader with a hung disk has had nothing to write for most of [`SETTLING_TIME`]. A leader
-    /// notices that fault only when it writes, so its successor may then be elected too late for [`STEADY`].
-    fn notices_hung_disk_late(&self, facts: Facts<'_>) -> bool {
+    /// Returns the time from which the service must be steady. That is the start of [`STEADY`], unless a leader with a
+    /// hung disk has had nothing to write for long. Such a leader notices its fault only `syncLimit` after it writes.
+    fn steady_start(&self, facts: Facts<'_>) -> Micros {
         let Some((written_at, leader)) = self.first_write else {
-            return false;
+            return STEADY.start;
         };
         let has_hung_disk = facts.rules.plan.has(|fault| match fault {
             Fault::SlowDisk { node, .. } | Fault::Stall { node, role: "log" } => *node == leader,
             _ => false,
         });
         let has_led_since_faults = facts.roles.steady_epoch(leader, BEGUN_BY, written_at).is_some();
-        let is_late = written_at + 2 * facts.rules.timing.sync_limit > STEADY.start;
-        has_hung_disk && has_led_since_faults && is_late
+        if has_hung_disk && has_led_since_faults {
+            STEADY.start.max(written_at + 2 * facts.rules.timing.sync_limit)
+        } else {
+            STEADY.start
+        }
     }
 }
 
@@ -198,11 +205,11 @@ pub fn check_deposed(facts: Facts<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the leader of the newest epoch that has lasted throughout [`STEADY`], and the members that have served in
-/// it. Returns `None` unless these are a quorum that includes the leader.
-fn steady_quorum(facts: Facts<'_>) -> Option<(NodeId, NodeSet)> {
+/// Returns the leader of the newest epoch that has lasted from `start` to the end of [`STEADY`], and the members that
+/// have served in it. Returns `None` unless these are a quorum that includes the leader.
+fn steady_quorum(start: Micros, facts: Facts<'_>) -> Option<(NodeId, NodeSet)> {
     let Facts { rules, roles, .. } = facts;
-    let steady_epoch = |member| roles.steady_epoch(member, STEADY.start, STEADY.end - 1);
+    let steady_epoch = |member| roles.steady_epoch(member, start, STEADY.end - 1);
     let epoch = (0..rules.servers).filter_map(steady_epoch).max()?;
     let leader = roles.leader_of(epoch)?;
 
