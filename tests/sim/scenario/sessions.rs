@@ -127,17 +127,19 @@ fn a_standalone_server_refuses_a_move_from_before_its_snapshot() {
         let mut server = SimEnsemble::start(seed, 1, Settings::with(&["snapCount=20"]));
         let mut writer = server.session(0);
         let abandoned = Proxied::open_on(server.connection(0));
-        abandoned.moved_to(server.connection(0));
+        let mut current = abandoned.moved_to(server.connection(0));
 
         // These writes cause snapshots that cover the resume.
         for _ in 0..100 {
             writer.set("/", &[0; 1000], ANY_VERSION).expect("it serves");
         }
         server.run_for(SECOND);
+        let (_, new_zxid) = current.sync();
 
         server.kill(&[0]);
         server.restart(&[0]);
         assert!(!abandoned.is_movable_to(server.connection(0), abandoned.zxid));
+        assert!(current.is_movable_to(server.connection(0), new_zxid));
     });
 }
 
