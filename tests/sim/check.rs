@@ -5,6 +5,7 @@
 //! - [`history`]: all members have the same transactions, and the [model](crate::model) gives the state after each.
 //! - [`quorums`]: each commit and each epoch rests on the disks of a quorum of the [`members`].
 //! - [`promises`]: what a member sends to its leader is on its disk, and survives its crashes.
+//! - [`log_ends`]: a restart can tell an intact log from one that has lost its end.
 //! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
@@ -19,6 +20,7 @@ pub mod contents;
 pub mod event;
 pub mod history;
 pub mod housekeeping;
+pub mod log_ends;
 pub mod members;
 pub mod progress;
 pub mod promises;
@@ -41,6 +43,7 @@ use clients::Clients;
 use event::{Adoption, CheckEvent, Position, Promise, Txn};
 use history::{History, Proposal};
 use housekeeping::Chores;
+use log_ends::LogEnds;
 use progress::{Activity, Progress};
 use promises::Promises;
 use quorums::Quorums;
@@ -57,6 +60,7 @@ pub struct Checks {
     roles: Roles,
     quorums: Quorums,
     promises: Promises,
+    log_ends: LogEnds,
     progress: Progress,
     chores: Chores,
     clients: Clients,
@@ -99,6 +103,7 @@ impl Checks {
             roles: Roles::new(rules.servers),
             quorums: Quorums::new(&rules),
             promises: Promises::default(),
+            log_ends: LogEnds::default(),
             progress: Progress::default(),
             chores: Chores::default(),
             clients: Clients::default(),
@@ -191,6 +196,7 @@ impl Checks {
             }
             CheckEvent::Truncates(last) => {
                 self.chores.on_truncation(node);
+                self.log_ends.on_truncation(node, last);
                 self.promises.on_truncation(node, last)?;
             }
             CheckEvent::Recovered(stored) => {
@@ -334,6 +340,7 @@ impl Checks {
         housekeeping::check_snapshots(member, disk, &self.rules)?;
         let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
         self.chores.on_disk(member, disk, facts);
+        self.log_ends.on_disk(member, disk, facts)?;
 
         self.promises.on_disk(member, disk)?;
         self.promises.check_snapshot(member, &self.history)?;

@@ -5,6 +5,7 @@
 
 pub mod integrity;
 mod layout;
+mod registers;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,21 +15,9 @@ use storage::MemDisk;
 use storage::disk::BLOCK;
 
 use crate::model::Zxid;
-use layout::{batch, epochs, mirror, record, segment, slot, snapshot};
-
-/// The offset of a register's value in its slot.
-pub const SLOT_VALUE_AT: usize = 32;
-
-/// The contents of the register `epochs`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Epochs {
-    /// The last epoch that the member has promised to a leader.
-    pub accepted: u32,
-    /// The last epoch whose initial history the member has adopted.
-    pub current: u32,
-    /// How often a leader's snapshot has replaced the member's state.
-    pub generation: u64,
-}
+use layout::{batch, mirror, record, segment, snapshot};
+pub use registers::{Epochs, RecordedEnd, SLOT_VALUE_AT, read_epochs};
+use registers::{read_epoch_slots, read_recorded_end};
 
 /// What a member would recover after a power failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -52,6 +41,10 @@ pub struct OnDisk {
     pub members_version: Zxid,
     /// The zxid of the newest durable snapshot, or 0 if there is none.
     pub snapshot: Zxid,
+    /// The last zxid of the durable log, or `None` if no log begins at or before that snapshot.
+    pub log_end: Option<Zxid>,
+    /// The durable record of the log's end, if the register `identity` names a log.
+    pub recorded_end: Option<RecordedEnd>,
     /// A snapshot whose name is durable, but whose contents are not intact.
     pub broken_snapshot: Option<Zxid>,
 }
@@ -78,8 +71,15 @@ struct Cursor {
 struct DurableHistory {
     /// The newest snapshot.
     snapshot: Zxid,
-    /// The last transaction. The log counts only if it continues the snapshot without a gap.
-    last: Zxid,
+    /// The end of the log, unless there is a gap between the snapshot and the log.
+    log_end: Option<Zxid>,
+}
+
+impl DurableHistory {
+    /// Returns the last transaction.
+    fn last(&self) -> Zxid {
+        self.snapshot.max(self.log_end.unwrap_or(0))
+    }
 }
 
 impl FileReader {
@@ -105,15 +105,15 @@ impl FileReader {
         let mut epochs = Epochs::default();
         let mut fallback = Epochs::default();
         let mut members_version = 0;
+        let mut recorded_end = None;
         let mut broken_snapshot = None;
         disk.visit_durable(|path, bytes| match self.relative_path(path) {
             "epochs" => {
-                let mut slots: Vec<Slot> = read_slots(bytes).collect();
-                slots.sort_by_key(|slot| slot.number);
-                // The newest slot is the last one.
-                epochs = slots.pop().unwrap_or_default().epochs;
-                fallback = slots.pop().unwrap_or_default().epochs;
+                let mut values = read_epoch_slots(bytes);
+                epochs = values.next().unwrap_or_default();
+                fallback = values.next().unwrap_or_default();
             }
+            "identity" => recorded_end = read_recorded_end(bytes),
             "committed-members" => members_version = read_members_version(bytes).unwrap_or(0),
             name => {
                 let broken = self.verify_once(name, bytes);
@@ -121,8 +121,11 @@ impl FileReader {
             }
         });
 
-        let DurableHistory { snapshot, last } = self.durable_history(disk, epochs.generation);
-        let durable = Stored { epochs, last };
+        let history = self.durable_history(disk, epochs.generation);
+        let durable = Stored {
+            epochs,
+            last: history.last(),
+        };
 
         let registered = self.with_unsynced_register(disk, durable);
         OnDisk {
@@ -130,7 +133,9 @@ impl FileReader {
             registered,
             fallback,
             members_version,
-            snapshot,
+            snapshot: history.snapshot,
+            log_end: history.log_end,
+            recorded_end,
             broken_snapshot,
         }
     }
@@ -142,7 +147,7 @@ impl FileReader {
         let last = if epochs.generation == durable.epochs.generation {
             durable.last
         } else {
-            self.durable_history(disk, epochs.generation).last
+            self.durable_history(disk, epochs.generation).last()
         };
         Stored { epochs, last }
     }
@@ -197,17 +202,17 @@ impl FileReader {
             }
         });
 
-        let mut last = snapshot;
+        let mut log_end = None;
         if log_begins <= snapshot
             && let Some(newest) = newest
         {
             disk.visit_durable(|_, bytes| {
                 if let Some(segment) = Segment::open(bytes).filter(|segment| segment.id() == newest) {
-                    last = last.max(self.last_zxid_in(segment));
+                    log_end = log_end.max(Some(self.last_zxid_in(segment)));
                 }
             });
         }
-        DurableHistory { snapshot, last }
+        DurableHistory { snapshot, log_end }
     }
 
     /// Returns the last zxid in the intact batches of `segment`. It continues where the previous call stopped.
@@ -285,44 +290,6 @@ impl<'a> Segment<'a> {
         let end = offset + batch::HEADER_LEN + u32_at(header, batch::RECORDS_LEN) as usize;
         (end <= self.bytes.len()).then_some(offset..end)
     }
-}
-
-/// A valid slot of the register `epochs`.
-#[derive(Default)]
-struct Slot {
-    /// The slot with the higher number is the newer one.
-    number: u64,
-    epochs: Epochs,
-}
-
-/// Returns the value of the newest valid slot in a register's bytes.
-pub fn read_epochs(register: &[u8]) -> Option<Epochs> {
-    let newest = read_slots(register).max_by_key(|slot| slot.number)?;
-    Some(newest.epochs)
-}
-
-fn read_slots(register: &[u8]) -> impl Iterator<Item = Slot> {
-    register.chunks(BLOCK).filter_map(read_slot)
-}
-
-/// Returns the slot at the start of `block`, if it is valid.
-fn read_slot(block: &[u8]) -> Option<Slot> {
-    let bytes = block.get(..slot::LEN)?;
-    let mut checksum = crc32fast::Hasher::new();
-    checksum.update(&bytes[slot::VERSION..slot::CRC]);
-    checksum.update(&bytes[slot::NUMBER..]);
-    if !bytes.starts_with(b"ringslot") || checksum.finalize() != u32_at(bytes, slot::CRC) {
-        return None;
-    }
-
-    let value = &bytes[SLOT_VALUE_AT..];
-    let epochs = Epochs {
-        accepted: u32_at(value, epochs::ACCEPTED),
-        current: u32_at(value, epochs::CURRENT),
-        generation: u64_at(value, epochs::GENERATION),
-    };
-    let number = u64_at(bytes, slot::NUMBER);
-    Some(Slot { number, epochs })
 }
 
 fn read_members_version(file: &[u8]) -> Option<Zxid> {

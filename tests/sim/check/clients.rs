@@ -347,7 +347,7 @@ impl Clients {
             Phase::Dialing => {
                 let handshake = decode_handshake(frame).ok_or("harness: a client has sent an invalid handshake")?;
                 self.on_handshake(stream.route, &handshake, facts);
-                stream.phase = Phase::Handshake(Attempt::new(handshake, facts));
+                stream.phase = Phase::Handshake(Attempt::new(stream.route, handshake, facts));
                 Ok(())
             }
             Phase::Served(connection) => {

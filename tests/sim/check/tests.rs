@@ -8,7 +8,7 @@ use super::members::MemberList;
 use super::rules::{Rules, Timing};
 use crate::faults::damage::Damage;
 use crate::faults::{Fault, FaultPlan, PlannedFault};
-use crate::files::{Epochs, OnDisk, Stored};
+use crate::files::{Epochs, OnDisk, RecordedEnd, Stored};
 use crate::model::Zxid;
 use crate::model::state::Stamp;
 use crate::network::{NodeId, set_of};
@@ -280,6 +280,40 @@ fn a_promise_needs_both_slots_of_the_register() {
         failed_check([(FOLLOWER, one_slot), (FOLLOWER, promise(2, CANDIDATE))]).unwrap(),
         "durability"
     );
+}
+
+/// Reports a disk whose log ends at `log_end`, with a snapshot and a recorded end.
+fn ends_on_disk(log_end: Zxid, snapshot: Zxid, reached: Zxid) -> (NodeId, CheckEvent) {
+    let CheckEvent::OnDisk(mut disk) = logged_on_disk(log_end.max(snapshot)) else {
+        unreachable!("it reports a disk")
+    };
+    disk.snapshot = snapshot;
+    disk.log_end = Some(log_end);
+    disk.recorded_end = Some(RecordedEnd {
+        generation: 0,
+        salt: 1,
+        reached,
+    });
+    (LEADER, CheckEvent::OnDisk(disk))
+}
+
+#[test]
+fn neither_a_snapshot_nor_the_recorded_end_may_be_ahead_of_the_log() {
+    let check = |disk| failed_check([(LEADER, proposal(Change::Nothing)), disk]);
+    assert_eq!(check(ends_on_disk(FIRST_ZXID, FIRST_ZXID, FIRST_ZXID)), None);
+    assert_eq!(check(ends_on_disk(EMPTY, FIRST_ZXID, EMPTY)).unwrap(), "durability");
+    assert_eq!(check(ends_on_disk(EMPTY, EMPTY, FIRST_ZXID)).unwrap(), "durability");
+}
+
+#[test]
+fn only_a_truncation_lowers_the_recorded_end() {
+    let proposed = || (LEADER, proposal(Change::Nothing));
+    let recorded = || ends_on_disk(FIRST_ZXID, EMPTY, FIRST_ZXID);
+    let lowered = || ends_on_disk(FIRST_ZXID, EMPTY, EMPTY);
+    let truncation = (LEADER, CheckEvent::Truncates(EMPTY));
+
+    assert_eq!(failed_check([proposed(), recorded(), truncation, lowered()]), None);
+    assert_eq!(failed_check([proposed(), recorded(), lowered()]).unwrap(), "durability");
 }
 
 #[test]

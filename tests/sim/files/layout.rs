@@ -68,6 +68,14 @@ pub(super) mod epochs {
     pub const GENERATION: usize = 9;
 }
 
+/// The value of the register `identity`.
+pub(super) mod identity {
+    pub const HAS_LOG: usize = 1;
+    pub const GENERATION: usize = 10;
+    pub const SALT: usize = 18;
+    pub const REACHED: usize = 26;
+}
+
 /// The first copy in a mirrored file.
 pub(super) mod mirror {
     pub const VALUE_LEN: usize = 16;

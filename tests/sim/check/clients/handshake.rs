@@ -35,12 +35,14 @@ pub struct Attempt {
     pub committed: Zxid,
     /// The latest epoch that had a leader at that time.
     epoch: u32,
+    /// Whether the server's tree had the session at that time. It is `false` behind a proxy.
+    was_in_tree: bool,
 }
 
 impl SessionRecord {
     /// Records an attempt to resume the session with its password. Returns its previous connection.
     pub(super) fn on_resume(&mut self, route: Route, handshake: &Handshake, facts: Facts<'_>) -> Option<StreamId> {
-        self.open_attempts.push(Attempt::new(*handshake, facts));
+        self.open_attempts.push(Attempt::new(route, *handshake, facts));
         self.lifetime.on_sent(route, facts);
         self.lifetime.on_requested(granted_timeout(handshake, facts));
         if !facts.history.is_committed(handshake.seen) {
@@ -52,12 +54,13 @@ impl SessionRecord {
 
 impl Attempt {
     /// Records a handshake that is sent now.
-    pub fn new(handshake: Handshake, facts: Facts<'_>) -> Attempt {
+    pub fn new(route: Route, handshake: Handshake, facts: Facts<'_>) -> Attempt {
         Attempt {
             handshake,
             sent_at: facts.now,
             committed: facts.history.last(),
             epoch: facts.roles.newest_epoch(),
+            was_in_tree: is_in_tree(handshake.session, route, facts),
         }
     }
 
@@ -208,30 +211,26 @@ impl Attempt {
         if self.handshake.session == 0 {
             return Err("sessions: a new session is reported as expired");
         }
-        let Some(record) = record else { return Ok(()) };
 
         let Facts {
             rules, history, roles, ..
         } = facts;
-        let has_session = |entry: &Entry| entry.state.session(self.handshake.session).is_some();
         let has_no_leader = |member| {
             let is_leaderless = matches!(roles.current(member), Role::Idle | Role::Loading);
             is_leaderless && roles.last_change_of(member) <= self.sent_at
         };
         // A read-only member that does not find a session in its tree assumes that the session is local, and may report
-        // it as expired. The member must not do so for a session that its tree has.
+        // it as expired. The member must not do so for a session that its tree has, whatever the password.
         let may_be_read_only = rules.service.has_read_only_mode && self.handshake.accepts_read_only == Some(true);
-        if let Some(member) = route.server
-            && may_be_read_only
-            && has_no_leader(member)
-        {
-            let applied = history.get(history.applied_by(member));
-            if applied.is_some_and(has_session) {
+        if may_be_read_only && route.server.is_some_and(has_no_leader) {
+            if self.was_in_tree && is_in_tree(self.handshake.session, route, facts) {
                 return Err("read-only: a member without a leader reports a session as expired");
             }
             return Ok(());
         }
 
+        let Some(record) = record else { return Ok(()) };
+        let has_session = |entry: &Entry| entry.state.session(self.handshake.session).is_some();
         let is_open_throughout =
             has_session(history.entry(self.committed)) && has_session(history.entry(history.last()));
         if is_open_throughout && !record.lifetime.may_have_expired(facts) {
@@ -253,6 +252,13 @@ impl Attempt {
         let confirming = roles.confirming_since(self.sent_at, self.epoch);
         has_seen_lost_write || rules.is_dynamic || rules.members.has_quorum(confirming)
     }
+}
+
+/// Returns whether `route` leads directly to a server whose tree has `session`.
+fn is_in_tree(session: Session, route: Route, facts: Facts<'_>) -> bool {
+    let history = facts.history;
+    let applied = route.server.and_then(|member| history.get(history.applied_by(member)));
+    applied.is_some_and(|entry| entry.state.session(session).is_some())
 }
 
 /// Checks the resume of a local session, which is one that no transaction has opened. Only the server that created the
