@@ -137,14 +137,11 @@ impl Round<'_> {
         }
     }
 
-    /// Breaks a link before the failure, so that a follower rejoins the same leader.
+    /// Breaks one of the leader's links before the failure, so that a follower rejoins the same leader.
     fn force_rejoin(&self, random: &mut Random, plan: &mut FaultPlan) {
         let begin = random.micros_in(self.begin..self.fails_at);
-        let fault = Fault::Break {
-            one: self.failing_member,
-            other: random.below(self.limits.servers),
-        };
-        plan.add(begin, self.end, fault);
+        let fault = LeaderFault::Break(random.below(self.limits.servers));
+        plan.add(begin, self.end, fault.among(self.limits.servers));
     }
 
     /// Disturbs the requests that `node` forwards around the failure.
