@@ -275,7 +275,8 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
     );
     let old = Proxied::open(server.address());
     let after_zxid = old.zxid;
-    assert_eq!(old.replays_after, after_zxid);
+    // The ring begins with the transaction that has opened the proxy's session.
+    assert_eq!(old.replays_after, after_zxid - 1);
 
     // Overflow the result ring of 1 MiB. The ring keeps a create's path twice, in its reply and in its change, so six
     // creates with a path of 100 kB take 1.2 MB.
