@@ -44,6 +44,8 @@ struct Slot {
 pub struct Player {
     address: SocketAddr,
     slots: Vec<Slot>,
+    /// Whether each resume is followed by a failed write. See [`Player::pad_resumes`].
+    pads_resumes: bool,
 }
 
 impl Player {
@@ -52,7 +54,14 @@ impl Player {
         Self {
             address,
             slots: (0..SLOTS).map(|_| Slot::default()).collect(),
+            pads_resumes: false,
         }
+    }
+
+    /// Makes each resume use a zxid, as it does on a Ringkeeper server behind a proxy. A write that fails follows the
+    /// handshake, and its reply is not compared.
+    pub fn pad_resumes(&mut self) {
+        self.pads_resumes = true;
     }
 
     /// Runs one step and returns the frames received.
@@ -124,8 +133,12 @@ impl Player {
             frames.push(Frame::Closed);
             return;
         };
+        let is_padded = self.pads_resumes && handshake.session_id != 0;
+        let encoded_requests = self.encode(slot, requests);
         let mut bytes = frame(&handshake.encode());
-        bytes.extend(self.encode(slot, requests));
+        if !is_padded {
+            bytes.extend(&encoded_requests);
+        }
         connection.send(&bytes);
         let Some(granted) = first_frame(&mut connection, frames) else {
             return;
@@ -134,6 +147,11 @@ impl Player {
             // The session was refused, and the server closes the connection.
             frames.push(receive_close(&mut connection));
             return;
+        }
+
+        if is_padded {
+            use_zxid(&mut connection);
+            connection.send(&encoded_requests);
         }
 
         self.slots[slot].attach(connection, granted);
@@ -343,6 +361,18 @@ fn first_frame(connection: &mut Connection, frames: &mut Vec<Frame>) -> Option<C
             None
         }
     }
+}
+
+/// Sends a write that fails, which uses a zxid and changes nothing. Discards its reply.
+fn use_zxid(connection: &mut Connection) {
+    let delete = wire::request(
+        FENCE_XID,
+        opcode::DELETE,
+        &record::delete("/never-created", wire::ANY_VERSION),
+    );
+    connection.send(&frame(&delete));
+    let reply = connection.receive();
+    assert!(matches!(reply, Received::Frame(_)), "the write has no reply: {reply:?}");
 }
 
 /// Reads from a connection that the server is expected to close now.

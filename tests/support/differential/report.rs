@@ -119,15 +119,19 @@ impl ServerPair {
         let [reference, tested] = &servers;
 
         let mut proxies = None;
+        let mut reference_player = Player::new(reference.address());
         let mut tested_address = tested.address();
         if let Some(binary) = &subject.proxy {
             let reference_proxy = Proxy::start(binary, &[reference.address()], &[]);
             let tested_proxy = Proxy::start(binary, &[tested.address()], &[]);
             tested_address = tested_proxy.address();
             proxies = Some([reference_proxy, tested_proxy]);
+            if !subject.kind.is_java() {
+                reference_player.pad_resumes();
+            }
         }
 
-        let players = [Player::new(reference.address()), Player::new(tested_address)];
+        let players = [reference_player, Player::new(tested_address)];
         Self {
             servers,
             _proxies: proxies,
