@@ -34,6 +34,7 @@ pub struct Sessions {
     owners: HashMap<SessionId, Owner>,
     /// The handshakes that wait for a transaction, in the order of the awaited zxids.
     handshakes: VecDeque<DelayedHandshake>,
+    /// The sessions that this process has created have the ids from `first_id` up to, but excluding, `next_id`.
     first_id: i64,
     next_id: i64,
     locals: LocalSessionSet,
