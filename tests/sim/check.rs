@@ -6,6 +6,8 @@
 //! - [`quorums`]: each commit and each epoch rests on the disks of a quorum of the [`members`].
 //! - [`promises`]: what a member sends to its leader is on its disk, and survives its crashes.
 //! - [`log_ends`]: a restart can tell an intact log from one that has lost its end.
+//! - [`retention`]: a server keeps the snapshots and the log that a restart may fall back to.
+//! - [`list_versions`]: a serving member uses the member lists of its own history.
 //! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
@@ -20,11 +22,13 @@ pub mod contents;
 pub mod event;
 pub mod history;
 pub mod housekeeping;
+pub mod list_versions;
 pub mod log_ends;
 pub mod members;
 pub mod progress;
 pub mod promises;
 pub mod quorums;
+pub mod retention;
 pub mod roles;
 pub mod rules;
 #[cfg(test)]
@@ -47,6 +51,7 @@ use log_ends::LogEnds;
 use progress::{Activity, Progress};
 use promises::Promises;
 use quorums::Quorums;
+use retention::Retention;
 use roles::{Role, Roles};
 use rules::Rules;
 
@@ -61,6 +66,7 @@ pub struct Checks {
     quorums: Quorums,
     promises: Promises,
     log_ends: LogEnds,
+    retention: Retention,
     progress: Progress,
     chores: Chores,
     clients: Clients,
@@ -104,6 +110,7 @@ impl Checks {
             quorums: Quorums::new(&rules),
             promises: Promises::default(),
             log_ends: LogEnds::default(),
+            retention: Retention::default(),
             progress: Progress::default(),
             chores: Chores::default(),
             clients: Clients::default(),
@@ -194,11 +201,8 @@ impl Checks {
             CheckEvent::LogsMembers { zxid, committed } => {
                 self.promises.on_logs_members(node, zxid, committed, &self.history);
             }
-            CheckEvent::Truncates(last) => {
-                self.chores.on_truncation(node);
-                self.log_ends.on_truncation(node, last);
-                self.promises.on_truncation(node, last)?;
-            }
+            CheckEvent::UsesLists(versions) => list_versions::check(node, versions, self.facts(now))?,
+            CheckEvent::Truncates(last) => self.on_truncation(node, last)?,
             CheckEvent::Recovered(stored) => {
                 self.quorums.on_recovered(node);
                 self.promises.on_recovered(node, stored, &self.history)?;
@@ -341,11 +345,19 @@ impl Checks {
         let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
         self.chores.on_disk(member, disk, facts);
         self.log_ends.on_disk(member, disk, facts)?;
+        self.retention.on_disk(member, disk, facts)?;
 
         self.promises.on_disk(member, disk)?;
         self.promises.check_snapshot(member, &self.history)?;
         self.promises.check_kept(member, &self.history, &self.rules)?;
         self.quorums.on_disk(member, disk, &self.history)
+    }
+
+    fn on_truncation(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
+        self.chores.on_truncation(member);
+        self.log_ends.on_truncation(member, last);
+        self.retention.on_truncation(member, last);
+        self.promises.on_truncation(member, last)
     }
 
     fn on_adoption(&mut self, now: Micros, member: NodeId, adoption: &Adoption) -> Result<(), String> {

@@ -26,8 +26,9 @@ use storage::scrub::ScrubTarget;
 use support::random::Random;
 
 use crate::choice::RandomDuration;
+use crate::files::Segment;
 use crate::schedule::{Micros, SECOND};
-pub use calls::{Calls, FileKind};
+pub use calls::{Calls, FileChange, FileKind};
 
 /// The normal latency of an operation that makes data durable.
 const SYNC_LATENCY: RandomDuration = RandomDuration { min: 60, spread: 240 };
@@ -70,6 +71,8 @@ struct Queue {
     in_flight: BTreeMap<u64, Operation>,
     /// The ids and latencies of the operations that have just started, until the world collects them.
     unscheduled: Vec<(u64, Micros)>,
+    /// The changes that have just started, until the world collects them.
+    changes: Vec<FileChange>,
     /// The task that waits for the writes of a dead process.
     waiter: Option<Waker>,
 }
@@ -102,6 +105,7 @@ impl SimDisk {
             steps: 0,
             in_flight: BTreeMap::new(),
             unscheduled: Vec::new(),
+            changes: Vec::new(),
             waiter: None,
         };
 
@@ -190,6 +194,15 @@ impl SimDisk {
     /// Returns the ids and latencies of the operations that have started since the last call.
     pub(crate) fn take_unscheduled(&self) -> Vec<(u64, Micros)> {
         std::mem::take(&mut self.queue.borrow_mut().unscheduled)
+    }
+
+    /// Returns the changes that have started since the last call.
+    pub(crate) fn take_changes(&self) -> Vec<FileChange> {
+        std::mem::take(&mut self.queue.borrow_mut().changes)
+    }
+
+    fn note_change(&self, change: FileChange) {
+        self.queue.borrow_mut().changes.push(change);
     }
 
     /// Completes the operation with this id, whose latency has elapsed. Returns whether the operation was still in
@@ -343,6 +356,7 @@ impl Disk for SimDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.note_change(FileChange::Rename);
         let from = from.to_owned();
         let to = to.to_owned();
         let effect = self.with_injected_failure(Call::Rename, FileKind::Other, move |mem| {
@@ -352,6 +366,7 @@ impl Disk for SimDisk {
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
+        self.note_change(FileChange::Removal);
         let path = path.to_owned();
         let effect = self.with_injected_failure(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path)));
         self.at_any_time(effect).await
@@ -415,6 +430,11 @@ pub struct SimFile {
 impl SimFile {
     /// Writes `buffer` in one operation. The data reaches the file at the start or at the end of that operation.
     async fn submit_write(&self, buffer: Vec<u8>, len: usize, offset: u64, durability: Durability) -> io::Result<()> {
+        let writes_header = offset == 0 && Segment::open(&buffer).is_some();
+        if writes_header {
+            self.disk.note_change(FileChange::NextSegment);
+        }
+
         let file = Rc::clone(&self.file);
         let effect = self.disk.with_injected_failure(Call::Write, self.kind, move |_| {
             block_on(file.write(buffer, len, offset))

@@ -25,7 +25,7 @@ mod wipes;
 
 use std::fmt;
 
-use crate::disk::Calls;
+use crate::disk::{Calls, FileChange};
 use crate::network::{NodeId, NodeSet, contains, first_nodes, only};
 use crate::schedule::{MILLI, Micros};
 
@@ -127,6 +127,8 @@ pub enum CrashPoint {
     Aimed(u64),
     /// This many disk operations after the node next starts to truncate its log, even in a later process.
     InTruncation(u64),
+    /// This many disk operations after the node next starts this change.
+    InChange(FileChange, u64),
 }
 
 /// How the operator brings an ensemble back after a disaster.
@@ -395,6 +397,9 @@ impl fmt::Display for Fault {
                     }
                     CrashPoint::InTruncation(count) => {
                         write!(f, "n{node}: {how} {count} disk operations into the next truncation")
+                    }
+                    CrashPoint::InChange(change, count) => {
+                        write!(f, "n{node}: {how} {count} disk operations into the next {change:?}")
                     }
                 }
             }

@@ -7,6 +7,7 @@ pub mod integrity;
 mod layout;
 mod registers;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,9 @@ use crate::model::Zxid;
 use layout::{batch, mirror, record, segment, snapshot};
 pub use registers::{Epochs, RecordedEnd, SLOT_VALUE_AT, read_epochs};
 use registers::{read_epoch_slots, read_recorded_end};
+
+/// `autopurge.snapRetainCount`.
+const RETAINED_SNAPSHOTS: usize = 3;
 
 /// What a member would recover after a power failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -39,14 +43,23 @@ pub struct OnDisk {
     pub fallback: Epochs,
     /// The version of the durable member list, or 0 if no list is stored.
     pub members_version: Zxid,
-    /// The zxid of the newest durable snapshot, or 0 if there is none.
-    pub snapshot: Zxid,
-    /// The last zxid of the durable log, or `None` if no log begins at or before that snapshot.
+    /// The zxids of the newest durable snapshots, newest first. If there are fewer, the remaining entries are 0.
+    pub snapshots: [Zxid; RETAINED_SNAPSHOTS],
+    /// The zxid before the first record of the durable log, or `None` if there is no log.
+    pub log_begin: Option<Zxid>,
+    /// The last zxid of the durable log, or `None` if no log begins at or before the newest snapshot.
     pub log_end: Option<Zxid>,
     /// The durable record of the log's end, if the register `identity` names a log.
     pub recorded_end: Option<RecordedEnd>,
     /// A snapshot whose name is durable, but whose contents are not intact.
     pub broken_snapshot: Option<Zxid>,
+}
+
+impl OnDisk {
+    /// Returns the zxid of the newest durable snapshot, or 0 if there is none.
+    pub fn snapshot(&self) -> Zxid {
+        self.snapshots[0]
+    }
 }
 
 /// Reads the files of one server repeatedly, and skips what it has already verified.
@@ -69,8 +82,10 @@ struct Cursor {
 
 /// The ends of a generation's durable history.
 struct DurableHistory {
-    /// The newest snapshot.
-    snapshot: Zxid,
+    /// The newest snapshots, newest first.
+    snapshots: [Zxid; RETAINED_SNAPSHOTS],
+    /// The zxid before the first record of the log.
+    log_begin: Option<Zxid>,
     /// The end of the log, unless there is a gap between the snapshot and the log.
     log_end: Option<Zxid>,
 }
@@ -78,7 +93,7 @@ struct DurableHistory {
 impl DurableHistory {
     /// Returns the last transaction.
     fn last(&self) -> Zxid {
-        self.snapshot.max(self.log_end.unwrap_or(0))
+        self.snapshots[0].max(self.log_end.unwrap_or(0))
     }
 }
 
@@ -133,7 +148,8 @@ impl FileReader {
             registered,
             fallback,
             members_version,
-            snapshot: history.snapshot,
+            snapshots: history.snapshots,
+            log_begin: history.log_begin,
             log_end: history.log_end,
             recorded_end,
             broken_snapshot,
@@ -183,9 +199,9 @@ impl FileReader {
         is_of_generation.then_some(name)
     }
 
-    /// Finds the newest durable snapshot of a generation, and the end of the durable log that continues it.
+    /// Finds the newest durable snapshots of a generation, and the ends of the durable log that continues them.
     fn durable_history(&mut self, disk: &MemDisk, generation: u64) -> DurableHistory {
-        let mut snapshot = 0;
+        let mut snapshots = [0; RETAINED_SNAPSHOTS];
         let mut log_begins = Zxid::MAX;
         let mut newest = None;
         disk.visit_durable(|path, bytes| {
@@ -193,7 +209,9 @@ impl FileReader {
                 return;
             };
             if let Some(zxid) = complete_snapshot(name, bytes) {
-                snapshot = snapshot.max(zxid);
+                let oldest = &mut snapshots[RETAINED_SNAPSHOTS - 1];
+                *oldest = zxid.max(*oldest);
+                snapshots.sort_unstable_by_key(|zxid| Reverse(*zxid));
             } else if name.starts_with("segment.")
                 && let Some(segment) = Segment::open(bytes)
             {
@@ -203,7 +221,7 @@ impl FileReader {
         });
 
         let mut log_end = None;
-        if log_begins <= snapshot
+        if log_begins <= snapshots[0]
             && let Some(newest) = newest
         {
             disk.visit_durable(|_, bytes| {
@@ -212,7 +230,11 @@ impl FileReader {
                 }
             });
         }
-        DurableHistory { snapshot, log_end }
+        DurableHistory {
+            snapshots,
+            log_begin: newest.map(|_| log_begins),
+            log_end,
+        }
     }
 
     /// Returns the last zxid in the intact batches of `segment`. It continues where the previous call stopped.

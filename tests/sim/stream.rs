@@ -269,6 +269,14 @@ impl Streams {
         }
     }
 
+    /// Keeps the bytes that `node` sends next from arriving before the time `until`.
+    pub fn delay(&mut self, node: NodeId, conn: StreamId, until: Micros) {
+        let connection = &mut self.conns[conn];
+        if let Some(side) = connection.open_side_of(node) {
+            connection.flows[side].delay(until);
+        }
+    }
+
     /// Ends this side's direction after the data already sent.
     pub fn shut_down(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId) {
         let connection = &mut self.conns[conn];

@@ -24,7 +24,7 @@ use std::hash::Hash;
 use storage::MemDisk;
 use support::random::Random;
 
-use crate::disk::SimDisk;
+use crate::disk::{FileChange, SimDisk};
 use crate::faults::{Crash, Fault, FaultPlan, Remedy};
 use crate::network::{Network, NetworkQuality, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND, Schedule};
@@ -214,6 +214,8 @@ struct Machine<N: Node> {
     crash_in_turn: Option<PendingCrash>,
     /// The crash that happens `count` disk operations into the next critical update.
     crash_in_update: Option<PendingCrash>,
+    /// The crash that happens `count` disk operations into the next change of this kind.
+    crash_in_change: Option<(FileChange, PendingCrash)>,
     /// The index of the fault that waits for a truncation.
     truncation_fault: Option<usize>,
 }
@@ -246,6 +248,7 @@ impl<N: Node> Machine<N> {
             crash_at_operation: None,
             crash_in_turn: None,
             crash_in_update: None,
+            crash_in_change: None,
             truncation_fault: None,
         }
     }

@@ -76,6 +76,8 @@ pub enum CheckEvent {
         /// The version of the list that the member regards as committed.
         committed: Zxid,
     },
+    /// A member of an ensemble with dynamic membership uses these lists in its term.
+    UsesLists(ListVersions),
     /// The leader has told a member to truncate its log after this transaction.
     Truncates(Zxid),
     /// A member has recovered this from its disk at its start.
@@ -113,6 +115,15 @@ pub struct Position {
     pub zxid: Zxid,
     /// Its digest.
     pub digest: u64,
+}
+
+/// The versions of the member lists with which a member counts quorums.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ListVersions {
+    /// The list that it regards as committed.
+    pub committed: Zxid,
+    /// The list of a reconfig in progress.
+    pub proposed: Option<Zxid>,
 }
 
 /// A learner's promise to reject the leaders of older epochs.

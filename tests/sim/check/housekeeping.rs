@@ -81,10 +81,10 @@ impl Chores {
     fn log_end_at_snapshot(&mut self, member: NodeId, disk: OnDisk) -> Zxid {
         let recorded = self.at_snapshot.entry(member).or_insert(disk);
         let is_truncated = disk.durable.last < recorded.durable.last;
-        if recorded.snapshot != disk.snapshot || is_truncated {
+        if recorded.snapshot() != disk.snapshot() || is_truncated {
             *recorded = disk;
         }
-        recorded.durable.last.max(disk.snapshot)
+        recorded.durable.last.max(disk.snapshot())
     }
 
     /// Returns the most transactions that a log may gain after its newest snapshot has appeared.
@@ -260,8 +260,8 @@ pub fn check_scrubbed(member: NodeId, facts: Facts<'_>) -> Result<(), String> {
     if contains(rules.plan.failed_disks(stopped_at), member) {
         return Ok(());
     }
-    // The scrubber cannot tell that a file is missing.
-    if rules.plan.has(deletes_file) {
+    // The scrubber cannot tell that a snapshot is missing.
+    if rules.plan.has(may_delete_snapshot) {
         return Ok(());
     }
 
@@ -310,11 +310,14 @@ fn damages_one_file(rules: &Rules) -> bool {
     }
 }
 
-fn deletes_file(fault: &Fault) -> bool {
-    let Fault::Damage { damage, .. } = fault else {
-        return false;
-    };
-    matches!(damage, Damage::DeletedFile { .. } | Damage::DeletedRecentSegment)
+fn may_delete_snapshot(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::Damage {
+            damage: Damage::DeletedFile { .. },
+            ..
+        }
+    )
 }
 
 /// Returns how long after its last write the leader may delete a znode. Returns `None` if it may never do so.

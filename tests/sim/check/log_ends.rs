@@ -68,11 +68,11 @@ impl LogEnds {
 /// is not checked.
 fn check_new_snapshot(member: NodeId, before: OnDisk, disk: OnDisk) -> Result<(), String> {
     let is_same_generation = disk.durable.epochs.generation == before.durable.epochs.generation;
-    let is_new = is_same_generation && disk.snapshot > before.snapshot;
+    let is_new = is_same_generation && disk.snapshot() > before.snapshot();
     match disk.log_end {
-        Some(log_end) if is_new && log_end < disk.snapshot => Err(format!(
+        Some(log_end) if is_new && log_end < disk.snapshot() => Err(format!(
             "durability: n{member} publishes the snapshot {:#x}, but its log ends at {log_end:#x}",
-            disk.snapshot
+            disk.snapshot()
         )),
         _ => Ok(()),
     }

@@ -119,7 +119,7 @@ impl Promises {
     /// If it has transactions that the log has lost in a truncation.
     pub fn check_snapshot(&mut self, member: NodeId, history: &History) -> Result<(), String> {
         let promises = self.members.entry(member).or_default();
-        let snapshot = promises.disk.snapshot;
+        let snapshot = promises.disk.snapshot();
         let last = promises.disk.durable.last;
         let are_known = history.get(snapshot).is_some() && history.get(last).is_some();
         if snapshot == promises.checked_snapshot || epoch_of(snapshot) == epoch_of(last) || !are_known {

@@ -287,7 +287,7 @@ fn ends_on_disk(log_end: Zxid, snapshot: Zxid, reached: Zxid) -> (NodeId, CheckE
     let CheckEvent::OnDisk(mut disk) = logged_on_disk(log_end.max(snapshot)) else {
         unreachable!("it reports a disk")
     };
-    disk.snapshot = snapshot;
+    disk.snapshots[0] = snapshot;
     disk.log_end = Some(log_end);
     disk.recorded_end = Some(RecordedEnd {
         generation: 0,

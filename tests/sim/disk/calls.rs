@@ -30,6 +30,18 @@ pub enum Calls {
     DirectorySyncs,
 }
 
+/// A change to the set of a server's files. Most disk operations append to the log, so a crash at a random one seldom
+/// interrupts such a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FileChange {
+    /// The log continues in its next segment.
+    NextSegment,
+    /// A file gets its final name, or is set aside.
+    Rename,
+    /// A file is removed.
+    Removal,
+}
+
 /// What a file holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FileKind {

@@ -17,6 +17,7 @@ pub mod workload;
 use support::random::Random;
 
 use super::{Process, Setup};
+use crate::choice::RandomDuration;
 use crate::faults::ranges::RandomRanges;
 use crate::model::Data;
 use crate::model::acl::User;
@@ -57,6 +58,10 @@ const PRE_FAULT_RECONNECT_PERCENT: usize = 20;
 const RESUME_AFTER_CLOSE_PERCENT: usize = 30;
 /// The percentage of reconnects that leave requests in flight on the old connection.
 const BURST_BEFORE_RECONNECT_PERCENT: usize = 60;
+/// The percentage of those requests that are delayed.
+const LATE_BURST_PERCENT: usize = 50;
+/// Their delay, which is about the time of a handshake on a local network.
+const LATE_BURST_DELAY: RandomDuration = RandomDuration { min: 100, spread: 1400 };
 /// The percentage of reconnects that dial without a pause.
 const IMMEDIATE_DIAL_PERCENT: usize = 60;
 /// The percentage of closes that race with a change to the session's ephemerals.
@@ -65,6 +70,10 @@ const CHANGE_BEFORE_CLOSE_PERCENT: usize = 60;
 const WATCH_AUDIT_PERCENT: usize = 80;
 /// The percentage of silences at whose start the client also leaves its connection.
 const DISCONNECTED_SILENCE_PERCENT: usize = 50;
+/// The percentage of silences that go on until a late expiry, or a late close of the connection, is a violation.
+const LONG_SILENCE_PERCENT: usize = 30;
+/// The time by which such a silence is longer.
+const LONG_SILENCE_EXTRA: Micros = 1500 * MILLI;
 /// The longest time from the start of a client to its first step.
 const FIRST_STEP_MAX: Micros = 100 * MILLI;
 /// The token of the timer for an ordinary step.
@@ -250,7 +259,7 @@ impl Client {
             self.send(last_write(), context);
         }
         let mut has_acted = false;
-        if !may_finish {
+        if !may_finish && !self.is_in_lull(context) {
             has_acted = self.take_random_action(context);
         }
         if must_ping && !has_acted {
@@ -262,7 +271,7 @@ impl Client {
     fn take_random_action(&mut self, context: &mut Context<'_, Process>) -> bool {
         if context.random().chance(self.setup.workload.reconnect_percent) {
             if context.random().chance(BURST_BEFORE_RECONNECT_PERCENT) {
-                self.send_burst(context);
+                self.send_last_burst(context);
             }
             self.reconnect(context);
             return true;
@@ -289,7 +298,8 @@ impl Client {
     /// Sends requests that are in flight when a fault begins.
     fn step_before_fault(&mut self, context: &mut Context<'_, Process>) {
         let is_connected = self.link.as_ref().is_some_and(|link| link.is_established);
-        if !is_connected || self.is_closing() || context.steady() < self.sleeps_until {
+        let is_resting = context.steady() < self.sleeps_until || self.is_in_lull(context);
+        if !is_connected || self.is_closing() || is_resting {
             return;
         }
         if self.setup.operator.is_some() && context.random().chance(self.setup.workload.pre_fault_reconfig_percent) {
@@ -307,6 +317,10 @@ impl Client {
     fn is_closing(&self) -> bool {
         let Some(link) = &self.link else { return false };
         link.outstanding().back() == Some(&Request::Close)
+    }
+
+    fn is_in_lull(&self, context: &Context<'_, Process>) -> bool {
+        self.setup.workload.lull.contains(&context.world_time())
     }
 
     fn may_reconnect(&self) -> bool {
@@ -363,8 +377,26 @@ impl Client {
         self.authenticate(user, context);
     }
 
+    /// Sends a burst on a connection that the client is about to leave. The burst is often late, so that it races with
+    /// the next handshake.
+    fn send_last_burst(&mut self, context: &mut Context<'_, Process>) {
+        if context.random().chance(LATE_BURST_PERCENT) {
+            let link = self.link.as_ref().expect("the client is connected");
+            let delay = LATE_BURST_DELAY.draw(context.random());
+            context.delay(link.conn, delay);
+        }
+        self.send_burst(context);
+    }
+
     /// Sends a random number of random requests. A close of the session ends the burst.
     fn send_burst(&mut self, context: &mut Context<'_, Process>) {
+        if !self.behaviour.is_reader && context.random().chance(self.setup.workload.series_percent) {
+            for request in self.requests.choose_series() {
+                self.send(request, context);
+            }
+            return;
+        }
+
         // A reader spreads its requests, so that it still sends some late in a server's pause.
         let burst_max = if self.behaviour.is_reader {
             2
@@ -416,7 +448,10 @@ impl Client {
         // The session survives the shortest silences, and expires during the longest.
         let shortest = timeout / 2;
         let spread = timeout + SECOND / 2;
-        let duration = context.random().micros_in(shortest..shortest + spread);
+        let mut duration = context.random().micros_in(shortest..shortest + spread);
+        if context.random().chance(LONG_SILENCE_PERCENT) {
+            duration += LONG_SILENCE_EXTRA;
+        }
         self.sleeps_until = context.steady() + duration;
     }
 

@@ -8,6 +8,7 @@ use super::Setup;
 use super::trial::RunParams;
 use crate::check::housekeeping::repair_time;
 use crate::choice::pick_weighted;
+use crate::disk::FileChange;
 use crate::faults::damage::Damage;
 use crate::faults::ranges::RandomRanges;
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, Profile};
@@ -61,6 +62,31 @@ pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, params: &RunParams
         plan.add(begin, end, Fault::crash(node, Crash::Power));
     }
     plan.quiet_from = end;
+}
+
+/// Crashes servers while they change their files. Each loses power again later, so that it also recovers what it has
+/// written after the first recovery.
+pub fn interrupt_file_changes(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+    const CHANGES: [FileChange; 3] = [FileChange::NextSegment, FileChange::Rename, FileChange::Removal];
+    /// The number of disk operations from the start of a change to the crash.
+    const OPERATIONS: [u64; 6] = [0, 0, 0, 1, 2, 3];
+
+    // The three steps below take at most a quarter each, so they end within the fault phase.
+    let quarter = params.span / 4;
+    for change in CHANGES {
+        let node = random.below(params.setup.servers);
+        let begin = random.micros_in(quarter / 2..quarter);
+        let end = begin + quarter;
+        let crash = Fault::Crash {
+            node,
+            how: random.pick(&[Crash::Power, Crash::Power, Crash::Process]),
+            when: CrashPoint::InChange(change, random.pick(&OPERATIONS)),
+        };
+        plan.add(begin, end, crash);
+
+        let fails_at = end + random.micros_in(quarter / 2..quarter);
+        plan.add(fails_at, fails_at + SHORT_DOWNTIME, Fault::crash(node, Crash::Power));
+    }
 }
 
 /// Wipes one voter or observer after the other faults, when all other members are in sync and remain so.

@@ -7,8 +7,11 @@ use support::random::Random;
 use super::Setup;
 use super::client::workload::{ControlWeights, Focus, Workload};
 use super::deployment::Deployment;
+use super::trial::RunParams;
+use crate::choice::RandomDuration;
 use crate::faults::Profile;
 use crate::faults::ranges::RandomRanges;
+use crate::schedule::{MILLI, Micros};
 
 /// The weights of an operator who sends `transfer-leader`, `drain` and `close-session`.
 const ALL_CONTROLS: ControlWeights = ControlWeights {
@@ -49,17 +52,24 @@ const READ_ONLY_MODE_PERCENT: usize = 50;
 /// The percentage of runs with a visitor, among those that do not concentrate on sessions or limits.
 const VISITOR_PERCENT: usize = 70;
 /// The percentage of runs whose clients take their steps at the same moments.
-const LOCKSTEP_PERCENT: usize = 25;
+const LOCKSTEP_PERCENT: usize = 35;
+/// The percentage of runs with a lull.
+const LULL_PERCENT: usize = 25;
+/// The duration of a lull, unless the fault phase ends earlier. It outlasts the longest wait that `progress` allows.
+const LULL: RandomDuration = RandomDuration {
+    min: 1300 * MILLI,
+    spread: 700 * MILLI,
+};
 
 /// Draws the limits and the pace of the servers, which apply with and without proxies.
 pub fn draw_limits(random: &mut Random, setup: &mut Setup) {
-    draw_service_limits(random, setup.workload.focus, &mut setup.deployment);
+    draw_service_limits(random, &setup.workload, &mut setup.deployment);
     draw_pace(random, setup);
 }
 
 /// Draws the limits and the options that clients can observe.
-fn draw_service_limits(random: &mut Random, focus: Focus, deployment: &mut Deployment) {
-    let percent = limit_percent(focus);
+fn draw_service_limits(random: &mut Random, workload: &Workload, deployment: &mut Deployment) {
+    let percent = limit_percent(workload);
     if random.chance(QUOTA_PERCENT) {
         deployment.set("enforceQuota=true");
     }
@@ -87,7 +97,7 @@ fn draw_service_limits(random: &mut Random, focus: Focus, deployment: &mut Deplo
         deployment.set(&format!("request_throttle_max_requests={}", random.pick(&[2, 10])));
     }
 
-    if random.chance(SKIP_ACL_PERCENT) && focus != Focus::Access {
+    if random.chance(SKIP_ACL_PERCENT) && !workload.has_focus(Focus::Access) {
         deployment.set("skipACL=yes");
     }
     if random.chance(NO_CLOSE_SESSION_TXN_PERCENT) {
@@ -104,7 +114,7 @@ fn draw_pace(random: &mut Random, setup: &mut Setup) {
     // Requests and faults meet transactions in flight only if a commit takes some time.
     deployment.disk_slowness = random.pick(&[1, 1, 10, 40]);
     setup.has_slow_work = random.chance(SLOW_WORK_PERCENT);
-    if setup.workload.focus == Focus::Scans {
+    if setup.workload.has_focus(Focus::Scans) {
         deployment.limits.slice_halvings = random.pick(&[7, 9]);
         deployment.set(&format!("snapCount={}", random.pick(&[20, 60])));
         setup.has_slow_work = true;
@@ -112,26 +122,24 @@ fn draw_pace(random: &mut Random, setup: &mut Setup) {
 }
 
 /// Returns the percentage of runs in which each limit is low.
-fn limit_percent(focus: Focus) -> usize {
-    if focus == Focus::Limits { 50 } else { 10 }
+fn limit_percent(workload: &Workload) -> usize {
+    if workload.has_focus(Focus::Limits) { 50 } else { 10 }
 }
 
-/// Draws the features of a run with `nodes` servers and clients, and without proxies.
-pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usize) {
+/// Draws the features of a run without proxies.
+pub fn draw(random: &mut Random, profile: Profile, params: &mut RunParams) {
+    let RunParams { setup, nodes, span, .. } = params;
     let keeps_leader = matches!(profile, Profile::Wipes | Profile::Rolling | Profile::Lasting);
-    let clients = nodes - setup.servers;
 
     draw_limits(random, setup);
     if random.chance(OPERATOR_PERCENT) && !keeps_leader {
         draw_operator(random, &mut setup.workload);
     }
-    draw_session_features(random, setup, nodes);
-    draw_client_limits(
-        random,
-        limit_percent(setup.workload.focus),
-        clients,
-        &mut setup.deployment,
-    );
+    draw_session_features(random, setup, *nodes);
+    draw_client_limits(random, setup, *nodes);
+    if random.chance(LULL_PERCENT) {
+        draw_lull(random, *span, &mut setup.workload);
+    }
     if random.chance(SYNC_BREAK_PERCENT) && !keeps_leader && profile != Profile::Calm {
         setup.sync_break_percent = random.pick(&[5, 20]);
     }
@@ -139,6 +147,14 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
         setup.earlier_version_percent = 50;
     }
     draw_priorities(random, profile, setup);
+}
+
+/// Lets all clients rest for a part of the fault phase, which has the duration `span`.
+fn draw_lull(random: &mut Random, span: Micros, workload: &mut Workload) {
+    // In the first half, the clients fill the tree and the log.
+    let begin = random.micros_in(span / 2..span);
+    let end = begin + LULL.draw(random);
+    workload.lull = begin..end.min(span);
 }
 
 /// Lets clients act as an operator, who sends either a few requests of all kinds or many `close-session`.
@@ -150,7 +166,7 @@ fn draw_operator(random: &mut Random, workload: &mut Workload) {
 
 /// Draws local sessions, read-only mode, the visitor, and whether the clients' requests race.
 fn draw_session_features(random: &mut Random, setup: &mut Setup, nodes: usize) {
-    let stresses_sessions = matches!(setup.workload.focus, Focus::Sessions | Focus::Limits);
+    let stresses_sessions = setup.workload.has_focus(Focus::Sessions) || setup.workload.has_focus(Focus::Limits);
     let local_session_percent = if stresses_sessions { 35 } else { 15 };
     if random.chance(local_session_percent) {
         setup.deployment.set("localSessionsEnabled=true");
@@ -193,7 +209,12 @@ fn draw_priorities(random: &mut Random, profile: Profile, setup: &mut Setup) {
 ///
 /// A visitor reaches these limits. So does an ordinary client, if the server still counts a connection that the client
 /// has abandoned.
-fn draw_client_limits(random: &mut Random, percent: usize, clients: usize, deployment: &mut Deployment) {
+fn draw_client_limits(random: &mut Random, setup: &mut Setup, nodes: usize) {
+    let percent = limit_percent(&setup.workload);
+    let visitors = usize::from(setup.visitor.is_some());
+    let clients = nodes - setup.servers - visitors;
+
+    let deployment = &mut setup.deployment;
     if random.chance(percent) {
         deployment.set(&format!("maxClientCnxns={}", random.number_in(CONNECTIONS_LIMIT)));
     } else if random.chance(percent) {

@@ -64,7 +64,7 @@ impl Trial for KeeperTrial {
             let extend = |setup: &mut Setup| self.extend(seed, setup);
             return self.proxied.play_with(extend, seed, plan, detail);
         }
-        let mut params = self.direct.draw(&mut Random::new(seed));
+        let mut params = self.direct.draw_direct(&mut Random::new(seed));
         self.extend(seed, &mut params.setup);
         self.direct.play_with(params, seed, plan, detail)
     }

@@ -26,7 +26,7 @@ use super::machine::{Machine, Output};
 use super::operator::SharedOperator;
 use super::remedy::Backup;
 use super::{Report, Setup, convert};
-use crate::check::event::{Adoption, CheckEvent, Position};
+use crate::check::event::{Adoption, CheckEvent, ListVersions, Position};
 use crate::model::Zxid;
 use crate::network::contains;
 use crate::schedule::Micros;
@@ -89,6 +89,8 @@ struct State {
     led_term: Option<Term>,
     /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
     commands: Vec<LogCommand>,
+    /// The member lists and the tree at the last report of those lists in the current term.
+    reported_lists: Option<(ListVersions, Position)>,
     divergence: Divergence,
     /// Whether the tree is corrupt in memory, and the member has not noticed yet.
     is_tree_corrupt: bool,
@@ -283,6 +285,21 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports the member lists of a member that is in a term, if they or its tree have changed. Between two terms, it
+    /// may apply a reconfig before it activates the list.
+    fn report_lists(&self, state: &mut State, member: &Member) {
+        let peer = member.peer();
+        let (committed, proposed) = peer.electorate().versions();
+        let versions = ListVersions { committed, proposed };
+        let is_in_term = state.is_serving && peer.leader().is_some();
+
+        let current = is_in_term.then_some((versions, state.position));
+        let previous = std::mem::replace(&mut state.reported_lists, current);
+        if is_in_term && current != previous {
+            self.report(CheckEvent::UsesLists(versions));
+        }
+    }
+
     /// Reports and checks the replica's state after one of its turns, and injects the faults that are due.
     fn on_replica_turn(&self, replica: &mut Replica) {
         let mut state = self.state.borrow_mut();
@@ -308,6 +325,7 @@ impl ServerMonitor {
         state.check_has_tree(member);
         if let Some(operator) = &self.operator {
             operator.borrow_mut().on_turn(self.machine.node, member);
+            self.report_lists(&mut state, member);
         }
 
         let is_damaged = member.peer().is_damaged();

@@ -12,14 +12,16 @@ use super::checker::{EnsembleChecker, NoProtocolChecker};
 use super::client::workload::Workload;
 use super::deployment::Deployment;
 use super::directed::DirectedRun;
-use super::extra_faults::{DamageStyle, corrupt_trees, delay_joiners, replace_observers, restart_all, wipe};
+use super::extra_faults::{
+    DamageStyle, corrupt_trees, delay_joiners, interrupt_file_changes, replace_observers, restart_all, wipe,
+};
 use super::operator::Operator;
 use super::{Process, ServerBug, Setup, features, line, log_capture};
 use crate::check::progress::STEADY;
 use crate::choice::RandomDuration;
 use crate::faults::leader::LeaderFault;
 use crate::faults::ranges::RandomRanges;
-use crate::faults::{Fault, FaultPlan, PlanLimits, Profile};
+use crate::faults::{CrashPoint, Fault, FaultPlan, PlanLimits, Profile};
 use crate::network::NetworkQuality;
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -37,6 +39,8 @@ const SPAN_OF_WIPES: RandomDuration = RandomDuration {
     min: 8 * SECOND,
     spread: 6 * SECOND,
 };
+/// The time that [`EnsembleTrial::draw_direct`] adds to the fault phase.
+const EXTRA_SPAN: Micros = 4 * SECOND;
 /// The duration of the fault phase for each member, when the members fail in turn.
 const SPAN_PER_MEMBER: Micros = 5 * SECOND;
 
@@ -44,6 +48,11 @@ const SPAN_PER_MEMBER: Micros = 5 * SECOND;
 const CALM_END_PERCENT: usize = 25;
 /// The time for which the clients of such a run go on.
 const CALM_END: Micros = 3500 * MILLI;
+
+/// The percentage of runs that have a given focus.
+const FOCUS_PERCENT: usize = 16;
+/// The same percentage in [`EnsembleTrial::draw_direct`].
+const DIRECT_FOCUS_PERCENT: usize = 30;
 
 /// The percentage of suitable ensembles whose quorums are defined by groups and weights.
 const GROUPS_PERCENT: usize = 12;
@@ -61,6 +70,8 @@ const SMALL_VOLUME_PERCENT: usize = 20;
 const JOINERS: RangeInclusive<usize> = 0..=2;
 /// The number of clients.
 const CLIENTS: RangeInclusive<usize> = 2..=4;
+/// The number of clients that [`EnsembleTrial::draw_direct`] adds.
+const EXTRA_CLIENTS: RangeInclusive<usize> = 1..=2;
 /// The number of observers, if the ensemble has any.
 const OBSERVERS: RangeInclusive<usize> = 1..=2;
 /// The weight of a voter in a group.
@@ -70,6 +81,8 @@ const VOTER_WEIGHT: RangeInclusive<usize> = 0..=2;
 const ROUGH_NETWORK_PERCENT: usize = 25;
 /// The percentage of suitable runs that end with a power failure of all servers.
 const RESTART_ALL_PERCENT: usize = 35;
+/// The percentage of suitable runs in which servers crash while they change their files.
+const INTERRUPTED_CHANGES_PERCENT: usize = 30;
 /// The percentage of suitable runs that end with the wipe of one member.
 const WIPE_PERCENT: usize = 10;
 /// The percentage of suitable runs in which members find their trees corrupt.
@@ -172,7 +185,7 @@ impl EnsembleTrial {
         if self.profile == Profile::Lasting {
             deployment.set("testingonly.initialZxid=0");
         }
-        let workload = Workload::draw(random, self.profile);
+        let workload = Workload::draw(random, self.profile, FOCUS_PERCENT);
         let setup = Setup {
             operator,
             workload,
@@ -188,6 +201,21 @@ impl EnsembleTrial {
             span: self.draw_span(random, servers),
             quality: self.draw_quality(random),
         }
+    }
+
+    /// Draws the parameters of a run with random requests and without proxies. It has more clients and focuses than
+    /// other runs, and is longer in some profiles, because most races need several clients and many attempts.
+    pub(super) fn draw_direct(&self, random: &mut Random) -> RunParams {
+        let mut params = self.draw(random);
+        params.setup.workload = Workload::draw(random, self.profile, DIRECT_FOCUS_PERCENT);
+        let is_long_already = matches!(self.profile, Profile::Wipes | Profile::Rolling | Profile::Lasting);
+        if !is_long_already {
+            params.nodes += random.number_in(EXTRA_CLIENTS);
+        }
+        if matches!(self.profile, Profile::Calm | Profile::Failovers) {
+            params.span += EXTRA_SPAN;
+        }
+        params
     }
 
     /// Draws the duration of the fault phase.
@@ -246,6 +274,10 @@ impl EnsembleTrial {
         }
     }
 
+    fn stresses_recovery(&self) -> bool {
+        matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos)
+    }
+
     /// Draws the faults of a run with these parameters.
     pub fn draw_plan(&self, random: &mut Random, params: &RunParams) -> FaultPlan {
         let servers = params.setup.servers;
@@ -264,12 +296,15 @@ impl EnsembleTrial {
         }
         delay_joiners(random, &mut plan, params);
 
-        let stresses_recovery = matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos);
-        let may_restart_all = stresses_recovery || self.profile == Profile::Elections;
+        let truncates_logs = matches!(
+            self.profile,
+            Profile::Elections | Profile::Partitions | Profile::Isolation
+        );
+        let may_restart_all = self.stresses_recovery() || truncates_logs;
         if may_restart_all && random.chance(RESTART_ALL_PERCENT) {
             restart_all(random, &mut plan, params);
         }
-        if stresses_recovery && random.chance(WIPE_PERCENT) {
+        if self.stresses_recovery() && random.chance(WIPE_PERCENT) {
             wipe(random, &mut plan, params);
         }
 
@@ -321,11 +356,14 @@ fn draw_group_lines(random: &mut Random, voters: usize) -> String {
 impl Trial for EnsembleTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
         let mut random = Random::new(seed);
-        let params = self.draw(&mut random);
+        let params = self.draw_direct(&mut random);
         if let Some(run) = DirectedRun::of(self.profile, seed, &params) {
             return run.plan(&mut random, &params);
         }
         let mut plan = self.draw_plan(&mut random, &params);
+        if self.stresses_recovery() && random.chance(INTERRUPTED_CHANGES_PERCENT) {
+            interrupt_file_changes(&mut random, &mut plan, &params);
+        }
         if let Some(style) = DamageStyle::of(self.profile, seed) {
             style.plan(&mut random, &mut plan, &params);
         }
@@ -338,7 +376,7 @@ impl Trial for EnsembleTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        self.play_with(self.draw(&mut Random::new(seed)), seed, plan, detail)
+        self.play_with(self.draw_direct(&mut Random::new(seed)), seed, plan, detail)
     }
 }
 
@@ -349,7 +387,7 @@ impl Trial for ServerBugTrial {
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         let trial = EnsembleTrial { profile: self.profile };
-        let mut params = trial.draw(&mut Random::new(seed));
+        let mut params = trial.draw_direct(&mut Random::new(seed));
         params.setup.bug = Some(self.bug);
         if let Some(operator) = &params.setup.operator {
             operator.borrow_mut().trusts_configuration = self.bug == ServerBug::TrustsStaleList;
@@ -376,15 +414,15 @@ impl EnsembleTrial {
     fn draw_features(&self, params: &mut RunParams, seed: u64, plan: &FaultPlan) {
         // A separate generator keeps the features independent of the parameters and of the plan.
         let random = &mut Random::new(!seed);
-        let setup = &mut params.setup;
 
         // Only in `rolling` does a member have time to heal before the next one fails.
         if self.profile == Profile::Rolling {
-            setup.divergence_percent = DIVERGENCE_PERCENT;
+            params.setup.divergence_percent = DIVERGENCE_PERCENT;
         }
-        setup.damaged = plan.damaged_disks(Micros::MAX);
+        params.setup.damaged = plan.damaged_disks(Micros::MAX);
 
-        features::draw(random, self.profile, setup, params.nodes);
+        features::draw(random, self.profile, params);
+        let setup = &mut params.setup;
         let damage_style = DamageStyle::of(self.profile, seed);
         if let Some(style) = damage_style {
             style.prepare(random, setup);
@@ -412,6 +450,10 @@ fn needs_large_writes(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::FullDisk { .. }
+            | Fault::Crash {
+                when: CrashPoint::InChange(..),
+                ..
+            }
             | Fault::OnLeader {
                 fault: CrashInTruncation { .. } | FailingTruncation(_) | SlowLink { .. },
                 ..

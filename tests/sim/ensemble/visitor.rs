@@ -4,6 +4,7 @@
 //! sends a few requests, and ends in one of several ways. No run waits for the visitor, and it stops with the faults.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 use support::random::Random;
 
@@ -85,6 +86,8 @@ pub struct Visitor {
     request_len_max: usize,
     /// For each future visit that leaks watches, the bytes of the paths that it watches.
     pending_leak_sizes: Vec<usize>,
+    /// The time in which no visit begins.
+    lull: Range<Micros>,
     opened_sessions: OpenedSessions,
     requests: Requests,
     visits: VecDeque<Link>,
@@ -121,6 +124,7 @@ impl Visitor {
             servers: setup.servers,
             request_len_max: setup.deployment.request_len_max,
             pending_leak_sizes,
+            lull: setup.workload.lull.clone(),
             opened_sessions: setup.workload.opened_sessions.clone(),
             requests: Requests::new(setup, Random::new(context.random().bits())),
             visits: VecDeque::new(),
@@ -197,7 +201,9 @@ impl Visitor {
         for link in self.visits.iter_mut().filter(|link| self.active.contains(&link.conn)) {
             link.send(self.requests.choose_of(Kind::Read), context);
         }
-        self.begin_visit(context);
+        if !self.lull.contains(&context.world_time()) {
+            self.begin_visit(context);
+        }
         schedule_next_visit(context);
     }
 

@@ -114,7 +114,6 @@ impl Slot {
 enum Kind {
     Scrubbable,
     DeletedFile,
-    DeletedRecentSegment,
     WrongSnapshots,
     ShortenedFile,
     DeletedLog,
@@ -125,9 +124,8 @@ impl Damage {
     pub fn draw(random: &mut Random, is_down: bool) -> Damage {
         let deleted_log_weight = if is_down { 1 } else { 0 };
         let kinds = [
-            (Kind::Scrubbable, 6),
+            (Kind::Scrubbable, 7),
             (Kind::DeletedFile, 2),
-            (Kind::DeletedRecentSegment, 1),
             (Kind::WrongSnapshots, 2),
             (Kind::ShortenedFile, 1),
             (Kind::DeletedLog, deleted_log_weight),
@@ -138,7 +136,6 @@ impl Damage {
             Kind::DeletedFile => Damage::DeletedFile {
                 file_choice: random.bits() as u16,
             },
-            Kind::DeletedRecentSegment => Damage::DeletedRecentSegment,
             Kind::WrongSnapshots => Damage::WrongSnapshots {
                 byte_choice: random.bits() as u32,
             },
@@ -153,8 +150,8 @@ impl Damage {
     pub fn draw_scrubbable(random: &mut Random) -> Damage {
         let file_or_batch_choice = random.bits() as u16;
         let byte_choice = random.bits() as u32;
-        // Of eight cases, the first three kinds get two each.
-        match random.below(8) {
+        // Of nine cases, the first three kinds get two each.
+        match random.below(9) {
             0 | 1 => Damage::WrongByte {
                 file_choice: file_or_batch_choice,
                 byte_choice,
@@ -165,6 +162,7 @@ impl Damage {
             },
             4 | 5 => Damage::WrongEarlierByte { byte_choice },
             6 => Damage::ShortenedRecentSegment,
+            7 => Damage::DeletedRecentSegment,
             _ => Damage::WrongSnapshots { byte_choice },
         }
     }

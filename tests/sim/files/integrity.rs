@@ -7,15 +7,14 @@ use storage::MemDisk;
 use storage::disk::BLOCK;
 
 use super::layout::{chunk, snapshot};
-use super::{FileReader, Segment, complete_snapshot, last_zxid_of_batch, u32_at};
+use super::{FileReader, RETAINED_SNAPSHOTS, Segment, complete_snapshot, last_zxid_of_batch, u32_at};
 use crate::model::Zxid;
-
-/// `autopurge.snapRetainCount`.
-const RETAINED_SNAPSHOTS: usize = 3;
 
 /// What recovery needs to know of a segment.
 struct SegmentState {
     previous_zxid: Zxid,
+    /// The last zxid in its batches, or `None` if one of them is torn.
+    last_zxid: Option<Zxid>,
     is_intact: bool,
 }
 
@@ -41,7 +40,7 @@ impl FileReader {
         snapshots.into_iter().min().map(str::to_owned)
     }
 
-    /// Returns whether this generation has a damaged snapshot, or damage in the part of the log that the newest
+    /// Returns whether this generation has a damaged snapshot, or damage or a gap in the part of the log that the newest
     /// snapshot does not cover.
     pub fn needs_repair(&self, disk: &MemDisk, generation: u64) -> bool {
         let mut newest = 0;
@@ -61,6 +60,7 @@ impl FileReader {
             {
                 segments.push(SegmentState {
                     previous_zxid: segment.previous_zxid(),
+                    last_zxid: last_zxid(segment),
                     is_intact: is_intact(segment),
                 });
             }
@@ -70,7 +70,9 @@ impl FileReader {
         let Some(first) = segments.iter().rposition(|segment| segment.previous_zxid <= newest) else {
             return false;
         };
-        segments[first..].iter().any(|segment| !segment.is_intact)
+        let needed = &segments[first..];
+        let has_gap = |pair: &[SegmentState]| pair[0].last_zxid.is_some_and(|last| last < pair[1].previous_zxid);
+        needed.iter().any(|segment| !segment.is_intact) || needed.windows(2).any(has_gap)
     }
 }
 
@@ -113,4 +115,10 @@ fn is_intact(segment: Segment<'_>) -> bool {
     let has_full_length = segment.bytes.len() as u64 >= segment.planned_len();
     let is_whole = |batch| last_zxid_of_batch(&segment.bytes[batch], 0).is_some();
     has_full_length && batches.into_iter().all(is_whole)
+}
+
+/// Returns the last zxid in the batches of a segment, or `None` if one of them is torn.
+fn last_zxid(segment: Segment<'_>) -> Option<Zxid> {
+    let advance = |last, batch| last_zxid_of_batch(&segment.bytes[batch], last);
+    segment.batches().try_fold(segment.previous_zxid(), advance)
 }

@@ -86,6 +86,11 @@ impl Flow {
         self.schedule(ANY_TIME)
     }
 
+    /// Keeps the data that is queued next from arriving before the time `until`.
+    pub(super) fn delay(&mut self, until: Micros) {
+        self.last_at = self.last_at.max(until);
+    }
+
     /// Queues the end marker, unless that has been done. Returns the time of a pump if one must be scheduled.
     pub(super) fn push_end(&mut self, at: Micros) -> Option<Micros> {
         if self.is_shut_down {

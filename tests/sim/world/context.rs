@@ -34,6 +34,10 @@ pub(super) enum Output<N: Node> {
         conn: StreamId,
         bytes: Vec<u8>,
     },
+    Delay {
+        conn: StreamId,
+        delay: Micros,
+    },
     ShutDown {
         conn: StreamId,
     },
@@ -153,6 +157,11 @@ impl<N: Node> Context<'_, N> {
     /// Sends bytes on an open connection. They are discarded if the connection has ended.
     pub fn send(&mut self, conn: StreamId, bytes: Vec<u8>) {
         self.outputs.push(Output::Send { conn, bytes });
+    }
+
+    /// Keeps the bytes that are sent next on a connection from arriving within `delay`, as a lost packet does.
+    pub fn delay(&mut self, conn: StreamId, delay: Micros) {
+        self.outputs.push(Output::Delay { conn, delay });
     }
 
     /// Returns the number of bytes that were sent in earlier turns and have not arrived.

@@ -18,6 +18,9 @@ impl<N: Node> World<N> {
                 machine.crash_in_turn = Some(PendingCrash { fault, count });
             }
             CrashPoint::Aimed(count) => machine.crash_in_update = Some(PendingCrash { fault, count }),
+            CrashPoint::InChange(change, count) => {
+                machine.crash_in_change = Some((change, PendingCrash { fault, count }))
+            }
             CrashPoint::InTruncation(_) => machine.truncation_fault = Some(fault),
         }
     }
@@ -36,6 +39,7 @@ impl<N: Node> World<N> {
         machine.crash_at_operation.take_if(|crash| crash.fault == index);
         machine.crash_in_turn.take_if(|crash| crash.fault == index);
         machine.crash_in_update.take_if(|crash| crash.fault == index);
+        machine.crash_in_change.take_if(|(_, crash)| crash.fault == index);
         machine.truncation_fault.take_if(|fault| *fault == index);
     }
 
@@ -57,6 +61,15 @@ impl<N: Node> World<N> {
                 Fault::FailingTruncation { calls, .. } => machine.disk.set_failing(Some(calls)),
                 _ => unreachable!("no other fault waits for a truncation"),
             }
+        }
+    }
+
+    /// Arms the crash that waits for one of the changes that a node's disk has just started.
+    pub(super) fn on_file_changes(&mut self, node: NodeId) {
+        let machine = &mut self.machines[node];
+        let changes = machine.disk.take_changes();
+        if let Some((_, crash)) = machine.crash_in_change.take_if(|(change, _)| changes.contains(change)) {
+            machine.crash_after_operations(crash.fault, crash.count);
         }
     }
 
@@ -105,6 +118,7 @@ impl<N: Node> World<N> {
         machine.crash_in_turn = None;
         machine.crash_at_operation = None;
         machine.crash_in_update = None;
+        machine.crash_in_change = None;
 
         let are_files_changed = std::mem::take(&mut machine.are_files_changed);
         match how {

@@ -137,6 +137,7 @@ impl<N: Node> World<N> {
         }
         self.outputs = outputs;
         self.schedule_disk_operations(node);
+        self.on_file_changes(node);
 
         let machine = &self.machines[node];
         if let Some(crash) = machine.crash_at_operation
@@ -183,6 +184,7 @@ impl<N: Node> World<N> {
                 assert_eq!(dialed, conn, "connections are numbered in the order of dialing");
             }
             Output::Send { conn, bytes } => self.streams.send(&mut self.network, now, node, conn, bytes),
+            Output::Delay { conn, delay } => self.streams.delay(node, conn, now + delay),
             Output::ShutDown { conn } => self.streams.shut_down(&mut self.network, now, node, conn),
             Output::Close { conn } => self.streams.close(&mut self.network, now, node, conn),
             Output::Abort { conn } => self.streams.abort(&mut self.network, node, conn),

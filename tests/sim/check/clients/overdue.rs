@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Route;
 use super::closures::CLOSE_TIME;
+use super::handshake::timeout_max;
 use crate::check::{Facts, ms};
 use crate::faults::Fault;
 use crate::model::Session;
@@ -110,6 +111,8 @@ pub fn check_silent(route: Route, facts: Facts<'_>) -> Result<(), String> {
 /// # Errors
 /// If the server should have answered it, or closed the connection.
 pub fn check_handshake(route: Route, sent_at: Micros, facts: Facts<'_>) -> Result<(), String> {
+    // A member does not read a handshake while other clients wait for its next leader, whatever their timeouts are.
+    check_leaderless(route, timeout_max(facts), facts)?;
     if is_late_while_healthy(route, sent_at, HANDSHAKE_WAIT_MAX, facts) {
         return Err(format!(
             "progress: the handshake on c{} has waited since {}",

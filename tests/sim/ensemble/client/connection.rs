@@ -13,8 +13,6 @@ use crate::world::Context;
 
 /// The percentage of abandoned connections whose other side is not notified.
 const UNNOTICED_PERCENT: usize = 50;
-/// The percentage of connections that go to the same node as the previous one.
-const RETURN_PERCENT: usize = 20;
 /// The percentage of connections that begin with a read of Keeper's feature flags.
 const FLAGS_PERCENT: usize = 80;
 /// The percentage of connections that begin with a sync.
@@ -37,7 +35,7 @@ impl Client {
     pub(super) fn dial(&mut self, context: &mut Context<'_, Process>) {
         let random = context.random();
         let node = match (self.node, &self.setup.proxies) {
-            (Some(last), _) if random.chance(RETURN_PERCENT) => last,
+            (Some(last), _) if random.chance(self.setup.workload.return_percent) => last,
             (_, Some(proxies)) => proxies.choose_node(self.setup.servers, random),
             (_, None) => random.below(self.setup.servers),
         };
@@ -173,7 +171,7 @@ impl Client {
         if context.random().chance(SYNC_PERCENT) {
             self.send(Request::one("/", Action::Sync), context);
         }
-        if !context.is_quiet() && context.random().chance(FIRST_BURST_PERCENT) {
+        if !context.is_quiet() && !self.is_in_lull(context) && context.random().chance(FIRST_BURST_PERCENT) {
             self.send_burst(context);
         }
     }

@@ -6,6 +6,7 @@
 mod fields;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use proto::record::Stat;
 use support::random::Random;
@@ -50,10 +51,25 @@ pub const KINDS: [(Kind, u32); 17] = [
     (Kind::Close, 1),
 ];
 
+/// The number of writes in a series.
+const SERIES_LEN: RangeInclusive<usize> = 2..=5;
+/// The kinds of writes in a series, each with its frequency.
+const SERIES_KINDS: [(Kind, u32); 5] = [
+    (Kind::Create, 4),
+    (Kind::Delete, 4),
+    (Kind::SetData, 2),
+    (Kind::SetAcl, 1),
+    (Kind::Multi, 1),
+];
+/// The percentage of the writes in a series that go to the parent of its znode, unless that is the root.
+const SERIES_PARENT_PERCENT: usize = 25;
+
 /// The most operations in a multi.
 const OPS_MAX: usize = 4;
 /// The number of reads in a multiRead that a server answers in one slice of the normal size.
 const SLICE_READS: usize = 256;
+/// The number of reads that [`ReadShape::Varied`] adds.
+const VARIED_READS: RangeInclusive<usize> = 4..=20;
 /// The maximum number of large values in a request. One more could exceed `jute.maxbuffer`.
 const LARGE_VALUES_MAX: usize = 2;
 
@@ -192,6 +208,8 @@ enum ReadShape {
     Short,
     /// They are repeated a few times.
     Repeated,
+    /// Many more reads follow them, so that each slice has other znodes.
+    Varied,
     /// They follow a whole slice of other reads.
     Padded,
     /// They are repeated so often that the reply may exceed `jute.maxbuffer`.
@@ -214,7 +232,6 @@ pub struct Requests {
     /// The znodes that the client believes to exist, each with the last stat that it has seen.
     stats: BTreeMap<Path, Stat>,
     last_ephemeral: Option<Path>,
-    last_path: Option<Path>,
 }
 
 /// Whole requests.
@@ -231,7 +248,6 @@ impl Requests {
             large_values_left: 0,
             stats: BTreeMap::new(),
             last_ephemeral: None,
-            last_path: None,
             random,
         }
     }
@@ -278,13 +294,34 @@ impl Requests {
 
     /// Chooses a request of one kind.
     pub fn choose_of(&mut self, kind: Kind) -> Request {
-        self.large_values_left = if self.writes_large_values { LARGE_VALUES_MAX } else { 0 };
         let path = match self.nearby_path() {
             Some(path) => path,
             None if matches!(kind, Kind::Create | Kind::CreateWithAncestors) => self.any_path(),
             None => self.likely_existing_path(),
         };
-        self.last_path = Some(path.clone());
+        self.choose_for(kind, path)
+    }
+
+    /// Chooses several writes to one znode and its parent. When they are sent together, each is prepared before the
+    /// earlier ones are applied.
+    pub fn choose_series(&mut self) -> Vec<Request> {
+        let path = self.nearby_path().unwrap_or_else(|| self.any_path());
+        let (parent, _) = split(&path);
+
+        let mut series = Vec::new();
+        for _ in 0..self.random.number_in(SERIES_LEN) {
+            let kind = pick_weighted(&mut self.random, SERIES_KINDS);
+            let uses_parent = parent != "/" && self.random.chance(SERIES_PARENT_PERCENT);
+            let target = if uses_parent { parent } else { &path };
+            series.push(self.choose_for(kind, target.into()));
+        }
+        series
+    }
+
+    /// Chooses a request of one kind, which uses the znode at `path` if it needs one.
+    fn choose_for(&mut self, kind: Kind, path: Path) -> Request {
+        self.large_values_left = if self.writes_large_values { LARGE_VALUES_MAX } else { 0 };
+        self.workload.last_path.replace(Some(path.clone()));
         let watch = self.random.chance(self.workload.watch_percent);
 
         match kind {
@@ -422,11 +459,12 @@ impl Requests {
         let count = self.random.number_in(1..=OPS_MAX);
         let ops: Vec<Op> = (0..count).map(|_| self.read_op()).collect();
 
-        let short_weight = if self.workload.focus == Focus::Scans { 2 } else { 20 };
+        let short_weight = if self.workload.has_focus(Focus::Scans) { 2 } else { 20 };
         let may_be_huge = self.dialect != Dialect::ZooKeeper && !self.has_slow_work;
         let shapes = [
             (ReadShape::Short, short_weight),
             (ReadShape::Repeated, 8),
+            (ReadShape::Varied, 8),
             (ReadShape::Padded, 8),
             (ReadShape::Huge, if may_be_huge { 1 } else { 0 }),
         ];
@@ -435,6 +473,10 @@ impl Requests {
         let ops = match pick_weighted(&mut self.random, shapes) {
             ReadShape::Short => ops,
             ReadShape::Repeated => repeated(self.random.pick(&[4, 12])),
+            ReadShape::Varied => {
+                let more = (0..self.random.number_in(VARIED_READS)).map(|_| self.read_op());
+                ops.into_iter().chain(more).collect()
+            }
             ReadShape::Padded => {
                 // No client creates this znode.
                 let padding = Op::new("/-", Action::GetData { watch: false });
@@ -460,7 +502,7 @@ impl Requests {
             ReadOp::ListInAnyForm => list(self.list_form()),
         };
 
-        let path = self.likely_existing_path();
+        let path = self.nearby_path().unwrap_or_else(|| self.likely_existing_path());
         if matches!(action, Action::GetChildren { .. }) && self.random.chance(PARENT_LISTING_PERCENT) {
             let (parent, _) = split(&path);
             return Op::new(parent, action);

@@ -1,6 +1,7 @@
 //! What the clients of a run do. The workload is drawn from the seed, so that each run concentrates on a few things.
 
 use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
 
 use proto::record::{ControlRequest, NO_MEMBER};
@@ -11,8 +12,8 @@ use crate::choice::pick_weighted;
 use crate::ensemble::{PORT_SHIFT, line, shifted_line};
 use crate::faults::ranges::RandomRanges;
 use crate::faults::{Profile, disable_random_subset};
-use crate::model::Session;
 use crate::model::request::Request;
+use crate::model::{Path, Session};
 use crate::schedule::{MILLI, Micros};
 
 /// The number of most recently opened sessions among which one is chosen.
@@ -33,14 +34,27 @@ const MOSTLY_NESTED_PATHS: PathWeights = PathWeights {
     nested: 5,
     limited: 0,
 };
-/// Each focus with its relative frequency.
-const FOCUSES: [(Focus, u32); 6] = [
-    (Focus::Everything, 2),
-    (Focus::Watches, 2),
-    (Focus::Access, 2),
-    (Focus::Sessions, 2),
-    (Focus::Limits, 2),
-    (Focus::Scans, 2),
+/// The [`Workload::mode_weights`] of most runs.
+const MOSTLY_PERSISTENT_MODES: ModeWeights = ModeWeights {
+    persistent: 12,
+    ephemeral: 8,
+    reaped: 2,
+};
+/// The [`Workload::mode_weights`] that keep the leader busy with containers and TTL znodes.
+const MOSTLY_REAPED_MODES: ModeWeights = ModeWeights {
+    persistent: 4,
+    ephemeral: 2,
+    reaped: 8,
+};
+/// The percentage of runs with [`MOSTLY_REAPED_MODES`].
+const MOSTLY_REAPED_PERCENT: usize = 20;
+/// Every focus. If a run has several, a later one overrides the choices of an earlier one.
+const FOCUSES: [Focus; 5] = [
+    Focus::Limits,
+    Focus::Watches,
+    Focus::Access,
+    Focus::Sessions,
+    Focus::Scans,
 ];
 
 /// The percentage of reconfigs that change several members.
@@ -58,13 +72,20 @@ const SHIFTED_PORTS_PERCENT: usize = 50;
 #[derive(Clone, Debug)]
 pub struct Workload {
     /// What the run concentrates on.
-    pub focus: Focus,
+    focuses: Vec<Focus>,
     /// The maximum time between two steps of a client.
     pub think_time_max: Micros,
     /// Whether all clients take their steps at the same moments, so that their requests race.
     pub steps_in_lockstep: bool,
     /// The percentage of steps in which a client moves to another server.
     pub reconnect_percent: usize,
+    /// The percentage of connections that go to the same node as the previous one.
+    pub return_percent: usize,
+    /// The time in which all clients only ping. Traffic would hide work that waits for the next request, and faults
+    /// would never meet an idle ensemble.
+    pub lull: Range<Micros>,
+    /// The percentage of bursts that consist of writes to one znode and its parent.
+    pub series_percent: usize,
     /// The percentage of requests that are reconfigs, if membership is dynamic.
     pub reconfig_percent: usize,
     /// The percentage of steps just before a fault that begin with a reconfig, if membership is dynamic.
@@ -73,7 +94,7 @@ pub struct Workload {
     pub renegotiation_percent: usize,
     /// The percentage of requests that ask whether the server has one of the client's watches, or its identities.
     pub audit_percent: usize,
-    /// The percentage of requests that use the previous request's znode, its parent or its child.
+    /// The percentage of requests that use the znode in [`Workload::last_path`], its parent or its child.
     pub locality_percent: usize,
     /// In how many of a thousand steps a client falls silent, for about its session timeout.
     pub silence_permille: usize,
@@ -87,6 +108,8 @@ pub struct Workload {
     pub request_weights: [u32; KINDS.len()],
     /// How often requests use each part of the tree.
     pub path_weights: PathWeights,
+    /// How often new znodes have each mode.
+    pub mode_weights: ModeWeights,
     /// The number of children of the root that clients contend for.
     pub flat_paths: usize,
     /// The percentage of reads that set a watch.
@@ -105,6 +128,19 @@ pub struct Workload {
     pub control_weights: ControlWeights,
     /// The sessions that clients have opened.
     pub opened_sessions: OpenedSessions,
+    /// The znode of the last request of any client. All clones share it, so that clients contend for that znode.
+    pub last_path: Rc<RefCell<Option<Path>>>,
+}
+
+/// The relative frequencies of the modes of new znodes.
+#[derive(Clone, Copy, Debug)]
+pub struct ModeWeights {
+    /// Persistent znodes.
+    pub persistent: u32,
+    /// Ephemeral znodes.
+    pub ephemeral: u32,
+    /// Containers, and also TTL znodes.
+    pub reaped: u32,
 }
 
 /// The relative frequencies with which requests use the parts of the tree.
@@ -149,8 +185,6 @@ enum Control {
 /// rarely give.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Focus {
-    /// No part in particular.
-    Everything,
     /// Few znodes have many watches, which clients often restore.
     Watches,
     /// ACLs hide znodes and events from clients that authenticate late.
@@ -171,7 +205,6 @@ impl Focus {
         };
 
         match self {
-            Focus::Everything => &[],
             Focus::Watches | Focus::Access => &[Read, List, MultiRead, ChangeWatches, SetData, Delete],
             Focus::Sessions => &[Replace, CreateSequential],
             Focus::Scans => &[MultiRead, List, SetAcl, SetData, Delete, Multi],
@@ -189,7 +222,7 @@ pub struct OpenedSessions {
 impl Default for Workload {
     fn default() -> Workload {
         Workload {
-            focus: Focus::Everything,
+            focuses: Vec::new(),
             reconfig_percent: 7,
             pre_fault_reconfig_percent: 40,
             renegotiation_percent: 0,
@@ -198,6 +231,9 @@ impl Default for Workload {
             think_time_max: 60 * MILLI,
             steps_in_lockstep: false,
             reconnect_percent: 0,
+            return_percent: 20,
+            lull: 0..0,
+            series_percent: 0,
             silence_permille: 0,
             early_auth_percent: 70,
             late_auth_percent: 0,
@@ -208,6 +244,7 @@ impl Default for Workload {
                 nested: 4,
                 limited: 2,
             },
+            mode_weights: MOSTLY_PERSISTENT_MODES,
             flat_paths: 8,
             watch_percent: 25,
             acl_percent: 0,
@@ -217,20 +254,23 @@ impl Default for Workload {
             control_percent: 0,
             control_weights: ControlWeights::default(),
             opened_sessions: OpenedSessions::default(),
+            last_path: Rc::default(),
         }
     }
 }
 
 impl Workload {
-    /// Draws the workload of a run under `profile`.
-    pub fn draw(random: &mut Random, profile: Profile) -> Workload {
+    /// Draws the workload of a run under `profile`. It has each focus in `focus_percent` of the runs.
+    pub fn draw(random: &mut Random, profile: Profile, focus_percent: usize) -> Workload {
         let defaults = Workload::default();
         let mut workload = Workload {
             think_time_max: random.pick(&[20, 60, 60, 150]) * MILLI,
             reconnect_percent: random.pick(&[0, 0, 1, 4]),
+            return_percent: random.pick(&[20, 20, 60]),
+            series_percent: random.pick(&[0, 10, 30]),
             renegotiation_percent: random.pick(&[0, 30]),
             audit_percent: random.pick(&[2, 10]),
-            locality_percent: random.pick(&[0, 20, 50]),
+            locality_percent: random.pick(&[0, 20, 50, 70]),
             silence_permille: random.pick(&[0, 3, 10]),
             late_auth_percent: random.pick(&[0, 3, 20]),
             request_weights: disable_random_subset(defaults.request_weights, random),
@@ -245,10 +285,21 @@ impl Workload {
         // Without creates, there would be nothing to work on.
         let create = Kind::Create as usize;
         workload.request_weights[create] = defaults.request_weights[create];
-        let focus = pick_weighted(random, FOCUSES);
-        workload.concentrate(focus, random);
+        if random.chance(MOSTLY_REAPED_PERCENT) {
+            workload.mode_weights = MOSTLY_REAPED_MODES;
+        }
+        for focus in FOCUSES {
+            if random.chance(focus_percent) {
+                workload.concentrate(focus, random);
+            }
+        }
         workload.adapt_to(profile, random);
         workload
+    }
+
+    /// Returns whether the run concentrates on `focus`, among others.
+    pub fn has_focus(&self, focus: Focus) -> bool {
+        self.focuses.contains(&focus)
     }
 
     /// Adjusts the pace and the timeouts of the clients to the faults of `profile`.
@@ -260,13 +311,12 @@ impl Workload {
                 self.think_time_max = 25 * MILLI;
                 self.timeout_min_ms = 3000;
                 // Only short connections have late writes with the same xids as new requests.
-                self.reconnect_percent = match self.focus {
-                    Focus::Sessions => random.pick(&[2, 25]),
-                    _ => {
-                        let percent_min = random.number_in(0..=1);
-                        let percent_max = 4;
-                        self.reconnect_percent.clamp(percent_min, percent_max)
-                    }
+                self.reconnect_percent = if self.has_focus(Focus::Sessions) {
+                    random.pick(&[2, 25])
+                } else {
+                    let percent_min = random.number_in(0..=1);
+                    let percent_max = 4;
+                    self.reconnect_percent.clamp(percent_min, percent_max)
                 };
             }
             // The run is long, and a client must be patient enough to notice that it waits.
@@ -284,19 +334,19 @@ impl Workload {
         self.request_weights[Kind::Create as usize] = 1;
         self.request_weights[Kind::SetData as usize] = 4;
         self.audit_percent = 0;
+        self.series_percent = 0;
         self.eager_percent = 100;
     }
 
     /// Adjusts the workload to `focus`, and makes its requests frequent.
     pub fn concentrate(&mut self, focus: Focus, random: &mut Random) {
-        self.focus = focus;
+        self.focuses.push(focus);
         for kind in focus.frequent_requests() {
             let weight = &mut self.request_weights[*kind as usize];
             *weight = FREQUENT_WEIGHT.max(*weight);
         }
 
         match focus {
-            Focus::Everything => {}
             Focus::Watches => self.stress_watches(random),
             Focus::Access => {
                 self.stress_watches(random);
@@ -336,6 +386,7 @@ impl Workload {
         self.acl_percent = 20;
         self.watch_percent = 50;
         self.think_time_max = 30 * MILLI;
+        self.series_percent = 30;
         self.request_weights[Kind::MultiRead as usize] = 30;
     }
 

@@ -2,7 +2,7 @@
 
 use super::{BRANCH, LIMITED, NESTED, Requests};
 use crate::choice::pick_weighted;
-use crate::ensemble::client::workload::PathWeights;
+use crate::ensemble::client::workload::{ModeWeights, PathWeights};
 use crate::faults::ranges::RandomRanges;
 use crate::model::acl::{self, Acl, AclEntry, User};
 use crate::model::request::{ANY_VERSION, Action, Create, Dialect, ListForm, Mode};
@@ -106,10 +106,10 @@ impl Requests {
         }
     }
 
-    /// Chooses the previous request's znode, its parent or its child. Returns `None` if the request is to use an
-    /// unrelated znode.
+    /// Chooses the znode of the last request of any client, its parent or its child. Returns `None` if the request is
+    /// to use an unrelated znode.
     pub(super) fn nearby_path(&mut self) -> Option<Path> {
-        let last = self.last_path.take()?;
+        let last = self.workload.last_path.borrow().clone()?;
         if !self.random.chance(self.workload.locality_percent) {
             return None;
         }
@@ -168,12 +168,16 @@ impl Requests {
     pub(super) fn new_znode(&mut self, path: &str) -> Create {
         // Few inner znodes are ephemeral, or their subtrees would stay small.
         let is_inner = [NESTED, BRANCH, LIMITED].contains(&path);
-        let ephemeral_weight = if is_inner { 1 } else { 8 };
+        let ModeWeights {
+            persistent,
+            ephemeral,
+            reaped,
+        } = self.workload.mode_weights;
         let modes = [
-            (ModeKind::Persistent, 12),
-            (ModeKind::Ephemeral, ephemeral_weight),
-            (ModeKind::Container, 2),
-            (ModeKind::Ttl, 2),
+            (ModeKind::Persistent, persistent),
+            (ModeKind::Ephemeral, if is_inner { 1 } else { ephemeral }),
+            (ModeKind::Container, reaped),
+            (ModeKind::Ttl, reaped),
         ];
         let mode = match pick_weighted(&mut self.random, modes) {
             ModeKind::Persistent => Mode::Persistent,

@@ -1,0 +1,82 @@
+//! Checks that a running server keeps its newest snapshots, and the log that continues each of them. A restart falls
+//! back to these if a newer snapshot is damaged.
+//!
+//! A server may give up more if its disk is full, has failed or has damaged files, so such servers are not checked.
+
+use std::collections::BTreeMap;
+
+use super::Facts;
+use super::roles::Role;
+use crate::files::OnDisk;
+use crate::model::Zxid;
+use crate::network::{NodeId, contains};
+
+/// The snapshots and logs of all servers.
+#[derive(Debug, Default)]
+pub struct Retention {
+    disks: BTreeMap<NodeId, OnDisk>,
+    /// The lowest zxid after which each member was told to truncate its log. Later snapshots may be removed.
+    truncated_after: BTreeMap<NodeId, Zxid>,
+}
+
+impl Retention {
+    /// Records that the leader has told a member to truncate everything after `last`.
+    pub fn on_truncation(&mut self, member: NodeId, last: Zxid) {
+        let lowest = self.truncated_after.entry(member).or_insert(last);
+        *lowest = last.min(*lowest);
+    }
+
+    /// Records a change of a server's durable files.
+    ///
+    /// # Errors
+    /// If it has removed a snapshot or a part of the log that it must keep.
+    pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, facts: Facts<'_>) -> Result<(), String> {
+        let Some(before) = self.disks.insert(member, disk) else {
+            return Ok(());
+        };
+        let is_same_generation = disk.durable.epochs.generation == before.durable.epochs.generation;
+        if !is_same_generation || !must_retain(member, facts) {
+            return Ok(());
+        }
+
+        self.check_snapshots(member, before, disk)?;
+        check_log(member, before, disk)
+    }
+
+    fn check_snapshots(&self, member: NodeId, before: OnDisk, disk: OnDisk) -> Result<(), String> {
+        let truncated_after = self.truncated_after.get(&member).copied().unwrap_or(Zxid::MAX);
+        for snapshot in before.snapshots {
+            let is_replaced = disk.snapshots.iter().all(|newer| *newer > snapshot);
+            let may_be_removed = snapshot == 0 || is_replaced || snapshot > truncated_after;
+            if !may_be_removed && !disk.snapshots.contains(&snapshot) {
+                return Err(format!(
+                    "housekeeping: n{member} removes the snapshot {snapshot:#x}, and keeps only {:x?}",
+                    disk.snapshots
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Checks that a purge leaves the whole log after the oldest retained snapshot.
+fn check_log(member: NodeId, before: OnDisk, disk: OnDisk) -> Result<(), String> {
+    let (Some(old_begin), Some(begin)) = (before.log_begin, disk.log_begin) else {
+        return Ok(());
+    };
+    let oldest = disk.snapshots.into_iter().rfind(|snapshot| *snapshot != 0).unwrap_or(0);
+    if begin > old_begin && begin > oldest {
+        return Err(format!(
+            "housekeeping: n{member} purges its log up to {begin:#x}, but its oldest snapshot is {oldest:#x}"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns whether `member` is running, and has no reason to remove more than usual.
+fn must_retain(member: NodeId, facts: Facts<'_>) -> bool {
+    let Facts { now, rules, roles, .. } = facts;
+    let has_failed = contains(rules.plan.failed_disks(now), member);
+    let has_sound_disk = !rules.may_fill_disk && !has_failed && !rules.damages_files_of(member);
+    has_sound_disk && !rules.is_scripted && roles.current(member) != Role::Down
+}
