@@ -56,7 +56,7 @@ use roles::{Role, Roles};
 use rules::Rules;
 
 /// The interval at which the checks look for things that should have happened.
-const DEADLINE_INTERVAL: Micros = 200 * MILLI;
+const DEADLINE_INTERVAL: Micros = 50 * MILLI;
 
 /// All checks.
 pub struct Checks {
@@ -184,6 +184,7 @@ impl Checks {
             }
             CheckEvent::Contents(contents) => contents.check(node, &self.history)?,
             CheckEvent::Serving { position, epoch, leads } => self.on_serving(now, node, position, epoch, leads)?,
+            CheckEvent::FollowsSilentLeader => progress::check_silent_leader(node, self.facts(now))?,
             CheckEvent::Idle => self.roles.set(now, node, Role::Idle)?,
             CheckEvent::ReusesZxids(last) => self.history.forget_after(last)?,
             CheckEvent::Rewound(last) => self.rewind(now, last)?,
@@ -213,7 +214,7 @@ impl Checks {
             CheckEvent::Wiped => self.on_wiped(node),
             CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,
             CheckEvent::Logged(lines) => self.progress.count(now, node, Activity::LogLine, lines)?,
-            CheckEvent::LoggedError(text) => alarms::check(node, &text, &self.rules)?,
+            CheckEvent::LoggedError(text) => self.on_error(node, &text)?,
             CheckEvent::Proxied(conn, event) => {
                 let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
                 self.clients.on_proxy_event(node, conn, event, facts)?;
@@ -385,6 +386,14 @@ impl Checks {
         housekeeping::check_scrubbed(member, self.facts(now))?;
         self.chores.on_damage(member)?;
         self.quorums.on_damage(member);
+        Ok(())
+    }
+
+    fn on_error(&mut self, node: NodeId, text: &str) -> Result<(), String> {
+        alarms::check(node, text, &self.rules)?;
+        if text.contains(alarms::SCRUBBER_FINDING) {
+            self.chores.on_finding(node, &self.rules)?;
+        }
         Ok(())
     }
 

@@ -17,8 +17,10 @@ const MISTAKES: [&str; 6] = [
     "the leader's member list is invalid",
     "cannot decode the leader's snapshot",
 ];
+/// A part of the error with which the scrubber reports a damaged file.
+pub const SCRUBBER_FINDING: &str = "the scrubber found";
 /// Parts of the errors that report damaged files.
-const DAMAGE: [&str; 2] = ["the scrubber found", "falling back to the previous snapshot"];
+const DAMAGE: [&str; 2] = [SCRUBBER_FINDING, "falling back to the previous snapshot"];
 /// Parts of the errors that report a failed operation of the disk.
 const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rejected"];
 

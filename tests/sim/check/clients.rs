@@ -260,7 +260,13 @@ impl Clients {
                 Phase::Dialing => overdue::check_silent(stream.route, facts)?,
                 Phase::Handshake(attempt) => {
                     overdue::check_handshake(stream.route, attempt.sent_at, facts)?;
-                    overdue::check_overtaken(stream.route, attempt.sent_at, last_write_sent_at, facts)?;
+                    overdue::check_overtaken(
+                        stream.route,
+                        stream.route.dialed_at,
+                        attempt.sent_at,
+                        last_write_sent_at,
+                        facts,
+                    )?;
                 }
                 Phase::Served(connection) => {
                     connection.check_progress(facts)?;

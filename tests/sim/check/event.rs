@@ -47,6 +47,9 @@ pub enum CheckEvent {
         /// Whether it is the leader, or standalone.
         leads: bool,
     },
+    /// A learner stays in its term, although its leader has been silent for
+    /// [`silence_max`](super::progress::silence_max).
+    FollowsSilentLeader,
     /// A member stops serving clients.
     Idle,
     /// A standalone server has restarted with a log that ends at this zxid. It will use the later zxids again.
@@ -159,6 +162,8 @@ pub enum Chore {
     Repair,
     /// The server removes old snapshots, and the state that a leader's snapshot has replaced.
     Purge,
+    /// The server removes the log segments that no retained snapshot needs.
+    PurgeLog,
     /// The server writes a snapshot.
     Snapshot,
 }

@@ -44,6 +44,8 @@ pub struct Chores {
     /// The servers that have logged that they repaired their files, in a run that damages only one file. These servers
     /// must not find damage at a later start.
     healed: NodeSet,
+    /// The servers whose running scrubber has reported a damaged file.
+    has_finding: NodeSet,
 }
 
 impl Chores {
@@ -52,7 +54,9 @@ impl Chores {
         // A server retries failed work only after the next snapshot, or after a pause that is longer than a run. Work
         // therefore has no deadline on a disk that may be full or has failed.
         let may_have_to_wait = rules.may_fill_disk || contains(rules.plan.failed_disks(now), member);
-        if is_needed && !may_have_to_wait {
+        // If a damaged snapshot is set aside or deleted, its log stays until the next purge.
+        let may_keep_log = chore == Chore::PurgeLog && rules.damages_files_of(member);
+        if is_needed && !may_have_to_wait && !may_keep_log {
             self.due.entry((member, chore)).or_insert(now);
         } else {
             self.due.remove(&(member, chore));
@@ -92,7 +96,22 @@ impl Chores {
         // An unset `snapCount` is `usize::MAX`, which would overflow below.
         let snap_count = rules.snap_count.min(u32::MAX as usize);
         let txns_for_tree = (self.tree_bytes_max / TREE_BYTES_PER_TRANSACTION) as usize;
-        2 * snap_count + txns_for_tree
+        snap_count + txns_for_tree
+    }
+
+    /// Records that the scrubber of a server has reported a damaged file.
+    ///
+    /// # Errors
+    /// If it has reported one before, although the run damages only one file.
+    pub fn on_finding(&mut self, member: NodeId, rules: &Rules) -> Result<(), String> {
+        let is_repeated = contains(self.has_finding, member);
+        self.has_finding |= only(member);
+        if is_repeated && damages_one_file(rules) {
+            return Err(format!(
+                "scrubbing: n{member} reports damage twice, but only one file has any"
+            ));
+        }
+        Ok(())
     }
 
     /// Checks a server's claim that it has healed its files. The check applies only to runs that damage a single file.
@@ -119,6 +138,7 @@ impl Chores {
     /// so the member no longer counts as healed.
     pub fn on_truncation(&mut self, member: NodeId) {
         self.healed &= !only(member);
+        self.has_finding &= !only(member);
     }
 
     /// Checks a server that finds damage at its start.
@@ -137,6 +157,7 @@ impl Chores {
     /// Forgets the work of a server that has stopped.
     pub fn on_crash(&mut self, member: NodeId) {
         self.due.retain(|(server, _), _| *server != member);
+        self.has_finding &= !only(member);
     }
 
     /// Returns whether a repair is outstanding.
@@ -160,7 +181,7 @@ impl Chores {
             if facts.now > healthy_since.max(*since) + time_allowed(chore, facts.rules) {
                 let check = match chore {
                     Chore::Repair => "scrubbing",
-                    Chore::Purge | Chore::Snapshot => "housekeeping",
+                    Chore::Purge | Chore::PurgeLog | Chore::Snapshot => "housekeeping",
                 };
                 return Err(format!(
                     "{check}: the files of n{member} have needed {chore:?} since {}",
@@ -287,7 +308,7 @@ fn time_allowed(chore: Chore, rules: &Rules) -> Micros {
     match chore {
         Chore::Repair => repair_time(rules.timing.scrub_pause.unwrap_or(0)),
         Chore::Snapshot if rules.has_slow_work => SLOW_SNAPSHOT_TIME,
-        Chore::Purge | Chore::Snapshot => FILE_TIME,
+        Chore::Purge | Chore::PurgeLog | Chore::Snapshot => FILE_TIME,
     }
 }
 

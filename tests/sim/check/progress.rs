@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::quorums::Quorums;
-use super::rules::Rules;
+use super::rules::{Rules, Timing};
 use super::{Facts, ms};
 use crate::faults::lasting::BEGUN_BY;
 use crate::faults::{Fault, PlannedFault};
@@ -201,6 +201,37 @@ pub fn check_deposed(facts: Facts<'_>) -> Result<(), String> {
                 ms(since)
             ));
         }
+    }
+    Ok(())
+}
+
+/// Returns the time within which a learner must give up a silent leader.
+pub fn silence_max(timing: &Timing) -> Micros {
+    2 * timing.suspect_after
+}
+
+/// Checks a learner that stays in its term, although its leader has been silent for [`silence_max`].
+///
+/// # Errors
+/// Unless a fault of the learner or a stall of the leader explains that.
+pub fn check_silent_leader(learner: NodeId, facts: Facts<'_>) -> Result<(), String> {
+    let Facts { now, rules, roles, .. } = facts;
+    let since = now.saturating_sub(silence_max(&rules.timing));
+    let epoch = roles.steady_epoch(learner, since, now);
+    let Some(leader) = epoch.and_then(|epoch| roles.leader_of(epoch)) else {
+        return Ok(());
+    };
+    if rules.is_scripted || rules.is_overloaded || !rules.plan.is_undisturbed(only(learner), since, now) {
+        return Ok(());
+    }
+
+    // A stalled leader sends its heartbeats over the election port.
+    let is_no_stall = |fault: &Fault| !matches!(fault, Fault::Stall { .. });
+    if rules.plan.is_undisturbed_but(is_no_stall, only(leader), since, now) {
+        return Err(format!(
+            "heartbeats: n{learner} follows n{leader}, which has been silent since {}",
+            ms(since)
+        ));
     }
     Ok(())
 }

@@ -34,7 +34,7 @@ pub const LAYOUTS: [&str; 6] = [
     "replica+link+serve=0/log+serve=1",
 ];
 /// The relative frequency of each of the [`LAYOUTS`].
-const LAYOUT_WEIGHTS: [u32; 6] = [8, 4, 3, 1, 1, 1];
+const LAYOUT_WEIGHTS: [u32; 6] = [7, 3, 4, 1, 1, 2];
 
 /// The settings that are the same in every run with random faults.
 const SETTINGS: [&str; 13] = [

@@ -131,7 +131,7 @@ impl DamageStyle {
     pub fn of(profile: Profile, seed: u64) -> Option<DamageStyle> {
         let percent = match profile {
             Profile::Disks => 75,
-            Profile::Crashes | Profile::Chaos => 45,
+            Profile::Crashes | Profile::Chaos => 60,
             _ => 0,
         };
         // A separate generator keeps this choice independent of the seed's other choices.
@@ -142,8 +142,8 @@ impl DamageStyle {
 
         let styles = [
             (DamageStyle::Mixed, 6),
-            (DamageStyle::Scrubbed, 1),
-            (DamageStyle::Late, 4),
+            (DamageStyle::Scrubbed, 2),
+            (DamageStyle::Late, 5),
             (DamageStyle::Harmless, 2),
         ];
         Some(pick_weighted(random, styles))

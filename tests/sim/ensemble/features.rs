@@ -55,7 +55,7 @@ const VISITOR_PERCENT: usize = 70;
 const LOCKSTEP_PERCENT: usize = 35;
 /// The percentage of runs with a lull.
 const LULL_PERCENT: usize = 25;
-/// The duration of a lull, unless the fault phase ends earlier. It outlasts the longest wait that `progress` allows.
+/// The duration of a lull in a short run. It outlasts the longest wait that `progress` allows.
 const LULL: RandomDuration = RandomDuration {
     min: 1300 * MILLI,
     spread: 700 * MILLI,
@@ -137,9 +137,7 @@ pub fn draw(random: &mut Random, profile: Profile, params: &mut RunParams) {
     }
     draw_session_features(random, setup, *nodes);
     draw_client_limits(random, setup, *nodes);
-    if random.chance(LULL_PERCENT) {
-        draw_lull(random, *span, &mut setup.workload);
-    }
+    draw_lull(random, *span, &mut setup.workload);
     if random.chance(SYNC_BREAK_PERCENT) && !keeps_leader && profile != Profile::Calm {
         setup.sync_break_percent = random.pick(&[5, 20]);
     }
@@ -149,11 +147,17 @@ pub fn draw(random: &mut Random, profile: Profile, params: &mut RunParams) {
     draw_priorities(random, profile, setup);
 }
 
-/// Lets all clients rest for a part of the fault phase, which has the duration `span`.
-fn draw_lull(random: &mut Random, span: Micros, workload: &mut Workload) {
+/// In some runs, lets all clients rest for a part of the fault phase, which has the duration `span`.
+pub fn draw_lull(random: &mut Random, span: Micros, workload: &mut Workload) {
+    if !random.chance(LULL_PERCENT) {
+        return;
+    }
+
     // In the first half, the clients fill the tree and the log.
     let begin = random.micros_in(span / 2..span);
-    let end = begin + LULL.draw(random);
+    // In a long run, the lull outlasts the longest session timeout.
+    let duration = LULL.draw(random).max(span / 3);
+    let end = begin + duration;
     workload.lull = begin..end.min(span);
 }
 

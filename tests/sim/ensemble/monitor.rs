@@ -75,6 +75,8 @@ struct State {
     unanswered: BTreeSet<RequestKey>,
     is_serving: bool,
     is_looking: bool,
+    /// Whether the member led or followed after its last turn. During a handover, it serves without doing either.
+    is_in_term: bool,
     /// What was committed after the last turn, if the member was catching up then.
     caught_up_to: Option<ids::Zxid>,
     /// Whether clients wait for the next leader. They see every transaction that is applied meanwhile, so each of those
@@ -190,6 +192,11 @@ impl ServerMonitor {
         state.is_serving && state.has_led(state.epoch)
     }
 
+    /// Returns whether the server is in a term that another member leads.
+    pub fn follows(&self) -> bool {
+        self.state.borrow().is_in_term && !self.leads()
+    }
+
     /// Begins or ends [`Fault::CorruptTree`](crate::faults::Fault::CorruptTree).
     pub fn set_tree_corrupt(&self, is_corrupt: bool) {
         self.state.borrow_mut().is_tree_corrupt = is_corrupt;
@@ -288,14 +295,12 @@ impl ServerMonitor {
     /// Reports the member lists of a member that is in a term, if they or its tree have changed. Between two terms, it
     /// may apply a reconfig before it activates the list.
     fn report_lists(&self, state: &mut State, member: &Member) {
-        let peer = member.peer();
-        let (committed, proposed) = peer.electorate().versions();
+        let (committed, proposed) = member.peer().electorate().versions();
         let versions = ListVersions { committed, proposed };
-        let is_in_term = state.is_serving && peer.leader().is_some();
 
-        let current = is_in_term.then_some((versions, state.position));
+        let current = state.is_in_term.then_some((versions, state.position));
         let previous = std::mem::replace(&mut state.reported_lists, current);
-        if is_in_term && current != previous {
+        if state.is_in_term && current != previous {
             self.report(CheckEvent::UsesLists(versions));
         }
     }
@@ -320,6 +325,7 @@ impl ServerMonitor {
         }
 
         let Some(member) = replica.member() else { return };
+        state.follow_term(member);
         self.delay_rejoin(&mut state, member);
         state.check_leaves_term(member);
         state.check_has_tree(member);
@@ -392,6 +398,17 @@ impl State {
         assert!(
             !self.has_log_ended,
             "shutdown: an entry was sent to the log after its end"
+        );
+    }
+
+    /// Records whether the member is in a term, and checks that it begins none while it counts as damaged.
+    fn follow_term(&mut self, member: &Member) {
+        let was_in_term = self.is_in_term;
+        self.is_in_term = self.is_serving && member.peer().leader().is_some();
+        let begins_term = self.is_in_term && !was_in_term;
+        assert!(
+            !begins_term || !member.peer().is_damaged(),
+            "promises: a member serves, but still counts as damaged"
         );
     }
 

@@ -24,6 +24,7 @@ use super::program::{Program, Tap};
 use super::quorum_tap::{self, QuorumTap};
 use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, ServerBug, Setup, log_capture, remedy};
 use crate::check::event::{CheckEvent, Chore};
+use crate::check::progress::silence_max;
 use crate::faults::Fault;
 use crate::files::{FileReader, OnDisk};
 use crate::network::{NodeId, contains};
@@ -53,6 +54,10 @@ pub struct Server {
 struct ServerTap {
     monitor: Rc<ServerMonitor>,
     quorum_taps: BTreeMap<StreamId, QuorumTap>,
+    /// When bytes last arrived on one of those connections.
+    leader_heard_at: Micros,
+    /// The silence of a leader that the checks must learn of.
+    silence_max: Micros,
     earlier_version_percent: usize,
     files: FileReader,
     /// The state of the files at the last reading.
@@ -146,6 +151,7 @@ impl Server {
         if let Event::Bytes { conn, bytes } = &mut event
             && let Some(tap) = self.tap.quorum_taps.get_mut(conn)
         {
+            self.tap.leader_heard_at = context.world_time();
             tap.on_leader_bytes(bytes);
             if self.forges_reports {
                 bytes.extend(tap.forge_report().unwrap_or_default());
@@ -154,6 +160,7 @@ impl Server {
                 joining_conn = Some(*conn);
             }
         }
+        self.tap.report_silent_leader(context);
         self.program.deliver(event, context);
         self.run(context);
 
@@ -229,6 +236,8 @@ impl ServerTap {
         ServerTap {
             monitor,
             quorum_taps: BTreeMap::new(),
+            leader_heard_at: 0,
+            silence_max: silence_max(&setup.deployment.timing()),
             earlier_version_percent: setup.earlier_version_percent,
             files: FileReader::new(data_dir),
             on_disk: None,
@@ -238,6 +247,14 @@ impl ServerTap {
             count_at: 0,
             superfluous: None,
             has_unusual_files: false,
+        }
+    }
+
+    /// Reports that the server still follows its leader, if that one has been silent for too long.
+    fn report_silent_leader(&self, context: &mut Context<'_, Process>) {
+        let is_silent = context.world_time() > self.leader_heard_at + self.silence_max;
+        if is_silent && self.monitor.follows() {
+            context.report(Report::Check(CheckEvent::FollowsSilentLeader));
         }
     }
 
@@ -310,6 +327,14 @@ impl ServerTap {
         context.report(Report::Check(CheckEvent::Needs {
             chore: Chore::Purge,
             is_needed: needs_purge,
+        }));
+
+        let is_needed = self
+            .files
+            .has_superfluous_segment(context.disk().mem(), self.generation());
+        context.report(Report::Check(CheckEvent::Needs {
+            chore: Chore::PurgeLog,
+            is_needed,
         }));
     }
 }

@@ -115,7 +115,7 @@ impl Visitor {
         let pending_leak_sizes = match setup.deployment.service().watch_bytes {
             None => Vec::new(),
             // These watches stay below the limit, so the server must keep the connection.
-            Some(limit) if context.random().chance(TOLERATED_LEAK_PERCENT) => vec![limit * 2 / 3],
+            Some(limit) if context.random().chance(TOLERATED_LEAK_PERCENT) => vec![limit * 7 / 8],
             // These watches exceed the limit.
             Some(limit) => vec![2 * limit; LEAKS],
         };

@@ -1,11 +1,13 @@
 //! Damage to a server's snapshots, log and epochs.
 //!
 //! Invariant: a server can detect the damage, or does not need the damaged part. Damage to the last batches of a log
-//! looks like a write that a crash has interrupted, so these batches are lost only together with the whole log.
+//! looks like a write that a crash has interrupted, so these batches are lost only together with the whole log, or
+//! with the end of their file.
 //!
 //! A member that has never joined an ensemble is not damaged. Its data may exist nowhere else, so it would exit and
 //! leave the repair to the operator.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use storage::MemDisk;
@@ -75,6 +77,8 @@ pub enum Damage {
     },
     /// The segment before the newest one loses its last block.
     ShortenedRecentSegment,
+    /// The newest segment in use loses the second half of its batches, and everything after them.
+    ShortenedLastSegment,
     /// A snapshot or segment is deleted.
     DeletedFile {
         /// Selects the file.
@@ -116,19 +120,21 @@ enum Kind {
     DeletedFile,
     WrongSnapshots,
     ShortenedFile,
+    ShortenedLastSegment,
     DeletedLog,
 }
 
 impl Damage {
     /// Draws damage that a running server must survive, or any damage if the server `is_down`.
     pub fn draw(random: &mut Random, is_down: bool) -> Damage {
-        let deleted_log_weight = if is_down { 1 } else { 0 };
+        let down_weight = if is_down { 1 } else { 0 };
         let kinds = [
             (Kind::Scrubbable, 7),
             (Kind::DeletedFile, 2),
             (Kind::WrongSnapshots, 2),
             (Kind::ShortenedFile, 1),
-            (Kind::DeletedLog, deleted_log_weight),
+            (Kind::ShortenedLastSegment, 2 * down_weight),
+            (Kind::DeletedLog, down_weight),
         ];
 
         match pick_weighted(random, kinds) {
@@ -142,6 +148,7 @@ impl Damage {
             Kind::ShortenedFile => Damage::ShortenedFile {
                 file_choice: random.bits() as u16,
             },
+            Kind::ShortenedLastSegment => Damage::ShortenedLastSegment,
             Kind::DeletedLog => Damage::DeletedLog,
         }
     }
@@ -150,8 +157,8 @@ impl Damage {
     pub fn draw_scrubbable(random: &mut Random) -> Damage {
         let file_or_batch_choice = random.bits() as u16;
         let byte_choice = random.bits() as u32;
-        // Of nine cases, the first three kinds get two each.
-        match random.below(9) {
+        // Of eleven cases, the first three kinds get two each, and the last kind three.
+        match random.below(11) {
             0 | 1 => Damage::WrongByte {
                 file_choice: file_or_batch_choice,
                 byte_choice,
@@ -214,6 +221,7 @@ impl Damage {
             Damage::DeletedRecentSegment => delete(disk, recent_segment(disk)),
             Damage::ShortenedFile { file_choice } => shorten(disk, old_file(disk, file_choice), |len| len / 2),
             Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
+            Damage::ShortenedLastSegment => shorten_last_segment(disk),
             Damage::WrongSnapshots { byte_choice } => flip_in_each(disk, files_named(disk, "snapshot"), byte_choice),
             Damage::WrongByte {
                 file_choice,
@@ -281,6 +289,16 @@ fn shorten(disk: &MemDisk, path: Option<PathBuf>, new_len: impl Fn(usize) -> usi
     Vec::from_iter(path)
 }
 
+fn shorten_last_segment(disk: &MemDisk) -> Vec<PathBuf> {
+    let Some((path, batches)) = last_segment(disk) else {
+        return Vec::new();
+    };
+    let Some(middle) = batches.get(batches.len() / 2) else {
+        return Vec::new();
+    };
+    shorten(disk, Some(path), |_| middle.start)
+}
+
 fn delete(disk: &MemDisk, paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
     let paths = Vec::from_iter(paths);
     for path in &paths {
@@ -328,15 +346,19 @@ fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
     }
 }
 
-/// Selects a byte of a batch in the newest segment that is in use.
-fn recent_byte(disk: &MemDisk, batch_choice: u16, byte_choice: u32) -> Option<(PathBuf, usize)> {
+/// Returns the newest segment that is in use, and the position of each of its batches.
+fn last_segment(disk: &MemDisk) -> Option<(PathBuf, Vec<Range<usize>>)> {
     let with_batches = |path: PathBuf| {
         let bytes = disk.bytes(&path)?;
-        let batches: Vec<_> = Segment::open(&bytes)?.batches().collect();
+        let batches = Segment::open(&bytes)?.batches().collect();
         Some((path, batches))
     };
-    let (path, batches) = files_named(disk, "segment").into_iter().rev().find_map(with_batches)?;
+    files_named(disk, "segment").into_iter().rev().find_map(with_batches)
+}
 
+/// Selects a byte of a batch in the newest segment that is in use.
+fn recent_byte(disk: &MemDisk, batch_choice: u16, byte_choice: u32) -> Option<(PathBuf, usize)> {
+    let (path, batches) = last_segment(disk)?;
     let candidates = &batches[..batches.len().saturating_sub(TAIL_BATCHES)];
     if candidates.is_empty() {
         return None;

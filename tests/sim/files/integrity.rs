@@ -7,7 +7,7 @@ use storage::MemDisk;
 use storage::disk::BLOCK;
 
 use super::layout::{chunk, snapshot};
-use super::{FileReader, RETAINED_SNAPSHOTS, Segment, complete_snapshot, last_zxid_of_batch, u32_at};
+use super::{FileReader, RETAINED_SNAPSHOTS, Segment, complete_snapshot, last_zxid_of_batch, u32_at, zxid_in_name};
 use crate::model::Zxid;
 
 /// What recovery needs to know of a segment.
@@ -38,6 +38,25 @@ impl FileReader {
             return None;
         }
         snapshots.into_iter().min().map(str::to_owned)
+    }
+
+    /// Returns whether the oldest snapshot of this generation covers the whole of its oldest segment.
+    pub fn has_superfluous_segment(&self, disk: &MemDisk, generation: u64) -> bool {
+        let mut snapshots = Vec::new();
+        let mut segments = Vec::new();
+        for path in disk.paths() {
+            match self.name_in_generation(&path, generation) {
+                Some(name) if is_snapshot(name) => snapshots.extend(zxid_in_name(name)),
+                Some(name) if name.starts_with("segment.") => segments.push(path),
+                _ => {}
+            }
+        }
+
+        let (Some(oldest), Some(second)) = (snapshots.into_iter().min(), segments.get(1)) else {
+            return false;
+        };
+        let bytes = disk.bytes(second).expect("it was just listed");
+        Segment::open(&bytes).is_some_and(|second| second.previous_zxid() < oldest)
     }
 
     /// Returns whether this generation has a damaged snapshot, or damage or a gap in the part of the log that the newest

@@ -190,9 +190,9 @@ impl Connection {
     /// Returns what the final checks need of a connection that has ended. `lost_at` is when the server or the network
     /// ended it, or `None` if the client did.
     pub fn summary(&self, lost_at: Option<Micros>, record: &SessionRecord, rules: &Rules) -> Summary {
-        // A watch needs more memory than its path, so paths of three quarters of the limit may already exceed it.
+        // A watch needs more memory than its path, so paths of nine tenths of the limit may already exceed it.
         let watch_limit = rules.service.watch_bytes;
-        let may_exceed_limit = watch_limit.is_some_and(|limit| self.requested_watch_bytes > limit * 3 / 4);
+        let may_exceed_limit = watch_limit.is_some_and(|limit| self.requested_watch_bytes > limit * 9 / 10);
         let is_loss_expected = self.closing_since.is_some() || self.is_read_only || may_exceed_limit;
         Summary {
             route: self.route,
@@ -237,7 +237,7 @@ impl Connection {
             _ => {}
         }
         if request == Request::Close {
-            record.lifetime.allow_early_end();
+            record.lifetime.on_close_sent(facts.now);
         }
         self.requested_watch_bytes += long_watched_len(&request);
 
@@ -345,16 +345,16 @@ impl Connection {
         self.last_write_sent_at
     }
 
-    /// Checks that later writes have not overtaken the connection's oldest request, if that is a write. The newest
-    /// write that the member has executed was sent at the time `overtaken_at`.
+    /// Checks that later writes have not overtaken the connection's oldest request, if that is a write or a sync. The
+    /// newest write that the member has executed was sent at the time `overtaken_at`.
     ///
     /// # Errors
     /// If it has waited for too long.
     pub fn check_overtaken(&self, overtaken_at: Micros, facts: Facts<'_>) -> Result<(), String> {
         match self.pending.front() {
-            Some(oldest) if oldest.request.is_write() => {
+            Some(oldest) if oldest.request.is_write() || oldest.request.is_sync() => {
                 let since = oldest.sent_at.max(self.received_at);
-                overdue::check_overtaken(self.route, since, overtaken_at, facts)
+                overdue::check_overtaken(self.route, self.received_at, since, overtaken_at, facts)
             }
             _ => Ok(()),
         }
@@ -402,7 +402,8 @@ impl Connection {
         }
 
         let is_late = |since: Micros| now > since + WAIT_MAX + rules.round_trips(3);
-        let is_undisturbed = || rules.plan.is_undisturbed(self.route.nodes(), self.route.dialed_at, now);
+        // A fault can hide the end of the connection from the client, unless a frame has arrived since.
+        let is_undisturbed = || rules.plan.is_undisturbed(self.route.nodes(), self.received_at, now);
         if self.is_read_only {
             return is_late(since) && is_undisturbed();
         }

@@ -58,9 +58,13 @@ pub struct Lifetime {
     has_ended_locally: bool,
     /// Whether the client has used a proxy. A proxy renews the session whenever it moves the session to another member.
     is_proxied: bool,
-    /// Whether the session may end before its timeout. This is the case once its client or an operator has asked to
-    /// close it, or its client has tried to resume it after seeing a write that was never committed.
+    /// Whether the session may end at any time. This is the case once an operator has asked to close it, or its client
+    /// has tried to resume it after seeing a write that was never committed.
     may_end_early: bool,
+    /// When its client last asked to close it.
+    close_sent_at: Option<Micros>,
+    /// When its client first got it back after that request.
+    regained_at: Option<Micros>,
 }
 
 /// The range of the timeouts that a leader may apply.
@@ -119,6 +123,9 @@ impl Lifetime {
         self.on_requested(timeout);
         self.timeout = timeout;
         self.granted_at = sent_at;
+        if self.close_sent_at.is_some() {
+            self.regained_at.get_or_insert(facts.now);
+        }
         self.is_timeout_contested = is_contested;
         self.on_sent(route, facts);
         self.on_contact(Contact {
@@ -132,6 +139,12 @@ impl Lifetime {
     /// Records that a request is answered.
     pub fn on_contact(&mut self, contact: Contact) {
         self.contacts.push(contact);
+    }
+
+    /// Records that its client asks to close it.
+    pub fn on_close_sent(&mut self, now: Micros) {
+        self.close_sent_at = Some(now);
+        self.regained_at = None;
     }
 
     /// Records that its client's close has been answered.
@@ -152,7 +165,7 @@ impl Lifetime {
     /// Handles a committed transaction that opens or closes the session.
     ///
     /// # Errors
-    /// If it expires too early.
+    /// If it expires too early, or is closed by a connection that it has left.
     pub fn on_committed(&mut self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
         let session = entry.txn.stamp.session;
         let was_open = facts.history.entry(entry.prev).state.session(session).is_some();
@@ -165,7 +178,12 @@ impl Lifetime {
             }
             Change::CloseSession { is_requested } if was_open => {
                 self.close_zxid = Some(entry.zxid());
-                if !is_requested && !self.may_end_early {
+                if is_requested && self.is_close_late(entry, facts) {
+                    return Err(format!(
+                        "late write: session {session:#x} is closed by a connection that it has left"
+                    ));
+                }
+                if !is_requested && !self.may_be_closed() {
                     let checked = self.check_early(entry, facts);
                     checked.map_err(|problem| format!("expiry: session {session:#x} {problem}"))?;
                 }
@@ -232,7 +250,7 @@ impl Lifetime {
         let is_closing = self
             .closing_at
             .is_some_and(|closing_at| closing_at <= at + PROCESSING_TIME);
-        if self.may_end_early || is_closing {
+        if self.may_be_closed() || is_closing {
             return true;
         }
 
@@ -255,6 +273,18 @@ impl Lifetime {
             None => true,
         };
         self.may_have_ended_at(now, facts) || (may_wait_for_log && is_old)
+    }
+
+    /// Returns whether the session may end before its timeout.
+    fn may_be_closed(&self) -> bool {
+        self.may_end_early || self.close_sent_at.is_some()
+    }
+
+    /// Returns whether the leader has ordered the close in `entry` after it has let the client resume the session.
+    fn is_close_late(&self, entry: &Entry, facts: Facts<'_>) -> bool {
+        // With a full disk, the leader cannot log the resume.
+        let is_excused = self.may_end_early || self.is_proxied || facts.rules.may_fill_disk;
+        !is_excused && self.regained_at.is_some_and(|at| at < entry.proposal.at)
     }
 
     /// Returns whether a server may have had no contact for a whole timeout at the time `at`.

@@ -123,14 +123,21 @@ pub fn check_handshake(route: Route, sent_at: Micros, facts: Facts<'_>) -> Resul
     Ok(())
 }
 
-/// Checks a connection that has waited for the reply to a write or a handshake since the time `since`.
+/// Checks a connection that has waited for the reply to a write, a sync or a handshake since the time `since`. It was
+/// certainly open at the time `open_at`.
 ///
 /// The connection's member has executed another client's write, which was sent at the time `overtaken_at`. The member
 /// can therefore commit, whatever faults the other nodes have.
 ///
 /// # Errors
 /// If the member seems to have lost the request.
-pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts: Facts<'_>) -> Result<(), String> {
+pub fn check_overtaken(
+    route: Route,
+    open_at: Micros,
+    since: Micros,
+    overtaken_at: Micros,
+    facts: Facts<'_>,
+) -> Result<(), String> {
     let Facts { now, rules, roles, .. } = facts;
     let Some(member) = route.server else {
         return Ok(());
@@ -143,7 +150,7 @@ pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts:
     let is_late = overtaken_at > waiting_in_term_since + OVERTAKING_MAX + rules.round_trips(3);
     let is_slow_disk = |fault: &Fault| matches!(fault, Fault::SlowDisk { .. });
     let plan = &rules.plan;
-    if is_late && plan.is_undisturbed_but(is_slow_disk, route.nodes(), route.dialed_at, now) {
+    if is_late && plan.is_undisturbed_but(is_slow_disk, route.nodes(), open_at, now) {
         return Err(format!(
             "progress: n{member} executes later writes, but c{} has waited since {}",
             route.conn.0,

@@ -94,7 +94,7 @@ const NO_QUOTA: i32 = -1;
 
 /// The percentage of checks that expect a znode to be absent, if Keeper's extensions are in use.
 const ABSENCE_CHECK_PERCENT: usize = 50;
-/// The percentage of listings in a multiRead that list the parent of the chosen znode.
+/// The percentage of listings that list the parent of the chosen znode.
 const PARENT_LISTING_PERCENT: usize = 50;
 /// The percentage of sequential znodes that are made ephemeral. Containers always are.
 const EPHEMERAL_SEQUENTIAL_PERCENT: usize = 50;
@@ -337,7 +337,9 @@ impl Requests {
             Kind::Read if self.random.chance(EXISTS_PERCENT) => Request::one(&path, Action::Exists { watch }),
             Kind::Read => Request::one(&path, Action::GetData { watch }),
             Kind::List => {
-                let path = self.maybe_root(&path);
+                let (parent, _) = split(&path);
+                let lists_parent = self.random.chance(PARENT_LISTING_PERCENT);
+                let path = self.maybe_root(if lists_parent { parent } else { &path });
                 let form = self.list_form();
                 Request::one(path, Action::GetChildren { watch, form })
             }

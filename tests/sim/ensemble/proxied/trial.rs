@@ -94,6 +94,8 @@ impl ProxyTrial {
             self.draw_non_seamless(random, setup, &mut proxies);
         }
 
+        features::draw_lull(random, params.span, &mut setup.workload);
+
         if self.targets_skipped_sync(setup) {
             setup.deployment.is_standalone = false;
             setup.deployment.limits.result_buffer_bytes_max = RING_BYTES_MAX;
