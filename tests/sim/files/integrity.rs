@@ -19,8 +19,8 @@ struct SegmentState {
 }
 
 impl FileReader {
-    /// Returns the first file that the server should have removed: a file of an earlier generation, or the oldest
-    /// snapshot if there are too many.
+    /// Returns the first file that the server should have removed: a file of an earlier generation, the remains of an
+    /// interrupted snapshot that a later one has followed, or the oldest snapshot if there are too many.
     pub fn first_superfluous(&self, disk: &MemDisk, generation: u64) -> Option<String> {
         let paths = disk.paths();
         let names = |generation| {
@@ -34,6 +34,12 @@ impl FileReader {
         }
 
         let snapshots: Vec<&str> = names(generation).filter(|name| is_snapshot(name)).collect();
+        // The names are ordered like their zxids.
+        let is_abandoned = |name: &&str| name.starts_with("snapshot.") && !is_snapshot(name);
+        let is_followed = |name: &&str| snapshots.iter().any(|snapshot| snapshot > name);
+        if let Some(remains) = names(generation).filter(is_abandoned).find(is_followed) {
+            return Some(remains.to_owned());
+        }
         if snapshots.len() <= RETAINED_SNAPSHOTS {
             return None;
         }
