@@ -3,7 +3,8 @@
 use std::rc::Rc;
 
 use super::Checks;
-use super::event::{Adoption, Change, CheckEvent, Position, Promise, Txn};
+use super::alarms::SCRUBBER_FINDING;
+use super::event::{Adoption, Change, CheckEvent, ListVersions, Position, Promise, Txn};
 use super::members::MemberList;
 use super::rules::{Rules, Timing};
 use crate::faults::damage::Damage;
@@ -314,6 +315,64 @@ fn only_a_truncation_lowers_the_recorded_end() {
 
     assert_eq!(failed_check([proposed(), recorded(), truncation, lowered()]), None);
     assert_eq!(failed_check([proposed(), recorded(), lowered()]).unwrap(), "durability");
+}
+
+/// Reports a disk with these snapshots, and a log that begins after `log_begin`.
+fn retained_on_disk(snapshots: [Zxid; 3], log_begin: Zxid) -> (NodeId, CheckEvent) {
+    let CheckEvent::OnDisk(mut disk) = logged_on_disk(FIRST_ZXID) else {
+        unreachable!("it reports a disk")
+    };
+    disk.snapshots = snapshots;
+    disk.log_begin = Some(log_begin);
+    (LEADER, CheckEvent::OnDisk(disk))
+}
+
+#[test]
+fn a_purge_keeps_three_snapshots_and_their_log() {
+    let purge = |snapshots, log_begin| {
+        failed_check([
+            retained_on_disk([30, 20, 10], 10),
+            retained_on_disk(snapshots, log_begin),
+        ])
+    };
+    assert_eq!(purge([40, 30, 20], 20), None);
+    assert_eq!(purge([40, 30, 0], 20).unwrap(), "housekeeping");
+    assert_eq!(purge([40, 30, 20], 21).unwrap(), "housekeeping");
+}
+
+#[test]
+fn a_truncation_removes_only_later_snapshots() {
+    let truncate = |snapshots| {
+        failed_check([
+            retained_on_disk([30, 20, 10], 10),
+            (LEADER, CheckEvent::Truncates(20)),
+            retained_on_disk(snapshots, 10),
+        ])
+    };
+    assert_eq!(truncate([20, 10, 0]), None);
+    assert_eq!(truncate([10, 0, 0]).unwrap(), "housekeeping");
+}
+
+#[test]
+fn a_member_uses_the_list_that_it_has_applied() {
+    let uses = |committed| {
+        let mut events = commit_on(&[LEADER, FOLLOWER], Change::Members(members(&[1, 2])));
+        let versions = ListVersions {
+            committed,
+            proposed: None,
+        };
+        events.push((LEADER, CheckEvent::UsesLists(versions)));
+        failed_check(events)
+    };
+    assert_eq!(uses(FIRST_ZXID), None);
+    assert_eq!(uses(0).unwrap(), "member lists");
+}
+
+#[test]
+fn the_scrubber_reports_a_damaged_file_once() {
+    let finding = || CheckEvent::LoggedError(SCRUBBER_FINDING.to_owned());
+    assert!(check_damaged_member([finding()]).is_ok());
+    assert!(check_damaged_member([finding(), finding()]).is_err());
 }
 
 #[test]
