@@ -214,8 +214,8 @@ struct Machine<N: Node> {
     crash_in_turn: Option<PendingCrash>,
     /// The crash that happens `count` disk operations into the next critical update.
     crash_in_update: Option<PendingCrash>,
-    /// The crash that happens `count` disk operations into the next change of this kind.
-    crash_in_change: Option<(FileChange, PendingCrash)>,
+    /// The crashes that happen `count` disk operations into the next change of their kind. They outlast a process.
+    crashes_in_changes: Vec<(FileChange, PendingCrash)>,
     /// The index of the fault that waits for a truncation.
     truncation_fault: Option<usize>,
 }
@@ -248,7 +248,7 @@ impl<N: Node> Machine<N> {
             crash_at_operation: None,
             crash_in_turn: None,
             crash_in_update: None,
-            crash_in_change: None,
+            crashes_in_changes: Vec::new(),
             truncation_fault: None,
         }
     }

@@ -4,6 +4,7 @@
 //! A server may give up more if its disk is full, has failed or has damaged files, so such servers are not checked.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use super::Facts;
 use super::roles::Role;
@@ -15,15 +16,15 @@ use crate::network::{NodeId, contains};
 #[derive(Debug, Default)]
 pub struct Retention {
     disks: BTreeMap<NodeId, OnDisk>,
-    /// The lowest zxid after which each member was told to truncate its log. Later snapshots may be removed.
-    truncated_after: BTreeMap<NodeId, Zxid>,
+    /// The parts of their logs that members were told to truncate. The snapshots in these parts may be removed.
+    truncated: Vec<(NodeId, RangeInclusive<Zxid>)>,
 }
 
 impl Retention {
     /// Records that the leader has told a member to truncate everything after `last`.
     pub fn on_truncation(&mut self, member: NodeId, last: Zxid) {
-        let lowest = self.truncated_after.entry(member).or_insert(last);
-        *lowest = last.min(*lowest);
+        let log_end = self.disks.get(&member).map_or(0, |disk| disk.durable.last);
+        self.truncated.push((member, last + 1..=log_end));
     }
 
     /// Records a change of a server's durable files.
@@ -44,10 +45,13 @@ impl Retention {
     }
 
     fn check_snapshots(&self, member: NodeId, before: OnDisk, disk: OnDisk) -> Result<(), String> {
-        let truncated_after = self.truncated_after.get(&member).copied().unwrap_or(Zxid::MAX);
         for snapshot in before.snapshots {
             let is_replaced = disk.snapshots.iter().all(|newer| *newer > snapshot);
-            let may_be_removed = snapshot == 0 || is_replaced || snapshot > truncated_after;
+            let is_truncated = self
+                .truncated
+                .iter()
+                .any(|(node, part)| *node == member && part.contains(&snapshot));
+            let may_be_removed = snapshot == 0 || is_replaced || is_truncated;
             if !may_be_removed && !disk.snapshots.contains(&snapshot) {
                 return Err(format!(
                     "housekeeping: n{member} removes the snapshot {snapshot:#x}, and keeps only {:x?}",

@@ -2,11 +2,14 @@
 
 use std::rc::Rc;
 
-use super::Checks;
 use super::alarms::SCRUBBER_FINDING;
 use super::event::{Adoption, Change, CheckEvent, ListVersions, Position, Promise, Txn};
+use super::history::History;
 use super::members::MemberList;
+use super::progress::check_silent_leader;
+use super::roles::{Role, Roles};
 use super::rules::{Rules, Timing};
+use super::{Checks, Facts};
 use crate::faults::damage::Damage;
 use crate::faults::{Fault, FaultPlan, PlannedFault};
 use crate::files::{Epochs, OnDisk, RecordedEnd, Stored};
@@ -351,6 +354,46 @@ fn a_truncation_removes_only_later_snapshots() {
     };
     assert_eq!(truncate([20, 10, 0]), None);
     assert_eq!(truncate([10, 0, 0]).unwrap(), "housekeeping");
+
+    let later_purge = [
+        retained_on_disk([20, 10, 0], 10),
+        (LEADER, CheckEvent::Truncates(20)),
+        retained_on_disk([FIRST_ZXID + 1, 20, 10], 10),
+        retained_on_disk([20, 10, 0], 10),
+    ];
+    assert_eq!(failed_check(later_purge).unwrap(), "housekeeping");
+}
+
+#[test]
+fn only_a_stall_excuses_the_silence_of_a_leader() {
+    let follow_during = |fault| {
+        let timing = Timing {
+            suspect_after: SECOND,
+            sync_limit: 10 * SECOND,
+            ..Timing::default()
+        };
+        let plan = FaultPlan::new(vec![PlannedFault::new(SECOND, 4 * SECOND, fault)], 4 * SECOND);
+        let rules = Rules {
+            servers: 2,
+            timing,
+            plan,
+            ..Rules::default()
+        };
+        let mut roles = Roles::new(rules.servers);
+        for member in [LEADER, FOLLOWER] {
+            let leads = member == LEADER;
+            roles.set(START, member, Role::Serving { epoch: 1, leads }).unwrap();
+        }
+        check_silent_leader(FOLLOWER, Facts::new(3 * SECOND, &rules, &History::default(), &roles))
+    };
+    assert!(
+        follow_during(Fault::Stall {
+            node: LEADER,
+            role: "replica"
+        })
+        .is_ok()
+    );
+    assert!(follow_during(Fault::Pause { node: LEADER }).is_err());
 }
 
 #[test]

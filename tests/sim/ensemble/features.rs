@@ -55,7 +55,7 @@ const VISITOR_PERCENT: usize = 70;
 const LOCKSTEP_PERCENT: usize = 35;
 /// The percentage of runs with a lull.
 const LULL_PERCENT: usize = 25;
-/// The duration of a lull in a short run. It outlasts the longest wait that `progress` allows.
+/// The usual duration of a lull. It outlasts the longest wait that `progress` allows.
 const LULL: RandomDuration = RandomDuration {
     min: 1300 * MILLI,
     spread: 700 * MILLI,
@@ -153,10 +153,12 @@ pub fn draw_lull(random: &mut Random, span: Micros, workload: &mut Workload) {
         return;
     }
 
-    // In the first half, the clients fill the tree and the log.
-    let begin = random.micros_in(span / 2..span);
     // In a long run, the lull outlasts the longest session timeout.
     let duration = LULL.draw(random).max(span / 3);
+    // Before the lull, the clients fill the tree and the log. A short run therefore cuts the lull short.
+    let earliest = span / 3;
+    let latest = span.saturating_sub(duration).max(earliest);
+    let begin = random.micros_in(earliest..latest + 1);
     let end = begin + duration;
     workload.lull = begin..end.min(span);
 }

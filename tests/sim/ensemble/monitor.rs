@@ -325,7 +325,7 @@ impl ServerMonitor {
         }
 
         let Some(member) = replica.member() else { return };
-        state.follow_term(member);
+        state.check_new_term(member);
         self.delay_rejoin(&mut state, member);
         state.check_leaves_term(member);
         state.check_has_tree(member);
@@ -402,7 +402,7 @@ impl State {
     }
 
     /// Records whether the member is in a term, and checks that it begins none while it counts as damaged.
-    fn follow_term(&mut self, member: &Member) {
+    fn check_new_term(&mut self, member: &Member) {
         let was_in_term = self.is_in_term;
         self.is_in_term = self.is_serving && member.peer().leader().is_some();
         let begins_term = self.is_in_term && !was_in_term;

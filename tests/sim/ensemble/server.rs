@@ -72,6 +72,8 @@ struct ServerTap {
     count_at: Micros,
     /// The first file that was superfluous at the last count.
     superfluous: Option<String>,
+    /// The log segment that was superfluous at the last count.
+    superfluous_segment: Option<PathBuf>,
     /// Whether this event has left the files in a state that few restarts meet.
     has_unusual_files: bool,
 }
@@ -246,6 +248,7 @@ impl ServerTap {
             inspect_at: Some(0),
             count_at: 0,
             superfluous: None,
+            superfluous_segment: None,
             has_unusual_files: false,
         }
     }
@@ -329,9 +332,9 @@ impl ServerTap {
             is_needed: needs_purge,
         }));
 
-        let is_needed = self
-            .files
-            .has_superfluous_segment(context.disk().mem(), self.generation());
+        let segment = self.files.superfluous_segment(context.disk().mem(), self.generation());
+        let is_needed = segment.is_some() && segment == self.superfluous_segment;
+        self.superfluous_segment = segment;
         context.report(Report::Check(CheckEvent::Needs {
             chore: Chore::PurgeLog,
             is_needed,

@@ -3,6 +3,8 @@
 //! This module does not detect damage to the header of a batch, or to the trailer of a snapshot. It has no false
 //! positives: whatever it reports is damage.
 
+use std::path::PathBuf;
+
 use storage::MemDisk;
 use storage::disk::BLOCK;
 
@@ -46,8 +48,9 @@ impl FileReader {
         snapshots.into_iter().min().map(str::to_owned)
     }
 
-    /// Returns whether the oldest snapshot of this generation covers the whole of its oldest segment.
-    pub fn has_superfluous_segment(&self, disk: &MemDisk, generation: u64) -> bool {
+    /// Returns the oldest segment of this generation, if it ends before the oldest snapshot. A purge keeps the segment
+    /// with that snapshot's last transaction.
+    pub fn superfluous_segment(&self, disk: &MemDisk, generation: u64) -> Option<PathBuf> {
         let mut snapshots = Vec::new();
         let mut segments = Vec::new();
         for path in disk.paths() {
@@ -58,11 +61,10 @@ impl FileReader {
             }
         }
 
-        let (Some(oldest), Some(second)) = (snapshots.into_iter().min(), segments.get(1)) else {
-            return false;
-        };
-        let bytes = disk.bytes(second).expect("it was just listed");
-        Segment::open(&bytes).is_some_and(|second| second.previous_zxid() < oldest)
+        let oldest_snapshot = snapshots.into_iter().min()?;
+        let second = disk.bytes(segments.get(1)?).expect("it was just listed");
+        let end_of_first = Segment::open(&second)?.previous_zxid();
+        (end_of_first < oldest_snapshot).then(|| segments.swap_remove(0))
     }
 
     /// Returns whether this generation has a damaged snapshot, or damage or a gap in the part of the log that the newest

@@ -3,6 +3,7 @@
 use storage::MemDisk;
 
 use super::{CheckerInput, Node, NodeId, PendingCrash, Update, World};
+use crate::disk::FileChange;
 use crate::faults::{Crash, CrashPoint, Fault, Remedy};
 use crate::schedule::SECOND;
 
@@ -19,7 +20,7 @@ impl<N: Node> World<N> {
             }
             CrashPoint::Aimed(count) => machine.crash_in_update = Some(PendingCrash { fault, count }),
             CrashPoint::InChange(change, count) => {
-                machine.crash_in_change = Some((change, PendingCrash { fault, count }))
+                machine.crashes_in_changes.push((change, PendingCrash { fault, count }))
             }
             CrashPoint::InTruncation(_) => machine.truncation_fault = Some(fault),
         }
@@ -39,7 +40,7 @@ impl<N: Node> World<N> {
         machine.crash_at_operation.take_if(|crash| crash.fault == index);
         machine.crash_in_turn.take_if(|crash| crash.fault == index);
         machine.crash_in_update.take_if(|crash| crash.fault == index);
-        machine.crash_in_change.take_if(|(_, crash)| crash.fault == index);
+        machine.crashes_in_changes.retain(|(_, crash)| crash.fault != index);
         machine.truncation_fault.take_if(|fault| *fault == index);
     }
 
@@ -68,7 +69,9 @@ impl<N: Node> World<N> {
     pub(super) fn on_file_changes(&mut self, node: NodeId) {
         let machine = &mut self.machines[node];
         let changes = machine.disk.take_changes();
-        if let Some((_, crash)) = machine.crash_in_change.take_if(|(change, _)| changes.contains(change)) {
+        let is_started = |(change, _): &(FileChange, PendingCrash)| changes.contains(change);
+        if let Some(index) = machine.crashes_in_changes.iter().position(is_started) {
+            let (_, crash) = machine.crashes_in_changes.remove(index);
             machine.crash_after_operations(crash.fault, crash.count);
         }
     }
@@ -118,7 +121,6 @@ impl<N: Node> World<N> {
         machine.crash_in_turn = None;
         machine.crash_at_operation = None;
         machine.crash_in_update = None;
-        machine.crash_in_change = None;
 
         let are_files_changed = std::mem::take(&mut machine.are_files_changed);
         match how {

@@ -237,7 +237,7 @@ impl Connection {
             _ => {}
         }
         if request == Request::Close {
-            record.lifetime.on_close_sent(facts.now);
+            record.lifetime.on_close_sent();
         }
         self.requested_watch_bytes += long_watched_len(&request);
 

@@ -61,10 +61,17 @@ pub struct Lifetime {
     /// Whether the session may end at any time. This is the case once an operator has asked to close it, or its client
     /// has tried to resume it after seeing a write that was never committed.
     may_end_early: bool,
-    /// When its client last asked to close it.
-    close_sent_at: Option<Micros>,
-    /// When its client first got it back after that request.
-    regained_at: Option<Micros>,
+    close_request: CloseRequest,
+}
+
+/// The last request of a session's own client to close it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum CloseRequest {
+    #[default]
+    NotSent,
+    Sent,
+    /// The client has resumed the session afterwards, at this time.
+    Superseded(Micros),
 }
 
 /// The range of the timeouts that a leader may apply.
@@ -123,8 +130,8 @@ impl Lifetime {
         self.on_requested(timeout);
         self.timeout = timeout;
         self.granted_at = sent_at;
-        if self.close_sent_at.is_some() {
-            self.regained_at.get_or_insert(facts.now);
+        if self.close_request == CloseRequest::Sent {
+            self.close_request = CloseRequest::Superseded(facts.now);
         }
         self.is_timeout_contested = is_contested;
         self.on_sent(route, facts);
@@ -142,9 +149,8 @@ impl Lifetime {
     }
 
     /// Records that its client asks to close it.
-    pub fn on_close_sent(&mut self, now: Micros) {
-        self.close_sent_at = Some(now);
-        self.regained_at = None;
+    pub fn on_close_sent(&mut self) {
+        self.close_request = CloseRequest::Sent;
     }
 
     /// Records that its client's close has been answered.
@@ -277,14 +283,14 @@ impl Lifetime {
 
     /// Returns whether the session may end before its timeout.
     fn may_be_closed(&self) -> bool {
-        self.may_end_early || self.close_sent_at.is_some()
+        self.may_end_early || self.close_request != CloseRequest::NotSent
     }
 
     /// Returns whether the leader has ordered the close in `entry` after it has let the client resume the session.
     fn is_close_late(&self, entry: &Entry, facts: Facts<'_>) -> bool {
         // With a full disk, the leader cannot log the resume.
         let is_excused = self.may_end_early || self.is_proxied || facts.rules.may_fill_disk;
-        !is_excused && self.regained_at.is_some_and(|at| at < entry.proposal.at)
+        !is_excused && matches!(self.close_request, CloseRequest::Superseded(at) if at < entry.proposal.at)
     }
 
     /// Returns whether a server may have had no contact for a whole timeout at the time `at`.

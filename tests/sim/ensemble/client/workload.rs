@@ -81,7 +81,7 @@ pub struct Workload {
     pub reconnect_percent: usize,
     /// The percentage of connections that go to the same node as the previous one.
     pub return_percent: usize,
-    /// The time in which all clients only ping. Traffic would hide work that waits for the next request, and faults
+    /// The time in which clients mostly ping. Traffic would hide work that waits for the next request, and faults
     /// would never meet an idle ensemble.
     pub lull: Range<Micros>,
     /// The percentage of bursts that consist of writes to one znode and its parent.
