@@ -171,15 +171,16 @@ pub fn shrink(trial: &impl Trial, seed: u64) -> Failure {
     let check = failed_check(plan.clone());
 
     let mut plays = 0;
-    let mut index = plan.faults.len();
-    while index > 0 && plays < SHRINK_PLAYS_MAX {
-        index -= 1;
-        plays += 1;
-        let smaller = plan.without(index);
-        if failed_check(smaller.clone()) == check {
-            plan = smaller;
-            // Faults that were needed before may be removable now, so start over.
-            index = plan.faults.len();
+    // A fault that was needed may be removable once others are gone, so the passes repeat until one removes nothing.
+    let mut has_shrunk = true;
+    while std::mem::take(&mut has_shrunk) {
+        for index in (0..plan.faults.len()).rev().take(SHRINK_PLAYS_MAX - plays) {
+            plays += 1;
+            let smaller = plan.without(index);
+            if failed_check(smaller.clone()) == check {
+                plan = smaller;
+                has_shrunk = true;
+            }
         }
     }
 

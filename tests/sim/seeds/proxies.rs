@@ -66,7 +66,7 @@ fn a_repeated_write_is_found() {
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    let known_seed = 40;
+    let known_seed = 384;
     let checks = ["session order", "exactly once", "going back"];
     assert_is_found(ProxyBug::SkipsSync, Profile::Disks, known_seed, &checks);
 }
@@ -81,19 +81,19 @@ fn a_move_to_a_learner_waits_for_the_writes_of_its_session() {
 
 #[test]
 fn a_read_that_is_repeated_after_a_later_write_is_found() {
-    let known_seed = 2;
+    let known_seed = 1;
     assert_is_found(ProxyBug::RepeatsReads, Profile::Failovers, known_seed, &["going back"]);
 }
 
 #[test]
 fn the_lost_events_of_a_partly_delivered_transaction_are_found() {
-    let known_seed = 3;
+    let known_seed = 29;
     assert_is_found(ProxyBug::LosesEvents, Profile::Failovers, known_seed, &["lost event"]);
 }
 
 #[test]
 fn a_repeated_event_is_found() {
-    let known_seed = 3;
+    let known_seed = 1;
     assert_is_found(ProxyBug::RepeatsEvents, Profile::Rolling, known_seed, &["extra event"]);
 }
 
@@ -106,7 +106,7 @@ fn a_move_that_loses_an_identity_is_found() {
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    let known_seed = 105;
+    let known_seed = 140;
     assert_is_found(
         ProxyBug::BackdatesAuth,
         Profile::Failovers,
@@ -117,7 +117,7 @@ fn an_event_from_before_an_authentication_is_found() {
 
 #[test]
 fn taking_a_session_back_is_found() {
-    let known_seed = 1;
+    let known_seed = 3;
     let checks = ["seamless", "kept connections", "session order", "late write"];
     assert_is_found(ProxyBug::TakesSessionBack, Profile::Calm, known_seed, &checks);
 }

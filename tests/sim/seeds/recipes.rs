@@ -35,18 +35,18 @@ fn injected_bugs_are_detected() {
     let wrong_watch = ClientBug::Session(InjectedClientBug::WatchesTheParent);
     // Each case has the recipe, the injected bug, and a seed that is known to find it.
     let cases = [
-        (Recipe::Lock, blind_retry, 60),
+        (Recipe::Lock, blind_retry, 23),
         (Recipe::Lock, wrong_watch, 3),
         (Recipe::Lock, ClientBug::NoFencing, 37),
-        (Recipe::Election, blind_retry, 60),
+        (Recipe::Election, blind_retry, 23),
         (Recipe::Election, wrong_watch, 3),
-        (Recipe::Semaphore, blind_retry, 5),
+        (Recipe::Semaphore, blind_retry, 42),
         (Recipe::Counter, blind_retry, 3),
-        (Recipe::Queue, blind_retry, 2),
-        (Recipe::Topic, blind_retry, 5),
+        (Recipe::Queue, blind_retry, 3),
+        (Recipe::Topic, blind_retry, 3),
         (Recipe::Topic, wrong_watch, 1),
         (Recipe::Barrier, wrong_watch, 1),
-        (Recipe::Cache, ClientBug::TornRead, 7),
+        (Recipe::Cache, ClientBug::TornRead, 4),
         (Recipe::Candidate, blind_retry, 3),
     ];
 

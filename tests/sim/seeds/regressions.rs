@@ -217,3 +217,9 @@ fn faults_that_no_client_or_write_meets_are_no_violations() {
 fn a_former_leader_may_receive_its_own_proposals() {
     assert_passes(&KeeperTrial::new(Profile::Partitions, None), [871_262]);
 }
+
+/// The leader refused a session that had timed out, while its close still waited behind those of other sessions.
+#[test]
+fn a_session_may_be_refused_before_its_expiry_is_proposed() {
+    assert_passes(&KeeperTrial::new(Profile::Members, None), [1_416_774]);
+}

@@ -278,7 +278,9 @@ impl Lifetime {
             Some(opened_at) => now + self.tolerance(facts) >= opened_at + self.shortest_timeout(),
             None => true,
         };
-        self.may_have_ended_at(now, facts) || (may_wait_for_log && is_old)
+        // If many sessions expire together, the leader proposes their closes in several turns.
+        let may_await_close = self.may_have_timed_out_at(now, facts);
+        self.may_have_ended_at(now, facts) || may_await_close || (may_wait_for_log && is_old)
     }
 
     /// Returns whether the session may end before its timeout.

@@ -10,6 +10,7 @@ use support::random::Random;
 use super::bugs::ProxyBug;
 use super::{HEADER_PORT, ProxySetup};
 use crate::ensemble::checker::NoProtocolChecker;
+use crate::ensemble::client::requests::Kind;
 use crate::ensemble::client::workload::Focus;
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
 use crate::ensemble::{Process, Setup, features};
@@ -153,12 +154,15 @@ impl ProxyTrial {
         setup.preemption_percent = random.pick(&[0, 0, 10]);
         workload.late_auth_percent = workload.late_auth_percent.max(random.pick(&[0, 5, 20]));
         if self.bug == Some(ProxyBug::BackdatesAuth) {
-            // This bug has an effect only in a replay after a late auth packet.
+            // This bug has an effect only in a replay after a late auth packet, of an event that an ACL has hidden.
             ring_bytes = RING_BYTES_MAX;
-            proxies.break_percent = 10;
+            proxies.break_percent = 25;
             workload.concentrate(Focus::Access, random);
             workload.early_auth_percent = 0;
-            workload.late_auth_percent = 10;
+            workload.late_auth_percent = 20;
+            workload.acl_percent = 80;
+            workload.reconnect_percent = 8;
+            workload.request_weights[Kind::ChangeWatches as usize] = 40;
         }
 
         setup.deployment.limits.result_buffer_bytes_max = ring_bytes;
