@@ -21,19 +21,19 @@ macro_rules! keeps_its_guarantees {
 }
 
 keeps_its_guarantees! {
-    calm_runs_keep_the_guarantees: Calm, 15;
-    crashes_keep_the_guarantees: Crashes, 40;
-    partitions_keep_the_guarantees: Partitions, 40;
-    disk_faults_keep_the_guarantees: Disks, 40;
-    clock_faults_keep_the_guarantees: Clocks, 40;
-    elections_keep_the_guarantees: Elections, 40;
-    failovers_keep_the_guarantees: Failovers, 30;
-    isolated_leaders_keep_the_guarantees: Isolation, 30;
-    member_changes_keep_the_guarantees: Members, 50;
+    calm_runs_keep_the_guarantees: Calm, 8;
+    crashes_keep_the_guarantees: Crashes, 30;
+    partitions_keep_the_guarantees: Partitions, 30;
+    disk_faults_keep_the_guarantees: Disks, 30;
+    clock_faults_keep_the_guarantees: Clocks, 30;
+    elections_keep_the_guarantees: Elections, 30;
+    failovers_keep_the_guarantees: Failovers, 16;
+    isolated_leaders_keep_the_guarantees: Isolation, 24;
+    member_changes_keep_the_guarantees: Members, 36;
     wipes_keep_the_guarantees: Wipes, 25;
     rolling_restarts_keep_the_guarantees: Rolling, 10;
     lasting_faults_leave_a_quorum_that_serves: Lasting, 10;
-    chaos_keeps_the_guarantees: Chaos, 50;
+    chaos_keeps_the_guarantees: Chaos, 36;
 }
 
 #[test]

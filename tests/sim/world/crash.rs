@@ -20,7 +20,7 @@ impl<N: Node> World<N> {
             }
             CrashPoint::Aimed(count) => machine.crash_in_update = Some(PendingCrash { fault, count }),
             CrashPoint::InChange(change, count) => {
-                machine.crashes_in_changes.push((change, PendingCrash { fault, count }))
+                machine.crashes_in_changes.push((change, PendingCrash { fault, count }));
             }
             CrashPoint::InTruncation(_) => machine.truncation_fault = Some(fault),
         }
