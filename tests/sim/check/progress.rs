@@ -221,7 +221,7 @@ pub fn check_silent_leader(learner: NodeId, facts: Facts<'_>) -> Result<(), Stri
     let Some(leader) = epoch.and_then(|epoch| roles.leader_of(epoch)) else {
         return Ok(());
     };
-    if rules.is_scripted || rules.is_overloaded || !rules.plan.is_undisturbed(only(learner), since, now) {
+    if rules.is_overloaded || !rules.plan.is_undisturbed(only(learner), since, now) {
         return Ok(());
     }
 

@@ -56,8 +56,8 @@ struct ServerTap {
     quorum_taps: BTreeMap<StreamId, QuorumTap>,
     /// When bytes last arrived on one of those connections.
     leader_heard_at: Micros,
-    /// The silence of a leader that the checks must learn of.
-    silence_max: Micros,
+    /// The silence of a leader that the checks must learn of, or `None` if a script injects the faults.
+    silence_max: Option<Micros>,
     earlier_version_percent: usize,
     files: FileReader,
     /// The state of the files at the last reading.
@@ -239,7 +239,7 @@ impl ServerTap {
             monitor,
             quorum_taps: BTreeMap::new(),
             leader_heard_at: 0,
-            silence_max: silence_max(&setup.deployment.timing()),
+            silence_max: (!setup.is_scripted).then(|| silence_max(&setup.deployment.timing())),
             earlier_version_percent: setup.earlier_version_percent,
             files: FileReader::new(data_dir),
             on_disk: None,
@@ -255,7 +255,8 @@ impl ServerTap {
 
     /// Reports that the server still follows its leader, if that one has been silent for too long.
     fn report_silent_leader(&self, context: &mut Context<'_, Process>) {
-        let is_silent = context.world_time() > self.leader_heard_at + self.silence_max;
+        let silence = context.world_time() - self.leader_heard_at;
+        let is_silent = self.silence_max.is_some_and(|max| silence > max);
         if is_silent && self.monitor.follows() {
             context.report(Report::Check(CheckEvent::FollowsSilentLeader));
         }

@@ -137,13 +137,9 @@ fn a_follower_whose_leader_dies_during_a_snapshot_serves_again_within_two_second
 #[test]
 fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
     for_seeds(2, |seed| {
-        let (mut ensemble, leader) = start(seed);
+        let (mut ensemble, leader) = start(seed.with_log());
         leave_behind(&mut ensemble, leader, OBSERVER);
         let mut session = ensemble.session(leader);
-        let slow_disk = ensemble.inject(Fault::SlowDisk {
-            node: leader,
-            times: 256,
-        });
 
         for writes in 1.. {
             assert!(writes <= 2 * ZNODES, "no snapshot has become due");
@@ -152,12 +148,16 @@ fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
                 break;
             }
         }
-        // The snapshot in progress began before this write, so only a second snapshot can contain the write.
-        session.set("/n1", b"", ANY_VERSION).expect("it serves");
+        // The snapshot has just begun. It must still be in progress when the observer asks for the state.
+        let slow_disk = ensemble.inject(Fault::SlowDisk {
+            node: leader,
+            times: 2048,
+        });
         let last_zxid = ensemble.tree(leader, |tree| tree.last_zxid().to_u64());
 
         ensemble.spawn(&[OBSERVER]);
         assert_has_all_znodes(&ensemble, OBSERVER);
+        ensemble.assert_logged(leader, "abandoned a snapshot to send one to a learner");
         ensemble.lift(slow_disk);
         ensemble.run_for(2 * SECOND);
 
