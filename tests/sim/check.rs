@@ -11,6 +11,7 @@
 //! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
+//! - [`findings`]: a scrubber reports exactly the damaged files.
 //! - [`contents`] and [`housekeeping`]: whole trees match the model, and servers delete and repair what is due.
 //!
 //! Invariant: events arrive in the order of the simulation's true time, whatever the nodes' clocks show. Most rules are
@@ -20,6 +21,7 @@ pub mod alarms;
 pub mod clients;
 pub mod contents;
 pub mod event;
+pub mod findings;
 pub mod history;
 pub mod housekeeping;
 pub mod list_versions;
@@ -34,6 +36,7 @@ pub mod rules;
 #[cfg(test)]
 mod tests;
 
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use crate::faults::{Crash, Fault};
@@ -44,7 +47,8 @@ use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 use crate::world::Traffic;
 use clients::Clients;
-use event::{Adoption, CheckEvent, Position, Promise, Txn};
+use event::{Adoption, CheckEvent, Chore, Position, Promise, Txn};
+use findings::Findings;
 use history::{History, Proposal};
 use housekeeping::Chores;
 use log_ends::LogEnds;
@@ -69,6 +73,7 @@ pub struct Checks {
     retention: Retention,
     progress: Progress,
     chores: Chores,
+    findings: Findings,
     clients: Clients,
     /// When the deadlines are checked next.
     deadlines_at: Micros,
@@ -113,6 +118,7 @@ impl Checks {
             retention: Retention::default(),
             progress: Progress::default(),
             chores: Chores::default(),
+            findings: Findings::default(),
             clients: Clients::default(),
             deadlines_at: 0,
             has_ended: false,
@@ -135,7 +141,7 @@ impl Checks {
         self.quorums.stored(member).last
     }
 
-    /// Returns whether a server has yet to repair its files.
+    /// Returns whether a server has yet to report or repair its damaged files.
     pub fn awaits_repair(&self) -> bool {
         self.chores.has_repair()
     }
@@ -210,7 +216,7 @@ impl Checks {
             }
             CheckEvent::FoundDamage => self.on_damage(now, node)?,
             CheckEvent::Healed { needs_repair } => self.chores.on_healed(node, needs_repair, &self.rules)?,
-            CheckEvent::Needs { chore, is_needed } => self.chores.set(node, chore, is_needed, now, &self.rules),
+            CheckEvent::Needs { chore, is_needed } => self.on_inspection(now, node, chore, is_needed),
             CheckEvent::Wiped => self.on_wiped(node),
             CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,
             CheckEvent::Logged(lines) => self.progress.count(now, node, Activity::LogLine, lines)?,
@@ -248,6 +254,7 @@ impl Checks {
         self.roles.set(now, node, Role::Down).expect("any member may be down");
         self.history.on_crash(node);
         self.chores.on_crash(node);
+        self.findings.forget_reports(node);
         if how == Crash::Wiped {
             self.on_wiped(node);
         }
@@ -259,6 +266,11 @@ impl Checks {
         let planned = &mut self.rules.plan.faults[index];
         planned.fault = fault;
         planned.begin = now;
+    }
+
+    /// Records that a fault has changed or deleted these files of a server.
+    pub fn on_damaged(&mut self, member: NodeId, paths: &[PathBuf]) {
+        self.findings.on_damaged(member, paths);
     }
 
     /// Runs the checks that depend on what has happened later. Call it when the run is over.
@@ -356,6 +368,7 @@ impl Checks {
 
     fn on_truncation(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
         self.chores.on_truncation(member);
+        self.findings.on_truncation(member);
         self.log_ends.on_truncation(member, last);
         self.retention.on_truncation(member, last);
         self.promises.on_truncation(member, last)
@@ -389,10 +402,16 @@ impl Checks {
         Ok(())
     }
 
+    fn on_inspection(&mut self, now: Micros, member: NodeId, chore: Chore, is_needed: bool) {
+        let is_owed = chore != Chore::Report || self.findings.owes_report(member);
+        self.chores.set(member, chore, is_needed && is_owed, now, &self.rules);
+    }
+
     fn on_error(&mut self, node: NodeId, text: &str) -> Result<(), String> {
         alarms::check(node, text, &self.rules)?;
-        if text.contains(alarms::SCRUBBER_FINDING) {
-            self.chores.on_finding(node, &self.rules)?;
+        // The checks do not learn which files a script damages.
+        if text.contains(alarms::SCRUBBER_FINDING) && !self.rules.is_scripted {
+            self.findings.on_finding(node, text)?;
         }
         Ok(())
     }

@@ -283,6 +283,12 @@ impl<'a> Segment<'a> {
         std::iter::successors(self.batch_at(BLOCK), move |batch| self.batch_at(batch.end))
     }
 
+    /// Returns whether its last batch says that the log continues in the next segment.
+    pub fn is_closed(self) -> bool {
+        let closes = |last: Range<usize>| u32_at(&self.bytes[last], batch::FLAGS) == batch::CLOSES_SEGMENT;
+        self.batches().last().is_some_and(closes)
+    }
+
     fn id(self) -> SegmentId {
         SegmentId {
             salt: u64_at(self.bytes, segment::SALT),

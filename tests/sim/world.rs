@@ -20,6 +20,7 @@ mod turn;
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::hash::Hash;
+use std::path::PathBuf;
 
 use storage::MemDisk;
 use support::random::Random;
@@ -148,6 +149,9 @@ pub trait Checker<N: Node> {
 
     /// Called when the planned fault with this index has found its target, and has become `fault`.
     fn on_aimed(&mut self, _at: Micros, _index: usize, _fault: Fault) {}
+
+    /// Called when a planned fault has changed or deleted these files of a node.
+    fn on_damaged(&mut self, _node: NodeId, _paths: &[PathBuf]) {}
 
     /// Returns whether the run has reached its goal. Called only after the last fault has ended.
     fn is_done(&self) -> bool;
@@ -279,6 +283,7 @@ enum CheckerInput<N: Node> {
     Traffic(StreamId, Traffic),
     Crash(Crash),
     Aimed(usize, Fault),
+    Damaged(Vec<PathBuf>),
 }
 
 impl<N: Node> World<N> {
@@ -354,6 +359,7 @@ impl<N: Node> World<N> {
                 CheckerInput::Traffic(conn, traffic) => checker.on_traffic(self.schedule.now(), node, conn, traffic)?,
                 CheckerInput::Crash(how) => checker.on_crash(self.schedule.now(), node, how),
                 CheckerInput::Aimed(index, fault) => checker.on_aimed(self.schedule.now(), index, fault),
+                CheckerInput::Damaged(paths) => checker.on_damaged(node, &paths),
             }
         }
         Ok(())

@@ -158,6 +158,8 @@ pub struct Adoption {
 /// Work that a server does on its files by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Chore {
+    /// The scrubber reports a damaged file, even one that a restart would not read.
+    Report,
     /// The scrubber replaces damaged files that a restart would read.
     Repair,
     /// The server removes old snapshots, and the state that a leader's snapshot has replaced.

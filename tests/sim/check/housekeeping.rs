@@ -44,8 +44,6 @@ pub struct Chores {
     /// The servers that have logged that they repaired their files, in a run that damages only one file. These servers
     /// must not find damage at a later start.
     healed: NodeSet,
-    /// The servers whose running scrubber has reported a damaged file.
-    has_finding: NodeSet,
 }
 
 impl Chores {
@@ -99,21 +97,6 @@ impl Chores {
         snap_count + txns_for_tree
     }
 
-    /// Records that the scrubber of a server has reported a damaged file.
-    ///
-    /// # Errors
-    /// If it has reported one before, although the run damages only one file.
-    pub fn on_finding(&mut self, member: NodeId, rules: &Rules) -> Result<(), String> {
-        let is_repeated = contains(self.has_finding, member);
-        self.has_finding |= only(member);
-        if is_repeated && damages_one_file(rules) {
-            return Err(format!(
-                "scrubbing: n{member} reports damage twice, but only one file has any"
-            ));
-        }
-        Ok(())
-    }
-
     /// Checks a server's claim that it has healed its files. The check applies only to runs that damage a single file.
     /// In other runs, the server may not have found all damage yet.
     ///
@@ -138,7 +121,6 @@ impl Chores {
     /// so the member no longer counts as healed.
     pub fn on_truncation(&mut self, member: NodeId) {
         self.healed &= !only(member);
-        self.has_finding &= !only(member);
     }
 
     /// Checks a server that finds damage at its start.
@@ -157,12 +139,13 @@ impl Chores {
     /// Forgets the work of a server that has stopped.
     pub fn on_crash(&mut self, member: NodeId) {
         self.due.retain(|(server, _), _| *server != member);
-        self.has_finding &= !only(member);
     }
 
-    /// Returns whether a repair is outstanding.
+    /// Returns whether a scrubber has work outstanding.
     pub fn has_repair(&self) -> bool {
-        self.due.keys().any(|(_, chore)| *chore == Chore::Repair)
+        self.due
+            .keys()
+            .any(|(_, chore)| matches!(chore, Chore::Report | Chore::Repair))
     }
 
     /// Checks that no work is overdue.
@@ -180,7 +163,7 @@ impl Chores {
             }
             if facts.now > healthy_since.max(*since) + time_allowed(chore, facts.rules) {
                 let check = match chore {
-                    Chore::Repair => "scrubbing",
+                    Chore::Report | Chore::Repair => "scrubbing",
                     Chore::Purge | Chore::PurgeLog | Chore::Snapshot => "housekeeping",
                 };
                 return Err(format!(
@@ -306,7 +289,7 @@ pub fn check_scrubbed(member: NodeId, facts: Facts<'_>) -> Result<(), String> {
 /// Returns the time within which a healthy server must finish a chore.
 fn time_allowed(chore: Chore, rules: &Rules) -> Micros {
     match chore {
-        Chore::Repair => repair_time(rules.timing.scrub_pause.unwrap_or(0)),
+        Chore::Report | Chore::Repair => repair_time(rules.timing.scrub_pause.unwrap_or(0)),
         Chore::Snapshot if rules.has_slow_work => SLOW_SNAPSHOT_TIME,
         Chore::Purge | Chore::PurgeLog | Chore::Snapshot => FILE_TIME,
     }

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use super::alarms::SCRUBBER_FINDING;
 use super::event::{Adoption, Change, CheckEvent, ListVersions, Position, Promise, Txn};
 use super::history::History;
 use super::members::MemberList;
@@ -409,13 +408,6 @@ fn a_member_uses_the_list_that_it_has_applied() {
     };
     assert_eq!(uses(FIRST_ZXID), None);
     assert_eq!(uses(0).unwrap(), "member lists");
-}
-
-#[test]
-fn the_scrubber_reports_a_damaged_file_once() {
-    let finding = || CheckEvent::LoggedError(SCRUBBER_FINDING.to_owned());
-    assert!(check_damaged_member([finding()]).is_ok());
-    assert!(check_damaged_member([finding(), finding()]).is_err());
 }
 
 #[test]

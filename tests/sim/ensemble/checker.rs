@@ -1,6 +1,7 @@
 //! Passes the nodes' reports and traffic to the checks, decides when a run is complete, and checks its end.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use super::server::Server;
 use super::{Process, Report, Setup, convert};
@@ -184,6 +185,10 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
 
     fn on_aimed(&mut self, at: Micros, index: usize, fault: Fault) {
         self.checks.on_aimed(at, index, fault);
+    }
+
+    fn on_damaged(&mut self, node: NodeId, paths: &[PathBuf]) {
+        self.checks.on_damaged(node, paths);
     }
 
     fn is_done(&self) -> bool {

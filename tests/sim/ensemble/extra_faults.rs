@@ -200,7 +200,7 @@ impl DamageStyle {
         }
     }
 
-    /// Damages a file of `node` once, and keeps the server down meanwhile if the style requires that.
+    /// Damages the files of `node` once, and keeps the server down meanwhile if the style requires that.
     fn damage_once(self, random: &mut Random, node: NodeId, plan: &mut FaultPlan, params: &RunParams) {
         // The damage spares the first third of the fault phase, so that there are snapshots and old segments.
         let earliest = params.span / 3;
@@ -216,10 +216,10 @@ impl DamageStyle {
             DamageStyle::Harmless => true,
         };
 
-        let damage = match self {
-            DamageStyle::Mixed => Damage::draw(random, is_down),
-            DamageStyle::Scrubbed | DamageStyle::Late => Damage::draw_scrubbable(random),
-            DamageStyle::Harmless => Damage::draw_harmless(random),
+        let damages = match self {
+            DamageStyle::Mixed => vec![Damage::draw(random, is_down)],
+            DamageStyle::Scrubbed | DamageStyle::Late => vec![Damage::draw_scrubbable(random)],
+            DamageStyle::Harmless => Damage::draw_harmless(random).to_vec(),
         };
 
         if is_down {
@@ -227,8 +227,10 @@ impl DamageStyle {
             let restarts_at = begin + random.micros_up_to(downtime_after_damage_max(params));
             plan.add(killed_at, restarts_at, Fault::crash(node, Crash::Process));
         }
-        // Damage is instantaneous, but every planned fault must end after it begins.
-        plan.add(begin, begin + 1, Fault::Damage { node, damage });
+        for damage in damages {
+            // Damage is instantaneous, but every planned fault must end after it begins.
+            plan.add(begin, begin + 1, Fault::Damage { node, damage });
+        }
         if self == DamageStyle::Mixed && random.chance(DELAYED_HEALING_PERCENT) {
             delay_healing(random, node, begin, plan, params);
         }

@@ -26,6 +26,7 @@ use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, ServerBug, Setup, log_capt
 use crate::check::event::{CheckEvent, Chore};
 use crate::check::progress::silence_max;
 use crate::faults::Fault;
+use crate::files::integrity::Integrity;
 use crate::files::{FileReader, OnDisk};
 use crate::network::{NodeId, contains};
 use crate::schedule::{MILLI, Micros};
@@ -295,12 +296,11 @@ impl ServerTap {
             return;
         }
 
-        let needs_repair = self.files.needs_repair(context.disk().mem(), self.generation());
-        self.inspect_at = needs_repair.then_some(now + INSPECTION_INTERVAL);
-        context.report(Report::Check(CheckEvent::Needs {
-            chore: Chore::Repair,
-            is_needed: needs_repair,
-        }));
+        let integrity = self.files.integrity(context.disk().mem(), self.generation());
+        let has_damage = integrity != Integrity::Intact;
+        self.inspect_at = has_damage.then_some(now + INSPECTION_INTERVAL);
+        report_need(Chore::Report, has_damage, context);
+        report_need(Chore::Repair, integrity == Integrity::NeedsRepair, context);
     }
 
     /// Reports whether damage remains, if the scrubber has just logged that it is healed.
@@ -310,7 +310,8 @@ impl ServerTap {
             return;
         }
 
-        let needs_repair = self.files.needs_repair(context.disk().mem(), self.generation());
+        let integrity = self.files.integrity(context.disk().mem(), self.generation());
+        let needs_repair = integrity == Integrity::NeedsRepair;
         context.report(Report::Check(CheckEvent::Healed { needs_repair }));
         self.has_unusual_files = true;
     }
@@ -328,19 +329,17 @@ impl ServerTap {
         // only if the same file is found twice.
         let needs_purge = superfluous.is_some() && superfluous == self.superfluous;
         self.superfluous = superfluous;
-        context.report(Report::Check(CheckEvent::Needs {
-            chore: Chore::Purge,
-            is_needed: needs_purge,
-        }));
+        report_need(Chore::Purge, needs_purge, context);
 
         let segment = self.files.superfluous_segment(context.disk().mem(), self.generation());
         let is_needed = segment.is_some() && segment == self.superfluous_segment;
         self.superfluous_segment = segment;
-        context.report(Report::Check(CheckEvent::Needs {
-            chore: Chore::PurgeLog,
-            is_needed,
-        }));
+        report_need(Chore::PurgeLog, is_needed, context);
     }
+}
+
+fn report_need(chore: Chore, is_needed: bool, context: &mut Context<'_, Process>) {
+    context.report(Report::Check(CheckEvent::Needs { chore, is_needed }));
 }
 
 impl Tap for ServerTap {

@@ -1,8 +1,8 @@
 //! Damage to a server's snapshots, log and epochs.
 //!
 //! Invariant: a server can detect the damage, or does not need the damaged part. Damage to the last batches of a log
-//! looks like a write that a crash has interrupted, so these batches are lost only together with the whole log, or
-//! with the end of their file.
+//! looks like a write that a crash has interrupted, so these batches are lost only together with their file, or
+//! with the end of that file.
 //!
 //! A member that has never joined an ensemble is not damaged. Its data may exist nowhere else, so it would exit and
 //! leave the repair to the operator.
@@ -30,8 +30,6 @@ const ANY_BYTE_PERIOD: u32 = 5;
 
 /// The bits that are inverted in a damaged byte.
 const FLIPPED_BITS: u8 = 0x55;
-/// The percentage of harmless damage that hits the epochs instead of a snapshot.
-const SLOT_PERCENT: usize = 30;
 
 /// A kind of damage.
 ///
@@ -86,6 +84,8 @@ pub enum Damage {
     },
     /// The segment before the newest one is deleted.
     DeletedRecentSegment,
+    /// The newest segment in use is deleted, if the one before it shows that it has existed.
+    DeletedLastSegment,
     /// All segments are deleted.
     DeletedLog,
 }
@@ -121,6 +121,7 @@ enum Kind {
     WrongSnapshots,
     ShortenedFile,
     ShortenedLastSegment,
+    DeletedLastSegment,
     DeletedLog,
 }
 
@@ -134,6 +135,7 @@ impl Damage {
             (Kind::WrongSnapshots, 2),
             (Kind::ShortenedFile, 1),
             (Kind::ShortenedLastSegment, 2 * down_weight),
+            (Kind::DeletedLastSegment, 2 * down_weight),
             (Kind::DeletedLog, down_weight),
         ];
 
@@ -149,6 +151,7 @@ impl Damage {
                 file_choice: random.bits() as u16,
             },
             Kind::ShortenedLastSegment => Damage::ShortenedLastSegment,
+            Kind::DeletedLastSegment => Damage::DeletedLastSegment,
             Kind::DeletedLog => Damage::DeletedLog,
         }
     }
@@ -174,15 +177,11 @@ impl Damage {
         }
     }
 
-    /// Draws damage that [is harmless](Damage::is_harmless).
-    pub fn draw_harmless(random: &mut Random) -> Damage {
-        if random.chance(SLOT_PERCENT) {
-            Damage::WrongSlot(Slot::draw(random))
-        } else {
-            Damage::WrongNewestSnapshot {
-                byte_choice: random.bits() as u32,
-            }
-        }
+    /// Draws damage to a snapshot and to the epochs. Together, they are still [harmless](Damage::is_harmless).
+    pub fn draw_harmless(random: &mut Random) -> [Damage; 2] {
+        let byte_choice = random.bits() as u32;
+        let slot = Slot::draw(random);
+        [Damage::WrongNewestSnapshot { byte_choice }, Damage::WrongSlot(slot)]
     }
 
     /// Returns whether the damage hits only redundant data, so that the server's next start recovers everything.
@@ -219,6 +218,7 @@ impl Damage {
             Damage::DeletedLog => delete(disk, files_named(disk, "segment")),
             Damage::DeletedFile { file_choice } => delete(disk, old_file(disk, file_choice)),
             Damage::DeletedRecentSegment => delete(disk, recent_segment(disk)),
+            Damage::DeletedLastSegment => delete(disk, announced_segment(disk)),
             Damage::ShortenedFile { file_choice } => shorten(disk, old_file(disk, file_choice), |len| len / 2),
             Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
             Damage::ShortenedLastSegment => shorten_last_segment(disk),
@@ -335,6 +335,15 @@ fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
 
     let (previous, _) = in_use.next()?;
     Some(previous)
+}
+
+/// Selects the newest segment in use, if the one before it ends with the flag that the log continues.
+fn announced_segment(disk: &MemDisk) -> Option<PathBuf> {
+    let (newest, _) = last_segment(disk)?;
+    let is_earlier = |path: &PathBuf| path.parent() == newest.parent() && *path < newest;
+    let previous = files_named(disk, "segment").into_iter().rfind(is_earlier)?;
+    let bytes = disk.bytes(&previous)?;
+    Segment::open(&bytes)?.is_closed().then_some(newest)
 }
 
 /// Selects the newest snapshot, if its directory has an older one. The older one can replace it, because the log is

@@ -12,6 +12,17 @@ use super::layout::{chunk, snapshot};
 use super::{FileReader, RETAINED_SNAPSHOTS, Segment, complete_snapshot, last_zxid_of_batch, u32_at, zxid_in_name};
 use crate::model::Zxid;
 
+/// The state of a server's snapshots and log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Integrity {
+    /// No damage was found.
+    Intact,
+    /// The log has damage or a gap, but only in the part that the newest snapshot covers.
+    HasCoveredDamage,
+    /// A snapshot is damaged, or the part of the log that a restart reads.
+    NeedsRepair,
+}
+
 /// What recovery needs to know of a segment.
 struct SegmentState {
     previous_zxid: Zxid,
@@ -67,9 +78,8 @@ impl FileReader {
         (end_of_first < oldest_snapshot).then(|| segments.swap_remove(0))
     }
 
-    /// Returns whether this generation has a damaged snapshot, or damage or a gap in the part of the log that the newest
-    /// snapshot does not cover.
-    pub fn needs_repair(&self, disk: &MemDisk, generation: u64) -> bool {
+    /// Returns the worst damage in the files of this generation.
+    pub fn integrity(&self, disk: &MemDisk, generation: u64) -> Integrity {
         let mut newest = 0;
         let mut segments = Vec::new();
         for path in disk.paths() {
@@ -79,7 +89,7 @@ impl FileReader {
             let bytes = disk.bytes(&path).expect("it was just listed");
             if is_snapshot(name) {
                 let Some(zxid) = intact_snapshot(name, &bytes) else {
-                    return true;
+                    return Integrity::NeedsRepair;
                 };
                 newest = newest.max(zxid);
             } else if name.starts_with("segment.")
@@ -94,13 +104,18 @@ impl FileReader {
         }
 
         // Recovery starts with the last segment that begins at or before the newest snapshot.
-        let Some(first) = segments.iter().rposition(|segment| segment.previous_zxid <= newest) else {
-            return false;
-        };
-        let needed = &segments[first..];
-        let has_gap = |pair: &[SegmentState]| pair[0].last_zxid.is_some_and(|last| last < pair[1].previous_zxid);
-        needed.iter().any(|segment| !segment.is_intact) || needed.windows(2).any(has_gap)
+        match segments.iter().rposition(|segment| segment.previous_zxid <= newest) {
+            Some(first) if has_damage(&segments[first..]) => Integrity::NeedsRepair,
+            Some(_) if has_damage(&segments) => Integrity::HasCoveredDamage,
+            _ => Integrity::Intact,
+        }
     }
+}
+
+/// Returns whether one of these consecutive segments is damaged, or one is missing between them.
+fn has_damage(segments: &[SegmentState]) -> bool {
+    let has_gap = |pair: &[SegmentState]| pair[0].last_zxid.is_some_and(|last| last < pair[1].previous_zxid);
+    segments.iter().any(|segment| !segment.is_intact) || segments.windows(2).any(has_gap)
 }
 
 /// Returns whether a file has the name of a complete snapshot.

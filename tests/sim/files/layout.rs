@@ -18,7 +18,10 @@ pub(super) mod batch {
     pub const LAST_CRC: usize = 44;
     pub const RECORDS_LEN: usize = 48;
     pub const RECORD_COUNT: usize = 52;
+    pub const FLAGS: usize = 56;
     pub const HEADER_LEN: usize = 64;
+    /// The value of the flags in the batch after which the log continues in the next segment.
+    pub const CLOSES_SEGMENT: u32 = 1;
 }
 
 /// A record of the log.

@@ -117,6 +117,7 @@ impl<N: Node> World<N> {
             Fault::Damage { node, damage } => {
                 let files = self.machines[node].change_files(|disk| damage.apply_or_substitute(disk, &mut self.random));
                 self.note(node, || format!("damaged {files:?}"));
+                self.checker_inputs.push_back((node, CheckerInput::Damaged(files)));
                 self.notify_fault_begins(node, &fault);
             }
             Fault::Disaster { servers, remedy } => self.disaster_begins(servers, remedy),
