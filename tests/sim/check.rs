@@ -399,6 +399,7 @@ impl Checks {
         housekeeping::check_scrubbed(member, self.facts(now))?;
         self.chores.on_damage(member)?;
         self.quorums.on_damage(member);
+        self.promises.on_damage(member);
         Ok(())
     }
 

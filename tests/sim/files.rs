@@ -273,6 +273,9 @@ struct SegmentId {
 }
 
 impl<'a> Segment<'a> {
+    /// The offset of the checksum in a segment's header.
+    pub const CHECKSUM_AT: usize = segment::CRC;
+
     /// Returns `None` unless `bytes` start with a segment's header.
     pub fn open(bytes: &'a [u8]) -> Option<Segment<'a>> {
         (bytes.len() >= BLOCK && bytes.starts_with(b"ringklog")).then_some(Segment { bytes })

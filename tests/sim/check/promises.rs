@@ -56,6 +56,8 @@ struct MemberPromises {
     generations: u64,
     /// A logged member list that is not durable yet.
     logged_members: Option<LoggedMembers>,
+    /// Whether the member has found damage at its last start, and has not begun to adopt an epoch since.
+    is_damaged: bool,
 }
 
 #[derive(Debug)]
@@ -170,7 +172,8 @@ impl Promises {
     /// Records that a member promises to reject the leaders of older epochs.
     ///
     /// # Errors
-    /// If it has promised a later epoch, or if its disk lacks the promise or the history that it reports.
+    /// If it has promised a later epoch, if its disk lacks the promise or the history that it reports, or if it is
+    /// damaged and lets the leader count the promise.
     pub fn on_promise(&mut self, member: NodeId, promise: Promise, history: &History) -> Result<(), String> {
         let Promise { epoch, last, .. } = promise;
         let known_committed = self.known_committed(member, promise);
@@ -179,6 +182,12 @@ impl Promises {
             return Err(format!(
                 "promises: n{member} accepts epoch {epoch} after promising epoch {}",
                 promises.promised
+            ));
+        }
+
+        if promises.is_damaged && promise.is_new {
+            return Err(format!(
+                "promises: n{member} is damaged, but lets its promise of epoch {epoch} count"
             ));
         }
 
@@ -264,6 +273,7 @@ impl Promises {
             promises.generations += 1;
         }
         promises.last_at_adoption.get_or_insert(adoption.last);
+        promises.is_damaged = false;
     }
 
     /// Records that a member logs the member list at `zxid`, while the member regards the list with the version
@@ -300,6 +310,11 @@ impl Promises {
         Ok(())
     }
 
+    /// Records that a member has found damage at its start.
+    pub fn on_damage(&mut self, member: NodeId) {
+        self.members.entry(member).or_default().is_damaged = true;
+    }
+
     /// Records that a member's disk was wiped.
     pub fn on_wiped(&mut self, member: NodeId) {
         self.members.remove(&member);
@@ -319,6 +334,7 @@ impl Promises {
         promises.promised = recovered.epochs.accepted;
         promises.adopted = recovered.epochs.current;
         promises.generations = recovered.epochs.generation;
+        promises.is_damaged = false;
         promises.logged_members = None;
         // The member votes with its whole recovered log, so that log counts as acknowledged from now on.
         promises.acknowledged = promises.acknowledged.max(recovered.last);

@@ -411,6 +411,26 @@ fn a_member_uses_the_list_that_it_has_applied() {
 }
 
 #[test]
+fn the_promise_of_a_damaged_member_must_not_count() {
+    let check = |is_new| {
+        let promise = Promise {
+            epoch: 1,
+            leader: CANDIDATE,
+            last: EMPTY,
+            is_new,
+        };
+        let events = [
+            promised_on_disk(1),
+            CheckEvent::FoundDamage,
+            CheckEvent::Promised(promise),
+        ];
+        check_damaged_member(events)
+    };
+    assert_eq!(check(false), Ok(()));
+    assert!(check(true).unwrap_err().contains("is damaged"));
+}
+
+#[test]
 fn a_member_that_has_healed_needs_no_damaged_file() {
     let healed = |needs_repair| CheckEvent::Healed { needs_repair };
     assert!(check_damaged_member([CheckEvent::FoundDamage, healed(false)]).is_ok());

@@ -56,6 +56,8 @@ pub enum Damage {
         /// Selects the byte.
         byte_choice: u32,
     },
+    /// The checksum in the header of the newest segment changes, if its batches prove that it was in use.
+    WrongLastHeader,
     /// A byte changes in one slot of the epochs.
     WrongSlot(Slot),
     /// A byte changes in the newest snapshot, if an older one can replace it.
@@ -119,6 +121,7 @@ enum Kind {
     Scrubbable,
     DeletedFile,
     WrongSnapshots,
+    WrongLastHeader,
     ShortenedFile,
     ShortenedLastSegment,
     DeletedLastSegment,
@@ -133,6 +136,7 @@ impl Damage {
             (Kind::Scrubbable, 7),
             (Kind::DeletedFile, 2),
             (Kind::WrongSnapshots, 2),
+            (Kind::WrongLastHeader, 2 * down_weight),
             (Kind::ShortenedFile, 1),
             (Kind::ShortenedLastSegment, 2 * down_weight),
             (Kind::DeletedLastSegment, 2 * down_weight),
@@ -147,6 +151,7 @@ impl Damage {
             Kind::WrongSnapshots => Damage::WrongSnapshots {
                 byte_choice: random.bits() as u32,
             },
+            Kind::WrongLastHeader => Damage::WrongLastHeader,
             Kind::ShortenedFile => Damage::ShortenedFile {
                 file_choice: random.bits() as u16,
             },
@@ -233,6 +238,7 @@ impl Damage {
                 batch_choice,
                 byte_choice,
             } => flip_at(disk, recent_byte(disk, batch_choice, byte_choice)),
+            Damage::WrongLastHeader => flip_at(disk, last_header_checksum(disk)),
             Damage::WrongSlot(slot) => flip_at(disk, redundant_slot(disk, slot)),
         }
     }
@@ -378,6 +384,13 @@ fn recent_byte(disk: &MemDisk, batch_choice: u16, byte_choice: u32) -> Option<(P
     let age = usize::from(batch_choice) % recent_count;
     let batch = candidates.iter().rev().nth(age)?;
     Some((path, batch.start + byte_choice as usize % batch.len()))
+}
+
+/// Selects the checksum in the header of the newest segment that is in use. That segment must have enough batches to
+/// prove that its header was durable.
+fn last_header_checksum(disk: &MemDisk) -> Option<(PathBuf, usize)> {
+    let (path, batches) = last_segment(disk)?;
+    (batches.len() > TAIL_BATCHES).then_some((path, Segment::CHECKSUM_AT))
 }
 
 /// Selects a byte of the value in one slot of the epochs, if the other slot has the same value.

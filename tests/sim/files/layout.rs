@@ -2,6 +2,7 @@
 
 /// The header of a log segment.
 pub(super) mod segment {
+    pub const CRC: usize = 12;
     pub const INDEX: usize = 16;
     pub const FILE_LEN: usize = 24;
     pub const SALT: usize = 32;
