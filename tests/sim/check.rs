@@ -334,6 +334,9 @@ impl Checks {
     /// Records that `member` regards the history up to `zxid` as committed.
     fn commit(&mut self, now: Micros, member: NodeId, zxid: Zxid) -> Result<(), String> {
         self.promises.on_committed(member, zxid);
+        if self.roles.current(member).leads() {
+            self.promises.on_leader_commit(member, zxid);
+        }
         for zxid in self.history.commit(member, zxid)? {
             self.quorums.check_commit(zxid, &self.history)?;
             let facts = Facts::new(now, &self.rules, &self.history, &self.roles);

@@ -240,6 +240,14 @@ impl Promises {
         promises.committed = promises.committed.max(zxid);
     }
 
+    /// Records that a leader commits `zxid`. A leader sends no acknowledgements, but counts its own disk towards the
+    /// quorum, so it must keep what that disk has.
+    pub fn on_leader_commit(&mut self, leader: NodeId, zxid: Zxid) {
+        let promises = self.members.entry(leader).or_default();
+        let stored = zxid.min(promises.disk.durable.last);
+        promises.acknowledged = promises.acknowledged.max(stored);
+    }
+
     /// Records that a member acknowledges everything up to `zxid`, or the initial history of its epoch if the counter
     /// is 0.
     ///

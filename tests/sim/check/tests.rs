@@ -411,6 +411,24 @@ fn a_member_uses_the_list_that_it_has_applied() {
 }
 
 #[test]
+fn a_leader_recovers_what_it_has_stored_and_committed() {
+    let recovers = |last| {
+        let epochs = Epochs {
+            accepted: 1,
+            current: 1,
+            generation: 0,
+        };
+        // The other two are a quorum, so only the leader's own duty is at stake.
+        let mut events = commit_on(&[LEADER, FOLLOWER, CANDIDATE], Change::Nothing);
+        events.push((LEADER, logged_on_disk(last)));
+        events.push((LEADER, CheckEvent::Recovered(Stored { epochs, last })));
+        failed_check(events)
+    };
+    assert_eq!(recovers(FIRST_ZXID), None);
+    assert_eq!(recovers(EMPTY).unwrap(), "promises");
+}
+
+#[test]
 fn the_promise_of_a_damaged_member_must_not_count() {
     let check = |is_new| {
         let promise = Promise {

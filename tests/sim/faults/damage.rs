@@ -136,11 +136,11 @@ impl Damage {
             (Kind::Scrubbable, 7),
             (Kind::DeletedFile, 2),
             (Kind::WrongSnapshots, 2),
-            (Kind::WrongLastHeader, 2 * down_weight),
+            (Kind::WrongLastHeader, 4 * down_weight),
             (Kind::ShortenedFile, 1),
-            (Kind::ShortenedLastSegment, 2 * down_weight),
-            (Kind::DeletedLastSegment, 2 * down_weight),
-            (Kind::DeletedLog, down_weight),
+            (Kind::ShortenedLastSegment, 4 * down_weight),
+            (Kind::DeletedLastSegment, 4 * down_weight),
+            (Kind::DeletedLog, 2 * down_weight),
         ];
 
         match pick_weighted(random, kinds) {
