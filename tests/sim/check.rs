@@ -11,7 +11,7 @@
 //! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
-//! - [`findings`]: a scrubber reports exactly the damaged files.
+//! - [`findings`]: a scrubber reports damage, and no intact file.
 //! - [`contents`] and [`housekeeping`]: whole trees match the model, and servers delete and repair what is due.
 //!
 //! Invariant: events arrive in the order of the simulation's true time, whatever the nodes' clocks show. Most rules are
@@ -142,8 +142,8 @@ impl Checks {
     }
 
     /// Returns whether a server has yet to report or repair its damaged files.
-    pub fn awaits_repair(&self) -> bool {
-        self.chores.has_repair()
+    pub fn awaits_scrubber(&self) -> bool {
+        self.chores.awaits_scrubber()
     }
 
     /// Handles the report of a server or a proxy.
@@ -211,6 +211,7 @@ impl Checks {
             CheckEvent::UsesLists(versions) => list_versions::check(node, versions, self.facts(now))?,
             CheckEvent::Truncates(last) => self.on_truncation(node, last)?,
             CheckEvent::Recovered(stored) => {
+                self.findings.on_start(node);
                 self.quorums.on_recovered(node);
                 self.promises.on_recovered(node, stored, &self.history)?;
             }
@@ -401,6 +402,7 @@ impl Checks {
     fn on_damage(&mut self, now: Micros, member: NodeId) -> Result<(), String> {
         housekeeping::check_scrubbed(member, self.facts(now))?;
         self.chores.on_damage(member)?;
+        self.findings.on_start(member);
         self.quorums.on_damage(member);
         self.promises.on_damage(member);
         Ok(())

@@ -286,10 +286,26 @@ impl<'a> Segment<'a> {
         std::iter::successors(self.batch_at(BLOCK), move |batch| self.batch_at(batch.end))
     }
 
-    /// Returns whether its last batch says that the log continues in the next segment.
+    /// Returns whether its header has the right checksum.
+    pub fn has_intact_header(self) -> bool {
+        let mut checksum = crc32fast::Hasher::new();
+        checksum.update(&self.bytes[segment::VERSION..segment::CRC]);
+        checksum.update(&self.bytes[segment::INDEX..segment::HEADER_LEN]);
+        checksum.finalize() == u32_at(self.bytes, segment::CRC)
+    }
+
+    /// Returns whether its last batch is intact, and says that the log continues in the next segment.
     pub fn is_closed(self) -> bool {
-        let closes = |last: Range<usize>| u32_at(&self.bytes[last], batch::FLAGS) == batch::CLOSES_SEGMENT;
-        self.batches().last().is_some_and(closes)
+        let Some(position) = self.batches().last() else {
+            return false;
+        };
+        let mut checksum = crc32fast::Hasher::new();
+        checksum.update(&(position.start as u64).to_le_bytes());
+        let bytes = &self.bytes[position];
+        checksum.update(&bytes[batch::SALT..batch::HEADER_LEN]);
+
+        let is_intact = checksum.finalize() == u32_at(bytes, batch::CRC) && last_zxid_of_batch(bytes, 0).is_some();
+        is_intact && u32_at(bytes, batch::FLAGS) == batch::CLOSES_SEGMENT
     }
 
     fn id(self) -> SegmentId {

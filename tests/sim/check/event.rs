@@ -138,7 +138,8 @@ pub struct Promise {
     pub leader: NodeId,
     /// The end of the history that the learner reports.
     pub last: Zxid,
-    /// Whether the learner had not promised this epoch before.
+    /// Whether ACKEPOCH has the learner's current epoch. Only such a promise may count towards a quorum. A repeated
+    /// promise has none.
     pub is_new: bool,
 }
 

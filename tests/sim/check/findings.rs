@@ -10,8 +10,9 @@ use crate::network::{NodeId, NodeSet, contains, only};
 pub struct Findings {
     /// One entry for each time that a fault has hit a file of the server.
     damaged: BTreeMap<NodeId, Vec<DamagedFile>>,
-    /// The servers that have truncated their log.
-    truncated: NodeSet,
+    /// The servers whose scrubber may not read all damaged parts. It skips what a truncation has cut off. It also skips
+    /// the segments before one that was missing or unreadable at the start of the process.
+    may_skip_damage: NodeSet,
 }
 
 #[derive(Debug)]
@@ -49,24 +50,29 @@ impl Findings {
         Ok(())
     }
 
-    /// Returns whether a server with damaged files has yet to report one.
-    ///
-    /// After a truncation, the damage may be in the part of a segment that was cut off, which no one reads.
+    /// Returns whether the scrubber of a server still has to report a file, provided that one is damaged.
     pub fn owes_report(&self, member: NodeId) -> bool {
         let mut files = self.damaged.get(&member).into_iter().flatten();
         let has_reported = files.any(|file| file.is_reported);
-        !has_reported && !contains(self.truncated, member)
+        !has_reported && !contains(self.may_skip_damage, member)
     }
 
     /// Records a truncation of a member's log. The truncation may reopen a damaged segment.
     pub fn on_truncation(&mut self, member: NodeId) {
-        self.truncated |= only(member);
+        self.may_skip_damage |= only(member);
         self.forget_reports(member);
+    }
+
+    /// Records that a server has loaded its files at its start.
+    pub fn on_start(&mut self, member: NodeId) {
+        if self.damaged.contains_key(&member) {
+            self.may_skip_damage |= only(member);
+        }
     }
 
     /// Allows a server to report each damaged file again.
     pub fn forget_reports(&mut self, member: NodeId) {
-        for file in self.damaged.entry(member).or_default() {
+        for file in self.damaged.get_mut(&member).into_iter().flatten() {
             file.is_reported = false;
         }
     }
@@ -105,15 +111,22 @@ mod tests {
     }
 
     #[test]
-    fn each_process_owes_a_report_unless_the_log_was_truncated() {
-        let mut findings = with_damaged(&["log/segment.1"]);
+    fn damage_under_a_running_server_must_be_reported() {
+        let mut findings = Findings::default();
+        findings.on_start(MEMBER);
+        findings.on_damaged(MEMBER, &["log/segment.1".into()]);
         assert!(findings.owes_report(MEMBER));
+
         findings.on_finding(MEMBER, "log/segment.1 is damaged").unwrap();
         assert!(!findings.owes_report(MEMBER));
+    }
 
-        findings.forget_reports(MEMBER);
-        assert!(findings.owes_report(MEMBER));
-        findings.on_truncation(MEMBER);
-        assert!(!findings.owes_report(MEMBER));
+    #[test]
+    fn no_report_is_required_after_a_restart_or_a_truncation() {
+        for event in [Findings::on_start, Findings::on_truncation] {
+            let mut findings = with_damaged(&["log/segment.1"]);
+            event(&mut findings, MEMBER);
+            assert!(!findings.owes_report(MEMBER));
+        }
     }
 }

@@ -142,7 +142,7 @@ impl Chores {
     }
 
     /// Returns whether a scrubber has work outstanding.
-    pub fn has_repair(&self) -> bool {
+    pub fn awaits_scrubber(&self) -> bool {
         self.due
             .keys()
             .any(|(_, chore)| matches!(chore, Chore::Report | Chore::Repair))
@@ -300,11 +300,13 @@ pub fn repair_time(scrub_pause: Micros) -> Micros {
     SCRUB_TIME + 2 * scrub_pause
 }
 
-/// Returns whether the whole run damages exactly one file.
+/// Returns whether the whole run damages exactly one of the files that a scrubber reads.
 fn damages_one_file(rules: &Rules) -> bool {
     let mut damages = Vec::new();
     for planned in &rules.plan.faults {
-        if let Fault::Damage { damage, .. } = planned.fault {
+        if let Fault::Damage { damage, .. } = planned.fault
+            && !matches!(damage, Damage::WrongSlot(_))
+        {
             damages.push(damage);
         }
     }

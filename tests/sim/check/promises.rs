@@ -39,7 +39,7 @@ struct MemberPromises {
     promised: u32,
     /// The latest epoch whose initial history it has acknowledged.
     adopted: u32,
-    /// The member has acknowledged everything up to this zxid.
+    /// The member has acknowledged everything up to this zxid, or has stored and committed it as the leader.
     acknowledged: Zxid,
     /// The last transaction that the member has applied as committed, in any of its runs.
     committed: Zxid,
@@ -423,7 +423,7 @@ impl MemberPromises {
         let committed = history.last_upto(self.acknowledged);
         if last < committed {
             return Err(format!(
-                "at {last:#x}, but had acknowledged {committed:#x}, which is committed"
+                "at {last:#x}, but had stored {committed:#x}, which is committed"
             ));
         }
 

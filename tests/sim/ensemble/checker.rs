@@ -193,7 +193,7 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
 
     fn is_done(&self) -> bool {
         let have_clients_finished = self.finished == self.clients && self.protocol_checker.is_done();
-        self.has_wipes || (have_clients_finished && self.are_members_in_sync() && !self.checks.awaits_repair())
+        self.has_wipes || (have_clients_finished && self.are_members_in_sync() && !self.checks.awaits_scrubber())
     }
 
     fn missing(&self) -> String {

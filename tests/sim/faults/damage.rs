@@ -223,7 +223,7 @@ impl Damage {
             Damage::DeletedLog => delete(disk, files_named(disk, "segment")),
             Damage::DeletedFile { file_choice } => delete(disk, old_file(disk, file_choice)),
             Damage::DeletedRecentSegment => delete(disk, recent_segment(disk)),
-            Damage::DeletedLastSegment => delete(disk, announced_segment(disk)),
+            Damage::DeletedLastSegment => delete(disk, successor_of_closed_segment(disk)),
             Damage::ShortenedFile { file_choice } => shorten(disk, old_file(disk, file_choice), |len| len / 2),
             Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
             Damage::ShortenedLastSegment => shorten_last_segment(disk),
@@ -344,7 +344,7 @@ fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
 }
 
 /// Selects the newest segment in use, if the one before it ends with the flag that the log continues.
-fn announced_segment(disk: &MemDisk) -> Option<PathBuf> {
+fn successor_of_closed_segment(disk: &MemDisk) -> Option<PathBuf> {
     let (newest, _) = last_segment(disk)?;
     let is_earlier = |path: &PathBuf| path.parent() == newest.parent() && *path < newest;
     let previous = files_named(disk, "segment").into_iter().rfind(is_earlier)?;
@@ -362,13 +362,16 @@ fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
 }
 
 /// Returns the newest segment that is in use, and the position of each of its batches.
+///
+/// It returns nothing if the header of that segment is damaged. The batches are then the only proof of that damage.
 fn last_segment(disk: &MemDisk) -> Option<(PathBuf, Vec<Range<usize>>)> {
-    let with_batches = |path: PathBuf| {
-        let bytes = disk.bytes(&path)?;
-        let batches = Segment::open(&bytes)?.batches().collect();
-        Some((path, batches))
-    };
-    files_named(disk, "segment").into_iter().rev().find_map(with_batches)
+    for path in files_named(disk, "segment").into_iter().rev() {
+        let bytes = disk.bytes(&path).expect("the file was just listed");
+        if let Some(segment) = Segment::open(&bytes) {
+            return segment.has_intact_header().then(|| (path, segment.batches().collect()));
+        }
+    }
+    None
 }
 
 /// Selects a byte of a batch in the newest segment that is in use.

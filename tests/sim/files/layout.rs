@@ -2,15 +2,18 @@
 
 /// The header of a log segment.
 pub(super) mod segment {
+    pub const VERSION: usize = 8;
     pub const CRC: usize = 12;
     pub const INDEX: usize = 16;
     pub const FILE_LEN: usize = 24;
     pub const SALT: usize = 32;
     pub const PREVIOUS_ZXID: usize = 40;
+    pub const HEADER_LEN: usize = 64;
 }
 
 /// The header of a batch of records.
 pub(super) mod batch {
+    pub const CRC: usize = 4;
     pub const SALT: usize = 8;
     pub const SEGMENT_INDEX: usize = 16;
     /// The checksum of the last record before the batch.
