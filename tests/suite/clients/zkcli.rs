@@ -145,7 +145,8 @@ fn one_command_ends_with_its_exit_code() {
     let run = |arguments: &[&str]| command::run(zkcli(&server).stdin(Stdio::null()).args(arguments), LIMIT);
 
     assert_eq!(run(&["create", "/x", "1"]).status.code(), Some(0));
-    assert!(run(&["get", "/x"]).stdout.ends_with("\n1\n"));
+    let value = normalized(&run(&["get", "/x"]).stdout);
+    assert!(value.starts_with("1\n--- notifications\n"), "{value}");
     let missing = run(&["get", "/y"]);
     assert_exit(&missing, 1, "Node does not exist: /y");
     assert_contains(&run(&["version"]).stdout, "ZooKeeper CLI version: 3.9.5");
