@@ -223,3 +223,22 @@ fn a_former_leader_may_receive_its_own_proposals() {
 fn a_session_may_be_refused_before_its_expiry_is_proposed() {
     assert_passes(&KeeperTrial::new(Profile::Members, None), [1_416_774]);
 }
+
+/// A session expired before the leader could notice that its link was stalled.
+#[test]
+fn a_session_may_expire_at_the_beginning_of_a_long_stall() {
+    assert_passes(&disaster(Profile::Clocks), [1_803_371]);
+}
+
+/// With slow work, the previous leader needed more than a second to catch up with its successor.
+#[test]
+fn a_handshake_may_wait_for_a_slow_handover() {
+    assert_passes(&ensemble(Profile::Elections), [1_803_443]);
+}
+
+/// One learner answered a handshake late because of slow work, and another was behind its client.
+#[test]
+fn a_learner_may_lag_in_a_healthy_ensemble() {
+    assert_passes(&ensemble(Profile::Chaos), [1_824_975]);
+    assert_passes(&KeeperTrial::new(Profile::Calm, None), [1_830_067]);
+}

@@ -8,7 +8,6 @@ use super::{Route, SessionRecord};
 use crate::check::history::Entry;
 use crate::check::rules::Rules;
 use crate::check::{Facts, ms};
-use crate::model::wire::encode::Handshake;
 use crate::model::{Session, Zxid};
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::Micros;
@@ -115,7 +114,7 @@ impl Admissions {
             let record = sessions.get(&handshake.session);
             let may_be_ending = record.is_some_and(|record| record.lifetime.may_have_ended_at(at, facts));
             let has_rival = is_contested(attempt, at, facts) || self.may_have_met_move(unanswered, served, facts);
-            let has_reason = may_be_ending || has_rival || self.may_turn_away(*route, handshake, at, facts);
+            let has_reason = may_be_ending || has_rival || self.may_turn_away(*route, attempt, at, facts);
             if !has_reason {
                 let Route { conn, client, .. } = route;
                 let at = ms(at);
@@ -154,16 +153,17 @@ impl Admissions {
     /// Returns whether the server had a reason to close a connection at the time `at` without answering its handshake.
     /// The reasons are a fault, an election, a limit on sessions or connections, and a server that is behind the
     /// client. A proxy may always close such a connection.
-    fn may_turn_away(&self, route: Route, handshake: &Handshake, at: Micros, facts: Facts<'_>) -> bool {
+    fn may_turn_away(&self, route: Route, attempt: &Attempt, at: Micros, facts: Facts<'_>) -> bool {
         let Facts { rules, history, .. } = facts;
-        if route.server.is_none() {
+        let handshake = &attempt.handshake;
+        if route.server.is_none() || attempt.was_server_behind {
             return true;
         }
         let Some(from) = healthy_since(route, at, facts) else {
             return true;
         };
 
-        // A server refuses a client that has seen a later zxid than its own.
+        // A server refuses a client that has seen a later zxid than its own. Its frontends may lag behind its replica.
         let may_be_behind = match history.get(handshake.seen) {
             Some(seen) => seen.proposal.at > from || !history.is_committed(seen.zxid()),
             None => true,

@@ -408,12 +408,14 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
     }
 
     // A stall of the leader's replica or link does not excuse an early expiry. After a long stall, the leader waits for
-    // the reports of its learners before it expires a session. A short stall only delays those reports.
+    // the reports of its learners before it expires a session. A short stall only delays those reports, and so does the
+    // beginning of a long one.
     let is_harmless = |fault: &Fault| {
         member != leader && matches!(fault, Fault::Stall { node, role: "replica" | "link" } if *node == leader)
     };
     let delays_report = |planned: &PlannedFault| {
-        let is_short = planned.end - planned.begin < rules.timing.suspect_after + TURN_TIME;
+        let duration_so_far = planned.end.min(at).saturating_sub(planned.begin);
+        let is_short = duration_so_far < rules.timing.suspect_after + TURN_TIME;
         is_harmless(&planned.fault) && is_short && planned.begin <= to && at < planned.end + report_time(facts)
     };
     let is_delayed = rules.plan.faults.iter().any(delays_report);

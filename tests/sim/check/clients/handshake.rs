@@ -33,6 +33,8 @@ pub struct Attempt {
     pub sent_at: Micros,
     /// The last transaction that was committed at that time.
     pub committed: Zxid,
+    /// Whether the server had yet to apply what the client had seen, at that time. It is `false` behind a proxy.
+    pub was_server_behind: bool,
     /// The latest epoch that had a leader at that time.
     epoch: u32,
     /// Whether the server's tree had the session at that time. It is `false` behind a proxy.
@@ -55,10 +57,12 @@ impl SessionRecord {
 impl Attempt {
     /// Records a handshake that is sent now.
     pub fn new(route: Route, handshake: Handshake, facts: Facts<'_>) -> Attempt {
+        let is_behind = |member| facts.history.applied_by(member) < handshake.seen;
         Attempt {
             handshake,
             sent_at: facts.now,
             committed: facts.history.last(),
+            was_server_behind: route.server.is_some_and(is_behind),
             epoch: facts.roles.newest_epoch(),
             was_in_tree: is_in_tree(handshake.session, route, facts),
         }

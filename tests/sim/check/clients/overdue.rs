@@ -17,6 +17,8 @@ use crate::stream::StreamId;
 
 /// The longest time for which a healthy ensemble may let a handshake wait, apart from the network's latency.
 const HANDSHAKE_WAIT_MAX: Micros = 700 * MILLI;
+/// The same with slow work. While a member writes a snapshot, that delays each step of its replica by about 100 ms.
+const SLOW_HANDSHAKE_WAIT_MAX: Micros = 2 * HANDSHAKE_WAIT_MAX;
 /// The longest time for which a member may execute later writes before an earlier one, apart from the network's
 /// latency.
 const OVERTAKING_MAX: Micros = 200 * MILLI;
@@ -113,7 +115,13 @@ pub fn check_silent(route: Route, facts: Facts<'_>) -> Result<(), String> {
 pub fn check_handshake(route: Route, sent_at: Micros, facts: Facts<'_>) -> Result<(), String> {
     // A member does not read a handshake while other clients wait for its next leader, whatever their timeouts are.
     check_leaderless(route, timeout_max(facts), facts)?;
-    if is_late_while_healthy(route, sent_at, HANDSHAKE_WAIT_MAX, facts) {
+
+    let wait_max = if facts.rules.has_slow_work {
+        SLOW_HANDSHAKE_WAIT_MAX
+    } else {
+        HANDSHAKE_WAIT_MAX
+    };
+    if is_late_while_healthy(route, sent_at, wait_max, facts) {
         return Err(format!(
             "progress: the handshake on c{} has waited since {}",
             route.conn.0,
