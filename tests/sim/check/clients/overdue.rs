@@ -17,7 +17,7 @@ use crate::stream::StreamId;
 
 /// The longest time for which a healthy ensemble may let a handshake wait, apart from the network's latency.
 const HANDSHAKE_WAIT_MAX: Micros = 700 * MILLI;
-/// The same with slow work. While a member writes a snapshot, that delays each step of its replica by about 100 ms.
+/// [`HANDSHAKE_WAIT_MAX`] in a run with slow work, whose injected delays can add up to 100 ms in one step of a replica.
 const SLOW_HANDSHAKE_WAIT_MAX: Micros = 2 * HANDSHAKE_WAIT_MAX;
 /// The longest time for which a member may execute later writes before an earlier one, apart from the network's
 /// latency.
