@@ -154,6 +154,11 @@ impl HealthCheck {
         self.last_answered >= check
     }
 
+    /// Returns whether the first check on a new connection has no answer, and is not overdue yet.
+    pub fn awaits_first_answer(&self) -> bool {
+        self.waiting_since.is_some() && matches!(self.status, Status::Unknown | Status::Refusing)
+    }
+
     /// Returns whether the member has answered every check within `prompt_ms`, for at least `duration_ms`.
     pub fn is_steady(&self, prompt_ms: i64, duration_ms: i64, now: Millis) -> bool {
         let has_lasted = self.steady_since.is_some_and(|since| now >= since.plus(duration_ms));

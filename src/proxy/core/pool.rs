@@ -191,6 +191,7 @@ impl Pool {
         self.drop_removed_members();
         let timeout_ms = self.settings.check_timeout_ms;
         for index in 0..self.members.len() {
+            self.wake_suspects_if_unreachable(index);
             self.update_check(index, now, |check, out| check.on_tick(now, timeout_ms, out));
         }
     }
@@ -233,6 +234,16 @@ impl Pool {
     /// Returns the totals of all sessions.
     pub fn stats(&self) -> &Stats {
         &self.stats
+    }
+
+    /// Wakes the suspects of a member that does not answer its new health connection, so that those with an overdue
+    /// request move. The member counts as silent only after the retry pause and the check timeout, which together are
+    /// longer than a client with a short session timeout can wait.
+    fn wake_suspects_if_unreachable(&mut self, index: usize) {
+        let member = &self.members[index];
+        if member.check.awaits_first_answer() {
+            self.actions.extend(member.suspects.iter().copied().map(Action::Wake));
+        }
     }
 
     /// Calls `update` on the health check of a member, and acts on what it outputs and on the member's new status.

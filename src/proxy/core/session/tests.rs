@@ -238,12 +238,17 @@ impl Fixture {
         self.pool.on_check_frame(name, &answer, self.now);
     }
 
-    /// Lets `ms` pass, with a health check at each tick.
+    /// Lets `ms` pass, with a health check at each tick. As in a real proxy, only the pool or a deadline wakes the
+    /// session.
     fn advance(&mut self, ms: i64) {
         for _ in 0..ms / TICK_MS {
             self.now = self.now.plus(TICK_MS);
             self.pool.on_tick(self.now);
-            self.run(Session::on_wake);
+            self.run(|session, cx| {
+                if session.deadline().is_some_and(|deadline| cx.now >= deadline) {
+                    session.on_wake(cx);
+                }
+            });
         }
     }
 

@@ -50,6 +50,19 @@ fn an_overdue_request_moves_its_session_when_the_health_connection_closes() {
     assert!(fixture.member().is_some_and(|member| member != first));
 }
 
+/// Regression: nothing woke the session until the retry pause and the check timeout had both passed.
+#[test]
+fn a_member_that_hangs_after_closing_its_health_connection_is_left_within_the_check_timeout() {
+    let mut fixture = Fixture::new(RINGKEEPER);
+    let first = fixture.member().unwrap();
+    fixture.pool.on_check_closed(&first, fixture.now);
+    fixture.inject_fault(Fault::Frozen);
+    fixture.send(&write(1, "/a"));
+
+    fixture.advance(Settings::default().check_timeout_ms);
+    assert!(fixture.member().is_some_and(|member| member != first));
+}
+
 #[test]
 fn sessions_leave_a_frozen_member_only_if_another_answers() {
     let mut fixture = Fixture::new(RINGKEEPER);
