@@ -395,6 +395,10 @@ impl Checks {
     fn on_promise(&mut self, now: Micros, member: NodeId, promise: Promise) -> Result<(), String> {
         let new_promises = u32::from(promise.is_new);
         self.progress.count(now, member, Activity::Promise, new_promises)?;
+        // A follower that rejoins its leader acknowledges its whole log with its promise.
+        if !promise.is_new && self.roles.has_had_leader(promise.epoch) {
+            self.roles.on_confirmation(now, member);
+        }
         self.quorums.on_promise(member, promise);
         self.promises.on_promise(member, promise, &self.history)
     }

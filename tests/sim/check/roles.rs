@@ -231,16 +231,10 @@ impl Roles {
 impl Facts<'_> {
     /// Returns since when all members have served in their current roles, and no fault has affected any node. Returns
     /// `None` if a member does not serve, or if the run has full disks or overload.
-    ///
-    /// With slow work, a member can need seconds to catch up after a handover. It counts as serving in its old epoch
-    /// meanwhile, so such runs also require that all members are in the same epoch.
     pub fn healthy_since(self) -> Option<Micros> {
         let Facts { now, rules, roles, .. } = self;
-        let epoch_of = |member| roles.current(member).epoch();
-        let do_all_serve = (0..rules.servers).all(|member| epoch_of(member).is_some());
-        let do_epochs_differ = (1..rules.servers).any(|member| epoch_of(member) != epoch_of(0));
-        let has_slow_handover = rules.has_slow_work && do_epochs_differ;
-        if !do_all_serve || has_slow_handover || rules.may_fill_disk || rules.is_overloaded {
+        let do_all_serve = (0..rules.servers).all(|member| roles.current(member).epoch().is_some());
+        if !do_all_serve || rules.may_fill_disk || rules.is_overloaded {
             return None;
         }
 

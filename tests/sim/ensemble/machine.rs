@@ -64,6 +64,8 @@ pub struct Machine {
     unit_cost: Micros,
     /// The monotonic time at which the running step began.
     step_began: Cell<Micros>,
+    /// The injected delay of the running step.
+    step_delay: Cell<Micros>,
     /// Counts the work of the running step.
     step_work: Cell<Slice>,
     /// The wall clock minus the monotonic clock.
@@ -89,6 +91,7 @@ impl Machine {
             operator: setup.operator.clone(),
             unit_cost: setup.unit_cost,
             step_began: Cell::new(0),
+            step_delay: Cell::new(0),
             step_work: Cell::new(Slice::begin()),
             wall_offset: Cell::new(0),
             random: RefCell::new(random),
@@ -143,20 +146,22 @@ impl Machine {
         self.random.borrow_mut().below(bound)
     }
 
-    /// Makes the running step take longer.
+    /// Makes the running step take at least `time` longer than its work. The delays of one step do not add up, because
+    /// a step with a hundred turns would then be a stall that the checks do not know of.
     pub fn delay_step(&self, time: Micros) {
-        self.step_began.update(|began| began + time);
+        self.step_delay.update(|delay| delay.max(time));
     }
 
     /// Starts a step of a thread at the monotonic time `at`, with no work counted yet.
     fn begin_step(&self, at: Micros) {
         self.step_began.set(at);
+        self.step_delay.set(0);
         self.step_work.set(Slice::begin());
     }
 
     /// Returns the monotonic clock as the running thread sees it.
     fn steady(&self) -> Micros {
-        self.step_began.get() + self.step_work.get().units() * self.unit_cost
+        self.step_began.get() + self.step_delay.get() + self.step_work.get().units() * self.unit_cost
     }
 }
 

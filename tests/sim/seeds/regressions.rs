@@ -230,9 +230,9 @@ fn a_session_may_expire_at_the_beginning_of_a_long_stall() {
     assert_passes(&disaster(Profile::Clocks), [1_803_371]);
 }
 
-/// With slow work, the previous leader needed more than a second to catch up with its successor.
+/// The injected delays of one step added up, so the previous leader needed more than a second to catch up.
 #[test]
-fn a_handshake_may_wait_for_a_slow_handover() {
+fn slow_work_does_not_stall_a_handover() {
     assert_passes(&ensemble(Profile::Elections), [1_803_443]);
 }
 
@@ -241,4 +241,16 @@ fn a_handshake_may_wait_for_a_slow_handover() {
 fn a_learner_may_lag_in_a_healthy_ensemble() {
     assert_passes(&ensemble(Profile::Chaos), [1_824_975]);
     assert_passes(&KeeperTrial::new(Profile::Calm, None), [1_830_067]);
+}
+
+/// A follower had committed a fence and a later write early, and the leader's reply to the resume was still on its way.
+#[test]
+fn a_write_may_overtake_a_resume_over_a_slow_link() {
+    assert_passes(&ensemble(Profile::Chaos), [1132]);
+}
+
+/// The leader's only follower confirmed it by rejoining, without an ACK.
+#[test]
+fn a_repeated_promise_confirms_the_leader() {
+    assert_passes(&ensemble(Profile::Elections), [3061]);
 }

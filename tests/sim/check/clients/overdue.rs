@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Route;
 use super::closures::CLOSE_TIME;
-use super::handshake::timeout_max;
+use super::handshake::{Attempt, timeout_max};
 use crate::check::{Facts, ms};
 use crate::faults::Fault;
 use crate::model::Session;
@@ -17,8 +17,6 @@ use crate::stream::StreamId;
 
 /// The longest time for which a healthy ensemble may let a handshake wait, apart from the network's latency.
 const HANDSHAKE_WAIT_MAX: Micros = 700 * MILLI;
-/// [`HANDSHAKE_WAIT_MAX`] in a run with slow work, whose injected delays can add up to 100 ms in one step of a replica.
-const SLOW_HANDSHAKE_WAIT_MAX: Micros = 2 * HANDSHAKE_WAIT_MAX;
 /// The longest time for which a member may execute later writes before an earlier one, apart from the network's
 /// latency.
 const OVERTAKING_MAX: Micros = 200 * MILLI;
@@ -115,13 +113,7 @@ pub fn check_silent(route: Route, facts: Facts<'_>) -> Result<(), String> {
 pub fn check_handshake(route: Route, sent_at: Micros, facts: Facts<'_>) -> Result<(), String> {
     // A member does not read a handshake while other clients wait for its next leader, whatever their timeouts are.
     check_leaderless(route, timeout_max(facts), facts)?;
-
-    let wait_max = if facts.rules.has_slow_work {
-        SLOW_HANDSHAKE_WAIT_MAX
-    } else {
-        HANDSHAKE_WAIT_MAX
-    };
-    if is_late_while_healthy(route, sent_at, wait_max, facts) {
+    if is_late_while_healthy(route, sent_at, HANDSHAKE_WAIT_MAX, facts) {
         return Err(format!(
             "progress: the handshake on c{} has waited since {}",
             route.conn.0,
@@ -166,6 +158,20 @@ pub fn check_overtaken(
         ));
     }
     Ok(())
+}
+
+/// Returns whether a handshake resumes a session on a member that has a slow link to another one. A later write can
+/// overtake it there: a follower commits a write early, but a resume waits one more round trip for the leader's reply.
+pub fn is_resume_over_slow_link(route: Route, attempt: &Attempt, facts: Facts<'_>) -> bool {
+    let Facts { now, rules, .. } = facts;
+    let is_other_fault = |fault: &Fault| match *fault {
+        Fault::SlowLink { from, to, .. } => route.server != Some(from) && route.server != Some(to),
+        _ => true,
+    };
+    let has_fast_links = rules
+        .plan
+        .is_undisturbed_but(is_other_fault, rules.all_servers(), attempt.sent_at, now);
+    attempt.handshake.session != 0 && !has_fast_links
 }
 
 /// Checks that a member without a leader closes a connection early enough for the client to find another member before
