@@ -39,8 +39,10 @@ const SEAMLESS_PAUSE: Micros = 400 * MILLI;
 /// The longest time for which a member is out in `rolling`. A proxy need not hide a break on another member meanwhile.
 const OUTAGE_MAX: Micros = 1400 * MILLI;
 
-/// The percentage of breaks at a reply or an event that begin with a silence.
+/// The percentage of breaks at a reply, an event or a restoration that begin with a silence.
 const SILENCE_PERCENT: usize = 50;
+/// The percentage of a member's closes at which its health connections break too, in runs with breaks.
+const DISGUISED_CLOSE_PERCENT: usize = 50;
 
 /// A simulated proxy.
 pub struct Proxy {
@@ -93,7 +95,7 @@ impl Proxy {
                 self.wires.receive(conn, &bytes);
                 self.deliver_frames(conn, context);
             }
-            Event::Closed { conn, .. } if self.bug == Some(ProxyBug::TakesSessionBack) => {
+            Event::Closed { conn, .. } if self.disguises_close(context) => {
                 self.reset(self.wires.health_links_to_same_member(conn), context);
                 self.program.deliver(event, context);
             }
@@ -101,6 +103,16 @@ impl Proxy {
         }
         self.break_silent_connections(context);
         self.program.run(&mut self.wires, context);
+    }
+
+    /// Decides whether a member's close looks like its failure. The proxy then tries to move a session that has ended,
+    /// or that its client is resuming elsewhere.
+    fn disguises_close(&self, context: &mut Context<'_, Process>) -> bool {
+        if self.bug == Some(ProxyBug::TakesSessionBack) {
+            return true;
+        }
+        let may_break = self.break_percent > 0 && !self.is_seamless && !context.is_quiet();
+        may_break && context.random().chance(DISGUISED_CLOSE_PERCENT)
     }
 
     /// Breaks the connections whose silence is over.
@@ -128,8 +140,8 @@ impl Proxy {
             }
 
             // A silent connection still carries requests to the member, so the move must find many results and events.
-            if breaks && matches!(kind, FrameKind::Reply | FrameKind::Event) && context.random().chance(SILENCE_PERCENT)
-            {
+            let may_fall_silent = matches!(kind, FrameKind::Reply | FrameKind::Event | FrameKind::Restoration);
+            if breaks && may_fall_silent && context.random().chance(SILENCE_PERCENT) {
                 self.fall_silent(conn, context);
                 return;
             }
@@ -169,7 +181,8 @@ impl Proxy {
         let factor = match kind {
             FrameKind::Reply => 3,
             FrameKind::Event => 10,
-            FrameKind::Auth | FrameKind::Setup if self.is_seamless => 0,
+            FrameKind::Auth | FrameKind::Restoration | FrameKind::Setup if self.is_seamless => 0,
+            FrameKind::Restoration => 10,
             FrameKind::Setup => 5,
             // Only a move before the next reply depends on these few frames.
             FrameKind::Auth => 50,

@@ -31,6 +31,8 @@ pub enum FrameKind {
     Event,
     /// The reply to a client's auth packet, or to the request that the proxy adds after it.
     Auth,
+    /// Any frame that arrives while the client's own setWatches is unanswered, and the reply to it.
+    Restoration,
     /// Any frame of a move, and any other frame that prepares a connection.
     Setup,
 }
@@ -60,6 +62,8 @@ struct Link {
     has_had_reply: bool,
     /// Whether a plain setWatches is unanswered.
     is_in_gap: bool,
+    /// Whether the client's own setWatches or setWatches2 is unanswered.
+    is_restoring: bool,
     /// Whether the session had another member before, and has sent no request of its client to this one.
     is_moving: bool,
 }
@@ -125,7 +129,11 @@ impl Wires {
             report(client_conn, ProxyEvent::GapEnds(header.zxid as Zxid), context);
         }
 
-        let kind = link.classify(header.map(|header| header.xid));
+        let reply_xid = header.map(|header| header.xid);
+        let kind = link.classify(reply_xid);
+        if reply_xid == Some(xid::SET_WATCHES) {
+            link.is_restoring = false;
+        }
         link.has_had_reply |= kind == FrameKind::Reply;
 
         let client = self.clients.get_mut(&client_conn)?;
@@ -151,6 +159,7 @@ impl Link {
         match xid {
             Some(PROBE_XID) => FrameKind::Auth,
             _ if self.is_moving => FrameKind::Setup,
+            _ if self.is_restoring => FrameKind::Restoration,
             Some(xid::AUTH) if self.has_had_reply => FrameKind::Auth,
             Some(xid::NOTIFICATION) => FrameKind::Event,
             Some(1.. | xid::PING) => FrameKind::Reply,
@@ -204,6 +213,9 @@ impl Link {
             report(conn, ProxyEvent::AuthForwarded(self.member), context);
         }
 
+        if header.xid == xid::SET_WATCHES && !self.is_moving {
+            self.is_restoring = true;
+        }
         if header.op == OpCode::SetWatches.to_wire() {
             let SetWatches { relative_zxid, .. } = decode(body).expect("the proxy sends a valid request");
             report(conn, ProxyEvent::GapBegins(relative_zxid as Zxid), context);
