@@ -4,6 +4,7 @@
 //! caused it.
 
 mod fields;
+mod operations;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,9 +19,7 @@ use crate::ensemble::Setup;
 use crate::faults::ranges::RandomRanges;
 use crate::model::acl::Acl;
 use crate::model::limits::{QUOTA_LIMITS, QUOTA_ROOT, QUOTA_USAGE, quota_path};
-use crate::model::request::{
-    ANY_VERSION, Action, Create, Dialect, ListForm, Mode, Op, OpResult, Output, Request, WatchSelector,
-};
+use crate::model::request::{ANY_VERSION, Action, Create, Dialect, ListForm, Mode, Op, OpResult, Output, Request};
 use crate::model::{Data, Path, ancestry, split};
 
 /// The root of the nested znodes.
@@ -66,6 +65,10 @@ const SERIES_PARENT_PERCENT: usize = 25;
 
 /// The most operations in a multi.
 const OPS_MAX: usize = 4;
+/// The numbers of operations that may follow the replacement of a znode in its multi.
+const OPS_AFTER_REPLACEMENT: [usize; 4] = [0, 0, 1, 2];
+/// The percentage of those operations on the znode or its parent that delete it.
+const SECOND_DELETE_PERCENT: usize = 60;
 /// The number of reads in a multiRead that a server answers in one slice of the normal size.
 const SLICE_READS: usize = 256;
 /// The number of reads that [`ReadShape::Varied`] adds.
@@ -79,14 +82,6 @@ const EXISTS_PERCENT: usize = 30;
 const CLOSE_PERCENT: usize = 60;
 /// The percentage of the operations in a multi that use the same znode.
 const SHARED_PATH_PERCENT: usize = 40;
-/// The percentage of `setACL` requests that restore the open ACL.
-const OPEN_ACL_PERCENT: usize = 40;
-/// The percentage of deletes that are recursive, with Keeper's extensions.
-const RECURSIVE_DELETE_PERCENT: usize = 40;
-/// The percentage of deletes that try to remove `/zookeeper`.
-const SYSTEM_DELETE_PERCENT: usize = 1;
-/// The percentage of single creates that use `CreateIfNotExists`, with Keeper's extensions.
-const IF_NOT_EXISTS_PERCENT: usize = 30;
 /// With Keeper's extensions, a znode and its ancestors are always created with `CreateIfNotExists`.
 const ANCESTOR_IF_NOT_EXISTS_PERCENT: usize = 100;
 /// The value of a quota that is not set.
@@ -96,10 +91,6 @@ const NO_QUOTA: i32 = -1;
 const ABSENCE_CHECK_PERCENT: usize = 50;
 /// The percentage of listings that list the parent of the chosen znode.
 const PARENT_LISTING_PERCENT: usize = 50;
-/// The percentage of sequential znodes that are made ephemeral. Containers always are.
-const EPHEMERAL_SEQUENTIAL_PERCENT: usize = 50;
-/// The percentage of persistent watches that are recursive.
-const RECURSIVE_WATCH_PERCENT: usize = 50;
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug)]
@@ -234,7 +225,6 @@ pub struct Requests {
     last_ephemeral: Option<Path>,
 }
 
-/// Whole requests.
 impl Requests {
     /// Creates the chooser of a new process.
     pub fn new(setup: &Setup, mut random: Random) -> Requests {
@@ -406,11 +396,23 @@ impl Requests {
         }
     }
 
-    /// Deletes the last ephemeral, or else the `fallback`, and creates it again.
+    /// Deletes the last ephemeral, or else the `fallback`, and creates it again. Often the same multi then changes
+    /// the new znode or its relatives.
     fn replace(&mut self, fallback: &Path) -> Request {
         let path = self.last_ephemeral.take().unwrap_or_else(|| fallback.clone());
-        let delete = Op::new(&path, Action::Delete { version: ANY_VERSION });
-        Request::Multi(vec![delete, self.create(&path)])
+        let mut ops = vec![self.delete_any_version(&path), self.create(&path)];
+        for _ in 0..self.random.pick(&OPS_AFTER_REPLACEMENT) {
+            let relative = self.relative_of(path.clone());
+            let op = if relative.len() > path.len() {
+                self.create(&relative)
+            } else if self.random.chance(SECOND_DELETE_PERCENT) {
+                self.delete_any_version(&relative)
+            } else {
+                self.set_data(&relative)
+            };
+            ops.push(op);
+        }
+        Request::Multi(ops)
     }
 
     /// Does what `setquota`, `delquota` and `listquota` do.
@@ -510,75 +512,6 @@ impl Requests {
             return Op::new(parent, action);
         }
         Op::new(&path, action)
-    }
-}
-
-/// Single operations.
-impl Requests {
-    fn create(&mut self, path: &str) -> Op {
-        let create = self.new_znode(path);
-        let path = self.maybe_invalid(path);
-        Op::new(&path, self.create_action(create, IF_NOT_EXISTS_PERCENT))
-    }
-
-    fn create_sequential(&mut self) -> Op {
-        let mut create = self.new_znode("/s");
-        create.is_sequential = true;
-        if create.mode == Mode::Container || self.random.chance(EPHEMERAL_SEQUENTIAL_PERCENT) {
-            create.mode = Mode::Ephemeral;
-        }
-        let prefix = self.random.pick(&["/s", "/s", "/p0/s", "/q/s", "/q/"]);
-        Op::new(prefix, Action::Create(create))
-    }
-
-    fn set_data(&mut self, path: &str) -> Op {
-        let action = Action::SetData {
-            data: self.data(),
-            version: self.version(path),
-        };
-        Op::new(&self.maybe_invalid(path), action)
-    }
-
-    fn set_acl(&mut self, path: &str) -> Op {
-        let acl = if self.random.chance(OPEN_ACL_PERCENT) {
-            Acl::open()
-        } else {
-            self.acl(self.workload.acl_percent * 2)
-        };
-        let version = self.choose_version(self.stats.get(path).map(|stat| stat.aversion));
-        Op::new(path, Action::SetAcl { acl, version })
-    }
-
-    fn delete(&mut self, path: &str) -> Op {
-        let is_recursive = self.dialect == Dialect::All && self.random.chance(RECURSIVE_DELETE_PERCENT);
-        let action = if is_recursive {
-            Action::RemoveRecursive {
-                limit: self.random.pick(&[0, 1, 2, 3, 6, 1000, u32::MAX, u32::MAX]),
-            }
-        } else {
-            Action::Delete {
-                version: self.version(path),
-            }
-        };
-        let path = if self.random.chance(SYSTEM_DELETE_PERCENT) {
-            "/zookeeper"
-        } else {
-            path
-        };
-        Op::new(path, action)
-    }
-
-    fn change_watches(&mut self, path: &str) -> Op {
-        let selector = self.random.pick(&WatchSelector::ALL);
-        // Half of the changes are removals.
-        let action = match self.random.below(4) {
-            0 => Action::AddWatch {
-                is_recursive: self.random.chance(RECURSIVE_WATCH_PERCENT),
-            },
-            1 => Action::CheckWatches(selector),
-            _ => Action::RemoveWatches(selector),
-        };
-        Op::new(self.maybe_root(path), action)
     }
 }
 

@@ -114,16 +114,21 @@ impl Requests {
             return None;
         }
 
-        let depth = last.matches('/').count();
+        Some(self.relative_of(last))
+    }
+
+    /// Returns `path`, its parent or one of its children.
+    pub(super) fn relative_of(&mut self, path: Path) -> Path {
+        let depth = path.matches('/').count();
         // A quarter of the cases go up to the parent, and a quarter go down to a child, if the depth allows that.
-        Some(match self.random.below(4) {
+        match self.random.below(4) {
             0 if depth > 1 => {
-                let (parent, _) = split(&last);
+                let (parent, _) = split(&path);
                 parent.into()
             }
-            1 if depth < 3 => join(&last, self.random.pick(&NAMES)),
-            _ => last,
-        })
+            1 if depth < 3 => join(&path, self.random.pick(&NAMES)),
+            _ => path,
+        }
     }
 
     /// Chooses a znode of the workload, whether it exists or not.
