@@ -17,8 +17,8 @@ use storage::disk::BLOCK;
 
 use crate::model::Zxid;
 use layout::{batch, mirror, record, segment, snapshot};
-pub use registers::{Epochs, RecordedEnd, SLOT_VALUE_AT, read_epochs};
-use registers::{read_epoch_slots, read_recorded_end};
+use registers::read_epoch_slots;
+pub use registers::{Epochs, RecordedEnd, SLOT_VALUE_AT, read_epochs, read_recorded_end};
 
 /// `autopurge.snapRetainCount`.
 const RETAINED_SNAPSHOTS: usize = 3;
@@ -306,6 +306,15 @@ impl<'a> Segment<'a> {
 
         let is_intact = checksum.finalize() == u32_at(bytes, batch::CRC) && last_zxid_of_batch(bytes, 0).is_some();
         is_intact && u32_at(bytes, batch::FLAGS) == batch::CLOSES_SEGMENT
+    }
+
+    /// Returns the offset of the batch with the transaction at `end`, if this segment has it.
+    pub fn offset_of(self, end: RecordedEnd) -> Option<usize> {
+        if self.id().salt != end.salt || self.previous_zxid() >= end.reached {
+            return None;
+        }
+        let reaches_end = |batch: &Range<usize>| last_zxid_of_batch(&self.bytes[batch.clone()], 0) >= Some(end.reached);
+        self.batches().find(reaches_end).map(|batch| batch.start)
     }
 
     fn id(self) -> SegmentId {

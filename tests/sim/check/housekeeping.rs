@@ -103,8 +103,8 @@ impl Chores {
     /// # Errors
     /// If a restart still needs that file.
     pub fn on_healed(&mut self, member: NodeId, needs_repair: bool, rules: &Rules) -> Result<(), String> {
-        let disk_fails = contains(rules.plan.failed_disks(Micros::MAX), member);
-        if !damages_one_file(rules) || disk_fails {
+        let fails_disk = |fault: &Fault| contains(fault.failing_disks(), member) && !fault.fails_only_snapshot();
+        if !damages_one_file(rules) || rules.plan.has(fails_disk) {
             return Ok(());
         }
 
@@ -333,7 +333,7 @@ fn lifetime(znode: &Znode, rules: &Rules) -> Option<Micros> {
     }
     match znode.mode {
         Mode::Container if znode.created_children > 0 => Some(0),
-        Mode::Container => Some(rules.timing.unused_container),
+        Mode::Container => rules.timing.unused_container,
         Mode::Ttl { ms } => Some(ms as Micros * MILLI),
         Mode::Persistent | Mode::Ephemeral => None,
     }

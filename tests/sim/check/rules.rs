@@ -86,8 +86,8 @@ pub struct Timing {
     pub handshake_timeout: Micros,
     /// `znode.container.checkIntervalMs`.
     pub reap_interval: Micros,
-    /// `znode.container.maxNeverUsedIntervalMs`.
-    pub unused_container: Micros,
+    /// `znode.container.maxNeverUsedIntervalMs`, unless containers that never had a child stay.
+    pub unused_container: Option<Micros>,
     /// `ringkeeper.scrub.pauseMs`, unless the scrubber is off.
     pub scrub_pause: Option<Micros>,
 }

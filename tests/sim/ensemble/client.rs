@@ -52,6 +52,8 @@ const PRE_FAULT_PERCENT: usize = 60;
 const PRE_FAULT_LEAD_MAX: Micros = 2 * MILLI;
 /// The percentage of steps before a fault that end with a close of the session.
 const PRE_FAULT_CLOSE_PERCENT: usize = 15;
+/// The percentage of those closes that follow other requests.
+const BURST_BEFORE_CLOSE_PERCENT: usize = 30;
 /// The percentage of the other steps before a fault that end with a reconnect.
 const PRE_FAULT_RECONNECT_PERCENT: usize = 20;
 /// The percentage of closes after which the client tries to resume the session, in runs with reconnects.
@@ -306,8 +308,12 @@ impl Client {
             self.send(workload::add_last_server(self.setup.servers), context);
         }
 
-        self.send_burst(context);
-        if !self.is_closing() && context.random().chance(PRE_FAULT_CLOSE_PERCENT) {
+        // A close that follows a burst often waits for the burst's reads, and then does not reach the leader in time.
+        let closes = context.random().chance(PRE_FAULT_CLOSE_PERCENT);
+        if !closes || context.random().chance(BURST_BEFORE_CLOSE_PERCENT) {
+            self.send_burst(context);
+        }
+        if closes && !self.is_closing() {
             self.send(Request::Close, context);
         } else if self.may_reconnect() && context.random().chance(PRE_FAULT_RECONNECT_PERCENT) {
             self.reconnect(context);
@@ -385,7 +391,11 @@ impl Client {
             let delay = LATE_BURST_DELAY.draw(context.random());
             context.delay(link.conn, delay);
         }
-        self.send_burst(context);
+        if context.random().chance(self.setup.workload.late_close_percent) {
+            self.send(Request::Close, context);
+        } else {
+            self.send_burst(context);
+        }
     }
 
     /// Sends a random number of random requests. A close of the session ends the burst.

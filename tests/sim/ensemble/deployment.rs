@@ -24,11 +24,13 @@ use crate::network::NodeId;
 use crate::schedule::MILLI;
 use crate::stream::WINDOW;
 
+/// The layout in which two connections to one server seldom have the same thread.
+pub(super) const THREE_FRONTENDS: &str = "replica=0/link=1/log=2/serve=3-5";
 /// The values of `ringkeeper.layout`. A large host has the second by default.
 pub const LAYOUTS: [&str; 6] = [
     "single",
     "replica=0/link=1/log=2/serve=3",
-    "replica=0/link=1/log=2/serve=3-5",
+    THREE_FRONTENDS,
     "replica+link+log=0/serve=1",
     "replica+serve=0/log=1/link=2",
     "replica+link+serve=0/log+serve=1",
@@ -162,7 +164,8 @@ impl Deployment {
 
     /// Returns the settings that are durations. One that is not set is returned as 0. Only scenarios leave any unset.
     pub fn timing(&self) -> Timing {
-        let time = |key| self.number(key).unwrap_or(0) * MILLI;
+        let optional_time = |key| self.number(key).map(|ms| ms * MILLI);
+        let time = |key| optional_time(key).unwrap_or(0);
         Timing {
             tick: time("tickTime"),
             sync_limit: time("tickTime") * self.number("syncLimit").unwrap_or(0),
@@ -170,8 +173,8 @@ impl Deployment {
             suspect_after: time("ringkeeper.suspectAfterMs"),
             handshake_timeout: time("nio.sessionlessCnxnTimeout"),
             reap_interval: time("-Dznode.container.checkIntervalMs"),
-            unused_container: time("-Dznode.container.maxNeverUsedIntervalMs"),
-            scrub_pause: self.number("ringkeeper.scrub.pauseMs").map(|ms| ms * MILLI),
+            unused_container: optional_time("-Dznode.container.maxNeverUsedIntervalMs"),
+            scrub_pause: optional_time("ringkeeper.scrub.pauseMs"),
         }
     }
 

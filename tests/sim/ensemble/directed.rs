@@ -3,15 +3,19 @@
 //! Each kind of directed run reaches a branch that independent choices reach too seldom for a sweep. The seed still
 //! chooses the members, the requests and the timing.
 
+use std::ops::Range;
+
 use support::random::Random;
 
 use super::Setup;
-use super::client::workload::PathWeights;
+use super::deployment::THREE_FRONTENDS;
 use super::extra_faults::restart_all;
+use super::features::ONLY_CLOSES;
 use super::trial::RunParams;
 use crate::disk::Calls;
 use crate::faults::leader::{self, LeaderFault};
-use crate::faults::{FaultPlan, Profile};
+use crate::faults::ranges::RandomRanges;
+use crate::faults::{Fault, FaultPlan, Profile};
 use crate::schedule::{MILLI, Micros};
 
 /// The percentage of the seeds with suitable members that run [`DirectedRun::LostSegments`].
@@ -20,6 +24,16 @@ const LOST_SEGMENTS_PERCENT: usize = 10;
 const JOINER_AHEAD_PERCENT: usize = 35;
 /// The percentage of the seeds with suitable members that run [`DirectedRun::LostAcknowledgements`].
 const LOST_ACKNOWLEDGEMENTS_PERCENT: usize = 30;
+/// The percentage of the seeds with suitable members that run [`DirectedRun::InterruptedTruncations`].
+const INTERRUPTED_TRUNCATIONS_PERCENT: usize = 10;
+/// The percentage of the seeds that run [`DirectedRun::DistantMember`].
+const DISTANT_MEMBER_PERCENT: usize = 10;
+/// The percentage of the seeds with suitable members that run [`DirectedRun::ClosedWhileMoving`].
+const CLOSED_WHILE_MOVING_PERCENT: usize = 20;
+/// The percentage of the seeds that run [`DirectedRun::SameServer`].
+const SAME_SERVER_PERCENT: usize = 8;
+/// The additional latency between a distant member and each other one. A resume elsewhere takes less time.
+const DISTANCE_MS: Range<u64> = 10..60;
 /// The time before the first fault, in which a leader is elected and the clients connect.
 const WARM_UP: Micros = 700 * MILLI;
 /// The time in which a leader fails, is replaced and returns.
@@ -27,14 +41,10 @@ const ROUND: Micros = 1300 * MILLI;
 /// The number of leaders that lose proposals. A member has only a few KiB in flight, which seldom reach into the next
 /// segment.
 const LOSSES: u64 = 5;
+/// The number of leaders whose truncation is interrupted.
+const INTERRUPTIONS: u64 = 3;
 /// A session timeout that outlasts an election.
 const TIMEOUT_MIN_MS: i32 = 3000;
-/// The path weights with which clients use only children of the root.
-const ONLY_FLAT_PATHS: PathWeights = PathWeights {
-    flat: 1,
-    nested: 0,
-    limited: 0,
-};
 /// Disks that are slower by this factor cannot commit a request that is sent just before a fault.
 const DISK_SLOWNESS: u64 = 40;
 
@@ -43,6 +53,14 @@ const DISK_SLOWNESS: u64 = 40;
 pub enum DirectedRun {
     /// Leaders lose proposals, cannot remove the segments that they truncate, and restart.
     LostSegments,
+    /// Leaders lose proposals, and lose power while they truncate them. Snapshots and the scrubber meet the results.
+    InterruptedTruncations,
+    /// Sessions overtake their own writes and closes, which are on their way from a distant member to the leader.
+    DistantMember,
+    /// An operator closes sessions while their clients move between the members.
+    ClosedWhileMoving,
+    /// Sessions return to the same server, and overtake their own writes on another one of its threads.
+    SameServer,
     /// A leader crashes during a reconfig, and the server that it adds has the longest log.
     JoinerAhead,
     /// A follower commits early and loses its link, while clients move between the members.
@@ -57,6 +75,12 @@ impl DirectedRun {
             Profile::Crashes | Profile::Disks if voters >= 3 => (DirectedRun::LostSegments, LOST_SEGMENTS_PERCENT),
             Profile::Members if voters == 3 && params.joiners > 0 => (DirectedRun::JoinerAhead, JOINER_AHEAD_PERCENT),
             Profile::Partitions if voters == 3 => (DirectedRun::LostAcknowledgements, LOST_ACKNOWLEDGEMENTS_PERCENT),
+            Profile::Elections | Profile::Chaos if voters >= 3 => {
+                (DirectedRun::InterruptedTruncations, INTERRUPTED_TRUNCATIONS_PERCENT)
+            }
+            Profile::Partitions if voters > 3 => (DirectedRun::ClosedWhileMoving, CLOSED_WHILE_MOVING_PERCENT),
+            Profile::Failovers => (DirectedRun::DistantMember, DISTANT_MEMBER_PERCENT),
+            Profile::Calm | Profile::Clocks => (DirectedRun::SameServer, SAME_SERVER_PERCENT),
             _ => return None,
         };
         // A separate generator keeps this choice independent of the seed's other choices.
@@ -66,7 +90,10 @@ impl DirectedRun {
     /// Draws all faults of the run.
     pub fn plan(self, random: &mut Random, params: &RunParams) -> FaultPlan {
         let plan = match self {
+            DirectedRun::SameServer => FaultPlan::new(Vec::new(), WARM_UP + 3 * ROUND),
             DirectedRun::LostSegments => fail_truncations(random, params),
+            DirectedRun::InterruptedTruncations => interrupt_truncations(random, params),
+            DirectedRun::DistantMember | DirectedRun::ClosedWhileMoving => delay_first_server(random, params),
             DirectedRun::JoinerAhead => {
                 let quiet_from = WARM_UP + ROUND;
                 let faults = leader::favour_last_server(random, params.setup.servers, WARM_UP..quiet_from);
@@ -95,15 +122,42 @@ impl DirectedRun {
         workload.silence_permille = 0;
         match self {
             DirectedRun::LostSegments => {
-                deployment.segment_kib = 64;
                 // Recovery reads only the segments after the newest snapshot.
                 deployment.set("snapCount=100000");
-                workload.large_writer_percent = 100;
-                // A write that fails is small in the log, so clients use few znodes, which exist and have the open ACL.
-                workload.path_weights = ONLY_FLAT_PATHS;
-                workload.flat_paths = 3;
-                workload.locality_percent = 0;
-                workload.acl_percent = 0;
+                deployment.segment_kib = 64;
+                workload.fill_log();
+            }
+            DirectedRun::InterruptedTruncations => {
+                // A truncated segment is then soon covered by a snapshot, but still retained.
+                deployment.set("snapCount=400");
+                deployment.set("ringkeeper.scrub.pauseMs=300");
+                workload.eager_percent = 30;
+                deployment.segment_kib = 64;
+                workload.fill_log();
+            }
+            DirectedRun::DistantMember => {
+                workload.think_time_max = 30 * MILLI;
+                workload.eager_percent = 0;
+                workload.reconnect_percent = 25;
+                workload.late_close_percent = 30;
+            }
+            DirectedRun::SameServer => {
+                deployment.layout = THREE_FRONTENDS;
+                setup.preemption_percent = 10;
+                workload.think_time_max = 20 * MILLI;
+                workload.eager_percent = 0;
+                workload.reconnect_percent = 60;
+                workload.return_percent = 90;
+                workload.late_close_percent = 10;
+            }
+            DirectedRun::ClosedWhileMoving => {
+                workload.think_time_max = 30 * MILLI;
+                workload.eager_percent = 0;
+                workload.reconnect_percent = 40;
+                // An operator's close is then often committed together with a resume of its session.
+                workload.control_percent = 30;
+                workload.control_weights = ONLY_CLOSES;
+                deployment.disk_slowness = DISK_SLOWNESS;
             }
             DirectedRun::JoinerAhead => {
                 deployment.disk_slowness = DISK_SLOWNESS;
@@ -117,6 +171,33 @@ impl DirectedRun {
             }
         }
     }
+}
+
+/// Plans slow links between the first server, which seldom leads, and all others.
+fn delay_first_server(random: &mut Random, params: &RunParams) -> FaultPlan {
+    let end = WARM_UP + 3 * ROUND;
+    let extra_us = random.whole_millis_in(DISTANCE_MS);
+    let mut plan = FaultPlan::new(Vec::new(), end);
+    for other in 1..params.setup.servers {
+        for (from, to) in [(0, other), (other, 0)] {
+            plan.add(WARM_UP, end, Fault::SlowLink { from, to, extra_us });
+        }
+    }
+    plan
+}
+
+/// Plans that one leader after another loses proposals and then its power, and that all servers restart. The scrubbers
+/// have time for a pass afterwards.
+fn interrupt_truncations(random: &mut Random, params: &RunParams) -> FaultPlan {
+    let mut plan = FaultPlan::new(Vec::new(), WARM_UP);
+    for _ in 0..INTERRUPTIONS {
+        let in_truncation = LeaderFault::draw_crash_in_truncation(random);
+        let faults = leader::disturb_truncation(params.setup.servers, 0..ROUND, in_truncation);
+        plan.append(0, FaultPlan::new(faults, ROUND));
+    }
+    restart_all(random, &mut plan, params);
+    plan.quiet_from += WARM_UP;
+    plan
 }
 
 /// Plans that one leader after another loses proposals and cannot remove their segments, and that all servers restart.

@@ -8,7 +8,7 @@ use super::Setup;
 use super::trial::RunParams;
 use crate::check::housekeeping::repair_time;
 use crate::choice::pick_weighted;
-use crate::disk::FileChange;
+use crate::disk::{Calls, FileChange, FileKind};
 use crate::faults::damage::Damage;
 use crate::faults::ranges::RandomRanges;
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, Profile};
@@ -25,7 +25,11 @@ const REDUNDANT_VOTERS_MIN: usize = 3;
 const DOWN_PERCENT: usize = 70;
 /// The percentage of [`DamageStyle::Mixed`] damage after which the server is cut off.
 const DELAYED_HEALING_PERCENT: usize = 25;
+/// The percentage of runs with a single [`DamageStyle::Late`] damage whose first repair fails.
+const FAILED_REPAIR_PERCENT: usize = 30;
 
+/// The percentage of runs with damage whose clients mostly write large values.
+const LONG_LOG_PERCENT: usize = 50;
 /// The percentage of single wipes that hit a voter, if the ensemble also has observers.
 const WIPED_VOTER_PERCENT: usize = 60;
 /// The percentage of runs with [`DamageStyle::Mixed`] damage that enable read-only mode.
@@ -154,6 +158,9 @@ impl DamageStyle {
         let deployment = &mut setup.deployment;
         deployment.segment_kib = 64;
         setup.workload.large_writer_percent = random.pick(&[30, 100, 100]);
+        if random.chance(LONG_LOG_PERCENT) {
+            setup.workload.fill_log();
+        }
         match self {
             DamageStyle::Mixed => {
                 let has_read_only_mode = random.chance(READ_ONLY_MODE_PERCENT);
@@ -198,6 +205,9 @@ impl DamageStyle {
         if self == DamageStyle::Scrubbed {
             restart_after_repair(node, plan);
         }
+        if self == DamageStyle::Late && count == 1 && random.chance(FAILED_REPAIR_PERCENT) {
+            fail_repair(node, params.span, plan);
+        }
     }
 
     /// Damages the files of `node` once, and keeps the server down meanwhile if the style requires that.
@@ -222,6 +232,9 @@ impl DamageStyle {
             DamageStyle::Harmless => Damage::draw_harmless(random).to_vec(),
         };
 
+        if damages.contains(&Damage::ErasedEnd) {
+            restart_shortly_before(begin, node, plan);
+        }
         if is_down {
             let killed_at = begin - MILLI;
             let restarts_at = begin + random.micros_up_to(downtime_after_damage_max(params));
@@ -242,6 +255,18 @@ fn downtime_after_damage_max(params: &RunParams) -> Micros {
     params.span / 6
 }
 
+/// Restarts a server so that it records the end of its log, which a busy server seldom does.
+fn restart_shortly_before(time: Micros, node: NodeId, plan: &mut FaultPlan) {
+    const LEAD: Micros = 150 * MILLI;
+
+    let killed_at = time - LEAD;
+    plan.add(
+        killed_at,
+        killed_at + SHORT_DOWNTIME,
+        Fault::crash(node, Crash::Process),
+    );
+}
+
 /// Restarts a damaged server after all other faults, once its scrubber must have repaired the files.
 fn restart_after_repair(node: NodeId, plan: &mut FaultPlan) {
     const MARGIN: Micros = SECOND / 2;
@@ -251,6 +276,15 @@ fn restart_after_repair(node: NodeId, plan: &mut FaultPlan) {
     let killed_at = healthy_from + repair_time(SCRUB_PAUSE) + MARGIN;
     plan.quiet_from = plan.quiet_from.max(killed_at + DOWNTIME_MIN);
     plan.add(killed_at, plan.quiet_from, Fault::crash(node, Crash::Process));
+}
+
+/// Makes the snapshot fail with which a scrubber repairs the damage from the time `damaged_at`.
+fn fail_repair(node: NodeId, damaged_at: Micros, plan: &mut FaultPlan) {
+    // The scrubber may skip the open segment in its first pass.
+    let end = damaged_at + 3 * SCRUB_PAUSE;
+    let calls = Calls::Syncs(FileKind::Snapshot);
+    plan.add(damaged_at, end, Fault::FailingCall { node, calls });
+    plan.quiet_from = plan.quiet_from.max(end);
 }
 
 /// Cuts a damaged server off from `begin` on, so that it cannot heal for a while. It may restart meanwhile.

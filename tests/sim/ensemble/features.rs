@@ -20,7 +20,7 @@ const ALL_CONTROLS: ControlWeights = ControlWeights {
     close_session: 1,
 };
 /// The weights of an operator who sends no request but `close-session`.
-const ONLY_CLOSES: ControlWeights = ControlWeights {
+pub(super) const ONLY_CLOSES: ControlWeights = ControlWeights {
     transfer_leader: 0,
     drain: 0,
     close_session: 1,
@@ -53,6 +53,8 @@ const READ_ONLY_MODE_PERCENT: usize = 50;
 const VISITOR_PERCENT: usize = 70;
 /// The percentage of runs whose clients take their steps at the same moments.
 const LOCKSTEP_PERCENT: usize = 35;
+/// The percentage of runs that keep containers which never had a child, as the default settings do.
+const KEPT_CONTAINERS_PERCENT: usize = 50;
 /// The percentage of runs with a lull.
 const LULL_PERCENT: usize = 25;
 /// The usual duration of a lull. It outlasts the longest wait that `progress` allows.
@@ -145,6 +147,9 @@ pub fn draw(random: &mut Random, profile: Profile, params: &mut RunParams) {
         setup.earlier_version_percent = 50;
     }
     draw_priorities(random, profile, setup);
+    if random.chance(KEPT_CONTAINERS_PERCENT) {
+        setup.deployment.set("-Dznode.container.maxNeverUsedIntervalMs=0");
+    }
 }
 
 /// In some runs, lets all clients rest for a part of the fault phase, which has the duration `span`.

@@ -1,8 +1,8 @@
 //! Damage to a server's snapshots, log and epochs.
 //!
 //! Invariant: a server can detect the damage, or does not need the damaged part. Damage to the last batches of a log
-//! looks like a write that a crash has interrupted, so these batches are lost only together with their file, or
-//! with the end of that file.
+//! looks like a write that a crash has interrupted, so these batches are lost only together with their file, with
+//! the end of that file, or with the transaction that `identity` records.
 //!
 //! A member that has never joined an ensemble is not damaged. Its data may exist nowhere else, so it would exit and
 //! leave the repair to the operator.
@@ -79,6 +79,9 @@ pub enum Damage {
     ShortenedRecentSegment,
     /// The newest segment in use loses the second half of its batches, and everything after them.
     ShortenedLastSegment,
+    /// The newest segment in use has only zeros from the transaction on that `identity` records as its end. What
+    /// remains is a valid, shorter log.
+    ErasedEnd,
     /// A snapshot or segment is deleted.
     DeletedFile {
         /// Selects the file.
@@ -124,6 +127,7 @@ enum Kind {
     WrongLastHeader,
     ShortenedFile,
     ShortenedLastSegment,
+    ErasedEnd,
     DeletedLastSegment,
     DeletedLog,
 }
@@ -139,6 +143,7 @@ impl Damage {
             (Kind::WrongLastHeader, 4 * down_weight),
             (Kind::ShortenedFile, 1),
             (Kind::ShortenedLastSegment, 4 * down_weight),
+            (Kind::ErasedEnd, 6 * down_weight),
             (Kind::DeletedLastSegment, 4 * down_weight),
             (Kind::DeletedLog, 2 * down_weight),
         ];
@@ -156,6 +161,7 @@ impl Damage {
                 file_choice: random.bits() as u16,
             },
             Kind::ShortenedLastSegment => Damage::ShortenedLastSegment,
+            Kind::ErasedEnd => Damage::ErasedEnd,
             Kind::DeletedLastSegment => Damage::DeletedLastSegment,
             Kind::DeletedLog => Damage::DeletedLog,
         }
@@ -227,6 +233,7 @@ impl Damage {
             Damage::ShortenedFile { file_choice } => shorten(disk, old_file(disk, file_choice), |len| len / 2),
             Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
             Damage::ShortenedLastSegment => shorten_last_segment(disk),
+            Damage::ErasedEnd => erase_end(disk),
             Damage::WrongSnapshots { byte_choice } => flip_in_each(disk, files_named(disk, "snapshot"), byte_choice),
             Damage::WrongByte {
                 file_choice,
@@ -303,6 +310,14 @@ fn shorten_last_segment(disk: &MemDisk) -> Vec<PathBuf> {
         return Vec::new();
     };
     shorten(disk, Some(path), |_| middle.start)
+}
+
+fn erase_end(disk: &MemDisk) -> Vec<PathBuf> {
+    let Some((path, offset)) = recorded_batch(disk) else {
+        return Vec::new();
+    };
+    disk.corrupt(&path, |bytes| bytes[offset..].fill(0));
+    vec![path]
 }
 
 fn delete(disk: &MemDisk, paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
@@ -389,6 +404,15 @@ fn recent_byte(disk: &MemDisk, batch_choice: u16, byte_choice: u32) -> Option<(P
     Some((path, batch.start + byte_choice as usize % batch.len()))
 }
 
+/// Selects the start of the batch that `identity` records as the end of the log, if it is in the newest segment.
+fn recorded_batch(disk: &MemDisk) -> Option<(PathBuf, usize)> {
+    let identity = disk.bytes(&register_named(disk, "identity")?)?;
+    let end = files::read_recorded_end(&identity)?;
+    let (path, _) = last_segment(disk)?;
+    let offset = Segment::open(&disk.bytes(&path)?)?.offset_of(end)?;
+    Some((path, offset))
+}
+
 /// Selects the checksum in the header of the newest segment that is in use. That segment must have enough batches to
 /// prove that its header was durable.
 fn last_header_checksum(disk: &MemDisk) -> Option<(PathBuf, usize)> {
@@ -398,14 +422,19 @@ fn last_header_checksum(disk: &MemDisk) -> Option<(PathBuf, usize)> {
 
 /// Selects a byte of the value in one slot of the epochs, if the other slot has the same value.
 fn redundant_slot(disk: &MemDisk, slot: Slot) -> Option<(PathBuf, usize)> {
-    let path = files_named(disk, "epochs")
-        .into_iter()
-        .find(|path| path.extension().is_none())?;
+    let path = register_named(disk, "epochs")?;
     let bytes = disk.bytes(&path)?;
     let (first, second) = bytes.split_at_checked(BLOCK)?;
     let is_redundant = files::read_epochs(first)? == files::read_epochs(second)?;
     let second_byte_of_value = slot.offset() + files::SLOT_VALUE_AT + 1;
     is_redundant.then_some((path, second_byte_of_value))
+}
+
+/// Returns the path of a register, and not that of its temporary file.
+fn register_named(disk: &MemDisk, name: &str) -> Option<PathBuf> {
+    files_named(disk, name)
+        .into_iter()
+        .find(|path| path.extension().is_none())
 }
 
 /// Returns the files that are named `<stem>.<number>`, in order, except for those that a member has set aside.

@@ -106,6 +106,12 @@ pub enum LeaderFault {
 }
 
 impl LeaderFault {
+    /// Draws a power failure at any step of a truncation.
+    pub fn draw_crash_in_truncation(random: &mut Random) -> LeaderFault {
+        let operations = random.below(TRUNCATION_OPERATIONS) as u64;
+        LeaderFault::CrashInTruncation { operations }
+    }
+
     /// Returns whether the fault is postponed while no member leads.
     pub fn waits_for_leader(self) -> bool {
         matches!(self, LeaderFault::Stop | LeaderFault::StallOther(_))
@@ -187,8 +193,7 @@ pub(super) fn lose_proposals(random: &mut Random, limits: &PlanLimits) -> Vec<Pl
 /// Draws the fault that hits a leader's next truncation, in about half of the cases.
 fn draw_truncation_fault(random: &mut Random) -> Option<LeaderFault> {
     if random.chance(TRUNCATION_CRASH_PERCENT) {
-        let operations = random.below(TRUNCATION_OPERATIONS) as u64;
-        Some(LeaderFault::CrashInTruncation { operations })
+        Some(LeaderFault::draw_crash_in_truncation(random))
     } else if random.chance(FAILING_TRUNCATION_PERCENT) {
         let rarer_calls = random.pick(&[Calls::Opens, Calls::Allocations, Calls::DirectorySyncs]);
         let calls = random.pick(&[Calls::Removals, rarer_calls]);
@@ -202,12 +207,9 @@ fn draw_truncation_fault(random: &mut Random) -> Option<LeaderFault> {
 pub(super) fn lose_segments(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let begin_window = limits.span / 8;
     let begin = limits.draw_begin_after_warm_up(random, begin_window);
-    let operations = random.below(TRUNCATION_OPERATIONS) as u64;
+    let crash = LeaderFault::draw_crash_in_truncation(random);
     let calls = random.pick(&[Calls::Removals, Calls::Removals, Calls::Opens]);
-    let in_truncation = random.pick(&[
-        LeaderFault::FailingTruncation(calls),
-        LeaderFault::CrashInTruncation { operations },
-    ]);
+    let in_truncation = random.pick(&[LeaderFault::FailingTruncation(calls), crash]);
     disturb_truncation(limits.servers, begin..limits.span, in_truncation)
 }
 

@@ -48,7 +48,7 @@ pub(super) fn read_epoch_slots(register: &[u8]) -> impl Iterator<Item = Epochs> 
 }
 
 /// Returns what the register `identity` records of a log, if it names one.
-pub(super) fn read_recorded_end(register: &[u8]) -> Option<RecordedEnd> {
+pub fn read_recorded_end(register: &[u8]) -> Option<RecordedEnd> {
     let value = values(register).next()?;
     let has_log = value[identity::HAS_LOG] != 0;
     has_log.then(|| RecordedEnd {

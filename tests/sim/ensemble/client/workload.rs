@@ -34,6 +34,12 @@ const MOSTLY_NESTED_PATHS: PathWeights = PathWeights {
     nested: 5,
     limited: 0,
 };
+/// The [`Workload::path_weights`] with which clients use only children of the root.
+const ONLY_FLAT_PATHS: PathWeights = PathWeights {
+    flat: 1,
+    nested: 0,
+    limited: 0,
+};
 /// The [`Workload::mode_weights`] of most runs.
 const MOSTLY_PERSISTENT_MODES: ModeWeights = ModeWeights {
     persistent: 12,
@@ -79,6 +85,8 @@ pub struct Workload {
     pub steps_in_lockstep: bool,
     /// The percentage of steps in which a client moves to another server.
     pub reconnect_percent: usize,
+    /// The percentage of a connection's last bursts that only close the session, which the client then resumes.
+    pub late_close_percent: usize,
     /// The percentage of connections that go to the same node as the previous one.
     pub return_percent: usize,
     /// The time in which clients mostly ping. Traffic would hide work that waits for the next request, and faults
@@ -231,6 +239,7 @@ impl Default for Workload {
             think_time_max: 60 * MILLI,
             steps_in_lockstep: false,
             reconnect_percent: 0,
+            late_close_percent: 0,
             return_percent: 20,
             lull: 0..0,
             series_percent: 0,
@@ -338,6 +347,18 @@ impl Workload {
         self.eager_percent = 100;
     }
 
+    /// Makes the log grow quickly, so that it has several segments.
+    pub fn fill_log(&mut self) {
+        self.large_writer_percent = 100;
+        // At least half of the requests write a value.
+        self.request_weights[Kind::SetData as usize] = self.request_weights.iter().sum();
+        // A write that fails is small in the log, so clients use few znodes, which exist and have the open ACL.
+        self.path_weights = ONLY_FLAT_PATHS;
+        self.flat_paths = 3;
+        self.locality_percent = 0;
+        self.acl_percent = 0;
+    }
+
     /// Adjusts the workload to `focus`, and makes its requests frequent.
     pub fn concentrate(&mut self, focus: Focus, random: &mut Random) {
         self.focuses.push(focus);
@@ -375,6 +396,7 @@ impl Workload {
 
     fn stress_sessions(&mut self, random: &mut Random) {
         self.reconnect_percent = random.pick(&[2, 10]);
+        self.late_close_percent = random.pick(&[0, 30]);
         self.silence_permille = random.pick(&[5, 20]);
         self.renegotiation_percent = random.pick(&[0, 50, 50]);
         self.request_weights[Kind::Close as usize] = 3;
