@@ -25,7 +25,7 @@ mod wipes;
 
 use std::fmt;
 
-use crate::disk::{Calls, FileChange, FileKind};
+use crate::disk::{Calls, FileChange};
 use crate::network::{NodeId, NodeSet, contains, first_nodes, only};
 use crate::schedule::{MILLI, Micros};
 
@@ -351,17 +351,6 @@ impl Fault {
                 fault: LeaderFault::FailingTruncation(_),
             } => first_nodes(*servers),
             _ => 0,
-        }
-    }
-
-    /// Returns whether the fault makes a snapshot fail before it has its name, which leaves the other files unchanged.
-    pub fn fails_only_snapshot(&self) -> bool {
-        match self {
-            Self::FailingCall {
-                calls: Calls::Writes { kind, .. } | Calls::Syncs(kind),
-                ..
-            } => *kind == FileKind::Snapshot,
-            _ => false,
         }
     }
 

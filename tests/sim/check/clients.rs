@@ -260,10 +260,10 @@ impl Clients {
                 Phase::Dialing => overdue::check_silent(stream.route, facts)?,
                 Phase::Handshake(attempt) => {
                     overdue::check_handshake(stream.route, attempt.sent_at, facts)?;
-                    if !overdue::is_resume_over_slow_link(stream.route, attempt, facts) {
-                        let route = stream.route;
-                        overdue::check_overtaken(route, route.dialed_at, attempt.sent_at, last_write_sent_at, facts)?;
-                    }
+                    // A follower commits a write early, but a resume waits one more round trip for the leader's reply.
+                    let route = stream.route;
+                    let since = attempt.sent_at + overdue::slow_link_delay(route, facts);
+                    overdue::check_overtaken(route, route.dialed_at, since, last_write_sent_at, facts)?;
                 }
                 Phase::Served(connection) => {
                     connection.check_progress(facts)?;

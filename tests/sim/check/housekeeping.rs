@@ -103,8 +103,8 @@ impl Chores {
     /// # Errors
     /// If a restart still needs that file.
     pub fn on_healed(&mut self, member: NodeId, needs_repair: bool, rules: &Rules) -> Result<(), String> {
-        let fails_disk = |fault: &Fault| contains(fault.failing_disks(), member) && !fault.fails_only_snapshot();
-        if !damages_one_file(rules) || rules.plan.has(fails_disk) {
+        let disk_fails = contains(rules.plan.failed_disks(Micros::MAX), member);
+        if !damages_one_file(rules) || disk_fails {
             return Ok(());
         }
 

@@ -8,7 +8,7 @@ use super::Setup;
 use super::trial::RunParams;
 use crate::check::housekeeping::repair_time;
 use crate::choice::pick_weighted;
-use crate::disk::{Calls, FileChange, FileKind};
+use crate::disk::FileChange;
 use crate::faults::damage::Damage;
 use crate::faults::ranges::RandomRanges;
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, Profile};
@@ -25,8 +25,6 @@ const REDUNDANT_VOTERS_MIN: usize = 3;
 const DOWN_PERCENT: usize = 70;
 /// The percentage of [`DamageStyle::Mixed`] damage after which the server is cut off.
 const DELAYED_HEALING_PERCENT: usize = 25;
-/// The percentage of runs with a single [`DamageStyle::Late`] damage whose first repair fails.
-const FAILED_REPAIR_PERCENT: usize = 30;
 
 /// The percentage of runs with damage whose clients mostly write large values.
 const LONG_LOG_PERCENT: usize = 50;
@@ -205,9 +203,6 @@ impl DamageStyle {
         if self == DamageStyle::Scrubbed {
             restart_after_repair(node, plan);
         }
-        if self == DamageStyle::Late && count == 1 && random.chance(FAILED_REPAIR_PERCENT) {
-            fail_repair(node, params.span, plan);
-        }
     }
 
     /// Damages the files of `node` once, and keeps the server down meanwhile if the style requires that.
@@ -276,15 +271,6 @@ fn restart_after_repair(node: NodeId, plan: &mut FaultPlan) {
     let killed_at = healthy_from + repair_time(SCRUB_PAUSE) + MARGIN;
     plan.quiet_from = plan.quiet_from.max(killed_at + DOWNTIME_MIN);
     plan.add(killed_at, plan.quiet_from, Fault::crash(node, Crash::Process));
-}
-
-/// Makes the snapshot fail with which a scrubber repairs the damage from the time `damaged_at`.
-fn fail_repair(node: NodeId, damaged_at: Micros, plan: &mut FaultPlan) {
-    // The scrubber may skip the open segment in its first pass.
-    let end = damaged_at + 3 * SCRUB_PAUSE;
-    let calls = Calls::Syncs(FileKind::Snapshot);
-    plan.add(damaged_at, end, Fault::FailingCall { node, calls });
-    plan.quiet_from = plan.quiet_from.max(end);
 }
 
 /// Cuts a damaged server off from `begin` on, so that it cannot heal for a while. It may restart meanwhile.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Route;
 use super::closures::CLOSE_TIME;
-use super::handshake::{Attempt, timeout_max};
+use super::handshake::timeout_max;
 use crate::check::{Facts, ms};
 use crate::faults::Fault;
 use crate::model::Session;
@@ -160,18 +160,20 @@ pub fn check_overtaken(
     Ok(())
 }
 
-/// Returns whether a handshake resumes a session on a member that has a slow link to another one. A later write can
-/// overtake it there: a follower commits a write early, but a resume waits one more round trip for the leader's reply.
-pub fn is_resume_over_slow_link(route: Route, attempt: &Attempt, facts: Facts<'_>) -> bool {
-    let Facts { now, rules, .. } = facts;
-    let is_other_fault = |fault: &Fault| match *fault {
-        Fault::SlowLink { from, to, .. } => route.server != Some(from) && route.server != Some(to),
-        _ => true,
-    };
-    let has_fast_links = rules
-        .plan
-        .is_undisturbed_but(is_other_fault, rules.all_servers(), attempt.sent_at, now);
-    attempt.handshake.session != 0 && !has_fast_links
+/// Returns the time that slow links can add to a round trip between the connection's member and its leader, since the
+/// connection was dialed.
+pub fn slow_link_delay(route: Route, facts: Facts<'_>) -> Micros {
+    let mut delay = 0;
+    for planned in &facts.rules.plan.faults {
+        if let Fault::SlowLink { from, to, extra_us } = planned.fault {
+            let is_own = route.server == Some(from) || route.server == Some(to);
+            let is_in_effect = planned.begin <= facts.now && route.dialed_at < planned.end + extra_us;
+            if is_own && is_in_effect {
+                delay += extra_us;
+            }
+        }
+    }
+    delay
 }
 
 /// Checks that a member without a leader closes a connection early enough for the client to find another member before

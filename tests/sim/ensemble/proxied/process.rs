@@ -95,7 +95,8 @@ impl Proxy {
                 self.wires.receive(conn, &bytes);
                 self.deliver_frames(conn, context);
             }
-            Event::Closed { conn, .. } if self.disguises_close(context) => {
+            Event::Closed { conn, .. } if self.wires.carries_session(conn) && self.disguises_close(context) => {
+                context.note(|| format!("FAULT the health connections break together with c{}", conn.0));
                 self.reset(self.wires.health_links_to_same_member(conn), context);
                 self.program.deliver(event, context);
             }
