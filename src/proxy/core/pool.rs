@@ -95,6 +95,8 @@ pub(super) struct Member {
     /// The sessions that were connected when the member last closed its health connection. If the member has restarted,
     /// their connections are dead too, even if the proxy has not noticed that yet.
     suspects: BTreeSet<SessionKey>,
+    /// The suspects that wait for a reply which is not overdue yet.
+    waiting_suspects: BTreeSet<SessionKey>,
     /// Whether the member has Ringkeeper's proxy extension, as shown by a `ProxyWelcome` in its last handshake. `None`
     /// before the first handshake.
     has_extension: Option<bool>,
@@ -191,7 +193,7 @@ impl Pool {
         self.drop_removed_members();
         let timeout_ms = self.settings.check_timeout_ms;
         for index in 0..self.members.len() {
-            self.wake_suspects_if_unreachable(index);
+            self.wake_suspects(index, now);
             self.update_check(index, now, |check, out| check.on_tick(now, timeout_ms, out));
         }
     }
@@ -236,14 +238,24 @@ impl Pool {
         &self.stats
     }
 
-    /// Wakes the suspects of a member that does not answer its new health connection, so that those with an overdue
-    /// request move. The member counts as silent only after the retry pause and the check timeout, which together are
-    /// longer than a client with a short session timeout can wait.
-    fn wake_suspects_if_unreachable(&mut self, index: usize) {
-        let member = &self.members[index];
-        if member.check.awaits_first_answer() {
-            self.actions.extend(member.suspects.iter().copied().map(Action::Wake));
+    /// Wakes the suspects of a member whose requests may have become overdue. That is all of them while the member does
+    /// not answer its new health connection. It counts as silent only after the retry pause and the check timeout,
+    /// which together are longer than a client with a short session timeout can wait.
+    ///
+    /// The sessions stay if no member is steady, because their connections may only be waiting for an election.
+    fn wake_suspects(&mut self, index: usize, now: Millis) {
+        if !self.has_steady_member(now) {
+            return;
         }
+
+        let member = &mut self.members[index];
+        let waiting = std::mem::take(&mut member.waiting_suspects);
+        let woken = if member.check.awaits_first_answer() {
+            &member.suspects
+        } else {
+            &waiting
+        };
+        self.actions.extend(woken.iter().copied().map(Action::Wake));
     }
 
     /// Calls `update` on the health check of a member, and acts on what it outputs and on the member's new status.
@@ -286,7 +298,7 @@ impl Pool {
     /// Updates a member's failure state and its health in the balancer, and wakes the sessions that this affects.
     /// `before` is its previous status.
     fn apply_status(&mut self, index: usize, before: Status, now: Millis) {
-        let has_alternative = self.has_member(|other| other.is_steady(&self.settings, now));
+        let has_alternative = self.has_steady_member(now);
         let member = &mut self.members[index];
         let status = member.check.status;
         if status != before {
@@ -321,6 +333,10 @@ impl Pool {
         if !keeps_health {
             self.balancer.mark(&member.name, is_up, now);
         }
+    }
+
+    fn has_steady_member(&self, now: Millis) -> bool {
+        self.has_member(|member| member.is_steady(&self.settings, now))
     }
 
     fn drop_removed_members(&mut self) {
@@ -370,6 +386,7 @@ impl Member {
             sessions: BTreeSet::new(),
             in_doubt: BTreeSet::new(),
             suspects: BTreeSet::new(),
+            waiting_suspects: BTreeSet::new(),
             has_extension: None,
             replays: false,
             extensions: Extensions::Off,

@@ -34,10 +34,17 @@ impl Pool {
 
     /// Returns whether a session is probably connected to a process that has ended. That is the case if the member has
     /// closed its health connection since the session connected, and the session's wait of `waited_ms` for a reply is
-    /// too long to count as prompt.
-    pub(in crate::core) fn is_stranded(&self, name: &str, key: SessionKey, waited_ms: i64) -> bool {
+    /// too long to count as prompt. If only the wait is too short, the session is woken later, and asks again.
+    pub(in crate::core) fn check_stranded(&mut self, name: &str, key: SessionKey, waited_ms: i64) -> bool {
         let is_overdue = waited_ms >= prompt_ms(&self.settings);
-        is_overdue && self.member(name).is_some_and(|member| member.suspects.contains(&key))
+        let Some(member) = self.member_mut(name) else {
+            return false;
+        };
+        let is_suspect = member.suspects.contains(&key);
+        if is_suspect && !is_overdue {
+            member.waiting_suspects.insert(key);
+        }
+        is_suspect && is_overdue
     }
 
     /// Chooses a member by the policy, and counts the session on it. If no allowed member is in step, it chooses
@@ -80,6 +87,7 @@ impl Pool {
         let Some(member) = self.member_mut(name) else { return };
         member.sessions.remove(&key);
         member.in_doubt.remove(&key);
+        member.waiting_suspects.remove(&key);
         member.suspects.remove(&key);
         self.balancer.release(name);
     }

@@ -82,16 +82,15 @@ impl Session {
     /// before the member counts as silent, and the restarted machine does not close the earlier connections.
     pub(super) fn leave_if_stranded(&mut self, cx: &mut Context<'_>) {
         self.deadline = None;
-        let waited_ms = if self.requests.is_empty() {
-            0
-        } else {
-            cx.now.to_i64() - self.waiting_since.to_i64()
-        };
+        if self.requests.is_empty() {
+            return;
+        }
 
+        let waited_ms = cx.now.to_i64() - self.waiting_since.to_i64();
         let is_stranded = self
             .member
             .as_ref()
-            .is_some_and(|name| cx.pool.is_stranded(name, self.key, waited_ms));
+            .is_some_and(|name| cx.pool.check_stranded(name, self.key, waited_ms));
         if is_stranded && waited_ms < self.hold_ms() && self.move_obstacle(cx).is_none() {
             self.deadline = Some(self.hold_deadline(cx.now));
             self.start_move(MoveCause::MemberClosed, None, cx);

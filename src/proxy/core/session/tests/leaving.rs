@@ -63,6 +63,34 @@ fn a_member_that_hangs_after_closing_its_health_connection_is_left_within_the_ch
     assert!(fixture.member().is_some_and(|member| member != first));
 }
 
+/// Regression: the member had rebooted before the request was overdue, and nothing woke the session afterwards.
+#[test]
+fn a_request_that_becomes_overdue_after_the_member_has_recovered_moves_its_session() {
+    let mut fixture = Fixture::new(RINGKEEPER);
+    let first = fixture.member().unwrap();
+    fixture.pool.on_check_closed(&first, fixture.now);
+    fixture.advance(TICK_MS);
+    fixture.send(&write(1, "/a"));
+
+    fixture.advance(300);
+    assert_eq!(fixture.member().unwrap(), first, "the request is not overdue yet");
+    fixture.advance(TICK_MS);
+    assert!(fixture.member().is_some_and(|member| member != first));
+}
+
+#[test]
+fn a_lost_health_connection_causes_no_early_move_while_all_members_are_frozen() {
+    let mut fixture = Fixture::new(RINGKEEPER);
+    let first = fixture.member().unwrap();
+    fixture.faults.extend(MEMBERS.map(|name| (name.into(), Fault::Frozen)));
+    fixture.advance(TICK_MS);
+    fixture.pool.on_check_closed(&first, fixture.now);
+    fixture.send(&write(1, "/a"));
+
+    fixture.advance(Settings::default().check_timeout_ms);
+    assert_eq!(fixture.member(), Some(first));
+}
+
 #[test]
 fn sessions_leave_a_frozen_member_only_if_another_answers() {
     let mut fixture = Fixture::new(RINGKEEPER);
