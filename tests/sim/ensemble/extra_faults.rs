@@ -91,6 +91,20 @@ pub fn interrupt_file_changes(random: &mut Random, plan: &mut FaultPlan, params:
     }
 }
 
+/// Cuts one server off for so long that it serves in read-only mode, if that is enabled, and then has to end that mode.
+pub fn isolate_for_long(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+    const DURATION: Micros = 4500 * MILLI;
+    /// The time for which the clients go on after the server's return.
+    const RETURN_TIME: Micros = 1500 * MILLI;
+
+    let servers = params.setup.servers;
+    let node = random.below(servers);
+    let begin = random.micros_in(params.span / 4..params.span / 2);
+    let end = begin + DURATION;
+    plan.add(begin, end, Fault::isolate(only(node), servers));
+    plan.quiet_from = plan.quiet_from.max(end + RETURN_TIME);
+}
+
 /// Wipes one voter or observer after the other faults, when all other members are in sync and remain so.
 pub fn wipe(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     /// The time in which all members catch up after the other faults.

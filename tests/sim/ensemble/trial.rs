@@ -13,7 +13,8 @@ use super::client::workload::Workload;
 use super::deployment::Deployment;
 use super::directed::DirectedRun;
 use super::extra_faults::{
-    DamageStyle, corrupt_trees, delay_joiners, interrupt_file_changes, replace_observers, restart_all, wipe,
+    DamageStyle, corrupt_trees, delay_joiners, interrupt_file_changes, isolate_for_long, replace_observers,
+    restart_all, wipe,
 };
 use super::operator::Operator;
 use super::{Process, ServerBug, Setup, features, line, log_capture};
@@ -87,6 +88,8 @@ const INTERRUPTED_CHANGES_PERCENT: usize = 30;
 const WIPE_PERCENT: usize = 10;
 /// The percentage of suitable runs in which members find their trees corrupt.
 const CORRUPT_TREES_PERCENT: usize = 30;
+/// The percentage of suitable runs in which one server is cut off for long.
+const LONG_ISOLATION_PERCENT: usize = 30;
 
 /// Runs ensembles with random clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
@@ -371,6 +374,10 @@ impl Trial for EnsembleTrial {
         let may_corrupt_trees = matches!(self.profile, Profile::Failovers | Profile::Elections | Profile::Chaos);
         if may_corrupt_trees && random.chance(CORRUPT_TREES_PERCENT) {
             corrupt_trees(&mut random, &mut plan, &params);
+        }
+        let cuts_links = matches!(self.profile, Profile::Partitions | Profile::Isolation);
+        if cuts_links && random.chance(LONG_ISOLATION_PERCENT) {
+            isolate_for_long(&mut random, &mut plan, &params);
         }
         plan
     }

@@ -254,3 +254,9 @@ fn a_write_may_overtake_a_resume_over_a_slow_link() {
 fn a_repeated_promise_confirms_the_leader() {
     assert_passes(&ensemble(Profile::Elections), [3061]);
 }
+
+/// A member rebooted before a request was overdue, and the proxy left the session on the dead connection.
+#[test]
+fn a_session_leaves_a_member_that_has_rebooted_quickly() {
+    assert_passes(&KeeperTrial::new(Profile::Rolling, None), [4062]);
+}

@@ -71,6 +71,8 @@ const OPS_AFTER_REPLACEMENT: [usize; 4] = [0, 0, 1, 2];
 const SECOND_DELETE_PERCENT: usize = 60;
 /// The number of reads in a multiRead that a server answers in one slice of the normal size.
 const SLICE_READS: usize = 256;
+/// After this many halvings, a slice lists only a few children. The server still charges the time of a whole slice.
+const TINY_SLICE_HALVINGS: u32 = 7;
 /// The number of reads that [`ReadShape::Varied`] adds.
 const VARIED_READS: RangeInclusive<usize> = 4..=20;
 /// The maximum number of large values in a request. One more could exceed `jute.maxbuffer`.
@@ -215,8 +217,8 @@ pub struct Requests {
     pub dialect: Dialect,
     /// The number of reads after which a multiRead takes another turn.
     slice_reads: usize,
-    /// Whether sliced work is slow. The longest multiReads would then take seconds.
-    has_slow_work: bool,
+    /// Whether the longest multiReads would take seconds, because sliced work is slow or the slices are tiny.
+    has_slow_reads: bool,
     writes_large_values: bool,
     /// How many more values of the current request may be large.
     large_values_left: usize,
@@ -228,12 +230,13 @@ pub struct Requests {
 impl Requests {
     /// Creates the chooser of a new process.
     pub fn new(setup: &Setup, mut random: Random) -> Requests {
+        let slice_halvings = setup.deployment.limits.slice_halvings;
         Requests {
             workload: setup.workload.clone(),
             dialect: Dialect::ZooKeeper,
             // A slice has at least two units of work.
-            slice_reads: (SLICE_READS >> setup.deployment.limits.slice_halvings).max(2),
-            has_slow_work: setup.has_slow_work,
+            slice_reads: (SLICE_READS >> slice_halvings).max(2),
+            has_slow_reads: setup.has_slow_work || slice_halvings >= TINY_SLICE_HALVINGS,
             writes_large_values: random.chance(setup.workload.large_writer_percent),
             large_values_left: 0,
             stats: BTreeMap::new(),
@@ -464,7 +467,7 @@ impl Requests {
         let ops: Vec<Op> = (0..count).map(|_| self.read_op()).collect();
 
         let short_weight = if self.workload.has_focus(Focus::Scans) { 2 } else { 20 };
-        let may_be_huge = self.dialect != Dialect::ZooKeeper && !self.has_slow_work;
+        let may_be_huge = self.dialect != Dialect::ZooKeeper && !self.has_slow_reads;
         let shapes = [
             (ReadShape::Short, short_weight),
             (ReadShape::Repeated, 8),
