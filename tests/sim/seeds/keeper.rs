@@ -30,12 +30,12 @@ fn the_extensions_keep_the_guarantees_under_every_profile() {
 
 #[test]
 fn a_move_that_loses_the_extensions_is_found() {
-    let known_seed = 10;
+    let known_seed = 16;
     assert_is_found(ProxyBug::ForgetsFlags, Profile::Failovers, known_seed, "dialect");
 }
 
 #[test]
 fn a_recursive_delete_that_leaves_znodes_behind_is_found() {
-    let known_seed = 2;
+    let known_seed = 16;
     assert_is_found(ProxyBug::RemovesPartly, Profile::Calm, known_seed, "effects");
 }

@@ -66,7 +66,7 @@ fn a_repeated_write_is_found() {
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    let known_seed = 384;
+    let known_seed = 570;
     let checks = ["session order", "exactly once", "going back"];
     assert_is_found(ProxyBug::SkipsSync, Profile::Disks, known_seed, &checks);
 }
@@ -106,7 +106,7 @@ fn a_move_that_loses_an_identity_is_found() {
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    let known_seed = 140;
+    let known_seed = 43;
     assert_is_found(
         ProxyBug::BackdatesAuth,
         Profile::Failovers,

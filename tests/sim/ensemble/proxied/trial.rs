@@ -156,7 +156,8 @@ impl ProxyTrial {
         if self.bug == Some(ProxyBug::BackdatesAuth) {
             // This bug has an effect only in a replay after a late auth packet, of an event that an ACL has hidden.
             ring_bytes = RING_BYTES_MAX;
-            proxies.break_percent = 25;
+            // At twice this rate, every link would break at the reply to the auth packet, before the bug has acted.
+            proxies.break_percent = 10;
             workload.concentrate(Focus::Access, random);
             workload.early_auth_percent = 0;
             workload.late_auth_percent = 20;
