@@ -18,12 +18,14 @@ const EPHEMERAL_SEQUENTIAL_PERCENT: usize = 50;
 const RECURSIVE_WATCH_PERCENT: usize = 50;
 
 impl Requests {
+    /// Creates a znode of any mode. The path is sometimes made invalid.
     pub(super) fn create(&mut self, path: &str) -> Op {
         let create = self.new_znode(path);
         let path = self.maybe_invalid(path);
         Op::new(&path, self.create_action(create, IF_NOT_EXISTS_PERCENT))
     }
 
+    /// Creates a sequential znode below one of a few parents.
     pub(super) fn create_sequential(&mut self) -> Op {
         let mut create = self.new_znode("/s");
         create.is_sequential = true;
@@ -34,6 +36,7 @@ impl Requests {
         Op::new(prefix, Action::Create(create))
     }
 
+    /// Writes a new value. The version is sometimes wrong, and the path sometimes invalid.
     pub(super) fn set_data(&mut self, path: &str) -> Op {
         let action = Action::SetData {
             data: self.data(),
@@ -42,6 +45,7 @@ impl Requests {
         Op::new(&self.maybe_invalid(path), action)
     }
 
+    /// Sets a random ACL, or restores the open one.
     pub(super) fn set_acl(&mut self, path: &str) -> Op {
         let acl = if self.random.chance(OPEN_ACL_PERCENT) {
             Acl::open()
@@ -52,6 +56,7 @@ impl Requests {
         Op::new(path, Action::SetAcl { acl, version })
     }
 
+    /// Deletes a znode, or its subtree with Keeper's extensions. The version or the limit may prevent that.
     pub(super) fn delete(&mut self, path: &str) -> Op {
         let is_recursive = self.dialect == Dialect::All && self.random.chance(RECURSIVE_DELETE_PERCENT);
         let action = if is_recursive {
@@ -71,6 +76,7 @@ impl Requests {
         Op::new(path, action)
     }
 
+    /// Like [`delete`](Requests::delete), without a version or a limit.
     pub(super) fn delete_any_version(&mut self, path: &str) -> Op {
         if self.dialect == Dialect::All && self.random.chance(RECURSIVE_DELETE_PERCENT) {
             Op::new(path, Action::RemoveRecursive { limit: u32::MAX })
@@ -79,6 +85,7 @@ impl Requests {
         }
     }
 
+    /// Adds a persistent watch, or checks or removes watches.
     pub(super) fn change_watches(&mut self, path: &str) -> Op {
         let selector = self.random.pick(&WatchSelector::ALL);
         // Half of the changes are removals.
