@@ -75,6 +75,8 @@ probes! {
     VoterPromisedLaterEpoch,
     /// A leader rejects the promise of a learner that has a more recent history.
     LearnerAheadOfLeader,
+    /// A leader resigns, because its quorum needs a promise that it has refused or missed.
+    LeaderNeedsLostPromise,
     /// A leader accepts the promise of an uncommitted voter that has a more recent history.
     JoinerAheadOfLeader,
     /// An empty member stops waiting for a voter that has not answered.

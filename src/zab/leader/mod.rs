@@ -88,6 +88,9 @@ pub struct Leader {
     /// The voters in `promised` whose history is newer than `elected_with`. Only a *joiner*, which votes only in the
     /// proposed configuration, is accepted with such a history (`promises`).
     joiners_ahead: BTreeSet<Sid>,
+    /// The voters whose promise of this epoch was refused or did not arrive, each with the time at which this leader
+    /// learned that. They cannot give it again (`promises`).
+    lost_promises: BTreeMap<Sid, Millis>,
     /// The voters that have the epoch and its initial history on disk.
     synced: BTreeSet<Sid>,
     handlers: BTreeMap<LinkId, LearnerHandler>,
@@ -157,6 +160,7 @@ impl Leader {
             hellos: BTreeSet::from([me]),
             promised: BTreeSet::new(),
             joiners_ahead: BTreeSet::new(),
+            lost_promises: BTreeMap::new(),
             synced: BTreeSet::new(),
             handlers: BTreeMap::new(),
             origins: BTreeMap::from([(me, epochs.origin)]),
@@ -318,7 +322,7 @@ impl Leader {
         // Only the hellos of voters affect the epoch. Otherwise an observer that reports a very high epoch could use up
         // the range of epochs.
         if !hello.is_observer && self.electorate.is_voter(hello.sid) {
-            self.on_voter_hello(hello, out);
+            self.on_voter_hello(hello, now, out);
         }
         let is_epoch_saved = self.phase > Phase::SavingAccepted;
         if is_epoch_saved {
@@ -327,7 +331,7 @@ impl Leader {
     }
 
     /// Raises the epoch above the one that a voter has promised, or resigns if it is too late for that.
-    fn on_voter_hello(&mut self, hello: &Hello, out: &mut Outbox) {
+    fn on_voter_hello(&mut self, hello: &Hello, now: Millis, out: &mut Outbox) {
         if self.phase == Phase::AwaitingHellos {
             self.epoch = self.epoch.max(next_epoch(hello.accepted_epoch));
             self.hellos.insert(hello.sid);
@@ -337,6 +341,8 @@ impl Leader {
             Probe::VoterPromisedLaterEpoch.reach();
             self.resigned = Some("a voter has promised a later epoch");
             self.later_promise = self.later_promise.max(hello.accepted_epoch);
+        } else if hello.accepted_epoch == self.epoch && !self.promised.contains(&hello.sid) {
+            self.lost_promises.entry(hello.sid).or_insert(now);
         }
     }
 

@@ -4,16 +4,23 @@
 //! proposed configuration, and cannot be elected. Refusing its promise could leave the ensemble without a leader for
 //! good. The promise of a joiner with a newer history therefore counts, and its log is truncated.
 //!
+//! A voter promises each epoch only once. If that promise is refused, or its link breaks first, the promise is *lost*.
+//! A leader that needs it resigns, because only a new epoch can get another.
+//!
 //! Invariant: the leader adopts its epoch only if every quorum of either configuration includes a member that has
 //! promised and is not ahead. No transaction that the leader lacks was therefore committed.
 
-use ids::{Epoch, Zxid};
+use ids::{Epoch, Millis, Zxid};
 use probe::Probe;
 
 use super::{HandlerStage, HistoryEnd, Leader, Phase};
 use crate::history::History;
 use crate::message::LinkId;
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
+
+/// How long a leader waits for other voters to connect in order to replace a lost promise, as a multiple of
+/// `suspect_ms`.
+const REPLACEMENT_WAIT_FACTOR: i64 = 2;
 
 impl Leader {
     /// Handles a learner's ACKEPOCH, which reports its `last` zxid and, unless the promise is repeated, its epoch.
@@ -63,6 +70,9 @@ impl Leader {
             let is_joiner = is_voter && !self.electorate.committed().verifier().is_voter(sid);
             if !is_joiner {
                 Probe::LearnerAheadOfLeader.reach();
+                if is_voter {
+                    self.lost_promises.insert(sid, handler.heard);
+                }
                 return self.close(link, CloseReason::Ahead, out);
             }
             Probe::JoinerAheadOfLeader.reach();
@@ -73,6 +83,28 @@ impl Leader {
             self.promised.insert(sid);
             self.adopt_epoch(history, out);
         }
+    }
+
+    /// Returns whether the epoch cannot get its quorum without a lost promise. A voter that is still storing its promise
+    /// is awaited, however slow its disk is.
+    pub(super) fn needs_lost_promise(&self, now: Millis) -> bool {
+        if self.phase != Phase::AwaitingPromises {
+            return false;
+        }
+        let Some(first_lost_at) = self.lost_promises.values().min() else {
+            return false;
+        };
+
+        let wait_ms = self.limits.suspect_timeouts_ms(REPLACEMENT_WAIT_FACTOR);
+        let awaits_connections = now < first_lost_at.plus(wait_ms);
+        let may_promise = |sid| match self.handler_of(sid) {
+            _ if self.lost_promises.contains_key(&sid) => false,
+            Some(handler) => handler.stage == HandlerStage::Promising,
+            None => awaits_connections,
+        };
+        !self
+            .electorate
+            .is_quorum(|sid| self.promised.contains(&sid) || may_promise(sid))
     }
 
     /// Adopts the new epoch, if enough members have promised it.

@@ -56,6 +56,12 @@ impl Leader {
             self.resigned = Some("no quorum connected, and a voter started a new election");
             return;
         }
+        if self.needs_lost_promise(now) {
+            Probe::LeaderNeedsLostPromise.reach();
+            self.resigned =
+                Some("the quorum needs a voter that has a newer history or has already accepted this epoch");
+            return;
+        }
 
         self.drop_silent(now, out);
         self.drop_laggards(history, now, out);

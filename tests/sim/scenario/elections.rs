@@ -6,7 +6,7 @@ use support::wire::{Reader, code, opcode};
 use super::ensemble::{Session, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT, SEQUENTIAL, WatchMode};
 use super::{SEEDS, for_seeds};
-use sim::faults::Fault;
+use sim::faults::{Crash, Fault};
 use sim::model::state::EventKind;
 use sim::schedule::{MILLI, SECOND};
 
@@ -184,4 +184,27 @@ fn a_leader_that_is_cut_off_does_not_answer_with_old_data() {
 #[test]
 fn a_leader_that_was_paused_does_not_answer_with_old_data() {
     reads_no_old_data_at_a_replaced_leader(Outage::PausedAndCutOff);
+}
+
+/// Regression: the followers still named the rebooted member as their leader, so it led again. It refused their
+/// promises because they were ahead, and then waited for `initLimit`.
+#[test]
+fn a_leader_that_reboots_unnoticed_with_a_shorter_log_is_replaced_soon() {
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings {
+            layout: Some("replica+serve=0/log=1/link=2"),
+            ..Settings::default()
+        };
+        let ensemble = SimEnsemble::start(seed, 3, settings);
+        let [leader, one, other] = ensemble.roles();
+        let mut writer = ensemble.session(leader);
+        let log_stall = ensemble.stall(leader, "log");
+        writer.send(opcode::SET_DATA, &request::set_data("/", None));
+        ensemble.run_for(20 * MILLI);
+
+        let outage = ensemble.crash(leader, Crash::Power);
+        ensemble.lift_all([log_stall, outage]);
+        let took = ensemble.wait_for_leader_among(&[one, other]);
+        assert!(took < 2 * SECOND, "{took} µs");
+    });
 }

@@ -42,6 +42,47 @@ fn elected() -> (Leader, History) {
     (leader, history)
 }
 
+/// Returns a leader that has sent its epoch to the voters 1 and 2, at time 0.
+fn awaiting_promises() -> (Leader, History) {
+    let (mut leader, mut history) = elected();
+    for voter in [1, 2] {
+        connect(&mut leader, &mut history, voter, Epoch::default());
+    }
+    leader.on_saved(&mut history, Millis::new(0), &mut Outbox::new());
+    (leader, history)
+}
+
+/// Delivers a voter's hello on a new link.
+fn connect(leader: &mut Leader, history: &mut History, voter: u8, accepted_epoch: Epoch) {
+    let hello = Hello {
+        sid: Sid::new(voter.into()),
+        is_observer: false,
+        accepted_epoch,
+        config_version: 0,
+        is_ringkeeper: true,
+        commits_early: false,
+        origin: None,
+    };
+    leader.on_closed(LinkId(voter.into()), Millis::new(0));
+    deliver(leader, history, voter, Packet::Hello(hello));
+}
+
+/// Delivers the first promise of a voter whose log ends at `last`.
+fn promise(leader: &mut Leader, history: &mut History, voter: u8, last: Zxid) {
+    let current_epoch = Some(Epoch::default());
+    deliver(leader, history, voter, Packet::AckEpoch { last, current_epoch });
+}
+
+fn deliver(leader: &mut Leader, history: &mut History, voter: u8, packet: Packet) {
+    leader.on_packet(
+        history,
+        LinkId(voter.into()),
+        packet,
+        Millis::new(0),
+        &mut Outbox::new(),
+    );
+}
+
 /// Returns whether the leader is still waiting at `at_ms`.
 fn waits(leader: &mut Leader, history: &History, at_ms: i64) -> bool {
     leader.on_tick(history, Millis::new(at_ms), &mut Outbox::new());
@@ -66,22 +107,42 @@ fn without_a_looking_voter_the_leader_waits_for_init_limit() {
     assert!(waits(&mut leader, &history, EPOCH_TIMEOUT_MS), "only voters matter");
 
     leader.on_looking(Sid::new(1));
-    let hello = Hello {
-        sid: Sid::new(1),
-        is_observer: false,
-        accepted_epoch: Epoch::default(),
-        config_version: 0,
-        is_ringkeeper: true,
-        commits_early: false,
-        origin: None,
-    };
-    leader.on_packet(
-        &mut history,
-        LinkId(1),
-        Packet::Hello(hello),
-        Millis::new(600),
-        &mut Outbox::new(),
-    );
+    connect(&mut leader, &mut history, 1, Epoch::default());
     assert!(waits(&mut leader, &history, INIT_MS - 1), "the voter has connected");
     assert!(!waits(&mut leader, &history, INIT_MS));
+}
+
+/// Regression: the leader waited for `initLimit`.
+#[test]
+fn a_leader_resigns_at_once_if_a_majority_is_ahead() {
+    let (mut leader, mut history) = awaiting_promises();
+    connect(&mut leader, &mut history, 3, Epoch::default());
+    for voter in [1, 2, 3] {
+        assert!(waits(&mut leader, &history, 0));
+        promise(&mut leader, &mut history, voter, Zxid::new(Epoch::default(), 1));
+    }
+    assert!(!waits(&mut leader, &history, 0));
+}
+
+/// Regression: the leader waited for `initLimit`.
+#[test]
+fn a_leader_resigns_soon_if_no_voter_replaces_a_lost_promise() {
+    let (mut leader, mut history) = awaiting_promises();
+    let epoch = leader.epoch();
+    promise(&mut leader, &mut history, 1, Zxid::ZERO);
+    connect(&mut leader, &mut history, 2, epoch);
+
+    let wait_ms = 2 * ZabLimits::default().suspect_ms;
+    assert!(waits(&mut leader, &history, wait_ms - 1));
+    assert!(!waits(&mut leader, &history, wait_ms));
+}
+
+#[test]
+fn a_leader_waits_for_the_disk_of_a_voter_that_can_replace_a_lost_promise() {
+    let (mut leader, mut history) = awaiting_promises();
+    let epoch = leader.epoch();
+    promise(&mut leader, &mut history, 1, Zxid::ZERO);
+    connect(&mut leader, &mut history, 2, epoch);
+    connect(&mut leader, &mut history, 3, Epoch::default());
+    assert!(waits(&mut leader, &history, INIT_MS - 1));
 }
