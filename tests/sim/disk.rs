@@ -9,6 +9,8 @@
 //! it.
 
 mod calls;
+mod file;
+mod sync_order;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,15 +22,16 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use storage::MemDisk;
-use storage::disk::{Disk, DiskFile, Entry, FreeSpace, Metadata, OpenMode, Strategy, Wait};
-use storage::mem::{Call, MemFile, block_on};
+use storage::disk::{Disk, Entry, FreeSpace, Metadata, OpenMode, Strategy};
+use storage::mem::{Call, block_on};
 use storage::scrub::ScrubTarget;
 use support::random::Random;
 
 use crate::choice::RandomDuration;
-use crate::files::Segment;
 use crate::schedule::{Micros, SECOND};
 pub use calls::{Calls, FileChange, FileKind};
+pub use file::SimFile;
+use sync_order::SyncOrder;
 
 /// The normal latency of an operation that makes data durable.
 const SYNC_LATENCY: RandomDuration = RandomDuration { min: 60, spread: 240 };
@@ -55,6 +58,7 @@ pub struct SimDisk {
     failing: Rc<Cell<Option<Calls>>>,
     /// Whether the targeted call has failed since the last [`SimDisk::take_has_failed`].
     has_failed: Rc<Cell<bool>>,
+    order: Rc<RefCell<SyncOrder>>,
 }
 
 /// The operations in flight on a disk, and the source of their latencies.
@@ -114,6 +118,7 @@ impl SimDisk {
             queue: Rc::new(RefCell::new(queue)),
             failing: Rc::default(),
             has_failed: Rc::default(),
+            order: Rc::default(),
         }
     }
 
@@ -142,6 +147,14 @@ impl SimDisk {
         self.has_failed.take()
     }
 
+    /// Checks that the process is syncing the name of each snapshot and segment that it has just published.
+    ///
+    /// # Panics
+    /// If it is not.
+    pub fn check_published(&self) {
+        self.order.borrow().check_published();
+    }
+
     /// Returns the number of operations that have started.
     pub fn operations(&self) -> u64 {
         self.queue.borrow().started
@@ -167,6 +180,7 @@ impl SimDisk {
     pub(crate) fn replace(&mut self, mem: MemDisk) {
         mem.set_capacity(self.mem.capacity());
         self.mem = mem;
+        self.order.take();
         let queue = &mut *self.queue.borrow_mut();
         queue.in_flight.clear();
         queue.waiter = None;
@@ -174,6 +188,7 @@ impl SimDisk {
 
     /// Cancels the operations of a process that has died, except for its writes to segments.
     pub(crate) fn on_process_death(&self) {
+        self.order.borrow_mut().on_process_death();
         let queue = &mut *self.queue.borrow_mut();
         queue.waiter = None;
         for (id, operation) in std::mem::take(&mut queue.in_flight) {
@@ -345,24 +360,23 @@ impl Disk for SimDisk {
 
     async fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<SimFile> {
         let kind = FileKind::of(path);
-        let path = path.to_owned();
-        let effect = self.with_injected_failure(Call::Open, kind, move |mem| block_on(mem.open(&path, open, strategy)));
+        let target = path.to_owned();
+        let effect =
+            self.with_injected_failure(Call::Open, kind, move |mem| block_on(mem.open(&target, open, strategy)));
         let file = self.at_any_time(effect).await?;
-        Ok(SimFile {
-            disk: self.clone(),
-            file: Rc::new(file),
-            kind,
-        })
+        Ok(SimFile::new(self.clone(), file, path))
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.note_change(FileChange::Rename);
-        let from = from.to_owned();
-        let to = to.to_owned();
+        let source = from.to_owned();
+        let target = to.to_owned();
         let effect = self.with_injected_failure(Call::Rename, FileKind::Other, move |mem| {
-            block_on(mem.rename(&from, &to))
+            block_on(mem.rename(&source, &target))
         });
-        self.at_any_time(effect).await
+        self.at_any_time(effect).await?;
+        self.order.borrow_mut().on_renamed(from, to);
+        Ok(())
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
@@ -378,10 +392,14 @@ impl Disk for SimDisk {
     }
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let dir = dir.to_owned();
-        let effect =
-            self.with_injected_failure(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir)));
-        self.at_end(SYNC_LATENCY, effect).await
+        self.order.borrow_mut().on_dir_sync_started(dir);
+        let target = dir.to_owned();
+        let effect = self.with_injected_failure(Call::SyncDir, FileKind::Other, move |mem| {
+            block_on(mem.sync_dir(&target))
+        });
+        self.at_end(SYNC_LATENCY, effect).await?;
+        self.order.borrow_mut().on_dir_synced(dir);
+        Ok(())
     }
 
     fn free(&self, dir: &Path) -> Option<FreeSpace> {
@@ -420,105 +438,11 @@ impl Disk for SimDisk {
     }
 }
 
-/// A file of a [`SimDisk`].
-pub struct SimFile {
-    disk: SimDisk,
-    file: Rc<MemFile>,
-    kind: FileKind,
-}
-
-impl SimFile {
-    /// Writes `buffer` in one operation. The data reaches the file at the start or at the end of that operation.
-    async fn submit_write(&self, buffer: Vec<u8>, len: usize, offset: u64, durability: Durability) -> io::Result<()> {
-        let writes_header = offset == 0 && Segment::open(&buffer).is_some();
-        if writes_header {
-            self.disk.note_change(FileChange::NextSegment);
-        }
-
-        let file = Rc::clone(&self.file);
-        let effect = self.disk.with_injected_failure(Call::Write, self.kind, move |_| {
-            block_on(file.write(buffer, len, offset))
-        });
-        let write_result = Rc::new(Cell::new(Ok(())));
-        let result_slot = Rc::clone(&write_result);
-        let mem = self.disk.mem.clone();
-        let write = move || result_slot.set(effect(&mem));
-
-        // Only a write to a segment can take effect late, and so outlive its process.
-        let mut segment_write: Option<Box<dyn FnOnce()>> = None;
-        if self.kind == FileKind::Segment && !self.disk.draw_takes_effect_early() {
-            segment_write = Some(Box::new(write));
-        } else {
-            write();
-        }
-
-        let file = Rc::clone(&self.file);
-        let sync = self
-            .disk
-            .with_injected_failure(Call::Sync, self.kind, move |_| block_on(file.sync()));
-        let complete = move |mem: &MemDisk| {
-            // The write has run by now. If it has failed, the sync is skipped.
-            write_result.replace(Ok(()))?;
-            match durability {
-                Durability::Buffered => Ok(()),
-                Durability::Synced => sync(mem),
-            }
-        };
-        let latency = match durability {
-            Durability::Buffered => OTHER_LATENCY,
-            Durability::Synced => SYNC_LATENCY,
-        };
-        self.disk.submit(latency, segment_write, complete).await
-    }
-}
-
-/// Whether a write ends with a sync.
-#[derive(Clone, Copy)]
-enum Durability {
-    Buffered,
-    Synced,
-}
-
-impl DiskFile for SimFile {
-    type Buffer = Vec<u8>;
-
-    fn buffer(&self, len: usize) -> Vec<u8> {
-        self.file.buffer(len)
-    }
-
-    async fn write(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
-        self.submit_write(buffer, len, offset, Durability::Buffered).await
-    }
-
-    async fn write_durable(&self, buffer: Vec<u8>, len: usize, offset: u64, _wait: Wait) -> io::Result<()> {
-        self.submit_write(buffer, len, offset, Durability::Synced).await
-    }
-
-    async fn allocate(&self, len: u64) -> io::Result<()> {
-        let file = Rc::clone(&self.file);
-        let allocate = move |_: &MemDisk| block_on(file.allocate(len));
-        let effect = self.disk.with_injected_failure(Call::Allocate, self.kind, allocate);
-        self.disk.at_any_time(effect).await
-    }
-
-    async fn sync(&self) -> io::Result<()> {
-        let file = Rc::clone(&self.file);
-        let effect = self
-            .disk
-            .with_injected_failure(Call::Sync, self.kind, move |_| block_on(file.sync()));
-        self.disk.at_end(SYNC_LATENCY, effect).await
-    }
-
-    async fn close(self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures_lite::future::poll_once;
 
-    use storage::disk::BLOCK;
+    use storage::disk::{BLOCK, DiskFile as _};
 
     use super::*;
 
@@ -530,11 +454,7 @@ mod tests {
         let file = block_on(disk.mem.open(&path, OpenMode::Fresh, Strategy::default())).unwrap();
         block_on(file.allocate(BLOCK as u64)).unwrap();
 
-        let file = SimFile {
-            disk: disk.clone(),
-            file: Rc::new(file),
-            kind: FileKind::of(name.as_ref()),
-        };
+        let file = SimFile::new(disk.clone(), file, &path);
         (disk, file)
     }
 

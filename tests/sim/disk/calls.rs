@@ -18,6 +18,8 @@ pub enum Calls {
     },
     /// Syncs of a file of this kind.
     Syncs(FileKind),
+    /// Syncs of the batch that is written together with a segment's header.
+    FirstSyncs,
     /// Opening or creating a file.
     Opens,
     /// Allocating space for a file.
@@ -87,6 +89,8 @@ impl Calls {
         let is_target = match self {
             Calls::Writes { kind, .. } => call == Call::Write && kind == file,
             Calls::Syncs(kind) => call == Call::Sync && kind == file,
+            // The write of a header replaces this target with the next sync.
+            Calls::FirstSyncs => false,
             Calls::Opens => call == Call::Open,
             Calls::Allocations => call == Call::Allocate,
             Calls::Renames => call == Call::Rename,
