@@ -10,6 +10,7 @@
 //! - [`list_versions`]: a serving member uses the member lists of its own history.
 //! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
+//! - [`fences`]: the log records each resume of a session, and no proxy takes a session back.
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
 //! - [`findings`]: a scrubber reports damage, and no intact file.
 //! - [`contents`] and [`housekeeping`]: whole trees match the model, and servers delete and repair what is due.
@@ -21,6 +22,7 @@ pub mod alarms;
 pub mod clients;
 pub mod contents;
 pub mod event;
+pub mod fences;
 pub mod findings;
 pub mod history;
 pub mod housekeeping;
@@ -48,6 +50,7 @@ use crate::stream::StreamId;
 use crate::world::Traffic;
 use clients::Clients;
 use event::{Adoption, CheckEvent, Chore, Position, Promise, Txn};
+use fences::Moves;
 use findings::Findings;
 use history::{History, Proposal};
 use housekeeping::Chores;
@@ -75,6 +78,7 @@ pub struct Checks {
     chores: Chores,
     findings: Findings,
     clients: Clients,
+    moves: Moves,
     /// When the deadlines are checked next.
     deadlines_at: Micros,
     /// Whether the checks have ended, because the members have returned to a history that the checks have forgotten.
@@ -120,6 +124,7 @@ impl Checks {
             chores: Chores::default(),
             findings: Findings::default(),
             clients: Clients::default(),
+            moves: Moves::default(),
             deadlines_at: 0,
             has_ended: false,
             rules,
@@ -222,6 +227,7 @@ impl Checks {
             CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,
             CheckEvent::Logged(lines) => self.progress.count(now, node, Activity::LogLine, lines)?,
             CheckEvent::LoggedError(text) => self.on_error(node, &text)?,
+            CheckEvent::RequestsMove { session, seen } => self.moves.on_requested(session, seen),
             CheckEvent::Proxied(conn, event) => {
                 let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
                 self.clients.on_proxy_event(node, conn, event, facts)?;
@@ -329,7 +335,13 @@ impl Checks {
         };
         self.clients.on_proposed(&txn, now);
         self.progress.on_proposed(now, leader);
-        self.history.propose(txn, prev, proposal, &self.rules)
+        let zxid = txn.stamp.zxid;
+        self.history.propose(txn, prev, proposal, &self.rules)?;
+        // A script sends the handshakes of a proxy itself.
+        if self.rules.is_scripted {
+            return Ok(());
+        }
+        self.moves.check(zxid, &self.history)
     }
 
     /// Records that `member` regards the history up to `zxid` as committed.

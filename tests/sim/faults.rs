@@ -186,6 +186,11 @@ pub enum Fault {
         /// The node.
         node: NodeId,
     },
+    /// A server gets SIGTERM while it truncates its log, or receives its leader's snapshot.
+    StopWhileJoining {
+        /// The node.
+        node: NodeId,
+    },
     /// A server's name lookups fail.
     NoDns {
         /// The node.
@@ -407,6 +412,7 @@ impl fmt::Display for Fault {
             Self::Pause { node } => write!(f, "n{node}: paused"),
             Self::Stall { node, role } => write!(f, "n{node}: the {role} thread is stalled"),
             Self::Stop { node } => write!(f, "n{node}: SIGTERM"),
+            Self::StopWhileJoining { node } => write!(f, "n{node}: SIGTERM while it replaces its state"),
             Self::NoDns { node } => write!(f, "n{node}: name lookups fail"),
             Self::StaleDns { node, target } => write!(f, "n{node}: the address of n{target} is stale"),
             Self::NewAddress { node } => write!(f, "n{node}: new address"),

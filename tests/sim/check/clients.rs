@@ -182,7 +182,7 @@ impl Clients {
     /// Handles what `proxy` does for a connection.
     ///
     /// # Errors
-    /// If the proxy moves a session that it must let expire.
+    /// If the proxy moves a session that it must let expire, or hides that one has expired.
     pub fn on_proxy_event(
         &mut self,
         proxy: NodeId,
@@ -197,6 +197,9 @@ impl Clients {
         let Some(stream) = self.streams.get_mut(&conn) else {
             return Ok(());
         };
+        if let ProxyEvent::WithholdsRefusal = event {
+            return admission::check_withheld_refusal(stream.route, facts);
+        }
         let Phase::Served(connection) = &mut stream.phase else {
             return Ok(());
         };

@@ -7,7 +7,7 @@ use super::contents::Contents;
 use super::members::MemberList;
 use crate::files::{OnDisk, Stored};
 use crate::model::state::{Edit, Stamp};
-use crate::model::{Path, Zxid};
+use crate::model::{Path, Session, Zxid};
 use crate::network::NodeId;
 use crate::stream::StreamId;
 
@@ -109,6 +109,13 @@ pub enum CheckEvent {
     LoggedError(String),
     /// A proxy acts for the client on this connection.
     Proxied(StreamId, ProxyEvent),
+    /// A proxy asks a member to take over a session.
+    RequestsMove {
+        /// The session.
+        session: Session,
+        /// The last zxid on its connection.
+        seen: Zxid,
+    },
 }
 
 /// The state of a tree.
@@ -182,6 +189,17 @@ pub enum ProxyEvent {
     GapBegins(Zxid),
     /// The member has answered that setWatches at this zxid.
     GapEnds(Zxid),
+    /// It closes the connection, instead of passing on that the session has expired.
+    WithholdsRefusal,
+}
+
+/// The cause of a transaction that records a session's new connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fence {
+    /// The client has resumed the session.
+    Resume,
+    /// A proxy has moved it.
+    Move,
 }
 
 /// A transaction.
@@ -193,8 +211,8 @@ pub struct Txn {
     pub change: Change,
     /// Whether it is the refusal of a write from a connection that the session has left.
     pub is_late_write: bool,
-    /// Whether it records that the session has moved to another connection.
-    pub is_fence: bool,
+    /// Its cause, if it records that the session has moved to another connection.
+    pub fence: Option<Fence>,
     /// The digest of its encoding.
     pub payload: u64,
     /// The digest that the leader predicts for the tree. A failed write has none.

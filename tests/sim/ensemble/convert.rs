@@ -9,11 +9,11 @@ use tree::code::Code;
 use tree::owner::Owner;
 use tree::request::CreateKind;
 use tree::tree::Tree;
-use tree::txn::{Txn, TxnOp};
+use tree::txn::{FENCE_MOVE_BIT, Txn, TxnOp};
 use zab::config::EnsembleConfig;
 
 use crate::check::contents::{Contents, StoredSession, StoredZnode};
-use crate::check::event::{self, Change, Position};
+use crate::check::event::{self, Change, Fence, Position};
 use crate::check::members::MemberList;
 use crate::model::acl::{Acl, AclEntry};
 use crate::model::request::Mode;
@@ -55,13 +55,15 @@ pub fn txn(txn: &Txn, is_opaque: bool) -> event::Txn {
         time: txn.time,
         session: txn.session.to_i64() as Session,
     };
-    let is_fence = txn.is_fence();
-    let is_late_write = is_refused_as_moved(&txn.op) && !is_fence;
+    let is_move = txn.cxid.to_i32() & FENCE_MOVE_BIT != 0;
+    let cause = if is_move { Fence::Move } else { Fence::Resume };
+    let fence = txn.is_fence().then_some(cause);
+    let is_late_write = is_refused_as_moved(&txn.op) && fence.is_none();
     event::Txn {
         stamp,
         change,
         is_late_write,
-        is_fence,
+        fence,
         payload: payload(txn),
         digest: txn.digest,
     }

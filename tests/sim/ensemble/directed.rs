@@ -9,29 +9,16 @@ use support::random::Random;
 
 use super::Setup;
 use super::deployment::THREE_FRONTENDS;
-use super::extra_faults::restart_all;
+use super::extra_faults::{can_spare_voter, restart_all};
 use super::features::ONLY_CLOSES;
 use super::trial::RunParams;
 use crate::disk::Calls;
+use crate::faults::damage::Damage;
 use crate::faults::leader::{self, LeaderFault};
 use crate::faults::ranges::RandomRanges;
-use crate::faults::{Fault, FaultPlan, Profile};
+use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, Profile};
 use crate::schedule::{MILLI, Micros};
 
-/// The percentage of the seeds with suitable members that run [`DirectedRun::LostSegments`].
-const LOST_SEGMENTS_PERCENT: usize = 10;
-/// The percentage of the seeds with suitable members that run [`DirectedRun::JoinerAhead`].
-const JOINER_AHEAD_PERCENT: usize = 35;
-/// The percentage of the seeds with suitable members that run [`DirectedRun::LostAcknowledgements`].
-const LOST_ACKNOWLEDGEMENTS_PERCENT: usize = 30;
-/// The percentage of the seeds with suitable members that run [`DirectedRun::InterruptedTruncations`].
-const INTERRUPTED_TRUNCATIONS_PERCENT: usize = 10;
-/// The percentage of the seeds that run [`DirectedRun::DistantMember`].
-const DISTANT_MEMBER_PERCENT: usize = 10;
-/// The percentage of the seeds with suitable members that run [`DirectedRun::ClosedWhileMoving`].
-const CLOSED_WHILE_MOVING_PERCENT: usize = 20;
-/// The percentage of the seeds that run [`DirectedRun::SameServer`].
-const SAME_SERVER_PERCENT: usize = 8;
 /// The additional latency between a distant member and each other one. A resume elsewhere takes less time.
 const DISTANCE_MS: Range<u64> = 10..60;
 /// The time before the first fault, in which a leader is elected and the clients connect.
@@ -41,7 +28,7 @@ const ROUND: Micros = 1300 * MILLI;
 /// The number of leaders that lose proposals. A member has only a few KiB in flight, which seldom reach into the next
 /// segment.
 const LOSSES: u64 = 5;
-/// The number of leaders whose truncation is interrupted.
+/// The number of truncations or joins that are interrupted.
 const INTERRUPTIONS: u64 = 3;
 /// A session timeout that outlasts an election.
 const TIMEOUT_MIN_MS: i32 = 3000;
@@ -65,32 +52,73 @@ pub enum DirectedRun {
     JoinerAhead,
     /// A follower commits early and loses its link, while clients move between the members.
     LostAcknowledgements,
+    /// A follower stops or crashes while it installs its leader's snapshot.
+    InterruptedJoins,
+    /// The scrubber finds damage in a segment that ends with uncommitted transactions.
+    BusyHealing,
+    /// Servers recover the header of a segment from the page cache, because its sync has failed.
+    FailedFirstSyncs,
 }
 
 impl DirectedRun {
     /// Returns the kind of a run, if it is directed.
     pub fn of(profile: Profile, seed: u64, params: &RunParams) -> Option<DirectedRun> {
-        let voters = params.setup.servers - params.observers - params.joiners;
-        let (run, percent) = match profile {
-            Profile::Crashes | Profile::Disks if voters >= 3 => (DirectedRun::LostSegments, LOST_SEGMENTS_PERCENT),
-            Profile::Members if voters == 3 && params.joiners > 0 => (DirectedRun::JoinerAhead, JOINER_AHEAD_PERCENT),
-            Profile::Partitions if voters == 3 => (DirectedRun::LostAcknowledgements, LOST_ACKNOWLEDGEMENTS_PERCENT),
-            Profile::Elections | Profile::Chaos if voters >= 3 => {
-                (DirectedRun::InterruptedTruncations, INTERRUPTED_TRUNCATIONS_PERCENT)
-            }
-            Profile::Partitions if voters > 3 => (DirectedRun::ClosedWhileMoving, CLOSED_WHILE_MOVING_PERCENT),
-            Profile::Failovers => (DirectedRun::DistantMember, DISTANT_MEMBER_PERCENT),
-            Profile::Calm | Profile::Clocks => (DirectedRun::SameServer, SAME_SERVER_PERCENT),
-            _ => return None,
-        };
         // A separate generator keeps this choice independent of the seed's other choices.
-        Random::new(seed.rotate_left(16)).chance(percent).then_some(run)
+        let choice = Random::new(seed.rotate_left(16)).below(100);
+        let mut total_percent = 0;
+        for &(run, percent) in DirectedRun::shares(profile) {
+            if run.suits(params) {
+                total_percent += percent;
+            }
+            if choice < total_percent {
+                return Some(run);
+            }
+        }
+        None
+    }
+
+    /// Returns the directed runs of a profile, each with its percentage of the seeds that suit it.
+    fn shares(profile: Profile) -> &'static [(DirectedRun, usize)] {
+        match profile {
+            Profile::Calm | Profile::Clocks => &[(Self::SameServer, 8)],
+            Profile::Crashes => &[
+                (Self::LostSegments, 10),
+                (Self::InterruptedJoins, 10),
+                (Self::BusyHealing, 8),
+            ],
+            Profile::Disks => &[
+                (Self::LostSegments, 10),
+                (Self::FailedFirstSyncs, 6),
+                (Self::BusyHealing, 10),
+            ],
+            Profile::Elections | Profile::Chaos => &[(Self::InterruptedTruncations, 10), (Self::InterruptedJoins, 8)],
+            Profile::Failovers => &[(Self::DistantMember, 10)],
+            Profile::Members => &[(Self::JoinerAhead, 35)],
+            Profile::Partitions => &[(Self::LostAcknowledgements, 30), (Self::ClosedWhileMoving, 20)],
+            Profile::Isolation | Profile::Wipes | Profile::Rolling | Profile::Lasting => &[],
+        }
+    }
+
+    /// Returns whether a seed has the members that the run needs.
+    fn suits(self, params: &RunParams) -> bool {
+        let voters = params.setup.servers - params.observers - params.joiners;
+        match self {
+            Self::SameServer | Self::DistantMember | Self::FailedFirstSyncs => true,
+            Self::LostSegments | Self::InterruptedTruncations => voters >= 3,
+            Self::InterruptedJoins | Self::BusyHealing => can_spare_voter(params),
+            Self::JoinerAhead => voters == 3 && params.joiners > 0,
+            Self::LostAcknowledgements => voters == 3,
+            Self::ClosedWhileMoving => voters > 3,
+        }
     }
 
     /// Draws all faults of the run.
     pub fn plan(self, random: &mut Random, params: &RunParams) -> FaultPlan {
         let plan = match self {
             DirectedRun::SameServer => FaultPlan::new(Vec::new(), WARM_UP + 3 * ROUND),
+            DirectedRun::InterruptedJoins => interrupt_joins(random, params),
+            DirectedRun::BusyHealing => damage_busy_log(random, params),
+            DirectedRun::FailedFirstSyncs => fail_first_syncs(random, params),
             DirectedRun::LostSegments => fail_truncations(random, params),
             DirectedRun::InterruptedTruncations => interrupt_truncations(random, params),
             DirectedRun::DistantMember | DirectedRun::ClosedWhileMoving => delay_first_server(random, params),
@@ -133,6 +161,29 @@ impl DirectedRun {
                 deployment.set("ringkeeper.scrub.pauseMs=300");
                 workload.eager_percent = 30;
                 deployment.segment_kib = 64;
+                workload.fill_log();
+            }
+            DirectedRun::InterruptedJoins => {
+                // The leader then sends a snapshot instead of its log.
+                deployment.limits.history_bytes = 2 << 10;
+                deployment.limits.short_log_bytes = 0;
+                deployment.set("snapCount=200");
+                workload.eager_percent = 0;
+                workload.think_time_max = 40 * MILLI;
+            }
+            DirectedRun::BusyHealing => {
+                // The damaged segment stays open, and only the scrubber asks for a snapshot.
+                deployment.set("snapCount=100000");
+                deployment.set("ringkeeper.scrub.pauseMs=300");
+                deployment.segment_kib = 256;
+                workload.large_writer_percent = 0;
+                workload.eager_percent = 0;
+                workload.think_time_max = 40 * MILLI;
+            }
+            DirectedRun::FailedFirstSyncs => {
+                deployment.set("snapCount=100000");
+                deployment.segment_kib = 64;
+                workload.eager_percent = 0;
                 workload.fill_log();
             }
             DirectedRun::DistantMember => {
@@ -211,6 +262,77 @@ fn fail_truncations(random: &mut Random, params: &RunParams) -> FaultPlan {
         let in_truncation = LeaderFault::FailingTruncation(Calls::Removals);
         let faults = leader::disturb_truncation(params.setup.servers, within, in_truncation);
         plan.faults.extend(faults);
+    }
+    restart_all(random, &mut plan, params);
+    plan
+}
+
+/// Plans that the first server repeatedly falls behind, and fails while it catches up. It may also have damaged files.
+fn interrupt_joins(random: &mut Random, params: &RunParams) -> FaultPlan {
+    const DAMAGE_PERCENT: usize = 30;
+    /// A crash hits the installation of a snapshot within this many disk operations.
+    const OPERATIONS_MAX: usize = 60;
+
+    let node = 0;
+    let returns_at = ROUND / 3;
+    let mut plan = FaultPlan::new(Vec::new(), WARM_UP);
+    for _ in 0..INTERRUPTIONS {
+        let mut round = FaultPlan::new(Vec::new(), ROUND);
+        round.add(0, returns_at, Fault::crash(node, Crash::Process));
+        if random.chance(DAMAGE_PERCENT) {
+            let is_down = true;
+            let damage = Damage::draw(random, is_down);
+            round.add(MILLI, MILLI + 1, Fault::Damage { node, damage });
+        }
+
+        let when = CrashPoint::Aimed(random.below(OPERATIONS_MAX) as u64);
+        let fault = match random.pick(&[Some(Crash::Power), Some(Crash::Process), None]) {
+            Some(how) => Fault::Crash { node, how, when },
+            None => Fault::StopWhileJoining { node },
+        };
+        round.add(returns_at + 1, 2 * returns_at, fault);
+        plan.append(0, round);
+    }
+    restart_all(random, &mut plan, params);
+    plan
+}
+
+/// Plans damage to the newest records of a server whose log is ahead of the commits, because the other disks are slow.
+fn damage_busy_log(random: &mut Random, params: &RunParams) -> FaultPlan {
+    const SLOWNESS: u64 = 400;
+
+    let end = WARM_UP + 2 * ROUND;
+    let mut plan = FaultPlan::new(Vec::new(), end);
+    let node = random.below(params.setup.servers);
+    for other in (0..params.setup.servers).filter(|other| *other != node) {
+        plan.add(
+            WARM_UP,
+            end,
+            Fault::SlowDisk {
+                node: other,
+                times: SLOWNESS,
+            },
+        );
+    }
+
+    let damage = Damage::WrongRecentByte {
+        batch_choice: random.bits() as u16,
+        byte_choice: random.bits() as u32,
+    };
+    let damaged_at = random.micros_in(WARM_UP..ROUND);
+    plan.add(damaged_at, damaged_at + 1, Fault::Damage { node, damage });
+    restart_all(random, &mut plan, params);
+    plan
+}
+
+/// Plans that each server fails to sync the start of a segment, and that all servers then lose their page caches.
+fn fail_first_syncs(random: &mut Random, params: &RunParams) -> FaultPlan {
+    let end = WARM_UP + 2 * ROUND;
+    let mut plan = FaultPlan::new(Vec::new(), end);
+    for node in 0..params.setup.servers {
+        let begin = random.micros_in(WARM_UP..WARM_UP + ROUND);
+        let calls = Calls::FirstSyncs;
+        plan.add(begin, end, Fault::FailingCall { node, calls });
     }
     restart_all(random, &mut plan, params);
     plan

@@ -39,7 +39,7 @@ const RESTART_WHILE_CUT_OFF_PERCENT: usize = 50;
 const SHORT_DOWNTIME: Micros = 10 * MILLI;
 
 /// Returns whether the other voters are certain to be a quorum without any single one. With weights, they may not be.
-fn can_spare_voter(params: &RunParams) -> bool {
+pub fn can_spare_voter(params: &RunParams) -> bool {
     let voters = params.setup.servers - params.observers;
     voters >= REDUNDANT_VOTERS_MIN && !params.has_groups
 }

@@ -83,10 +83,10 @@ fn draw_service_limits(random: &mut Random, workload: &Workload, deployment: &mu
     }
 
     if random.chance(percent) {
-        deployment.set(&format!("multiRead.maxOps={}", random.pick(&[2, 3, 20])));
+        deployment.set(&format!("multiRead.maxOps={}", random.pick(&[2, 3, 20, 300])));
     }
     if random.chance(percent) {
-        let bytes = random.pick(&[100, 300, 6000]);
+        let bytes = random.pick(&[100, 300, 6000, 100_000]);
         deployment.set(&format!("multiRead.maxResponseBytes={bytes}"));
     }
 

@@ -28,7 +28,7 @@ use super::remedy::Backup;
 use super::{Report, Setup, convert};
 use crate::check::event::{Adoption, CheckEvent, ListVersions, Position};
 use crate::model::Zxid;
-use crate::network::contains;
+use crate::network::{NodeId, contains};
 use crate::schedule::Micros;
 
 /// The most work in one turn, which is six slices. Two are for the connections of two members. Held requests, expired
@@ -75,6 +75,10 @@ struct State {
     unanswered: BTreeSet<RequestKey>,
     is_serving: bool,
     is_looking: bool,
+    /// Whether the member serves as an observer.
+    is_observer: bool,
+    /// Whether the member has begun a truncation or the receipt of a snapshot, and has not served since.
+    is_replacing_state: bool,
     /// Whether the member led or followed after its last turn. During a handover, it serves without doing either.
     is_in_term: bool,
     /// What was committed after the last turn, if the member was catching up then.
@@ -197,6 +201,11 @@ impl ServerMonitor {
         self.state.borrow().is_in_term && !self.leads()
     }
 
+    /// Returns whether the server is joining a leader that has truncated its log, or has sent it a snapshot.
+    pub fn is_replacing_state(&self) -> bool {
+        self.state.borrow().is_replacing_state
+    }
+
     /// Begins or ends [`Fault::CorruptTree`](crate::faults::Fault::CorruptTree).
     pub fn set_tree_corrupt(&self, is_corrupt: bool) {
         self.state.borrow_mut().is_tree_corrupt = is_corrupt;
@@ -297,6 +306,7 @@ impl ServerMonitor {
     fn report_lists(&self, state: &mut State, member: &Member) {
         let (committed, proposed) = member.peer().electorate().versions();
         let versions = ListVersions { committed, proposed };
+        state.check_role(self.machine.node, member);
 
         let current = state.is_in_term.then_some((versions, state.position));
         let previous = std::mem::replace(&mut state.reported_lists, current);
@@ -410,6 +420,18 @@ impl State {
             !begins_term || !member.peer().is_damaged(),
             "promises: a member serves, but still counts as damaged"
         );
+    }
+
+    /// Checks that a learner observes exactly if its member list requires that.
+    fn check_role(&self, node: NodeId, member: &Member) {
+        let is_learner = self.is_in_term && !self.has_led(self.epoch);
+        let sid = ids::Sid::new(node as u64 + 1);
+        if is_learner && let Some(listed) = member.peer().config().member(sid) {
+            assert!(
+                listed.is_observer == self.is_observer,
+                "member lists: a learner keeps the role that it had in an earlier list"
+            );
+        }
     }
 
     /// Counts down the turns in which a member with a wrong tree must end its term.

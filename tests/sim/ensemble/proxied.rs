@@ -1,11 +1,12 @@
 //! Runs the production proxy between simulated clients and the servers.
 //!
-//! [`process`] starts a proxy, and [`wires`] follows its frames. [`trial`] derives a run from a seed, and [`bugs`]
-//! injects bugs that the checks must find.
+//! [`process`] starts a proxy, and [`wires`] follows its frames, which [`forwarding`] checks. [`trial`] derives a run
+//! from a seed, and [`bugs`] injects bugs that the checks must find.
 //!
 //! Invariant: nothing here reimplements a part of the proxy. The checks of direct connections apply as well.
 
 pub mod bugs;
+pub mod forwarding;
 pub mod process;
 pub mod trial;
 pub mod wires;
@@ -19,6 +20,7 @@ use bugs::ProxyBug;
 
 /// The servers' PROXY protocol port, if they have one.
 const HEADER_PORT: u16 = 2182;
+const PIPELINE_WRITES: &str = "--pipeline-writes";
 
 /// The configuration of a run's proxies.
 #[derive(Clone, Debug)]
@@ -41,6 +43,11 @@ pub struct ProxySetup {
 }
 
 impl ProxySetup {
+    /// Returns whether the proxies forward a write while earlier reads are unanswered.
+    pub fn pipelines_writes(&self) -> bool {
+        self.flags.iter().any(|flag| flag == PIPELINE_WRITES)
+    }
+
     /// Chooses the proxy or server for a new connection.
     pub fn choose_node(&self, servers: usize, random: &mut Random) -> NodeId {
         if random.chance(self.direct_percent) {

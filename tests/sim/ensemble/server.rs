@@ -38,6 +38,8 @@ pub const STOPPED: &str = "stopped";
 /// The percentage of servers that are killed after a failed disk call or after healing. The restart tests recovery from
 /// the files of that moment.
 const RESTART_PERCENT: usize = 50;
+/// The percentage of a joining server's events at which [`Fault::StopWhileJoining`] stops it.
+const STOP_PERCENT: usize = 8;
 /// How often the files are searched for superfluous ones, and for damage that is not repaired yet.
 const INSPECTION_INTERVAL: Micros = 200 * MILLI;
 
@@ -49,6 +51,8 @@ pub struct Server {
     sync_break_percent: usize,
     /// Whether the run has [`ServerBug::ForgedReport`].
     forges_reports: bool,
+    /// Whether [`Fault::StopWhileJoining`] is in effect.
+    stops_while_joining: bool,
 }
 
 /// Follows the server's files, and its connections to its leaders.
@@ -107,6 +111,7 @@ impl Server {
             tap: ServerTap::new(monitor, &start.data_dir, setup),
             sync_break_percent: setup.sync_break_percent,
             forges_reports: setup.bug == Some(ServerBug::ForgedReport),
+            stops_while_joining: false,
         };
         server.run(context);
         server
@@ -163,6 +168,12 @@ impl Server {
                 joining_conn = Some(*conn);
             }
         }
+        let may_stop = self.stops_while_joining && self.tap.monitor.is_replacing_state();
+        if may_stop && context.random().chance(STOP_PERCENT) {
+            context.note(|| "FAULT SIGTERM".to_owned());
+            self.stops_while_joining = false;
+            self.terminate();
+        }
         self.tap.report_silent_leader(context);
         self.program.deliver(event, context);
         self.run(context);
@@ -180,13 +191,18 @@ impl Server {
     /// Begins or ends a fault. The change takes effect at the next event.
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         match fault {
-            // If the server is already stopping, the earlier reason stays.
-            Fault::Stop { .. } => _ = self.stop.set(StopReason::Signal("SIGTERM")),
+            Fault::Stop { .. } => self.terminate(),
+            Fault::StopWhileJoining { .. } => self.stops_while_joining = begins,
             Fault::Damage { .. } => self.tap.inspect_at = Some(0),
             Fault::CorruptTree { .. } => self.tap.monitor.set_tree_corrupt(begins),
             _ => {}
         }
         self.program.on_fault(fault, begins, context);
+    }
+
+    /// Sends SIGTERM. If the server is already stopping, the earlier reason stays.
+    fn terminate(&self) {
+        _ = self.stop.set(StopReason::Signal("SIGTERM"));
     }
 
     fn run(&mut self, context: &mut Context<'_, Process>) {
@@ -344,6 +360,7 @@ fn report_need(chore: Chore, is_needed: bool, context: &mut Context<'_, Process>
 
 impl Tap for ServerTap {
     fn after_threads(&mut self, context: &mut Context<'_, Process>) {
+        context.disk().check_published();
         self.read_files(context);
         self.has_unusual_files = context.disk().take_has_failed();
         self.check_healed(context);

@@ -406,6 +406,7 @@ impl Trial for ServerBugTrial {
 impl EnsembleTrial {
     /// Runs one seed with these parameters. It first adds the features that runs with proxies or recipes lack.
     pub(super) fn play_with(&self, mut params: RunParams, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+        params.setup.damaged = plan.damaged_disks(Micros::MAX);
         match DirectedRun::of(self.profile, seed, &params) {
             Some(run) => run.prepare(&mut params.setup),
             None => self.draw_features(&mut params, seed, &plan),
@@ -426,7 +427,6 @@ impl EnsembleTrial {
         if self.profile == Profile::Rolling {
             params.setup.divergence_percent = DIVERGENCE_PERCENT;
         }
-        params.setup.damaged = plan.damaged_disks(Micros::MAX);
 
         features::draw(random, self.profile, params);
         let setup = &mut params.setup;

@@ -86,6 +86,7 @@ impl Fault {
             | Self::Pause { node }
             | Self::Stall { node, .. }
             | Self::Stop { node }
+            | Self::StopWhileJoining { node }
             | Self::NoDns { node }
             | Self::NewAddress { node }
             | Self::CorruptTree { node }

@@ -109,6 +109,7 @@ impl<N: Node> World<N> {
             Fault::Stall { node, .. }
             | Fault::NoDns { node }
             | Fault::StaleDns { node, .. }
+            | Fault::StopWhileJoining { node }
             | Fault::CorruptTree { node } => {
                 self.notify_fault_begins(node, &fault);
                 self.machines[node].faults.push(fault);
@@ -165,6 +166,7 @@ impl<N: Node> World<N> {
             Fault::Stall { node, .. }
             | Fault::NoDns { node }
             | Fault::StaleDns { node, .. }
+            | Fault::StopWhileJoining { node }
             | Fault::CorruptTree { node } => {
                 self.machines[node].remove_fault(&fault);
                 self.notify_fault_ends(node, &fault);

@@ -10,11 +10,13 @@ use crate::check::rules::Rules;
 use crate::check::{Facts, ms};
 use crate::model::{Session, Zxid};
 use crate::network::{NodeId, NodeSet};
-use crate::schedule::Micros;
+use crate::schedule::{Micros, SECOND};
 use crate::stream::StreamId;
 
 /// At this percentage of `ringkeeper.maxSessions`, a server refuses new sessions even to addresses that have few.
 const SESSION_PERCENT_MAX: u64 = 110;
+/// The time in which a proxy notices that a member serves again.
+const HEALTH_CHECK_TIME: Micros = SECOND;
 
 /// The attempts to connect.
 #[derive(Default)]
@@ -225,11 +227,29 @@ impl ConnectionLimit {
     }
 }
 
+/// Checks a proxy that closes a connection, although a member has reported its session as expired.
+///
+/// # Errors
+/// If the proxy had no reason to distrust that member.
+pub fn check_withheld_refusal(route: Route, facts: Facts<'_>) -> Result<(), String> {
+    // On a rough network, a healthy member can fail a health check.
+    let is_network_prompt = facts.rules.round_trips(4) < CLOSE_TIME;
+    let is_trusted = |since| route.dialed_at > since + HEALTH_CHECK_TIME;
+    if is_network_prompt && facts.healthy_since().is_some_and(is_trusted) {
+        let conn = route.conn.0;
+        return Err(format!(
+            "admission: a proxy does not report the session of c{conn} as expired"
+        ));
+    }
+    Ok(())
+}
+
 /// Returns whether leaders have ordered more than one resume of the session, from the start of `attempt` to the time
 /// `at`. An older resume may then have closed the connection of `attempt`.
 fn is_contested(attempt: &Attempt, at: Micros, facts: Facts<'_>) -> bool {
     let history = facts.history;
-    let is_own_fence = |entry: &&Entry| entry.txn.is_fence && entry.txn.stamp.session == attempt.handshake.session;
+    let is_own_fence =
+        |entry: &&Entry| entry.txn.fence.is_some() && entry.txn.stamp.session == attempt.handshake.session;
     let later_fences = history.between(attempt.committed, Zxid::MAX).filter(is_own_fence);
     later_fences.filter(|entry| entry.proposal.at <= at).count() > 1
 }

@@ -8,9 +8,9 @@ use proto::record::ConnectResponse;
 
 use super::connection::Connection;
 use super::{Route, SessionRecord};
-use crate::check::Facts;
 use crate::check::history::Entry;
 use crate::check::roles::Role;
+use crate::check::{Facts, fences};
 use crate::model::wire::encode::Handshake;
 use crate::model::{Session, Zxid};
 use crate::schedule::{MILLI, Micros};
@@ -111,6 +111,9 @@ impl Attempt {
             self.check_resumed(record, session, is_password_right, facts)
                 .map_err(with_context)?;
             check_resumed_if_local(record, &response, route, facts).map_err(with_context)?;
+            if response.read_only != Some(true) {
+                fences::check_resume(session, self.committed, facts).map_err(with_context)?;
+            }
         }
         Ok(Some(self.grant(record, &response, route, facts)))
     }

@@ -162,7 +162,7 @@ impl Watcher {
                     gap.upto = upto;
                 }
             }
-            ProxyEvent::Moves(_) => {}
+            ProxyEvent::Moves(_) | ProxyEvent::WithholdsRefusal => {}
         }
     }
 
@@ -311,6 +311,13 @@ impl Watcher {
     /// Drops the first `count` queued events, which an event of the transaction `zxid` has overtaken. Those that a
     /// proxy may still deliver stay queued.
     fn skip_before(&mut self, zxid: Zxid, count: usize, history: &History) -> Result<(), String> {
+        // A member executes a proxy's setWatches in slices. A watch of one slice can fire before a later slice reports an
+        // older change. That report must still precede the next reply.
+        let is_restoring = self.gaps.last().is_some_and(|gap| zxid <= gap.upto);
+        if is_restoring {
+            return Ok(());
+        }
+
         // If a proxy moves the session between two events of one transaction, the proxy restores the uncertain watches.
         // Their events may then arrive after later events of that transaction.
         let may_come_late = |trigger: &&Trigger| {

@@ -132,6 +132,7 @@ impl Monitor for ServerMonitor {
             _ => {}
         }
 
+        state.is_replacing_state |= matches!(command, ToLog::Truncate { .. } | ToLog::BeginState { .. });
         let update = match command {
             ToLog::Truncate { .. } => Update::Truncation,
             ToLog::Save { .. } | ToLog::BeginState { .. } | ToLog::EndState { .. } | ToLog::Reload => Update::Other,
@@ -181,6 +182,9 @@ impl Monitor for ServerMonitor {
 
         state.is_serving = !matches!(mode, Mode::Idle | Mode::ReadOnly);
         state.is_suspended = matches!(message, ToFrontend::Suspend);
+        state.is_observer = mode == Mode::Observer;
+        state.is_replacing_state &= !state.is_serving;
+
         let position = state.position;
         let epoch = state.epoch;
         let leads = mode == Mode::Leader;

@@ -15,7 +15,8 @@ use proxy::service;
 
 use super::ProxySetup;
 use super::bugs::ProxyBug;
-use super::wires::{FrameKind, Wires};
+use super::wires::{FrameKind, Wires, report};
+use crate::check::event::ProxyEvent;
 use crate::ensemble::program::{Program, WAKE_UP};
 use crate::ensemble::{CLIENT_PORT, Process, Setup, host, machine};
 use crate::faults::Fault;
@@ -52,6 +53,8 @@ pub struct Proxy {
     is_seamless: bool,
     /// No connection breaks before this time.
     spared_until: Micros,
+    /// When this process last broke a connection.
+    broken_at: Micros,
     /// The connections whose frames are lost, each with the time at which it breaks.
     silent: BTreeMap<StreamId, Micros>,
     bug: Option<ProxyBug>,
@@ -69,6 +72,7 @@ impl Proxy {
             break_percent: proxies.break_percent,
             is_seamless: proxies.is_seamless,
             spared_until: if proxies.is_seamless { STARTED_BY } else { 0 },
+            broken_at: 0,
             silent: BTreeMap::new(),
             bug: proxies.bug,
             stats,
@@ -104,6 +108,14 @@ impl Proxy {
         }
         self.break_silent_connections(context);
         self.program.run(&mut self.wires, context);
+
+        // After a break, the proxy distrusts the member until it has a new health connection.
+        let has_health_connections = context.world_time() > self.broken_at + STARTED_BY;
+        for conn in self.wires.take_withheld_refusals() {
+            if has_health_connections {
+                report(conn, ProxyEvent::WithholdsRefusal, context);
+            }
+        }
     }
 
     /// Decides whether a member's close looks like its failure. The proxy then tries to move a session that has ended,
@@ -192,6 +204,7 @@ impl Proxy {
     }
 
     fn reset(&mut self, connections: Vec<StreamId>, context: &mut Context<'_, Process>) {
+        self.broken_at = context.world_time();
         for conn in connections {
             self.program.reset(conn, context);
         }

@@ -8,7 +8,7 @@ use proxy::core::{CloseReason, Stats};
 use support::random::Random;
 
 use super::bugs::ProxyBug;
-use super::{HEADER_PORT, ProxySetup};
+use super::{HEADER_PORT, PIPELINE_WRITES, ProxySetup};
 use crate::ensemble::checker::NoProtocolChecker;
 use crate::ensemble::client::requests::Kind;
 use crate::ensemble::client::workload::Focus;
@@ -23,7 +23,6 @@ use crate::trace::Detail;
 use crate::world::World;
 
 const PROXIES: usize = 2;
-const PIPELINE_WRITES: &str = "--pipeline-writes";
 /// A size at which a server's ring of results holds all results of a run.
 const RING_BYTES_MAX: usize = 4 << 20;
 /// The most faults of proxies in a run, in addition to those of the profile.
@@ -208,10 +207,9 @@ fn add_stats(sum: &mut Stats, stats: &Stats) {
 
 /// Checks that the proxies have closed connections only for reasons that their settings allow.
 fn check_closes(stats: &Stats, proxies: &ProxySetup) -> Result<(), String> {
-    let pipelines_writes = proxies.flags.iter().any(|flag| flag == PIPELINE_WRITES);
     for reason in stats.closes.keys() {
         let is_allowed = match reason {
-            CloseReason::OutOfOrder => pipelines_writes,
+            CloseReason::OutOfOrder => proxies.pipelines_writes(),
             CloseReason::InvalidFrame => false,
             _ => true,
         };

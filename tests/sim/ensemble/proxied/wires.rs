@@ -8,16 +8,17 @@ use std::collections::BTreeMap;
 use proto::jute::decode;
 use proto::opcode::OpCode;
 use proto::proxy_protocol::Header;
-use proto::record::{ConnectRequest, ReplyHeader, RequestHeader, SetWatches, xid};
+use proto::record::{ConnectRequest, ProxyMove, ReplyHeader, RequestHeader, SetWatches, xid};
 
 use super::bugs::{PROBE_XID, ProxyBug, Tamperer};
+use super::forwarding::Forwarding;
 use super::{HEADER_PORT, ProxySetup};
 use crate::check::event::{CheckEvent, ProxyEvent};
 use crate::ensemble::machine::sockets::stream_from;
 use crate::ensemble::program::Tap;
 use crate::ensemble::{Process, Report};
-use crate::model::Zxid;
 use crate::model::wire::{frame, next_frame, split};
+use crate::model::{Session, Zxid};
 use crate::network::NodeId;
 use crate::stream::StreamId;
 use crate::world::Context;
@@ -40,9 +41,12 @@ pub enum FrameKind {
 /// The connections of one proxy process to the members.
 pub struct Wires {
     has_header_port: bool,
+    pipelines_writes: bool,
     bug: Option<ProxyBug>,
     links: BTreeMap<StreamId, Link>,
     clients: BTreeMap<StreamId, Client>,
+    /// The clients' connections that the proxy has just closed without passing on a member's refusal.
+    withheld_refusals: Vec<StreamId>,
 }
 
 /// A connection to a member.
@@ -71,6 +75,8 @@ struct Link {
 /// What outlasts the moves of a client's session.
 struct Client {
     tamperer: Tamperer,
+    /// `None` if the session was not followed from its start, or an injected bug alters its frames.
+    forwarding: Option<Forwarding>,
     has_had_member: bool,
     has_sent_auth: bool,
 }
@@ -80,10 +86,21 @@ impl Wires {
     pub fn new(setup: &ProxySetup) -> Wires {
         Wires {
             has_header_port: setup.has_header_port,
+            pipelines_writes: setup.pipelines_writes(),
             bug: setup.bug,
             links: BTreeMap::new(),
             clients: BTreeMap::new(),
+            withheld_refusals: Vec::new(),
         }
+    }
+
+    /// Returns the clients' connections that the proxy has closed since the last call, instead of passing on a refusal.
+    pub fn take_withheld_refusals(&mut self) -> Vec<StreamId> {
+        std::mem::take(&mut self.withheld_refusals)
+    }
+
+    fn forwarding_of(&mut self, conn: StreamId) -> Option<&mut Forwarding> {
+        self.clients.get_mut(&conn)?.forwarding.as_mut()
     }
 
     /// Returns whether `conn` is a session's connection to a member.
@@ -138,14 +155,20 @@ impl Wires {
 
         let client = self.clients.get_mut(&client_conn)?;
         client.has_had_member = true;
+        if let Some(forwarding) = &mut client.forwarding {
+            forwarding.on_member_frame(&received);
+        }
         let delivered = client.tamperer.on_member_frame(received);
         Some((with_length_prefix(delivered), kind))
     }
 }
 
 impl Client {
-    fn new(bug: Option<ProxyBug>) -> Client {
+    /// Creates the state of a session, given the first of its handshakes that has a header.
+    fn new(handshake: &[u8], bug: Option<ProxyBug>, pipelines_writes: bool) -> Client {
+        let is_checked = bug.is_none() && ProxyMove::find(handshake).is_none();
         Client {
+            forwarding: is_checked.then(|| Forwarding::new(pipelines_writes)),
             tamperer: Tamperer::new(bug),
             has_had_member: false,
             has_sent_auth: false,
@@ -176,7 +199,9 @@ impl Link {
         client: &mut Client,
         context: &mut Context<'_, Process>,
     ) -> Vec<u8> {
-        self.has_handshake = true;
+        if let Some(forwarding) = &mut client.forwarding {
+            forwarding.on_handshake(&handshake);
+        }
         self.is_moving = client.has_had_member;
         if self.is_moving {
             report(conn, ProxyEvent::Moves(self.member), context);
@@ -204,6 +229,10 @@ impl Link {
         }
 
         let (header, body): (RequestHeader, _) = split(&request).expect("a request has a header");
+        if let Some(forwarding) = &mut client.forwarding {
+            forwarding.on_request(header);
+        }
+
         let is_from_client = header.xid > 0;
         if is_from_client {
             self.is_moving = false;
@@ -238,6 +267,9 @@ impl Tap for Wires {
     }
 
     fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
+        if let Some(forwarding) = self.forwarding_of(stream) {
+            forwarding.on_client_bytes(&bytes);
+        }
         let Some(link) = self.links.get_mut(&stream) else {
             return bytes;
         };
@@ -258,13 +290,18 @@ impl Tap for Wires {
         }
 
         while let Some(request) = next_frame(&mut link.sent) {
+            if !link.has_handshake {
+                report_if_move(&request, context);
+            }
             let forwarded = match link.client {
                 Some(conn) => {
-                    let client = self.clients.entry(conn).or_insert_with(|| Client::new(self.bug));
+                    let new_client = || Client::new(&request, self.bug, self.pipelines_writes);
+                    let client = self.clients.entry(conn).or_insert_with(new_client);
                     link.on_request(request, conn, client, context)
                 }
                 None => Some(request),
             };
+            link.has_handshake = true;
             forwarded_bytes.extend(with_length_prefix(forwarded));
         }
         forwarded_bytes
@@ -272,6 +309,11 @@ impl Tap for Wires {
 
     fn on_close(&mut self, stream: StreamId) {
         self.links.remove(&stream);
+        if let Some(forwarding) = self.forwarding_of(stream)
+            && forwarding.withholds_refusal()
+        {
+            self.withheld_refusals.push(stream);
+        }
     }
 }
 
@@ -283,6 +325,19 @@ fn with_length_prefix(body: Option<Vec<u8>>) -> Vec<u8> {
     }
 }
 
-fn report(conn: StreamId, event: ProxyEvent, context: &mut Context<'_, Process>) {
+/// Reports a handshake that moves a session, whether or not a header has named its client.
+fn report_if_move(handshake: &[u8], context: &mut Context<'_, Process>) {
+    let Some(ProxyMove { seen_zxid }) = ProxyMove::find(handshake) else {
+        return;
+    };
+    let request: ConnectRequest<'_> = decode(handshake).expect("the proxy sends a valid handshake");
+    context.report(Report::Check(CheckEvent::RequestsMove {
+        session: request.session_id as Session,
+        seen: seen_zxid as Zxid,
+    }));
+}
+
+/// Reports what the proxy does for the client on `conn`.
+pub(super) fn report(conn: StreamId, event: ProxyEvent, context: &mut Context<'_, Process>) {
     context.report(Report::Check(CheckEvent::Proxied(conn, event)));
 }
