@@ -196,7 +196,10 @@ impl Checks {
             CheckEvent::Contents(contents) => contents.check(node, &self.history)?,
             CheckEvent::Serving { position, epoch, leads } => self.on_serving(now, node, position, epoch, leads)?,
             CheckEvent::FollowsSilentLeader => progress::check_silent_leader(node, self.facts(now))?,
-            CheckEvent::Idle => self.roles.set(now, node, Role::Idle)?,
+            CheckEvent::Idle => {
+                progress::check_lost_leader(node, self.facts(now))?;
+                self.roles.set(now, node, Role::Idle)?;
+            }
             CheckEvent::ReusesZxids(last) => self.history.forget_after(last)?,
             CheckEvent::Rewound(last) => self.rewind(now, last)?,
             CheckEvent::OnDisk(disk) => self.on_disk(now, node, disk)?,

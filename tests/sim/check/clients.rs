@@ -6,6 +6,7 @@
 //!   it.
 //! - [`watcher`] predicts the events of a connection, and [`restoration`] those of setWatches.
 //! - [`expiry`] checks when sessions end, and [`closures`] when servers close connections.
+//! - [`terms`] checks what a member answers during and after an election.
 //! - [`overdue`] checks that servers answer handshakes, and close the connections that they must not keep.
 //!
 //! Invariant: the checks follow only the latest connection of each session. A client that has resumed its session reads
@@ -19,6 +20,7 @@ pub mod handshake;
 pub mod overdue;
 pub mod replies;
 pub mod restoration;
+pub mod terms;
 pub mod watcher;
 pub mod writes;
 
@@ -182,7 +184,7 @@ impl Clients {
     /// Handles what `proxy` does for a connection.
     ///
     /// # Errors
-    /// If the proxy moves a session that it must let expire, or hides that one has expired.
+    /// If the proxy moves a session that it must let expire.
     pub fn on_proxy_event(
         &mut self,
         proxy: NodeId,
@@ -190,16 +192,15 @@ impl Clients {
         event: ProxyEvent,
         facts: Facts<'_>,
     ) -> Result<(), String> {
-        if let ProxyEvent::Moves(member) = event {
-            self.admissions.on_move(conn, member, facts.now);
+        match event {
+            ProxyEvent::Moves(member) => self.admissions.on_move(conn, member, facts.now),
+            ProxyEvent::WithholdsRefusal => self.admissions.on_withheld_refusal(conn, facts),
+            _ => {}
         }
 
         let Some(stream) = self.streams.get_mut(&conn) else {
             return Ok(());
         };
-        if let ProxyEvent::WithholdsRefusal = event {
-            return admission::check_withheld_refusal(stream.route, facts);
-        }
         let Phase::Served(connection) = &mut stream.phase else {
             return Ok(());
         };

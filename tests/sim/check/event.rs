@@ -176,6 +176,8 @@ pub enum Chore {
     PurgeLog,
     /// The server writes a snapshot.
     Snapshot,
+    /// An idle member records how far its log reaches.
+    RecordEnd,
 }
 
 /// What a proxy does for a client.

@@ -20,6 +20,8 @@ use crate::schedule::{MILLI, Micros, SECOND};
 const REAP_TIME: Micros = SECOND;
 /// The time that a server may need to write a snapshot, or to remove files.
 const FILE_TIME: Micros = SECOND;
+/// The time after which a member has noticed that its log is idle.
+const IDLE_TIME: Micros = 3 * SECOND;
 /// The time that a server may need to finish the snapshot in progress and write the next one, in a run that slows down
 /// sliced work.
 const SLOW_SNAPSHOT_TIME: Micros = 5 * SECOND;
@@ -76,6 +78,17 @@ impl Chores {
         let has_long_log = || history.between(counted_from, disk.durable.last).nth(txns_max).is_some();
         let is_due = should_count && !rules.is_scripted && has_long_log();
         self.set(member, Chore::Snapshot, is_due, now, rules);
+
+        // Only an idle member has a deadline, so each change of its files starts the time again.
+        self.due.remove(&(member, Chore::RecordEnd));
+        let is_outdated = disk.recorded_end.is_some_and(|end| end.reached < disk.durable.last);
+        self.set(
+            member,
+            Chore::RecordEnd,
+            is_outdated && !rules.is_standalone,
+            now,
+            rules,
+        );
     }
 
     /// Returns where the log of `member` ended when its newest snapshot appeared. A server counts the transactions that
@@ -164,7 +177,7 @@ impl Chores {
             if facts.now > healthy_since.max(*since) + time_allowed(chore, facts.rules) {
                 let check = match chore {
                     Chore::Report | Chore::Repair => "scrubbing",
-                    Chore::Purge | Chore::PurgeLog | Chore::Snapshot => "housekeeping",
+                    Chore::Purge | Chore::PurgeLog | Chore::Snapshot | Chore::RecordEnd => "housekeeping",
                 };
                 return Err(format!(
                     "{check}: the files of n{member} have needed {chore:?} since {}",
@@ -292,6 +305,7 @@ fn time_allowed(chore: Chore, rules: &Rules) -> Micros {
         Chore::Report | Chore::Repair => repair_time(rules.timing.scrub_pause.unwrap_or(0)),
         Chore::Snapshot if rules.has_slow_work => SLOW_SNAPSHOT_TIME,
         Chore::Purge | Chore::PurgeLog | Chore::Snapshot => FILE_TIME,
+        Chore::RecordEnd => IDLE_TIME + FILE_TIME,
     }
 }
 

@@ -205,6 +205,30 @@ pub fn check_deposed(facts: Facts<'_>) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks a member that has no leader any more. A handover is no reason for that.
+///
+/// # Errors
+/// If it is a voter of a settled ensemble that has had no fault.
+pub fn check_lost_leader(member: NodeId, facts: Facts<'_>) -> Result<(), String> {
+    let Facts { now, rules, roles, .. } = facts;
+    let Some(leader) = roles.leader_of(roles.newest_epoch()) else {
+        return Ok(());
+    };
+    // A member that is still joining its leader misses the next handover, and a successor may turn observers away.
+    let is_settled = facts
+        .healthy_since()
+        .is_some_and(|since| now > since + rules.timing.suspect_after);
+    let voters = rules.members.voters;
+    let has_successor = rules.members.has_quorum(voters & !only(leader));
+    if rules.is_calm && is_settled && has_successor && contains(voters, member) {
+        return Err(format!(
+            "stability: n{member} loses its leader at {} without a fault",
+            ms(now)
+        ));
+    }
+    Ok(())
+}
+
 /// Returns the time within which a learner must give up a silent leader.
 pub fn silence_max(timing: &Timing) -> Micros {
     2 * timing.suspect_after

@@ -22,6 +22,8 @@ pub struct Rules {
     pub is_dynamic: bool,
     /// Whether a script injects the faults and sends the requests. Only the checks of replication apply then.
     pub is_scripted: bool,
+    /// Whether the run has no fault of any kind, and no slow network.
+    pub is_calm: bool,
     /// Whether there are proxies.
     pub has_proxies: bool,
     /// Whether the proxies must hide every fault, so that no client loses its connection or waits for long.

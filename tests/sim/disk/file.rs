@@ -57,6 +57,7 @@ impl SimFile {
         self.disk.order.borrow_mut().on_write(&self.path, self.kind);
         let writes_header = offset == 0 && Segment::open(&buffer).is_some();
         if writes_header {
+            self.disk.order.borrow().check_next_segment(&self.path);
             self.disk.note_change(FileChange::NextSegment);
             if self.disk.failing.get() == Some(Calls::FirstSyncs) {
                 self.disk.set_failing(Some(Calls::Syncs(FileKind::Segment)));

@@ -21,19 +21,23 @@ pub struct SyncOrder {
 
 impl SyncOrder {
     /// Records the start of a write.
-    ///
-    /// # Panics
-    /// If a power failure could take the name of the segment that it goes to.
     pub fn on_write(&mut self, path: &Path, kind: FileKind) {
-        if kind == FileKind::Segment {
-            assert!(
-                !self.unsynced_names.contains(path),
-                "durability: {} is written before its directory is synced",
-                path.display()
-            );
-        } else {
+        // A segment is renamed only when its contents are no longer needed.
+        if kind != FileKind::Segment {
             self.unsynced_files.insert(path.to_owned());
         }
+    }
+
+    /// Checks a segment in which the log continues.
+    ///
+    /// # Panics
+    /// If a power failure could undo its name.
+    pub fn check_next_segment(&self, path: &Path) {
+        assert!(
+            !self.unsynced_names.contains(path),
+            "durability: {} is written before its directory is synced",
+            path.display()
+        );
     }
 
     /// Records a successful sync of a file.
@@ -127,8 +131,8 @@ mod tests {
     #[test]
     #[should_panic(expected = "written before its directory is synced")]
     fn the_name_of_a_segment_is_synced_before_its_first_write() {
-        let mut order = renamed("/log/new.1", "/log/segment.1");
-        order.on_write("/log/segment.1".as_ref(), FileKind::Segment);
+        let order = renamed("/log/new.1", "/log/segment.1");
+        order.check_next_segment("/log/segment.1".as_ref());
     }
 
     #[test]

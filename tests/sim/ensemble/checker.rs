@@ -266,6 +266,7 @@ fn rules(config: &WorldConfig<Setup>, profile: Profile) -> Rules {
         is_scripted: setup.is_scripted,
         has_proxies: setup.proxies.is_some(),
         is_seamless: matches!(profile, Profile::Calm | Profile::Rolling),
+        is_calm: profile == Profile::Calm && plan.faults.is_empty() && !setup.is_scripted,
         has_lasting_faults: profile == Profile::Lasting,
         may_fill_disk: deployment.volume_bytes.is_some() || plan.has(|fault| matches!(fault, Fault::FullDisk { .. })),
         is_overloaded: setup.burst.is_some(),

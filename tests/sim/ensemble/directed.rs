@@ -25,6 +25,8 @@ const DISTANCE_MS: Range<u64> = 10..60;
 const WARM_UP: Micros = 700 * MILLI;
 /// The time in which a leader fails, is replaced and returns.
 const ROUND: Micros = 1300 * MILLI;
+/// The time in which the clients of an idle run only ping. It outlasts the time that a repair may take.
+const LULL: Range<Micros> = 1500 * MILLI..8500 * MILLI;
 /// The number of leaders that lose proposals. A member has only a few KiB in flight, which seldom reach into the next
 /// segment.
 const LOSSES: u64 = 5;
@@ -58,6 +60,12 @@ pub enum DirectedRun {
     BusyHealing,
     /// Servers recover the header of a segment from the page cache, because its sync has failed.
     FailedFirstSyncs,
+    /// The scrubber finds damage while no client writes.
+    IdleHealing,
+    /// Clients only ping, and fall silent right after a reply.
+    LastPings,
+    /// The leader stalls for longer than a session timeout, while clients only ping.
+    StalledLeader,
 }
 
 impl DirectedRun {
@@ -80,16 +88,19 @@ impl DirectedRun {
     /// Returns the directed runs of a profile, each with its percentage of the seeds that suit it.
     fn shares(profile: Profile) -> &'static [(DirectedRun, usize)] {
         match profile {
-            Profile::Calm | Profile::Clocks => &[(Self::SameServer, 8)],
+            Profile::Calm => &[(Self::SameServer, 8), (Self::LastPings, 6)],
+            Profile::Clocks => &[(Self::SameServer, 8), (Self::StalledLeader, 12)],
             Profile::Crashes => &[
                 (Self::LostSegments, 10),
                 (Self::InterruptedJoins, 10),
                 (Self::BusyHealing, 8),
+                (Self::IdleHealing, 6),
             ],
             Profile::Disks => &[
                 (Self::LostSegments, 10),
                 (Self::FailedFirstSyncs, 6),
                 (Self::BusyHealing, 10),
+                (Self::IdleHealing, 10),
             ],
             Profile::Elections | Profile::Chaos => &[(Self::InterruptedTruncations, 10), (Self::InterruptedJoins, 8)],
             Profile::Failovers => &[(Self::DistantMember, 10)],
@@ -103,9 +114,9 @@ impl DirectedRun {
     fn suits(self, params: &RunParams) -> bool {
         let voters = params.setup.servers - params.observers - params.joiners;
         match self {
-            Self::SameServer | Self::DistantMember | Self::FailedFirstSyncs => true,
-            Self::LostSegments | Self::InterruptedTruncations => voters >= 3,
-            Self::InterruptedJoins | Self::BusyHealing => can_spare_voter(params),
+            Self::SameServer | Self::DistantMember | Self::FailedFirstSyncs | Self::LastPings => true,
+            Self::LostSegments | Self::InterruptedTruncations | Self::StalledLeader => voters >= 3,
+            Self::InterruptedJoins | Self::BusyHealing | Self::IdleHealing => can_spare_voter(params),
             Self::JoinerAhead => voters == 3 && params.joiners > 0,
             Self::LostAcknowledgements => voters == 3,
             Self::ClosedWhileMoving => voters > 3,
@@ -119,6 +130,9 @@ impl DirectedRun {
             DirectedRun::InterruptedJoins => interrupt_joins(random, params),
             DirectedRun::BusyHealing => damage_busy_log(random, params),
             DirectedRun::FailedFirstSyncs => fail_first_syncs(random, params),
+            DirectedRun::IdleHealing => damage_idle_server(random, params),
+            DirectedRun::LastPings => FaultPlan::new(Vec::new(), LULL.end),
+            DirectedRun::StalledLeader => stall_leader(random, params),
             DirectedRun::LostSegments => fail_truncations(random, params),
             DirectedRun::InterruptedTruncations => interrupt_truncations(random, params),
             DirectedRun::DistantMember | DirectedRun::ClosedWhileMoving => delay_first_server(random, params),
@@ -185,6 +199,20 @@ impl DirectedRun {
                 deployment.segment_kib = 64;
                 workload.eager_percent = 0;
                 workload.fill_log();
+            }
+            DirectedRun::IdleHealing => {
+                deployment.set("ringkeeper.scrub.pauseMs=300");
+                workload.lull = LULL;
+            }
+            DirectedRun::LastPings => {
+                workload.lull = 0..LULL.end;
+                workload.timeout_min_ms = 1000;
+                workload.last_ping_percent = 50;
+            }
+            DirectedRun::StalledLeader => {
+                workload.lull = 0..LULL.end;
+                workload.timeout_min_ms = 0;
+                workload.think_time_max = 30 * MILLI;
             }
             DirectedRun::DistantMember => {
                 workload.think_time_max = 30 * MILLI;
@@ -335,5 +363,29 @@ fn fail_first_syncs(random: &mut Random, params: &RunParams) -> FaultPlan {
         plan.add(begin, end, Fault::FailingCall { node, calls });
     }
     restart_all(random, &mut plan, params);
+    plan
+}
+
+/// Plans damage to the files of a server after the last write.
+fn damage_idle_server(random: &mut Random, params: &RunParams) -> FaultPlan {
+    let mut plan = FaultPlan::new(Vec::new(), LULL.end);
+    let node = random.below(params.setup.servers);
+    let damage = Damage::draw_scrubbable(random);
+    let damaged_at = LULL.start + WARM_UP;
+    plan.add(damaged_at, damaged_at + 1, Fault::Damage { node, damage });
+    plan
+}
+
+/// Plans stalls of the leader that are shorter than `syncLimit`, so that it keeps its followers.
+fn stall_leader(random: &mut Random, params: &RunParams) -> FaultPlan {
+    const DURATION: Range<Micros> = 500 * MILLI..950 * MILLI;
+
+    let mut plan = FaultPlan::new(Vec::new(), LULL.end);
+    for round in 0..INTERRUPTIONS {
+        let begin = LULL.start + 2 * round * ROUND;
+        let end = begin + random.micros_in(DURATION);
+        let stall = LeaderFault::Stall(random.pick(&["replica", "link"]));
+        plan.add(begin, end, stall.among(params.setup.servers));
+    }
     plan
 }

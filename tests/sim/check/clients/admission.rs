@@ -1,6 +1,6 @@
 //! Checks that a server turns a client away only for a reason, and admits no more than its limits allow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::closures::{CLOSE_TIME, Summary};
 use super::handshake::Attempt;
@@ -26,6 +26,8 @@ pub struct Admissions {
     /// The connections that got a new session, each with the time.
     opened: Vec<(Route, Micros)>,
     moves: Vec<Move>,
+    /// The connections whose proxy has not passed on the refusal of a healthy member.
+    withheld_refusals: BTreeSet<StreamId>,
 }
 
 /// A proxy's attempt to resume the session of a connection on another member.
@@ -93,6 +95,18 @@ impl Admissions {
         });
     }
 
+    /// Records that a proxy has closed `conn`, although a member has reported its session as expired. That is allowed
+    /// only if the proxy has a reason to distrust the member, or the client has left first.
+    pub fn on_withheld_refusal(&mut self, conn: StreamId, facts: Facts<'_>) {
+        let Some(dialed) = self.dialed.get(&conn) else { return };
+        // On a rough network, a healthy member can fail a health check.
+        let is_network_prompt = facts.rules.round_trips(4) < CLOSE_TIME;
+        let is_trusted = |since| dialed.route.dialed_at > since + HEALTH_CHECK_TIME;
+        if is_network_prompt && facts.healthy_since().is_some_and(is_trusted) {
+            self.withheld_refusals.insert(conn);
+        }
+    }
+
     /// Forgets the handshakes, because the history of the ensemble that got them is gone.
     pub fn forget_handshakes(&mut self) {
         self.unanswered.clear();
@@ -117,7 +131,7 @@ impl Admissions {
             let may_be_ending = record.is_some_and(|record| record.lifetime.may_have_ended_at(at, facts));
             let has_rival = is_contested(attempt, at, facts) || self.may_have_met_move(unanswered, served, facts);
             let has_reason = may_be_ending || has_rival || self.may_turn_away(*route, attempt, at, facts);
-            if !has_reason {
+            if !has_reason || self.withheld_refusals.contains(&route.conn) {
                 let Route { conn, client, .. } = route;
                 let at = ms(at);
                 return Err(format!(
@@ -154,7 +168,7 @@ impl Admissions {
 
     /// Returns whether the server had a reason to close a connection at the time `at` without answering its handshake.
     /// The reasons are a fault, an election, a limit on sessions or connections, and a server that is behind the
-    /// client. A proxy may always close such a connection.
+    /// client. A proxy needs none of these reasons.
     fn may_turn_away(&self, route: Route, attempt: &Attempt, at: Micros, facts: Facts<'_>) -> bool {
         let Facts { rules, history, .. } = facts;
         let handshake = &attempt.handshake;
@@ -225,23 +239,6 @@ impl ConnectionLimit {
     fn counts(&self, route: Route) -> bool {
         route.server == self.server && self.client.is_none_or(|client| route.client == client)
     }
-}
-
-/// Checks a proxy that closes a connection, although a member has reported its session as expired.
-///
-/// # Errors
-/// If the proxy had no reason to distrust that member.
-pub fn check_withheld_refusal(route: Route, facts: Facts<'_>) -> Result<(), String> {
-    // On a rough network, a healthy member can fail a health check.
-    let is_network_prompt = facts.rules.round_trips(4) < CLOSE_TIME;
-    let is_trusted = |since| route.dialed_at > since + HEALTH_CHECK_TIME;
-    if is_network_prompt && facts.healthy_since().is_some_and(is_trusted) {
-        let conn = route.conn.0;
-        return Err(format!(
-            "admission: a proxy does not report the session of c{conn} as expired"
-        ));
-    }
-    Ok(())
 }
 
 /// Returns whether leaders have ordered more than one resume of the session, from the start of `attempt` to the time

@@ -14,12 +14,11 @@ use super::handshake::timeout_max;
 use super::overdue;
 use super::replies::Reply;
 use super::watcher::{Event, Watcher};
-use super::{Route, SessionRecord};
+use super::{Route, SessionRecord, terms};
 use crate::check::event::ProxyEvent;
 use crate::check::progress::STEADY;
 use crate::check::rules::Rules;
 use crate::check::{Facts, ms};
-use crate::faults::Fault;
 use crate::model::acl::Rights;
 use crate::model::request::{Action, Dialect, Op, OpResult, Request};
 use crate::model::wire::decode::decode_request;
@@ -95,18 +94,6 @@ pub struct Pending {
     index: usize,
     /// The number of auth packets that the connection had sent before it.
     auths_before: usize,
-}
-
-impl Pending {
-    /// Returns whether a thread of `member` may answer the request before it learns that the connection must close.
-    /// After a stall, it may read its sockets before its mailbox. That is harmless for a request that it answers alone.
-    fn may_precede_close(&self, member: NodeId, facts: Facts<'_>) -> bool {
-        let needs_replica = self.request.is_write() || self.request.is_sync();
-        let is_other_fault = |fault: &Fault| !matches!(fault, Fault::Stall { .. });
-        let plan = &facts.rules.plan;
-        let was_stalled = !plan.is_undisturbed_but(is_other_fault, set_of([member]), self.sent_at, self.sent_at);
-        was_stalled && !needs_replica
-    }
 }
 
 impl Connection {
@@ -480,18 +467,14 @@ impl Connection {
             return Err("sessions: the session has ended".to_owned());
         }
 
-        // A member that has lost its leader may keep a connection only if it next serves in the directly following
-        // epoch. Otherwise an earlier leader might still execute the connection's unanswered requests.
-        let granted_at = self.served.start;
-        if let Some(member) = self.route.server
-            && facts.roles.has_broken_succession(member, granted_at, pending.sent_at)
-            && !pending.may_precede_close(member, facts)
-        {
-            return Err(
-                "kept connections: it has outlived a term that the next one does not follow directly".to_owned(),
-            );
+        let Some(member) = self.route.server else {
+            return Ok(());
+        };
+        if !self.is_read_only {
+            terms::check_has_leader(member, pending, facts)?;
+            terms::check_not_stalled(member, record.lifetime.granted_timeout(), pending, facts)?;
         }
-        Ok(())
+        terms::check_succession(member, self.served.start, pending, facts)
     }
 
     /// Compares a reply with the model. Returns whether the transaction at `zxid` carries out the request.

@@ -2,7 +2,7 @@
 
 use super::link::{Link, Received};
 use super::watches::Watches;
-use super::{Client, FirstXid, HANDSHAKE_TIMEOUT, ORDINARY_USERS, USERS, last_write};
+use super::{Client, FirstXid, HANDSHAKE_TIMEOUT, ORDINARY_USERS, RESUME_AFTER_CLOSE_PERCENT, USERS, last_write};
 use crate::ensemble::{CLIENT_PORT, Process, Report};
 use crate::faults::ranges::RandomRanges;
 use crate::model::request::{Action, Dialect, FLAGS_PATH, OpResult, Request};
@@ -187,7 +187,16 @@ impl Client {
                 let link = self.link.as_ref().expect("it has received the reply");
                 context.close(link.conn);
                 self.on_link_ended(context);
-                self.forget_session();
+                // A client that has not read this reply would try to resume the session.
+                let tries_again = self.may_reconnect() && context.random().chance(RESUME_AFTER_CLOSE_PERCENT);
+                if !tries_again {
+                    self.forget_session();
+                }
+            }
+            (Request::Ping, _)
+                if !context.is_quiet() && context.random().chance(self.setup.workload.last_ping_percent) =>
+            {
+                self.fall_silent(context);
             }
             (_, Ok(_)) if *request == last_write() => {
                 self.is_finished = true;

@@ -106,6 +106,8 @@ pub struct Workload {
     pub locality_percent: usize,
     /// In how many of a thousand steps a client falls silent, for about its session timeout.
     pub silence_permille: usize,
+    /// The percentage of pings after whose reply a client falls silent at once, before its member has reported them.
+    pub last_ping_percent: usize,
     /// The percentage of connections that begin with an auth packet.
     pub early_auth_percent: usize,
     /// The percentage of steps in which a client authenticates on a connection that is in use.
@@ -244,6 +246,7 @@ impl Default for Workload {
             lull: 0..0,
             series_percent: 0,
             silence_permille: 0,
+            last_ping_percent: 0,
             early_auth_percent: 70,
             late_auth_percent: 0,
             timeout_min_ms: 400,

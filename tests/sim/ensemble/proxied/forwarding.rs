@@ -84,6 +84,13 @@ impl Forwarding {
         };
     }
 
+    /// Records that the proxy has closed its connection to the member.
+    pub fn on_link_closed(&mut self) {
+        if !self.is_answered {
+            self.link.granted_at = 0;
+        }
+    }
+
     /// Handles a request that the proxy sends to the member.
     ///
     /// # Panics
@@ -127,6 +134,10 @@ impl Forwarding {
             } else {
                 self.is_answered = true;
                 self.seen_min = self.link.granted_at;
+                // The grant may come from a connection without a header, whose frames are not followed.
+                if self.link.granted_at == 0 {
+                    self.seen_max = i64::MAX;
+                }
             }
         }
     }

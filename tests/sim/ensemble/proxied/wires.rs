@@ -308,7 +308,10 @@ impl Tap for Wires {
     }
 
     fn on_close(&mut self, stream: StreamId) {
-        self.links.remove(&stream);
+        let client = self.links.remove(&stream).and_then(|link| link.client);
+        if let Some(forwarding) = client.and_then(|conn| self.forwarding_of(conn)) {
+            forwarding.on_link_closed();
+        }
         if let Some(forwarding) = self.forwarding_of(stream)
             && forwarding.withholds_refusal()
         {
