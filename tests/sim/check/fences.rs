@@ -57,7 +57,9 @@ impl Moves {
 pub fn check_resume(session: Session, before: Zxid, facts: Facts<'_>) -> Result<(), &'static str> {
     let Facts { rules, history, .. } = facts;
     let was_global = history.entry(before).state.session(session).is_some();
-    if !was_global || rules.is_standalone || rules.may_fill_disk {
+    // A leader that cannot prepare its next segment remembers a resume only in memory.
+    let may_lack_room = rules.may_fill_disk || rules.plan.failed_disks(facts.now) != 0;
+    if !was_global || rules.is_standalone || may_lack_room {
         return Ok(());
     }
 
