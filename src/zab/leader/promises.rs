@@ -19,8 +19,8 @@ use crate::message::LinkId;
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
 
 /// How long a leader waits for other voters to connect in order to replace a lost promise, as a multiple of
-/// `suspect_ms`.
-const REPLACEMENT_WAIT_FACTOR: i64 = 2;
+/// `suspect_ms`. A voter waits as long for its first contact with a leader.
+const REPLACEMENT_WAIT_FACTOR: i64 = 4;
 
 impl Leader {
     /// Handles a learner's ACKEPOCH, which reports its `last` zxid and, unless the promise is repeated, its epoch.
@@ -96,7 +96,8 @@ impl Leader {
         };
 
         let wait_ms = self.limits.suspect_timeouts_ms(REPLACEMENT_WAIT_FACTOR);
-        let awaits_connections = now < first_lost_at.plus(wait_ms);
+        // The members of a restored ensemble are started one by one, and a failed first term can need an operator.
+        let awaits_connections = self.is_just_restored || now < first_lost_at.plus(wait_ms);
         let may_promise = |sid| match self.handler_of(sid) {
             _ if self.lost_promises.contains_key(&sid) => false,
             Some(handler) => handler.stage == HandlerStage::Promising,

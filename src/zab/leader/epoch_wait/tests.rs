@@ -132,9 +132,18 @@ fn a_leader_resigns_soon_if_no_voter_replaces_a_lost_promise() {
     promise(&mut leader, &mut history, 1, Zxid::ZERO);
     connect(&mut leader, &mut history, 2, epoch);
 
-    let wait_ms = 2 * ZabLimits::default().suspect_ms;
+    let wait_ms = 4 * ZabLimits::default().suspect_ms;
     assert!(waits(&mut leader, &history, wait_ms - 1));
     assert!(!waits(&mut leader, &history, wait_ms));
+}
+
+#[test]
+fn the_first_leader_after_a_restore_waits_for_the_members_that_have_not_started() {
+    let (mut leader, mut history) = awaiting_promises();
+    leader.is_just_restored = true;
+    let epoch = leader.epoch();
+    connect(&mut leader, &mut history, 2, epoch);
+    assert!(waits(&mut leader, &history, INIT_MS - 1));
 }
 
 #[test]
