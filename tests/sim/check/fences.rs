@@ -9,6 +9,7 @@ use super::Facts;
 use super::event::Fence;
 use super::history::{Entry, History};
 use crate::model::{Session, Zxid};
+use crate::network::{NodeId, set_of};
 
 /// The moves that proxies have asked for.
 #[derive(Debug, Default)]
@@ -55,10 +56,17 @@ impl Moves {
 /// # Errors
 /// If the ensemble has not committed a fence for it since.
 pub fn check_resume(session: Session, before: Zxid, facts: Facts<'_>) -> Result<(), &'static str> {
-    let Facts { rules, history, .. } = facts;
+    let Facts {
+        now,
+        rules,
+        history,
+        roles,
+    } = facts;
     let was_global = history.entry(before).state.session(session).is_some();
     // A leader that cannot prepare its next segment remembers a resume only in memory.
-    let may_lack_room = rules.may_fill_disk || rules.plan.failed_disks(facts.now) != 0;
+    let has_led = |member: &NodeId| roles.of(*member).iter().any(|(_, role)| role.leads());
+    let leaders = set_of((0..rules.servers).filter(has_led));
+    let may_lack_room = rules.may_fill_disk || rules.plan.failed_disks(now) & leaders != 0;
     if !was_global || rules.is_standalone || may_lack_room {
         return Ok(());
     }

@@ -429,7 +429,7 @@ impl State {
         if is_learner && let Some(listed) = member.peer().config().member(sid) {
             assert!(
                 listed.is_observer == self.is_observer,
-                "member lists: a learner keeps the role that it had in an earlier list"
+                "member lists: n{node} keeps the role that it had in an earlier list"
             );
         }
     }

@@ -125,13 +125,20 @@ impl Admissions {
     ) -> Result<(), String> {
         for unanswered in &self.unanswered {
             let Unanswered { route, attempt, .. } = unanswered;
+            if self.withheld_refusals.contains(&route.conn) {
+                let conn = route.conn.0;
+                return Err(format!(
+                    "admission: a proxy closes c{conn} instead of reporting its session as expired"
+                ));
+            }
+
             let at = unanswered.closed_at;
             let handshake = &attempt.handshake;
             let record = sessions.get(&handshake.session);
             let may_be_ending = record.is_some_and(|record| record.lifetime.may_have_ended_at(at, facts));
             let has_rival = is_contested(attempt, at, facts) || self.may_have_met_move(unanswered, served, facts);
             let has_reason = may_be_ending || has_rival || self.may_turn_away(*route, attempt, at, facts);
-            if !has_reason || self.withheld_refusals.contains(&route.conn) {
+            if !has_reason {
                 let Route { conn, client, .. } = route;
                 let at = ms(at);
                 return Err(format!(

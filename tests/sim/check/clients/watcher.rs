@@ -57,6 +57,8 @@ pub struct Watcher {
     watches: WatchSet,
     /// The highest zxid that the connection has seen.
     seen: Zxid,
+    /// The zxid of its last reply.
+    replied: Zxid,
     /// The events up to `seen` that may still arrive.
     queued: VecDeque<Trigger>,
     /// The rights that the server certainly applies, because it has answered a request that was sent with them.
@@ -131,6 +133,7 @@ impl Watcher {
         Watcher {
             watches: WatchSet::default(),
             seen,
+            replied: 0,
             queued: VecDeque::new(),
             rights_history: vec![(0, rights.clone())],
             confirmed_rights: rights,
@@ -210,6 +213,7 @@ impl Watcher {
 
         self.advance(zxid, history);
         self.skip(self.queued.len(), history)?;
+        self.replied = zxid;
         self.confirmed_rights = pending.rights.clone();
         self.update_watches(pending, zxid, result, history)
     }
@@ -313,8 +317,8 @@ impl Watcher {
     fn skip_before(&mut self, zxid: Zxid, count: usize, history: &History) -> Result<(), String> {
         // A member executes a proxy's setWatches in slices. A watch of one slice can fire before a later slice reports an
         // older change. That report must still precede the next reply.
-        let is_restoring = self.gaps.last().is_some_and(|gap| zxid <= gap.upto);
-        if is_restoring {
+        let is_unfinished = |gap: &Gap| self.replied <= gap.after && gap.after < zxid && zxid <= gap.upto;
+        if self.gaps.iter().any(is_unfinished) {
             return Ok(());
         }
 

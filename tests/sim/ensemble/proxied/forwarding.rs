@@ -3,7 +3,7 @@
 //! A client notices a violation only if a member fails at one exact moment, so the rules apply to the frames themselves.
 //!
 //! Invariant: the proxy has read at most the frames that its sockets have received, and at least those that it has
-//! passed on. Each rule assumes the case that favours the proxy.
+//! passed on. Each assertion assumes the case that favours the proxy.
 
 use std::collections::BTreeSet;
 
@@ -185,6 +185,7 @@ impl MemberLink {
     }
 }
 
+/// Returns whether a request is one of the common writes. The rules ignore the others.
 fn is_write(header: &RequestHeader) -> bool {
     use OpCode::{Create, Create2, CreateContainer, CreateTtl, Delete, Multi, SetAcl, SetData};
 
@@ -201,6 +202,7 @@ fn is_write(header: &RequestHeader) -> bool {
     writes.iter().any(|op| op.to_wire() == header.op)
 }
 
+/// Returns whether a request is one of the common reads. The rules ignore the others.
 fn is_read(header: &RequestHeader) -> bool {
     use OpCode::{AddWatch, Exists, GetAcl, GetChildren, GetChildren2, GetData, MultiRead, RemoveWatches};
 

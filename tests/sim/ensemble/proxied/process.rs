@@ -34,6 +34,8 @@ const SEAMLESS_SILENCE_MAX: Micros = 50 * MILLI;
 /// The time by which a proxy has its health connections. Before that, the proxy regards every broken connection as
 /// closed deliberately by the member.
 const STARTED_BY: Micros = SECOND;
+/// The time in which a proxy replaces the health connections that have broken.
+const RECONNECT_TIME: Micros = SECOND;
 /// The time between two seamless breaks. The proxy avoids the member after each, and needs another one that has the
 /// history.
 const SEAMLESS_PAUSE: Micros = 400 * MILLI;
@@ -110,7 +112,7 @@ impl Proxy {
         self.program.run(&mut self.wires, context);
 
         // After a break, the proxy distrusts the member until it has a new health connection.
-        let has_health_connections = context.world_time() > self.broken_at + STARTED_BY;
+        let has_health_connections = context.world_time() > self.broken_at + RECONNECT_TIME;
         for conn in self.wires.take_withheld_refusals() {
             if has_health_connections {
                 report(conn, ProxyEvent::WithholdsRefusal, context);
