@@ -238,11 +238,11 @@ impl Pool {
         &self.stats
     }
 
-    /// Wakes the suspects of a member whose requests may have become overdue. That is all of them while the member does
+    /// Wakes a member's suspects if their requests may have become overdue. That is all of them while the member does
     /// not answer its new health connection. It counts as silent only after the retry pause and the check timeout,
     /// which together are longer than a client with a short session timeout can wait.
     ///
-    /// The sessions stay if no member is steady, because their connections may only be waiting for an election.
+    /// It wakes none unless a member is steady, because their connections may only be waiting for an election.
     fn wake_suspects(&mut self, index: usize, now: Millis) {
         if !self.has_steady_member(now) {
             return;
