@@ -45,7 +45,14 @@ impl Learner {
         if designated != self.leader {
             let exit = self.fail(RECONFIG_CHANGED_LEADER);
             exit.successor = Some(designated);
-        } else if is_observer(&self.electorate, self.me) != self.is_observer {
+        } else {
+            self.leave_if_role_changed();
+        }
+    }
+
+    /// Ends the term if this member has become a voter or an observer. The leader learns the role only from a hello.
+    pub(super) fn leave_if_role_changed(&mut self) {
+        if is_observer(&self.electorate, self.me) != self.is_observer {
             Probe::ReconfigChangesLearnerRole.reach();
             self.fail(RECONFIG_CHANGED_ROLE);
         }

@@ -203,12 +203,16 @@ impl Learner {
 
     /// Handles UPTODATE: starts to serve clients, and acknowledges the proposals that have arrived since NEWLEADER.
     pub(super) fn serve(&mut self, history: &History, now: Millis, out: &mut Outbox) {
-        self.stage = LearnerStage::Serving;
-        self.heard_at = now;
-
         // A quorum has the history that this member was sent, including any configuration in it.
         let epoch_start = Zxid::new(self.epoch, 0);
         self.electorate.activate(history.committed().max(epoch_start));
+        self.leave_if_role_changed();
+        if self.failure.is_some() {
+            return;
+        }
+
+        self.stage = LearnerStage::Serving;
+        self.heard_at = now;
         self.acknowledge_epoch(out);
 
         let serving = ServingState::Learning {

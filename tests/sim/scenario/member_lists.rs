@@ -9,6 +9,7 @@ use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, NO_WATCH};
 use super::{SEEDS, Seed, for_seeds};
 use sim::ensemble::{PORT_SHIFT, QUORUM_PORT, line, shifted_line};
+use sim::faults::Fault;
 use sim::faults::damage::Damage;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
@@ -414,5 +415,37 @@ fn joiners_that_are_ahead_and_form_a_quorum_are_not_truncated() {
         assert_no_leader(&mut ensemble, &[0, 1, 2]);
         ensemble.run_for(INIT_LIMIT);
         ensemble.assert_logged(0, "voters that an interrupted reconfig adds have a longer log");
+    });
+}
+
+/// Regression: the member had connected as an observer before it learned of its promotion. It acknowledged nothing for
+/// the rest of the term, so the leader lost its quorum with the next voter.
+#[test]
+fn an_observer_that_the_next_leader_promotes_acknowledges_proposals() {
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings {
+            observers: 1,
+            ..Settings::with(&DYNAMIC)
+        };
+        let mut ensemble = SimEnsemble::start(seed, 3, settings);
+        let observer = 3;
+        let leader = ensemble.wait_for_agreement();
+        let followers = ensemble.all_but(&[leader, observer]);
+        let voters = [leader, followers[0], followers[1]];
+        let promotion = add_members(&[line(observer, "participant")]);
+        kill_during_change(&mut ensemble, voters, &promotion, LoggedBy::All);
+
+        // The observer connects before the next leader is active, so no election tells it of the new list.
+        for node in voters {
+            ensemble.inject(Fault::SlowDisk { node, times: 100 });
+        }
+        ensemble.restart(&voters);
+        let leader = ensemble.wait_for_agreement();
+        let mut writer = ensemble.session(leader);
+
+        let followers = ensemble.all_but(&[leader, observer]);
+        ensemble.kill(&followers[..1]);
+        let written = writer.call(opcode::SET_DATA, &request::set_data("/", None));
+        written.expect("three of four voters run");
     });
 }
