@@ -75,7 +75,7 @@ struct State {
     unanswered: BTreeSet<RequestKey>,
     is_serving: bool,
     is_looking: bool,
-    /// Whether the member serves as an observer.
+    /// Whether the member has joined its last leader as an observer.
     is_observer: bool,
     /// Whether the member has begun a truncation or the receipt of a snapshot, and has not served since.
     is_replacing_state: bool,
@@ -204,6 +204,11 @@ impl ServerMonitor {
     /// Returns whether the server is joining a leader that has truncated its log, or has sent it a snapshot.
     pub fn is_replacing_state(&self) -> bool {
         self.state.borrow().is_replacing_state
+    }
+
+    /// Records the role in which the member joins a leader.
+    pub fn set_observer(&self, is_observer: bool) {
+        self.state.borrow_mut().is_observer = is_observer;
     }
 
     /// Begins or ends [`Fault::CorruptTree`](crate::faults::Fault::CorruptTree).

@@ -25,6 +25,8 @@ pub struct QuorumTap {
     proposed: i64,
     epoch: Option<u32>,
     has_hello: bool,
+    /// Whether the learner has connected as an observer.
+    pub is_observer: bool,
     /// The epoch that the learner had promised when it connected.
     accepted: u32,
     /// Whether the learner has hidden its history, so that the leader cannot count its promise. A repeated promise does
@@ -73,6 +75,7 @@ impl QuorumTap {
             proposed: 0,
             epoch: None,
             has_hello: false,
+            is_observer: false,
             accepted: 0,
             has_abstained: false,
             has_adopted: false,
@@ -148,6 +151,7 @@ impl QuorumTap {
 
     fn on_hello(&mut self, packet: &RawPacket) {
         self.has_hello = true;
+        self.is_observer = packet.kind == kind::OBSERVER_INFO;
         self.accepted = epoch_of(packet.zxid);
         let capabilities = learner_info(packet).capabilities.unwrap_or_default();
         self.commits_early = capabilities.has(Capabilities::COMMITS_EARLY);

@@ -380,6 +380,9 @@ impl Tap for ServerTap {
                 bytes = quorum_tap::as_earlier_version(&bytes).unwrap_or(bytes);
             }
             for promise in tap.on_learner_bytes(&bytes) {
+                if let CheckEvent::Promised(_) = promise {
+                    self.monitor.set_observer(tap.is_observer);
+                }
                 context.report(Report::Check(promise));
             }
             let has_abstained = std::mem::take(&mut tap.has_abstained);

@@ -17,6 +17,8 @@ use crate::stream::StreamId;
 const SESSION_PERCENT_MAX: u64 = 110;
 /// The time in which a proxy notices that a member serves again.
 const HEALTH_CHECK_TIME: Micros = SECOND;
+/// The same time if a fault may have left the health connection silent, so that the proxy has to replace it.
+const SILENT_HEALTH_CHECK_TIME: Micros = 6 * SECOND;
 
 /// The attempts to connect.
 #[derive(Default)]
@@ -101,7 +103,13 @@ impl Admissions {
         let Some(dialed) = self.dialed.get(&conn) else { return };
         // On a rough network, a healthy member can fail a health check.
         let is_network_prompt = facts.rules.round_trips(4) < CLOSE_TIME;
-        let is_trusted = |since| dialed.route.dialed_at > since + HEALTH_CHECK_TIME;
+        let has_had_fault = !facts.rules.plan.is_undisturbed(NodeSet::MAX, 0, facts.now);
+        let check_time = if has_had_fault {
+            SILENT_HEALTH_CHECK_TIME
+        } else {
+            HEALTH_CHECK_TIME
+        };
+        let is_trusted = |since| dialed.route.dialed_at > since + check_time;
         if is_network_prompt && facts.healthy_since().is_some_and(is_trusted) {
             self.withheld_refusals.insert(conn);
         }

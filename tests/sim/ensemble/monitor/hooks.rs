@@ -182,7 +182,6 @@ impl Monitor for ServerMonitor {
 
         state.is_serving = !matches!(mode, Mode::Idle | Mode::ReadOnly);
         state.is_suspended = matches!(message, ToFrontend::Suspend);
-        state.is_observer = mode == Mode::Observer;
         state.is_replacing_state &= !state.is_serving;
 
         let position = state.position;
