@@ -6,7 +6,7 @@ use support::client::{Handshake, Reply};
 use support::proxied::{Proxied, Watches};
 use support::wire::{code, opcode};
 
-use super::ensemble::{SHORT_TIMEOUT_MS, Settings, SimEnsemble};
+use super::ensemble::{SHORT_TIMEOUT_MS, Session, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, NO_WATCH};
 use super::{SEEDS, for_seeds};
 use sim::ensemble::server::STOPPED;
@@ -417,5 +417,33 @@ fn a_follower_stops_while_the_leader_keeps_proposing() {
             session.set("/", b"", ANY_VERSION).expect("it serves");
         }
         assert_eq!(ensemble.wait_for_exit(follower), STOPPED);
+    });
+}
+
+/// Regression: the server granted the session without a fence, so a proxy could take it back after the restart.
+#[test]
+fn a_server_that_is_stopping_leaves_a_resume_to_its_next_process() {
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings {
+            layout: Some("replica+serve=0/log=1/link=2"),
+            ..Settings::default()
+        };
+        let mut server = SimEnsemble::start(seed, 1, settings);
+        let resume = server.session_with_timeout(0, LONG_TIMEOUT_MS).resume_handshake();
+        let mut writer = server.session(0);
+        let connection = server.connection(0);
+
+        // The stop waits for this write.
+        let stall = server.stall(0, "log");
+        writer.send(opcode::SET_DATA, &request::set_data("/", None));
+        server.run_for(10 * MILLI);
+        server.inject(Fault::Stop { node: 0 });
+        server.run_for(100 * MILLI);
+        assert!(Session::handshake_on(connection, &resume).is_err());
+
+        server.kill(&[0]);
+        server.lift(stall);
+        server.restart(&[0]);
+        assert!(server.handshake(0, &resume).is_ok());
     });
 }

@@ -260,3 +260,13 @@ fn a_repeated_promise_confirms_the_leader() {
 fn a_session_leaves_a_member_that_has_rebooted_quickly() {
     assert_passes(&KeeperTrial::new(Profile::Rolling, None), [4062]);
 }
+
+#[test]
+fn a_leader_that_is_stopping_grants_no_session_without_a_fence() {
+    assert_passes(&KeeperTrial::new(Profile::Clocks, None), [3_106_429]);
+}
+
+#[test]
+fn a_learner_takes_the_role_that_it_gets_while_it_joins() {
+    assert_passes(&ensemble(Profile::Members), [3_008_707]);
+}

@@ -78,7 +78,8 @@ impl Requests<'_> {
             return self.reject(origin, session);
         }
 
-        if !is_local && !self.reaches_leader() {
+        // A server that is stopping logs no fence. The client tries again when the connection has closed.
+        if !is_local && !self.db.is_accepting() {
             return;
         }
         if self.reject_if_ahead(origin, seen) {
@@ -214,7 +215,7 @@ impl Requests<'_> {
     /// Handles a learner's REVALIDATE on the leader. The replies keep their order.
     pub fn on_revalidate(&mut self, link: LinkId, resumption: Resumption) {
         self.metrics.count(Counter::Revalidations, 1);
-        if self.leading().is_none_or(|leading| leading.is_leaving(link)) {
+        if !self.db.is_accepting() || self.leading().is_none_or(|leading| leading.is_leaving(link)) {
             return;
         }
 
