@@ -55,7 +55,7 @@ fn a_forged_confirmation_is_found_as_a_stale_sync() {
         profile: Profile::Isolation,
         bug: ServerBug::ForgedConfirmation,
     };
-    let known_seed = 40;
+    let known_seed = 1;
     let found = find_bug(&trial, known_seed, 1..=500);
     let (seed, message) = found.expect("a deposed leader answers a sync");
     assert!(message.starts_with("stale sync"), "seed {seed}: {message}");

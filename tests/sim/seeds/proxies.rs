@@ -59,7 +59,7 @@ fn a_seed_determines_the_run() {
 
 #[test]
 fn a_repeated_write_is_found() {
-    let known_seed = 17;
+    let known_seed = 1;
     let checks = ["session order", "exactly once"];
     assert_is_found(ProxyBug::RepeatsWrites, Profile::Rolling, known_seed, &checks);
 }
@@ -106,7 +106,7 @@ fn a_move_that_loses_an_identity_is_found() {
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    let known_seed = 43;
+    let known_seed = 140;
     assert_is_found(
         ProxyBug::BackdatesAuth,
         Profile::Failovers,
