@@ -237,8 +237,14 @@ impl<D: Disk> ServerLog<D> {
         let _guard = self.syncing.lock().await;
         let log = self.log();
         let appended = self.appended.get();
+        let synced_before = self.synced.get().taken;
         log.mark().await?;
         self.note_synced(&log, Zxid::from_u64(log.durable_seq()), appended);
+
+        // Entries may have arrived while this call waited for the lock. The sync task must still report them.
+        if self.synced.get().taken != synced_before {
+            self.work.notify();
+        }
         Ok(())
     }
 
@@ -457,6 +463,22 @@ mod tests {
     async fn prepare_segment(log: &ServerLog) {
         let prepared = log.prepare_next().await.expect("the log is not replaced");
         prepared.expect("the disk has room");
+    }
+
+    /// Regression test: the entries were reported only with the next one. A member that had lost its leader gets no
+    /// next one, and so never voted again.
+    #[test]
+    fn a_mark_that_syncs_entries_wakes_the_sync_task() {
+        let dir = tempfile::tempdir().expect("a directory");
+        runtime::Executor::new(None).unwrap().run(async {
+            let log = open(options(dir.path(), 64 << 10)).await;
+            log.append(Zxid::from_u64(1), b"entry").expect("there is room");
+            // The sync task wakes while the mark is being written, and finds nothing pending.
+            assert!(log.work.take());
+
+            log.mark().await.expect("the disk works");
+            assert!(log.work.take());
+        });
     }
 
     /// Regression test: entries that were appended while a sync crossed into the next segment were never counted as

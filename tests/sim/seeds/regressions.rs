@@ -270,3 +270,8 @@ fn a_leader_that_is_stopping_grants_no_session_without_a_fence() {
 fn a_learner_takes_the_role_that_it_gets_while_it_joins() {
     assert_passes(&ensemble(Profile::Members), [3_008_707]);
 }
+
+#[test]
+fn a_member_votes_after_an_idle_mark_has_synced_its_last_entries() {
+    assert_passes(&ProxyTrial::new(Profile::Members, None), [3_110_738]);
+}
