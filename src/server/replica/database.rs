@@ -341,6 +341,8 @@ impl Database {
 
     /// Drops the outstanding transactions that the log no longer has. `kept` is its last one.
     pub fn on_truncated(&mut self, kept: Zxid) {
+        // The leader may send the same zxids again, and a snapshot must then wait for them again.
+        self.snapshots.set_durable(kept);
         assert!(
             self.tree.borrow().last_zxid() <= kept,
             "a tree that is past the truncation point is reloaded"
