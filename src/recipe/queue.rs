@@ -292,8 +292,12 @@ impl Item {
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, &self.entry_path)),
                 Err(MultiError::SessionLost) => {}
                 Err(MultiError::ConnectionLoss) => {
-                    if self.was_deleted().await? {
-                        return Ok(true);
+                    if self.is_claim_gone().await? {
+                        // If the entry is left, another client has deleted the claim, and the multi had no effect.
+                        let read_entry = self.client.exists(self.entry_path.as_str(), NO_WATCH);
+                        let entry = self.taken.during_session(read_entry).await;
+                        let entry = entry.ok_or(ClientError::ConnectionLoss)??;
+                        return Ok(entry.is_none());
                     }
                 }
             }
@@ -305,9 +309,9 @@ impl Item {
         &self.taken.paths()[0]
     }
 
-    /// Finds out whether the item was deleted by a multi whose reply was lost. Fails with
+    /// Finds out whether the claim has been deleted, after the reply to a multi was lost. Fails with
     /// [`ClientError::ConnectionLoss`] if the session ends first, because the claim then proves nothing.
-    async fn was_deleted(&self) -> Result<bool, ClientError> {
+    async fn is_claim_gone(&self) -> Result<bool, ClientError> {
         let read_claim = async {
             self.client.sync(self.claim_path()).await?;
             self.client.exists(self.claim_path(), NO_WATCH).await
@@ -320,8 +324,7 @@ impl Item {
             return Err(ClientError::ConnectionLoss);
         }
 
-        // The claim lasts as long as the session. If it is gone, our multi deleted it together with the entry. Another
-        // consumer that has an old listing may have claimed the same name since.
+        // Another consumer that has an old listing may have claimed the same name since.
         Ok(claim.is_none_or(|stat| stat.czxid > self.taken.token()))
     }
 

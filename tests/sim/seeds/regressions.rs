@@ -275,3 +275,20 @@ fn a_learner_takes_the_role_that_it_gets_while_it_joins() {
 fn a_member_votes_after_an_idle_mark_has_synced_its_last_entries() {
     assert_passes(&ProxyTrial::new(Profile::Members, None), [3_110_738]);
 }
+
+/// This bug has no scenario or unit test.
+#[test]
+fn a_snapshot_waits_again_for_the_entries_that_were_truncated() {
+    assert_passes(&ensemble(Profile::Members), [4_112_707]);
+}
+
+/// This bug has no scenario or unit test.
+#[test]
+fn a_consumer_whose_claim_was_deleted_does_not_report_a_remaining_item_as_removed() {
+    let trial = RecipeTrial {
+        recipe: None,
+        profile: Profile::Failovers,
+        bug: None,
+    };
+    assert_passes(&trial, [4_010_570]);
+}
