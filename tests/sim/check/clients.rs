@@ -311,8 +311,9 @@ impl Clients {
         closures::check(&self.ended, &self.sessions, facts)
     }
 
-    /// Forgets the handshakes, because the history that explains them has been rewound.
+    /// Forgets the handshakes and the closed connections, because the history that explains them has been rewound.
     pub fn on_rewound(&mut self) {
+        self.ended.clear();
         self.admissions.forget_handshakes();
     }
 
