@@ -112,7 +112,8 @@ impl DirectedRun {
         plans::draw(self, random, params)
     }
 
-    /// Lets clients stay connected and pipeline writes, and lets the leader propose them all.
+    /// Sets the workload and the settings. Unless the run needs something else, clients stay connected and pipeline
+    /// writes, and the leader proposes them all.
     pub fn prepare(self, setup: &mut Setup) {
         let Setup {
             deployment, workload, ..
@@ -131,31 +132,9 @@ impl DirectedRun {
                 deployment.segment_kib = 64;
                 workload.fill_log();
             }
-            DirectedRun::InterruptedTruncations => {
-                // A truncated segment is then soon covered by a snapshot, but still retained.
-                deployment.set("snapCount=400");
-                deployment.set("ringkeeper.scrub.pauseMs=300");
-                workload.eager_percent = 30;
-                deployment.segment_kib = 64;
-                workload.fill_log();
-            }
-            DirectedRun::InterruptedJoins => {
-                // The leader then sends a snapshot instead of its log.
-                deployment.limits.history_bytes = 2 << 10;
-                deployment.limits.short_log_bytes = 0;
-                deployment.set("snapCount=200");
-                workload.eager_percent = 0;
-                workload.think_time_max = 40 * MILLI;
-            }
-            DirectedRun::BusyHealing => {
-                // The damaged segment stays open, and only the scrubber asks for a snapshot.
-                deployment.set("snapCount=100000");
-                deployment.set("ringkeeper.scrub.pauseMs=300");
-                deployment.segment_kib = 256;
-                workload.large_writer_percent = 0;
-                workload.eager_percent = 0;
-                workload.think_time_max = 40 * MILLI;
-            }
+            DirectedRun::InterruptedTruncations => scrub_truncated_segments(setup),
+            DirectedRun::InterruptedJoins => send_snapshots(setup),
+            DirectedRun::BusyHealing => write_steadily(setup),
             DirectedRun::FailedFirstSyncs => {
                 deployment.set("snapCount=100000");
                 deployment.segment_kib = 64;
@@ -182,24 +161,8 @@ impl DirectedRun {
                 workload.reconnect_percent = 25;
                 workload.late_close_percent = 30;
             }
-            DirectedRun::SameServer => {
-                deployment.layout = THREE_FRONTENDS;
-                setup.preemption_percent = 10;
-                workload.think_time_max = 20 * MILLI;
-                workload.eager_percent = 0;
-                workload.reconnect_percent = 60;
-                workload.return_percent = 90;
-                workload.late_close_percent = 10;
-            }
-            DirectedRun::ClosedWhileMoving => {
-                workload.think_time_max = 30 * MILLI;
-                workload.eager_percent = 0;
-                workload.reconnect_percent = 40;
-                // An operator's close is then often committed together with a resume of its session.
-                workload.control_percent = 30;
-                workload.control_weights = ONLY_CLOSES;
-                deployment.disk_slowness = DISK_SLOWNESS;
-            }
+            DirectedRun::SameServer => return_to_same_server(setup),
+            DirectedRun::ClosedWhileMoving => close_moving_sessions(setup),
             DirectedRun::JoinerAhead => {
                 deployment.disk_slowness = DISK_SLOWNESS;
                 workload.reconfig_percent = 0;
@@ -212,4 +175,57 @@ impl DirectedRun {
             }
         }
     }
+}
+
+/// Lets snapshots and the scrubber meet the segments that were truncated.
+fn scrub_truncated_segments(setup: &mut Setup) {
+    // A truncated segment is then soon covered by a snapshot, but still retained.
+    setup.deployment.set("snapCount=400");
+    setup.deployment.set("ringkeeper.scrub.pauseMs=300");
+    setup.workload.eager_percent = 30;
+    setup.deployment.segment_kib = 64;
+    setup.workload.fill_log();
+}
+
+/// Lets a member fall behind what the leader keeps for it.
+fn send_snapshots(setup: &mut Setup) {
+    // The leader then sends a snapshot instead of its log.
+    setup.deployment.limits.history_bytes = 2 << 10;
+    setup.deployment.limits.short_log_bytes = 0;
+    setup.deployment.set("snapCount=200");
+    setup.workload.eager_percent = 0;
+    setup.workload.think_time_max = 40 * MILLI;
+}
+
+/// Keeps small writes in flight while the scrubber runs.
+fn write_steadily(setup: &mut Setup) {
+    // The damaged segment stays open, and only the scrubber asks for a snapshot.
+    setup.deployment.set("snapCount=100000");
+    setup.deployment.set("ringkeeper.scrub.pauseMs=300");
+    setup.deployment.segment_kib = 256;
+    setup.workload.large_writer_percent = 0;
+    setup.workload.eager_percent = 0;
+    setup.workload.think_time_max = 40 * MILLI;
+}
+
+/// Lets clients keep reconnecting to a server whose frontends wait for a CPU.
+fn return_to_same_server(setup: &mut Setup) {
+    setup.deployment.layout = THREE_FRONTENDS;
+    setup.preemption_percent = 10;
+    setup.workload.think_time_max = 20 * MILLI;
+    setup.workload.eager_percent = 0;
+    setup.workload.reconnect_percent = 60;
+    setup.workload.return_percent = 90;
+    setup.workload.late_close_percent = 10;
+}
+
+/// Lets clients keep reconnecting while an operator closes their sessions.
+fn close_moving_sessions(setup: &mut Setup) {
+    setup.workload.think_time_max = 30 * MILLI;
+    setup.workload.eager_percent = 0;
+    setup.workload.reconnect_percent = 40;
+    // An operator's close is then often committed together with a resume of its session.
+    setup.workload.control_percent = 30;
+    setup.workload.control_weights = ONLY_CLOSES;
+    setup.deployment.disk_slowness = DISK_SLOWNESS;
 }
