@@ -188,10 +188,11 @@ impl<D: Disk> ServerLog<D> {
     /// # Errors
     /// The log is permanently closed. The process must exit.
     pub async fn sync(&self) -> Result<Synced, SyncError> {
-        self.sync_by(Wait::Async).await
+        let guard = self.syncing.lock().await;
+        self.sync_locked(&guard).await
     }
 
-    /// Like [`sync`](ServerLog::sync), but `wait` selects whether the thread blocks.
+    /// Like [`sync`](ServerLog::sync), for the sync task, which is not woken. `wait` selects whether the thread blocks.
     ///
     /// # Errors
     /// As `sync`.
@@ -205,7 +206,17 @@ impl<D: Disk> ServerLog<D> {
     /// # Errors
     /// As `sync`.
     pub async fn sync_locked(&self, _guard: &MutexGuard<'_>) -> Result<Synced, SyncError> {
-        self.sync_log(Wait::Async).await
+        let before = self.synced.get().taken;
+        let synced = self.sync_log(Wait::Async).await?;
+        self.wake_if_synced_since(before);
+        Ok(synced)
+    }
+
+    /// Wakes the sync task, which must report the entries that another task has made durable.
+    fn wake_if_synced_since(&self, before: AppendTotals) {
+        if self.synced.get().taken != before {
+            self.work.notify();
+        }
     }
 
     async fn sync_log(&self, wait: Wait) -> Result<Synced, SyncError> {
@@ -240,11 +251,8 @@ impl<D: Disk> ServerLog<D> {
         let synced_before = self.synced.get().taken;
         log.mark().await?;
         self.note_synced(&log, Zxid::from_u64(log.durable_seq()), appended);
-
-        // Entries may have arrived while this call waited for the lock. The sync task must still report them.
-        if self.synced.get().taken != synced_before {
-            self.work.notify();
-        }
+        // Entries may have arrived while this call waited for the lock.
+        self.wake_if_synced_since(synced_before);
         Ok(())
     }
 
@@ -256,8 +264,6 @@ impl<D: Disk> ServerLog<D> {
         let guard = self.syncing.lock().await;
         self.log().close_segment(id);
         self.sync_locked(&guard).await?;
-        // Wake the sync task, which must still report to the replica the entries that this sync made durable.
-        self.work.notify();
         Ok(())
     }
 
@@ -478,6 +484,21 @@ mod tests {
 
             log.mark().await.expect("the disk works");
             assert!(log.work.take());
+        });
+    }
+
+    #[test]
+    fn a_sync_by_another_task_wakes_the_sync_task() {
+        let dir = tempfile::tempdir().expect("a directory");
+        runtime::Executor::new(None).unwrap().run(async {
+            let log = open(options(dir.path(), 64 << 10)).await;
+            log.append(Zxid::from_u64(1), b"entry").expect("there is room");
+            assert!(log.work.take());
+
+            log.sync().await.expect("the disk works");
+            assert!(log.work.take());
+            log.sync().await.expect("the disk works");
+            assert!(!log.work.take(), "there is nothing new to report");
         });
     }
 
