@@ -2,6 +2,10 @@
 
 use ids::Epoch;
 
+/// How many suspect timeouts a voter gets to connect to an elected leader. After that, either of them may have failed
+/// without closing its connections.
+pub(crate) const CONNECT_TIMEOUT_FACTOR: i64 = 4;
+
 /// Timeouts (in ms) and limits of the protocol. Each member enforces its own, so they may differ between members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ZabLimits {

@@ -17,10 +17,7 @@ use super::{HandlerStage, HistoryEnd, Leader, Phase};
 use crate::history::History;
 use crate::message::LinkId;
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
-
-/// How long a leader waits for other voters to connect in order to replace a lost promise, as a multiple of
-/// `suspect_ms`. A voter waits as long for its first contact with a leader.
-const REPLACEMENT_WAIT_FACTOR: i64 = 4;
+use crate::settings::CONNECT_TIMEOUT_FACTOR;
 
 impl Leader {
     /// Handles a learner's ACKEPOCH, which reports its `last` zxid and, unless the promise is repeated, its epoch.
@@ -95,7 +92,7 @@ impl Leader {
             return false;
         };
 
-        let wait_ms = self.limits.suspect_timeouts_ms(REPLACEMENT_WAIT_FACTOR);
+        let wait_ms = self.limits.suspect_timeouts_ms(CONNECT_TIMEOUT_FACTOR);
         // The members of a restored ensemble are started one by one, and a failed first term can need an operator.
         let awaits_connections = self.is_just_restored || now < first_lost_at.plus(wait_ms);
         let may_promise = |sid| match self.handler_of(sid) {

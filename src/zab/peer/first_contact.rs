@@ -12,8 +12,7 @@ use alloc::collections::BTreeSet;
 
 use ids::Sid;
 
-use super::support::CONNECT_TIMEOUT_FACTOR;
-use crate::settings::ZabLimits;
+use crate::settings::{CONNECT_TIMEOUT_FACTOR, ZabLimits};
 
 /// The bound on the doublings, which keeps the factor from overflowing.
 const DOUBLINGS_MAX: u32 = 32;

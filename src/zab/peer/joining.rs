@@ -13,10 +13,9 @@ use super::candidate::Candidate;
 use super::fetch_backoff::FetchBackoff;
 use super::local_state::LocalState;
 use super::member::Member;
-use super::support::CONNECT_TIMEOUT_FACTOR;
 use crate::election::Election;
 use crate::learner::Learner;
-use crate::settings::ZabLimits;
+use crate::settings::{CONNECT_TIMEOUT_FACTOR, ZabLimits};
 use crate::vote::{Notification, PeerState, Vote};
 
 /// The timers of a learner that is joining its leader.

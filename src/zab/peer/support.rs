@@ -19,11 +19,8 @@ use super::member::Member;
 use super::yielding::FailureCause;
 use crate::election::Election;
 use crate::leader::Leader;
+use crate::settings::CONNECT_TIMEOUT_FACTOR;
 use crate::vote::{Notification, PeerState};
-
-/// If a voter is still looking this many suspect timeouts after the election, only connected voters count as support.
-/// The others may have failed without closing their connections.
-pub(super) const CONNECT_TIMEOUT_FACTOR: i64 = 4;
 
 /// What a voter last reported to an elected leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
