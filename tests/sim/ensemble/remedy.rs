@@ -53,8 +53,9 @@ impl Backup {
     /// Offers the tree of a member that serves clients.
     pub fn offer(&self, tree: &Tree) {
         let state = &mut *self.state.borrow_mut();
-        let saved = state.tree.as_ref().map(Tree::last_zxid).unwrap_or_default();
-        if state.updates_left > 0 && tree.last_zxid() > saved {
+        // The disaster may come before the first transaction.
+        let saved = state.tree.get_or_insert_with(|| tree.clone());
+        if state.updates_left > 0 && tree.last_zxid() > saved.last_zxid() {
             state.tree = Some(tree.clone());
             state.updates_left -= 1;
         }
