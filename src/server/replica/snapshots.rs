@@ -272,6 +272,11 @@ impl SnapshotControl {
         self.wake_writer.notify();
     }
 
+    /// Returns whether a snapshot at `zxid` must still wait for this member's log.
+    pub(super) fn is_ahead_of_log(&self, zxid: Zxid) -> bool {
+        self.durable.get().is_some_and(|durable| durable < zxid)
+    }
+
     /// Resumes snapshots after [`abandon`](SnapshotControl::abandon), in `dir` if a new generation was adopted.
     pub fn allow(&self, dir: Option<PathBuf>) {
         if let Some(dir) = dir {
@@ -349,7 +354,7 @@ impl SnapshotGuard<'_> {
     ///
     /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end.
     async fn wait_for_log(&self, zxid: Zxid) -> bool {
-        while self.control.durable.get().is_some_and(|durable| durable < zxid) && !self.is_abandoned() {
+        while self.control.is_ahead_of_log(zxid) && !self.is_abandoned() {
             self.control.space.awaits_log.set(true);
             self.control.wake_writer.wait().await;
         }

@@ -78,7 +78,7 @@ impl Requests<'_> {
             return self.reject(origin, session);
         }
 
-        // A server that is stopping logs no fence. The client tries again when the connection has closed.
+        // A server that is stopping orders no fence. The client tries again when the connection has closed.
         if !is_local && !self.db.is_accepting() {
             return;
         }
@@ -215,6 +215,7 @@ impl Requests<'_> {
     /// Handles a learner's REVALIDATE on the leader. The replies keep their order.
     pub fn on_revalidate(&mut self, link: LinkId, resumption: Resumption) {
         self.metrics.count(Counter::Revalidations, 1);
+        // A leader that is stopping orders no fence. Either way the link closes soon, which ends the handshake.
         if !self.db.is_accepting() || self.leading().is_none_or(|leading| leading.is_leaving(link)) {
             return;
         }

@@ -42,6 +42,7 @@ use crate::replica::member::MemberParts;
 use crate::replica::member::connections::{IDENTIFY_TIMEOUT_MS, QuorumConnections};
 use crate::replica::sessions::pending::Resumption;
 use crate::replica::{Replica, ReplicaParts};
+use leader_stub::{EPOCH, SessionTxn, failed_write};
 
 const TICK_MS: i64 = 500;
 /// The interval at which the harness runs the member's timers.
@@ -432,6 +433,22 @@ impl Harness {
         self.settle();
         self.take_sent()
     }
+}
+
+/// Regression: a leader sent the truncated zxid again, and a snapshot with it was published before the log had it.
+#[test]
+fn a_snapshot_waits_again_for_a_zxid_that_was_truncated() {
+    let mut harness = Harness::with_two_writes();
+    let SessionTxn { zxid, cxid, op } = failed_write(1, Code::NoNode);
+    harness.proposal(zxid, cxid, op);
+    assert!(!harness.replica.snapshots().is_ahead_of_log(zxid));
+
+    harness.lose_leader();
+    harness.elect(3, EPOCH + 1);
+    let last = Zxid::new(Epoch::new(EPOCH), 1);
+    harness.receive(Packet::Trunc { last });
+    assert!(harness.replica.snapshots().is_ahead_of_log(zxid));
+    assert!(!harness.replica.snapshots().is_ahead_of_log(last));
 }
 
 /// The election port uses `quorumCnxnTimeoutMs`. The quorum port has its own timeout.

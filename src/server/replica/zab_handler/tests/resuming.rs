@@ -166,6 +166,26 @@ fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
 }
 
 #[test]
+fn a_leader_that_is_stopping_confirms_no_session() {
+    let mut harness = leader(LocalSessions::Never);
+    let socket = SocketId::accepted(9);
+    let link = LinkId(8);
+    admit_learner(&mut harness, socket, link);
+    harness.forward_from(CREATOR_LINK, OpCode::CreateSession);
+    let resumption = Resumption {
+        session: SESSION,
+        timeout_ms: TIMEOUT_MS,
+        moved_after: None,
+    };
+
+    harness.replica.db.stop_accepting();
+    harness.requests().on_revalidate(link, resumption);
+    let mut replies = harness.packets_to(socket, Direction::FromLeader);
+    replies.retain(|packet| matches!(packet, PeerPacket::Revalidated { .. }));
+    assert!(replies.is_empty(), "{replies:?}");
+}
+
+#[test]
 fn only_the_last_of_several_handshakes_gets_the_session() {
     let mut harness = Harness::with_two_writes();
     harness.resume_on(2);
