@@ -20,8 +20,8 @@ use crate::recovery::recovering;
 
 /// The number of digits appended to the name of a sequential znode.
 pub const DIGITS: usize = 10;
-/// The czxid of znodes that are only deleted, and whose token is therefore never read.
-const UNKNOWN_CZXID: i64 = 0;
+/// The czxid of znodes that are only deleted, and whose token is therefore never read. No znode is newer.
+const UNKNOWN_CZXID: i64 = i64::MAX;
 
 /// Ephemeral znodes that this client created in one transaction.
 #[derive(Clone, Debug)]
@@ -32,6 +32,16 @@ pub struct Ephemerals {
     /// The zxid of the transaction that created them.
     czxid: i64,
     session: i64,
+    naming: Naming,
+}
+
+/// Whether another client may create a znode with the same name.
+#[derive(Clone, Copy, Debug)]
+enum Naming {
+    /// The names contain a random id.
+    Unique,
+    /// There is one znode, whose name can be taken as soon as it has been deleted.
+    Reusable,
 }
 
 /// Runs a cleanup in the background if it is dropped before [`disarm`](Cleanup::disarm), as by a cancelled future or an
@@ -168,6 +178,7 @@ impl Ephemerals {
             paths,
             czxid: UNKNOWN_CZXID,
             session,
+            naming: Naming::Unique,
         }
     }
 
@@ -184,6 +195,7 @@ impl Ephemerals {
             paths,
             czxid,
             session,
+            naming: Naming::Unique,
         };
         while client.connected().await? == session {
             let ops = prefixes
@@ -226,6 +238,7 @@ impl Ephemerals {
             paths: vec![path.to_owned()],
             czxid,
             session,
+            naming: Naming::Reusable,
         };
         let mut must_replace = false;
         while client.connected().await? == session {
@@ -276,6 +289,7 @@ impl Ephemerals {
             paths: vec![path.to_owned()],
             czxid,
             session,
+            naming: Naming::Reusable,
         };
         while client.connected().await? == session {
             let bound = client.bound_to(session);
@@ -375,7 +389,10 @@ impl Ephemerals {
     /// Deletes the znode at `path` if the current session has created it with `data`, even if the reply was lost.
     pub(super) async fn remove_if_owned(client: Client, path: String, data: Vec<u8>) {
         let Some(session) = client.session() else { return };
-        let own = Ephemerals::for_deletion(client, vec![path], session);
+        let own = Ephemerals {
+            naming: Naming::Reusable,
+            ..Ephemerals::for_deletion(client, vec![path], session)
+        };
         let remove = || async {
             own.client.sync(&own.paths[0]).await?;
             match own.client.get(&own.paths[0], NO_WATCH).await? {
@@ -406,8 +423,15 @@ impl Ephemerals {
 
     async fn try_delete(&self) -> Result<(), ClientError> {
         let Some(first) = self.paths.first() else { return Ok(()) };
-        // Delete only within the session that owns the znodes. After that session has ended, a znode of the same name
-        // may belong to another client.
+        match self.naming {
+            Naming::Unique => self.delete_all().await?,
+            Naming::Reusable => self.delete_unless_replaced(first).await?,
+        }
+        tracing::debug!(path = first, "deleted the ephemeral znode");
+        Ok(())
+    }
+
+    async fn delete_all(&self) -> Result<(), ClientError> {
         let client = self.client.bound_to(self.session);
         let ops = self.paths.iter().map(|path| delete(path.as_str())).collect();
         let outcome = client.multi(ops).await;
@@ -417,8 +441,35 @@ impl Ephemerals {
                 client.remove(path).await?;
             }
         }
-        tracing::debug!(path = first, "deleted the ephemeral znode");
         Ok(())
+    }
+
+    /// Reads the znode before each attempt to delete it, because a delete cannot be conditional on the owner. An attempt
+    /// whose reply was lost may have freed the name for another client.
+    async fn delete_unless_replaced(&self, path: &str) -> Result<(), ClientError> {
+        // The end of the session frees the name too.
+        let client = self.client.bound_to(self.session);
+        while !self.is_deleted_or_replaced(path).await? {
+            match client.multi(vec![delete(path)]).await {
+                Ok(_) | Err(MultiError::SessionLost) => break,
+                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => break,
+                Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, path)),
+                Err(MultiError::ConnectionLoss) => self.client.sync(path).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the server no longer has the znode that this client created at `path`. Returns false if the
+    /// client may not read it.
+    async fn is_deleted_or_replaced(&self, path: &str) -> Result<bool, ClientError> {
+        match self.client.exists(path, NO_WATCH).await {
+            // Another user of the same session may have taken the name.
+            Ok(Some(stat)) => Ok(stat.ephemeral_owner != self.session || stat.czxid > self.czxid),
+            Ok(None) => Ok(true),
+            Err(error) if error.is(Code::NoAuth) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -10,6 +10,7 @@ mod index;
 
 use std::collections::HashSet;
 
+use client::Stat;
 use client::error::ClientError;
 use client::handle::Client;
 use client::znodes::{CreateMode, MultiError, delete};
@@ -283,6 +284,15 @@ impl Item {
     /// # Errors
     /// If the server rejects a request, or the outcome can no longer be determined.
     pub async fn done(self) -> Result<bool, ClientError> {
+        // If our claim was deleted, the znode may now be the next consumer's claim.
+        let read_claim = self.client.exists(self.claim_path(), NO_WATCH);
+        let Some(claim) = self.taken.during_session(read_claim).await else {
+            return Ok(false);
+        };
+        if !self.is_own_claim(claim?) {
+            return Ok(false);
+        }
+
         let session = self.taken.session();
         while self.client.session() == Some(session) {
             let ops = vec![delete(self.claim_path()), delete(self.entry_path.as_str())];
@@ -325,17 +335,16 @@ impl Item {
         }
 
         // Another consumer that has an old listing may have claimed the same name since.
-        Ok(claim.is_none_or(|stat| stat.czxid > self.taken.token()))
+        Ok(!self.is_own_claim(claim))
+    }
+
+    fn is_own_claim(&self, claim: Option<Stat>) -> bool {
+        claim.is_some_and(|stat| stat.czxid <= self.taken.token())
     }
 
     /// Releases the claim, so that another consumer can take the item.
     pub async fn put_back(self) {
-        // If our claim was deleted, the znode may now be the next consumer's claim.
-        let still_exists = self.taken.during_session(self.taken.exist(NO_WATCH)).await;
-        let is_certainly_gone = still_exists == Some(Ok(false));
-        if !is_certainly_gone {
-            self.taken.remove().await;
-        }
+        self.taken.remove().await;
     }
 }
 

@@ -9,6 +9,7 @@ pub mod commands;
 mod dev;
 pub mod exit_code;
 pub mod frames;
+pub mod interceptor;
 mod load;
 mod load_access;
 mod load_report;

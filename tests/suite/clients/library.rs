@@ -7,6 +7,7 @@ mod closing;
 #[path = "../../../docs/examples/lock.rs"]
 mod lock_example;
 mod locks;
+mod queues;
 mod recovery;
 mod relative_paths;
 mod roots;

@@ -3,11 +3,7 @@
 //! A proxy holds back one request of the command while another client writes, so that no race depends on timing.
 
 use std::fs;
-use std::io::{self, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::Duration;
 
 use client::perms;
@@ -16,13 +12,13 @@ use support::command::{Finished, run, run_with_stdin};
 use support::ensemble::dump::Dump;
 use support::server::{Server, Settings};
 use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
-use support::wire::{ANY_VERSION, Writer, frame, opcode, record};
+use support::wire::{ANY_VERSION, Writer, opcode, record};
 
 use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::command_line::exit_code;
-use crate::command_line::frames::{opcode_of, read_frame, spawn_copy};
+use crate::command_line::interceptor::{Reply, start_proxy};
 use crate::start;
 
 /// How long a command may take. Only a hang comes close to it.
@@ -51,54 +47,6 @@ fn fill(session: &mut Session, root: &str, children: usize) {
 /// Returns the number of children of `root`, or `None` if it does not exist.
 fn child_count(session: &mut Session, root: &str) -> Option<usize> {
     session.children(root, NO_WATCH).ok().map(|children| children.len())
-}
-
-/// What the proxy does with the reply to the request that it has held back.
-#[derive(PartialEq)]
-enum Reply {
-    Deliver,
-    /// The client's connection is closed before the request is forwarded.
-    Lose,
-}
-
-/// Runs before the held request is forwarded.
-type Hook = Box<dyn FnOnce() -> Reply + Send>;
-
-/// Starts a proxy that calls `hook` before it forwards the first request with the opcode `op`. Returns its address.
-fn start_proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + Send + 'static) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let address = listener.local_addr().expect("the listener is bound").to_string();
-    let hook = Arc::new(Mutex::new(Some(Box::new(hook) as Hook)));
-
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let hook = Arc::clone(&hook);
-            thread::spawn(move || forward(client, server, op, &hook));
-        }
-    });
-    address
-}
-
-/// Forwards one connection. The first request with the opcode `op`, on any connection, takes and runs `hook`.
-fn forward(mut client: TcpStream, server: SocketAddr, op: i32, hook: &Mutex<Option<Hook>>) -> io::Result<()> {
-    let mut server = TcpStream::connect(server)?;
-    server.set_nodelay(true)?;
-    client.set_nodelay(true)?;
-    spawn_copy(server.try_clone()?, client.try_clone()?);
-
-    loop {
-        let request = read_frame(&mut client)?;
-        if opcode_of(&request) == op {
-            let hook = hook.lock().expect("no hook panics").take();
-            if let Some(hook) = hook {
-                let reply = hook();
-                if reply == Reply::Lose {
-                    client.shutdown(Shutdown::Both)?;
-                }
-            }
-        }
-        server.write_all(&frame(&request))?;
-    }
 }
 
 fn dump(server: &Server) -> Dump {

@@ -1,0 +1,72 @@
+//! A proxy that holds back one request while the test acts, so that a race does not depend on timing.
+
+use std::io::{self, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use support::wire::frame;
+
+use super::frames::{opcode_of, read_frame, spawn_copy};
+
+/// What the proxy does with the reply to the request that it has held back.
+pub enum Reply {
+    Deliver,
+    /// The client's connection is closed before the request is forwarded.
+    Lose,
+    /// The client's connection is closed, and the request is not forwarded.
+    LoseWithRequest,
+}
+
+/// Runs before the held request is forwarded.
+type Hook = Box<dyn FnOnce() -> Reply + Send>;
+
+/// Starts a proxy that calls `hook` before it forwards the first request with the opcode `op`. Returns its address.
+pub fn start_proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + Send + 'static) -> String {
+    start_proxy_for(server, move |request| opcode_of(request) == op, hook)
+}
+
+/// Like [`start_proxy`], for the first request for which `is_wanted` returns true.
+pub fn start_proxy_for(
+    server: SocketAddr,
+    is_wanted: impl Fn(&[u8]) -> bool + Copy + Send + 'static,
+    hook: impl FnOnce() -> Reply + Send + 'static,
+) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
+    let address = listener.local_addr().expect("the listener is bound").to_string();
+    let hook = Arc::new(Mutex::new(Some(Box::new(hook) as Hook)));
+
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let hook = Arc::clone(&hook);
+            thread::spawn(move || forward(client, server, is_wanted, &hook));
+        }
+    });
+    address
+}
+
+/// Forwards one connection. The first wanted request, on any connection, takes and runs `hook`.
+fn forward(
+    mut client: TcpStream,
+    server: SocketAddr,
+    is_wanted: impl Fn(&[u8]) -> bool,
+    hook: &Mutex<Option<Hook>>,
+) -> io::Result<()> {
+    let mut server = TcpStream::connect(server)?;
+    server.set_nodelay(true)?;
+    client.set_nodelay(true)?;
+    spawn_copy(server.try_clone()?, client.try_clone()?);
+
+    loop {
+        let request = read_frame(&mut client)?;
+        if is_wanted(&request) {
+            let hook = hook.lock().expect("no hook panics").take();
+            match hook.map_or(Reply::Deliver, |hook| hook()) {
+                Reply::Deliver => {}
+                Reply::Lose => client.shutdown(Shutdown::Both)?,
+                Reply::LoseWithRequest => return client.shutdown(Shutdown::Both),
+            }
+        }
+        server.write_all(&frame(&request))?;
+    }
+}
