@@ -6,7 +6,8 @@
 //! Invariant: if the reply to a create is lost, the client syncs and checks whether the znode exists before it retries.
 //! It therefore never leaks a znode or waits for one of its own.
 
-use client::RetryPolicy;
+mod removal;
+
 use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
@@ -16,7 +17,8 @@ use tree::code::Code;
 
 use crate::paths::{child, or_root, validate};
 use crate::reads::NO_WATCH;
-use crate::recovery::recovering;
+
+pub(crate) use removal::Cleanup;
 
 /// The number of digits appended to the name of a sequential znode.
 pub const DIGITS: usize = 10;
@@ -42,44 +44,6 @@ enum Naming {
     Unique,
     /// There is one znode, whose name can be taken as soon as it has been deleted.
     Reusable,
-}
-
-/// Runs a cleanup in the background if it is dropped before [`disarm`](Cleanup::disarm), as by a cancelled future or an
-/// early return.
-#[must_use]
-pub(super) struct Cleanup {
-    client: Client,
-    task: Option<future::Boxed<()>>,
-}
-
-impl Cleanup {
-    fn new(client: &Client, task: impl Future<Output = ()> + Send + 'static) -> Cleanup {
-        Cleanup {
-            client: client.clone(),
-            task: Some(Box::pin(task)),
-        }
-    }
-
-    /// Returns a cleanup that deletes `path` in the current or a later session. No other client may use that name.
-    pub fn remove_in_any_session(client: &Client, path: &str) -> Cleanup {
-        let background = client.for_background();
-        let path = path.to_owned();
-        // If the delete fails, the znode stays until the server expires its session.
-        Cleanup::new(client, async move { drop(background.remove(&path).await) })
-    }
-
-    /// Drops the cleanup without running it.
-    pub fn disarm(mut self) {
-        self.task = None;
-    }
-}
-
-impl Drop for Cleanup {
-    fn drop(&mut self) {
-        if let Some(task) = self.task.take() {
-            self.client.spawn(task);
-        }
-    }
 }
 
 /// Returns the sequence number at the end of a sequential znode's name.
@@ -363,112 +327,6 @@ impl Ephemerals {
         Ephemerals {
             client: self.client.for_background(),
             ..self.clone()
-        }
-    }
-
-    /// Returns a cleanup that deletes the znodes.
-    pub(super) fn remove_on_drop(&self) -> Cleanup {
-        let znodes = self.for_background();
-        Cleanup::new(&self.client, async move { znodes.delete().await })
-    }
-
-    /// Deletes the znodes, unless they have already been deleted with their session. If the server rejects that, it is
-    /// retried in the background.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped after its first poll, the znodes are deleted in the background.
-    pub async fn remove(&self) {
-        let cleanup = self.remove_on_drop();
-        let outcome = self.during_session(self.for_background().try_delete()).await;
-        let was_rejected = matches!(outcome, Some(Err(_)));
-        if !was_rejected {
-            cleanup.disarm();
-        }
-    }
-
-    /// Deletes the znode at `path` if the current session has created it with `data`, even if the reply was lost.
-    pub(super) async fn remove_if_owned(client: Client, path: String, data: Vec<u8>) {
-        let Some(session) = client.session() else { return };
-        let own = Ephemerals {
-            naming: Naming::Reusable,
-            ..Ephemerals::for_deletion(client, vec![path], session)
-        };
-        let remove = || async {
-            own.client.sync(&own.paths[0]).await?;
-            match own.client.get(&own.paths[0], NO_WATCH).await? {
-                Some(znode) if znode.stat.ephemeral_owner == session && znode.data == data => own.try_delete().await,
-                _ => Ok(()),
-            }
-        };
-        own.clean_up(remove).await;
-    }
-
-    /// Deletes the znodes that a create with an unknown outcome has left.
-    async fn remove_found(self, dir: String, prefixes: Vec<String>) {
-        if let Some(paths) = self.clean_up(|| find(&self.client, &dir, &prefixes)).await {
-            Ephemerals { paths, ..self }.delete().await;
-        }
-    }
-
-    async fn delete(&self) {
-        self.clean_up(|| self.try_delete()).await;
-    }
-
-    /// Repeats `step` after transient errors for as long as the session lasts, whatever the user's retry policy is,
-    /// because a forgotten znode blocks other clients. After any other error, the znodes stay until the session ends.
-    async fn clean_up<T, F: Future<Output = Result<T, ClientError>>>(&self, step: impl FnMut() -> F) -> Option<T> {
-        let client = self.client.with_retry_policy(RetryPolicy::default());
-        self.during_session(recovering(&client, step)).await?.ok()
-    }
-
-    async fn try_delete(&self) -> Result<(), ClientError> {
-        let Some(first) = self.paths.first() else { return Ok(()) };
-        match self.naming {
-            Naming::Unique => self.delete_all().await?,
-            Naming::Reusable => self.delete_unless_replaced(first).await?,
-        }
-        tracing::debug!(path = first, "deleted the ephemeral znode");
-        Ok(())
-    }
-
-    async fn delete_all(&self) -> Result<(), ClientError> {
-        let client = self.client.bound_to(self.session);
-        let ops = self.paths.iter().map(|path| delete(path.as_str())).collect();
-        let outcome = client.multi(ops).await;
-        if outcome.is_err() {
-            // One znode that is already gone fails the whole multi, so delete them one by one.
-            for path in &self.paths {
-                client.remove(path).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads the znode before each attempt to delete it, because a delete cannot be conditional on the owner. An attempt
-    /// whose reply was lost may have freed the name for another client.
-    async fn delete_unless_replaced(&self, path: &str) -> Result<(), ClientError> {
-        // The end of the session frees the name too.
-        let client = self.client.bound_to(self.session);
-        while !self.is_deleted_or_replaced(path).await? {
-            match client.multi(vec![delete(path)]).await {
-                Ok(_) | Err(MultiError::SessionLost) => break,
-                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => break,
-                Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, path)),
-                Err(MultiError::ConnectionLoss) => self.client.sync(path).await?,
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns whether the server no longer has the znode that this client created at `path`. Returns false if the
-    /// client may not read it.
-    async fn is_deleted_or_replaced(&self, path: &str) -> Result<bool, ClientError> {
-        match self.client.exists(path, NO_WATCH).await {
-            // Another user of the same session may have taken the name.
-            Ok(Some(stat)) => Ok(stat.ephemeral_owner != self.session || stat.czxid > self.czxid),
-            Ok(None) => Ok(true),
-            Err(error) if error.is(Code::NoAuth) => Ok(false),
-            Err(error) => Err(error),
         }
     }
 }
