@@ -12,6 +12,7 @@
 //!   [`operator`] manages member lists. [`disaster`] loses most members, and [`remedy`] brings the ensemble back.
 //!   [`keeper`] adds ClickHouse Keeper's extensions. [`directed`] leads some seeds to rare branches.
 //! - Checking: [`monitor`] and [`quorum_tap`] produce reports, and [`convert`] translates the server's types for them.
+//!   [`durability`] checks a single process.
 //!   [`checker`] passes them to the checks. [`forger`] injects a bug that the checks must find.
 //!
 //! Invariant: nothing here reimplements a part of the server. Only the machine below it is simulated.
@@ -22,6 +23,7 @@ pub mod convert;
 pub mod deployment;
 pub mod directed;
 pub mod disaster;
+pub mod durability;
 pub mod extra_faults;
 pub mod features;
 pub mod forger;

@@ -97,6 +97,7 @@ struct State {
     commands: Vec<LogCommand>,
     /// The member lists and the tree at the last report of those lists in the current term.
     reported_lists: Option<(ListVersions, Position)>,
+    list_at_adoption: Zxid,
     divergence: Divergence,
     /// Whether the tree is corrupt in memory, and the member has not noticed yet.
     is_tree_corrupt: bool,
@@ -206,6 +207,17 @@ impl ServerMonitor {
         self.state.borrow().is_replacing_state
     }
 
+    /// Returns the last transaction that the replica has announced.
+    pub fn announced(&self) -> Zxid {
+        self.state.borrow().position.zxid
+    }
+
+    /// Returns the version of the committed member list at the last adoption of a snapshot. It is 0 if there was no
+    /// such adoption, or if the list is static.
+    pub fn list_at_adoption(&self) -> Zxid {
+        self.state.borrow().list_at_adoption
+    }
+
     /// Records the role in which the member joins a leader.
     pub fn set_observer(&self, is_observer: bool) {
         self.state.borrow_mut().is_observer = is_observer;
@@ -236,6 +248,9 @@ impl ServerMonitor {
             match command {
                 LogCommand::Entry(zxid, entry) => self.report_entry(zxid, &entry, state, member),
                 LogCommand::AdoptEpoch { epoch, is_state_new } => {
+                    if is_state_new && member.peer().electorate().is_dynamic() {
+                        state.list_at_adoption = member.peer().config().version();
+                    }
                     let adoption = Adoption {
                         epoch,
                         last: member.peer().history().last().to_u64(),

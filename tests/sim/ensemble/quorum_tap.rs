@@ -14,15 +14,18 @@ use crate::network::NodeId;
 const LIMITS: Limits = Limits { data_len_max: 1 << 20 };
 /// What ACKEPOCH has instead of the current epoch, if the learner repeats a promise.
 const NO_EPOCH: [u8; 4] = (-1_i32).to_be_bytes();
+/// The last bytes of the snapshot that follows SNAP.
+const SNAPSHOT_END: &[u8] = b"\0\0\0\x0aBenWasHere";
 
 /// Decodes the traffic on one connection between a learner and its leader.
 pub struct QuorumTap {
     leader: NodeId,
     from_learner: Packets,
-    /// `None` after the leader has begun to send a snapshot, which does not consist of packets.
-    from_leader: Option<Packets>,
-    /// The last proposal that the leader has sent.
+    from_leader: Packets,
+    /// The last transaction that the leader has sent, as a proposal or in a snapshot.
     proposed: i64,
+    /// The last transaction that the leader has sent as committed.
+    pub committed: Zxid,
     epoch: Option<u32>,
     has_hello: bool,
     /// Whether the learner has connected as an observer.
@@ -40,11 +43,12 @@ pub struct QuorumTap {
     is_up_to_date: bool,
 }
 
-/// Splits a stream into packets.
+/// Splits a stream into packets, and skips any snapshot.
 pub(super) struct Packets {
     decoder: Decoder,
     /// The bytes after the last complete packet.
     pub(super) received: Vec<u8>,
+    is_in_snapshot: bool,
 }
 
 impl Packets {
@@ -53,15 +57,34 @@ impl Packets {
         Packets {
             decoder: Decoder::new(LIMITS),
             received: Vec::new(),
+            is_in_snapshot: false,
         }
     }
 
     /// Removes and returns the next packet, if it is complete.
     pub(super) fn next(&mut self) -> Option<RawPacket> {
+        if self.is_in_snapshot {
+            self.skip_snapshot()?;
+        }
         let decoded = self.decoder.decode(&self.received);
         let (packet, len) = decoded.expect("members send valid packets")?;
         self.received.drain(..len);
+        self.is_in_snapshot = packet.kind == kind::SNAP;
         Some(packet)
+    }
+
+    /// Drops the bytes of the snapshot. Returns `None` if its end has not arrived.
+    fn skip_snapshot(&mut self) -> Option<()> {
+        let mut windows = self.received.windows(SNAPSHOT_END.len());
+        let Some(end_at) = windows.position(|window| window == SNAPSHOT_END) else {
+            // A part of the end may have arrived.
+            let skipped = self.received.len().saturating_sub(SNAPSHOT_END.len());
+            self.received.drain(..skipped);
+            return None;
+        };
+        self.received.drain(..end_at + SNAPSHOT_END.len());
+        self.is_in_snapshot = false;
+        Some(())
     }
 }
 
@@ -71,8 +94,9 @@ impl QuorumTap {
         QuorumTap {
             leader,
             from_learner: Packets::new(),
-            from_leader: Some(Packets::new()),
+            from_leader: Packets::new(),
             proposed: 0,
+            committed: 0,
             epoch: None,
             has_hello: false,
             is_observer: false,
@@ -89,9 +113,8 @@ impl QuorumTap {
     /// # Panics
     /// If the leader sends a packet that the learner has not announced to understand.
     pub fn on_leader_bytes(&mut self, bytes: &[u8]) {
-        let Some(packets) = &mut self.from_leader else { return };
-        packets.received.extend_from_slice(bytes);
-        while let Some(packet) = packets.next() {
+        self.from_leader.received.extend_from_slice(bytes);
+        while let Some(packet) = self.from_leader.next() {
             match packet.kind {
                 kind::LEADER_INFO => self.epoch = Some(epoch_of(packet.zxid)),
                 kind::UP_TO_DATE => self.is_up_to_date = true,
@@ -103,8 +126,11 @@ impl QuorumTap {
                     );
                 }
                 kind::SNAP => {
-                    self.from_leader = None;
-                    return;
+                    self.proposed = packet.zxid;
+                    self.committed = packet.zxid as Zxid;
+                }
+                kind::COMMIT | kind::COMMIT_AND_ACTIVATE | kind::INFORM | kind::INFORM_AND_ACTIVATE => {
+                    self.committed = packet.zxid as Zxid;
                 }
                 _ => {}
             }
@@ -113,7 +139,7 @@ impl QuorumTap {
 
     /// Returns a DURABLE for the last proposal, if the learner would accept one after the bytes so far.
     pub fn forge_report(&self) -> Option<Vec<u8>> {
-        let is_between_packets = self.from_leader.as_ref()?.received.is_empty();
+        let is_between_packets = self.from_leader.received.is_empty();
         if !is_between_packets || !self.commits_early || !self.is_up_to_date || self.proposed == 0 {
             return None;
         }
@@ -174,9 +200,8 @@ impl QuorumTap {
     fn on_ack(&mut self, zxid: i64) -> CheckEvent {
         // The zxid of NEWLEADER has the counter 0.
         let is_for_epoch = zxid as u32 == 0;
-        let has_received_snapshot = self.from_leader.is_none();
         assert!(
-            is_for_epoch || zxid <= self.proposed || has_received_snapshot,
+            is_for_epoch || zxid <= self.proposed,
             "durability: a learner acknowledges {zxid:#x}, which its connection has not delivered"
         );
         self.has_adopted = true;

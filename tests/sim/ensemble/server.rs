@@ -17,6 +17,7 @@ use storage::Disk as _;
 use tree::tree::Tree;
 use tuning::Plan;
 
+use super::durability::Durability;
 use super::machine::SimHost;
 use super::monitor::ServerMonitor;
 use super::operator::Start;
@@ -64,6 +65,7 @@ struct ServerTap {
     /// The silence of a leader that the checks must learn of, or `None` if a script injects the faults.
     silence_max: Option<Micros>,
     earlier_version_percent: usize,
+    durability: Durability,
     files: FileReader,
     /// The state of the files at the last reading.
     on_disk: Option<OnDisk>,
@@ -155,12 +157,19 @@ impl Server {
 
     /// Handles an event.
     pub fn on_event(&mut self, mut event: Event<()>, context: &mut Context<'_, Process>) {
+        if let Event::Accepted { conn, port, .. } = event
+            && is_quorum_port(port)
+        {
+            self.tap.durability.on_learner(conn);
+        }
+
         let mut joining_conn = None;
         if let Event::Bytes { conn, bytes } = &mut event
             && let Some(tap) = self.tap.quorum_taps.get_mut(conn)
         {
             self.tap.leader_heard_at = context.world_time();
             tap.on_leader_bytes(bytes);
+            self.tap.durability.on_commit(tap.committed);
             if self.forges_reports {
                 bytes.extend(tap.forge_report().unwrap_or_default());
             }
@@ -258,6 +267,7 @@ impl ServerTap {
             leader_heard_at: 0,
             silence_max: (!setup.is_scripted).then(|| silence_max(&setup.deployment.timing())),
             earlier_version_percent: setup.earlier_version_percent,
+            durability: Durability::default(),
             files: FileReader::new(data_dir),
             on_disk: None,
             read_at_step: None,
@@ -294,6 +304,7 @@ impl ServerTap {
         let on_disk = self.files.read(context.disk().mem());
         if self.on_disk != Some(on_disk) {
             self.on_disk = Some(on_disk);
+            self.durability.on_disk(on_disk, self.monitor.list_at_adoption());
             context.report(Report::Check(CheckEvent::OnDisk(on_disk)));
         }
     }
@@ -354,6 +365,10 @@ impl ServerTap {
     }
 }
 
+fn is_quorum_port(port: u16) -> bool {
+    [QUORUM_PORT, QUORUM_PORT + PORT_SHIFT].contains(&port)
+}
+
 fn report_need(chore: Chore, is_needed: bool, context: &mut Context<'_, Process>) {
     context.report(Report::Check(CheckEvent::Needs { chore, is_needed }));
 }
@@ -362,6 +377,9 @@ impl Tap for ServerTap {
     fn after_threads(&mut self, context: &mut Context<'_, Process>) {
         context.disk().check_published();
         self.read_files(context);
+        if self.monitor.follows() {
+            self.durability.check_applied(self.monitor.announced());
+        }
         self.has_unusual_files = context.disk().take_has_failed();
         self.check_healed(context);
         self.inspect_files(context);
@@ -369,12 +387,13 @@ impl Tap for ServerTap {
     }
 
     fn on_dial(&mut self, stream: StreamId, node: NodeId, port: u16) {
-        if [QUORUM_PORT, QUORUM_PORT + PORT_SHIFT].contains(&port) {
+        if is_quorum_port(port) {
             self.quorum_taps.insert(stream, QuorumTap::new(node));
         }
     }
 
     fn on_send(&mut self, stream: StreamId, mut bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
+        self.durability.on_send(stream, &bytes);
         if let Some(tap) = self.quorum_taps.get_mut(&stream) {
             if tap.awaits_hello() && context.random().chance(self.earlier_version_percent) {
                 bytes = quorum_tap::as_earlier_version(&bytes).unwrap_or(bytes);
@@ -396,5 +415,6 @@ impl Tap for ServerTap {
 
     fn on_close(&mut self, stream: StreamId) {
         self.quorum_taps.remove(&stream);
+        self.durability.on_close(stream);
     }
 }
