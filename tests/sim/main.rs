@@ -131,7 +131,7 @@ fn main() -> ExitCode {
     let prints_probes = options.probes || options.sweep;
     let result = options.execute();
 
-    if prints_probes {
+    if prints_probes && result.is_ok() {
         print_probes();
     }
     if output::stdout::is_output_lost() {
