@@ -18,7 +18,7 @@ use tree::code::Code;
 use crate::paths::{child, or_root, validate};
 use crate::reads::NO_WATCH;
 
-pub(crate) use removal::Cleanup;
+pub(crate) use removal::{Cleanup, Ownership};
 
 /// The number of digits appended to the name of a sequential znode.
 pub const DIGITS: usize = 10;
@@ -40,9 +40,9 @@ pub struct Ephemerals {
 /// Whether another client may create a znode with the same name.
 #[derive(Clone, Copy, Debug)]
 enum Naming {
-    /// The names contain a random id.
+    /// The names were generated here, and contain a random id.
     Unique,
-    /// There is one znode, whose name can be taken as soon as it has been deleted.
+    /// The caller has chosen the name of the only znode. It can be taken as soon as that znode has been deleted.
     Reusable,
 }
 

@@ -10,7 +10,6 @@ mod index;
 
 use std::collections::HashSet;
 
-use client::Stat;
 use client::error::ClientError;
 use client::handle::Client;
 use client::znodes::{CreateMode, MultiError, delete};
@@ -18,7 +17,7 @@ use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;
 
-use crate::ephemerals::{Ephemerals, sequence_number};
+use crate::ephemerals::{Ephemerals, Ownership, sequence_number};
 use crate::once::{ExactlyOnce, OnceError};
 use crate::paths::{child, or_root};
 use crate::reads::{NO_WATCH, SET_WATCH};
@@ -279,17 +278,17 @@ impl Queue {
 
 impl Item {
     /// Removes the item from the queue. Returns false if the claim was lost, so that another consumer may be processing
-    /// it.
+    /// it, or if another client has deleted the item.
     ///
     /// # Errors
     /// If the server rejects a request, or the outcome can no longer be determined.
     pub async fn done(self) -> Result<bool, ClientError> {
         // If our claim was deleted, the znode may now be the next consumer's claim.
-        let read_claim = self.client.exists(self.claim_path(), NO_WATCH);
+        let read_claim = self.taken.ownership(&self.client);
         let Some(claim) = self.taken.during_session(read_claim).await else {
             return Ok(false);
         };
-        if !self.is_own_claim(claim?) {
+        if claim? == Ownership::Lost {
             return Ok(false);
         }
 
@@ -298,7 +297,12 @@ impl Item {
             let ops = vec![delete(self.claim_path()), delete(self.entry_path.as_str())];
             match self.client.bound_to(session).multi(ops).await {
                 Ok(_) => return Ok(true),
-                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => return Ok(false),
+                Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => return Ok(false),
+                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
+                    // Another client has deleted the entry, and only the claim is left.
+                    self.taken.remove().await;
+                    return Ok(false);
+                }
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, &self.entry_path)),
                 Err(MultiError::SessionLost) => {}
                 Err(MultiError::ConnectionLoss) => {
@@ -335,11 +339,7 @@ impl Item {
         }
 
         // Another consumer that has an old listing may have claimed the same name since.
-        Ok(!self.is_own_claim(claim))
-    }
-
-    fn is_own_claim(&self, claim: Option<Stat>) -> bool {
-        claim.is_some_and(|stat| stat.czxid <= self.taken.token())
+        Ok(claim.is_none_or(|stat| stat.czxid > self.taken.token()))
     }
 
     /// Releases the claim, so that another consumer can take the item.

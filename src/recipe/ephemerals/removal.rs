@@ -1,6 +1,7 @@
 //! Deletes a recipe's ephemeral znodes, also after a lost reply or a cancelled future.
 //!
-//! Invariant: a name that another client may take is deleted only after a read has found this client's znode there.
+//! Invariant: a name that another client may take is deleted only after a read has found this client's znode there,
+//! unless its ACL denies that read from the start. The znode can still be replaced between the read and the delete.
 
 use client::RetryPolicy;
 use client::error::ClientError;
@@ -12,6 +13,17 @@ use tree::code::Code;
 use super::{Ephemerals, Naming, find};
 use crate::reads::NO_WATCH;
 use crate::recovery::recovering;
+
+/// What a read shows about a znode that this client has created.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ownership {
+    /// The znode is still there.
+    Held,
+    /// It was deleted, and may have been replaced.
+    Lost,
+    /// There is a znode, but this client may not read it.
+    Unreadable,
+}
 
 /// Runs a cleanup in the background if it is dropped before [`disarm`](Cleanup::disarm), as by a cancelled future or an
 /// early return.
@@ -136,25 +148,31 @@ impl Ephemerals {
     async fn delete_unless_replaced(&self, path: &str) -> Result<(), ClientError> {
         // The end of the session frees the name too.
         let client = self.client.bound_to(self.session);
-        while !self.is_deleted_or_replaced(path).await? {
+        let initial = self.ownership(&self.client).await?;
+        if initial == Ownership::Lost {
+            return Ok(());
+        }
+        loop {
             match client.multi(vec![delete(path)]).await {
-                Ok(_) | Err(MultiError::SessionLost) => break,
-                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => break,
+                Ok(_) | Err(MultiError::SessionLost) => return Ok(()),
+                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => return Ok(()),
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, path)),
                 Err(MultiError::ConnectionLoss) => self.client.sync(path).await?,
             }
+            // A znode that has become unreadable has a successor's ACL.
+            if self.ownership(&self.client).await? != initial {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 
-    /// Returns whether the server no longer has the znode that this client created at `path`. Returns false if the
-    /// client may not read it.
-    async fn is_deleted_or_replaced(&self, path: &str) -> Result<bool, ClientError> {
-        match self.client.exists(path, NO_WATCH).await {
-            // Another user of the same session may have taken the name.
-            Ok(Some(stat)) => Ok(stat.ephemeral_owner != self.session || stat.czxid > self.czxid),
-            Ok(None) => Ok(true),
-            Err(error) if error.is(Code::NoAuth) => Ok(false),
+    /// Reads whether the connected member still has the first znode. The timeouts of `reader` apply.
+    pub(crate) async fn ownership(&self, reader: &Client) -> Result<Ownership, ClientError> {
+        match reader.exists(&self.paths[0], NO_WATCH).await {
+            // The owner is not enough, because another user of the same session may have taken the name.
+            Ok(Some(stat)) if stat.ephemeral_owner == self.session && stat.czxid <= self.czxid => Ok(Ownership::Held),
+            Ok(_) => Ok(Ownership::Lost),
+            Err(error) if error.is(Code::NoAuth) => Ok(Ownership::Unreadable),
             Err(error) => Err(error),
         }
     }

@@ -1,6 +1,6 @@
 //! A queue's consumer that has lost its claim leaves the item and the next consumer's claim alone.
 
-use client::Client;
+use client::{Acl, Client, perms};
 use recipe::queue::{Item, PRIORITY, Queue};
 use support::server::{Server, Settings};
 use support::wire::opcode;
@@ -11,6 +11,7 @@ use crate::command_line::frames::opcode_of;
 use crate::command_line::interceptor::{Reply, start_proxy_for};
 use crate::start;
 
+const ENTRY: &str = "/queue/entries/entry-100-0000000000";
 const CLAIM: &str = "/queue/taken/entry-100-0000000000";
 /// The length of a request's xid and opcode.
 const HEADER_LEN: usize = 8;
@@ -38,16 +39,30 @@ fn take_over(client: &Client) {
     take(client);
 }
 
+fn make_claim_unreadable(client: &Client) {
+    let acl = Acl {
+        perms: perms::ADMIN,
+        ..Acl::open()
+    };
+    wait_on(client.set_acl(CLAIM, &[acl], None)).expect("the claim has the open ACL");
+}
+
+/// Returns the number of claims.
+fn claims(client: &Client) -> usize {
+    let names = wait_on(client.children("/queue/taken", NO_WATCH)).expect("the server runs");
+    names.expect("the queue exists").len()
+}
+
 /// Returns whether the request is a multi that begins with a delete. The other multis renew the lease.
 fn deletes_claim(request: &[u8]) -> bool {
     opcode_of(request) == opcode::MULTI && request[HEADER_LEN..].starts_with(&opcode::DELETE.to_be_bytes())
 }
 
-/// Takes the item on a connection that breaks at the delete of the claim, while `successor` takes the item over.
-fn take_until_delete(server: &Server, successor: &Client) -> Item {
-    let successor = successor.clone();
+/// Takes the item on a connection that breaks at the delete of the claim, after `other` has run `interfere`.
+fn take_until_delete(server: &Server, other: &Client, interfere: fn(&Client)) -> Item {
+    let other = other.clone();
     let address = start_proxy_for(server.address(), deletes_claim, move || {
-        take_over(&successor);
+        interfere(&other);
         Reply::LoseWithRequest
     });
     let client = wait_on(Client::connect(config(&address))).expect("the server runs");
@@ -84,7 +99,7 @@ fn put_back_spares_a_later_claim_of_the_same_session() {
 #[test]
 fn done_reports_no_removal_if_the_item_remains_after_a_connection_loss() {
     let (server, successor) = start_with_item();
-    let item = take_until_delete(&server, &successor);
+    let item = take_until_delete(&server, &successor, take_over);
 
     assert_eq!(wait_on(item.done()), Ok(false));
     assert_is_claimed_by(&successor);
@@ -94,8 +109,49 @@ fn done_reports_no_removal_if_the_item_remains_after_a_connection_loss() {
 #[test]
 fn put_back_spares_the_next_claim_after_a_connection_loss() {
     let (server, successor) = start_with_item();
-    let item = take_until_delete(&server, &successor);
+    let item = take_until_delete(&server, &successor, take_over);
 
     wait_on(item.put_back());
     assert_is_claimed_by(&successor);
+}
+
+#[test]
+fn put_back_spares_an_unreadable_next_claim_after_a_connection_loss() {
+    let (server, successor) = start_with_item();
+    let item = take_until_delete(&server, &successor, |successor| {
+        take_over(successor);
+        make_claim_unreadable(successor);
+    });
+
+    wait_on(item.put_back());
+    assert_eq!(claims(&successor), 1);
+}
+
+#[test]
+fn put_back_repeats_a_delete_that_was_lost() {
+    let (server, other) = start_with_item();
+    let item = take_until_delete(&server, &other, |_| {});
+
+    wait_on(item.put_back());
+    assert_eq!(claims(&other), 0);
+}
+
+#[test]
+fn done_needs_no_permission_to_read_the_claim() {
+    let (_server, client) = start_with_item();
+    let item = take(&client);
+    make_claim_unreadable(&client);
+
+    assert_eq!(wait_on(item.done()), Ok(true));
+    assert_eq!(claims(&client), 0);
+}
+
+#[test]
+fn done_releases_the_claim_of_a_deleted_item() {
+    let (_server, client) = start_with_item();
+    let item = take(&client);
+    wait_on(client.remove(ENTRY)).expect("the server runs");
+
+    assert_eq!(wait_on(item.done()), Ok(false));
+    assert_eq!(claims(&client), 0);
 }
