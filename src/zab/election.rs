@@ -32,9 +32,9 @@
 //! shortcut.
 //!
 //! A server that cannot hear the best candidate may decide before the other voters have passed that vote on. Its winner
-//! then does not lead, so the server starts a new round, which restarts the final wait of the other voters. To keep
-//! this from repeating forever, a server that has made `PREMATURE_DECISIONS_MAX` such decisions stops skipping the
-//! wait, until it next serves clients.
+//! then does not lead, or is the server itself and loses its support. The server starts a new round, which restarts the
+//! final wait of the other voters, or deposes their winner. To keep this from repeating forever, a server that has made
+//! `PREMATURE_DECISIONS_MAX` such decisions stops skipping the wait, until it next serves clients.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -372,7 +372,7 @@ impl Election {
         self.current_vote.epoch = epoch.to_u32().into();
     }
 
-    /// Records that the winner has reported that it does not lead.
+    /// Records that the winner has reported that it does not lead, or is this server and has lost its support.
     pub(crate) fn on_premature_decision(&mut self) {
         self.premature_decisions = self.premature_decisions.saturating_add(1);
     }

@@ -108,6 +108,8 @@ struct World {
     refused: BTreeSet<u64>,
     /// Members whose quorum port is unreachable.
     quorum_port_blocked: BTreeSet<u64>,
+    /// Members that receive no notifications from each other.
+    separated: BTreeSet<u64>,
     /// The members whose notifications look like those of ZooKeeper.
     posing_as_zookeeper: BTreeSet<u64>,
     limits: ZabLimits,
@@ -157,6 +159,7 @@ impl World {
             reader,
             refused: BTreeSet::new(),
             quorum_port_blocked: BTreeSet::new(),
+            separated: BTreeSet::new(),
             posing_as_zookeeper: BTreeSet::new(),
             limits: ZabLimits::default(),
         };
@@ -392,7 +395,8 @@ impl World {
     }
 
     fn deliver_notification(&mut self, from: u64, to: u64, notification: &Notification) {
-        if !self.down.contains(&to) && !self.down.contains(&from) {
+        let is_cut = self.separated.contains(&from) && self.separated.contains(&to);
+        if !is_cut && !self.down.contains(&to) && !self.down.contains(&from) {
             let from = Sid::new(from);
             self.act(to, |peer, now, out| peer.on_notification(from, notification, now, out));
         }

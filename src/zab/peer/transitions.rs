@@ -72,6 +72,7 @@ impl Peer {
             && support.is_lost(leader, &self.member, &self.election)
         {
             Probe::ElectedLeaderLosesSupport.reach();
+            self.election.on_premature_decision();
             let reason = "too few voters still support this leader";
             self.abandon_term(ZabEvent::Resigns { reason }, now, out);
         }

@@ -292,3 +292,8 @@ fn a_consumer_whose_claim_was_deleted_does_not_report_a_remaining_item_as_remove
     };
     assert_passes(&trial, [4_010_570]);
 }
+
+#[test]
+fn two_candidates_that_cannot_hear_each_other_cause_no_storm() {
+    assert_passes(&ProxyTrial::new(Profile::Partitions, None), [6_000_230]);
+}

@@ -236,3 +236,43 @@ fn a_successor_may_take_four_seconds_to_store_its_epoch() {
     assert_eq!(too_late.leader(), 3);
     assert_eq!(too_late.resignations(2), 1);
 }
+
+/// Regression: both won in turn with the vote of member 1, and deposed each other thousands of times a second. Neither
+/// yielded, because member 1 reported no data.
+#[test]
+fn two_candidates_that_cannot_hear_each_other_stop_deposing_each_other() {
+    const NOTIFICATIONS_MAX: usize = 1000;
+
+    let mut world = started(3);
+    world.kill(1);
+    world.propose(1);
+    world.settle();
+    world.kill(2);
+    world.kill(3);
+
+    // Member 1 has adopted the first epoch, but has not learned that a quorum has.
+    let epochs = Epochs {
+        origin: DataOrigin::Tentative(EnsembleId::new(3)),
+        ..epochs_without_id(1)
+    };
+    world.add(1, config(3), epochs, Vec::new());
+    world.separated = BTreeSet::from([2, 3]);
+    world.last_notifications.clear();
+    for sid in 1..=3 {
+        world.restart(sid);
+        world.act(sid, Peer::on_tick);
+    }
+    world.report_unreachable(2, 3);
+    world.report_unreachable(3, 2);
+
+    // No time passes, so `settle` would never return from such a storm.
+    for _ in 0..NOTIFICATIONS_MAX {
+        if let Some(InFlightNotification { from, to, notification }) = world.notifications.pop_front() {
+            world.deliver_notification(from, to, &notification);
+        }
+    }
+    assert!(world.notifications.is_empty(), "{} resignations", world.resignations(2));
+
+    world.run(1000);
+    assert_eq!(world.leader(), 3);
+}
