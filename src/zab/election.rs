@@ -61,7 +61,7 @@ const RESULT_WAITERS_MAX: usize = 256;
 /// The round of a vote that has won no election: the initial one, or that for a designated leader.
 const NO_ROUND: i64 = -1;
 
-/// After this many decisions for a winner that did not lead, a server no longer skips the final wait.
+/// After this many decisions for a winner that did not lead or lost its support, a server no longer skips the final wait.
 const PREMATURE_DECISIONS_MAX: u32 = 3;
 
 /// Election timing and options.
@@ -183,7 +183,7 @@ pub struct Election {
     /// Whether this server still waits for voters that may have data. It votes, but joins only a leader that has a
     /// quorum without it.
     awaits_voters: bool,
-    /// The number of elections since this server last served in which it chose a winner that did not lead.
+    /// The number of elections since this server last served whose winner did not lead, or lost its support.
     premature_decisions: u32,
     /// This server's history, set only while the server *yields* (`peer::yielding`). A server that yields is not a
     /// candidate, but votes for any candidate whose history is not behind this one.

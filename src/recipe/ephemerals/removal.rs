@@ -1,7 +1,7 @@
 //! Deletes a recipe's ephemeral znodes, also after a lost reply or a cancelled future.
 //!
 //! Invariant: a name that another client may take is deleted only after a read has found this client's znode there,
-//! unless its ACL denies that read from the start. The znode can still be replaced between the read and the delete.
+//! unless an ACL denies the first such read. The znode can still be replaced between the read and the delete.
 
 use client::RetryPolicy;
 use client::error::ClientError;
