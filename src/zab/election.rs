@@ -61,7 +61,7 @@ const RESULT_WAITERS_MAX: usize = 256;
 /// The round of a vote that has won no election: the initial one, or that for a designated leader.
 const NO_ROUND: i64 = -1;
 
-/// After this many decisions for a winner that did not lead or lost its support, a server no longer skips the final wait.
+/// After this many decisions for a winner that did not lead or lost its support, the final wait is not skipped.
 const PREMATURE_DECISIONS_MAX: u32 = 3;
 
 /// Election timing and options.
