@@ -7,6 +7,7 @@
 //!
 //! All randomness comes from the seed, so that the simulator can replay a run.
 
+mod attempts;
 mod backoff;
 mod driver;
 mod events;
@@ -34,6 +35,7 @@ use crate::path;
 use crate::retry::RetryPolicy;
 use crate::servers::Servers;
 use crate::transport::Tls;
+pub use attempts::Attempts;
 pub use backoff::Backoff;
 pub(crate) use driver::Tasks;
 pub use events::Events;

@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 
-use futures_lite::future;
 use proto::jute::{Record, decode};
 use proto::record::{
     Acl, Create2Response, CreateRequest, DeleteRequest, ExistsRequest, ExistsResponse, GetAclRequest, GetAclResponse,
@@ -17,22 +16,12 @@ use tree::code::Code;
 
 use crate::core::{Failure, Reply, State};
 use crate::error::ClientError;
-use crate::handle::Client;
+use crate::handle::{Attempts, Client};
 pub use crate::path::parent;
 use crate::path::{is_invalid_in_op, validate};
 
 /// The version that matches any other, on the wire.
 pub(crate) const ANY_VERSION: i32 = -1;
-/// The maximum number of attempts of one read. Without a limit, a read whose reply is too large for a proxy would never
-/// end, because the proxy closes the connection each time.
-const READ_ATTEMPTS_MAX: usize = 20;
-/// After this many lost connections, the read itself is probably the cause, so it pauses before each further attempt.
-const READ_ATTEMPTS_WITHOUT_PAUSE: usize = 3;
-/// The pause between attempts of a read is the session timeout divided by this. While the read pauses, the connection
-/// stays up, so that a lock can renew its lease.
-const READ_PAUSE_DIVISOR: i64 = 16;
-/// The longest pause between reads.
-const READ_PAUSE_MAX_MS: i64 = 1_000;
 /// The maximum number of times that missing parents are created again. One attempt may not be enough, because a server
 /// can delete an empty container just before its child is created.
 pub(crate) const PARENT_RETRIES_MAX: usize = 5;
@@ -161,30 +150,16 @@ impl Client {
         suffix: &[u8],
         path: &str,
     ) -> Result<Option<Reply>, ClientError> {
-        for attempt in 1..=READ_ATTEMPTS_MAX {
+        let mut attempts = Attempts::default();
+        loop {
             match self.request_with(request, suffix).await {
                 Ok(reply) => return Ok(Some(reply)),
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => return Ok(None),
                 Err(Failure::Code(code)) => return Err(ClientError::refused(code, path)),
-                Err(Failure::ConnectionLoss) if attempt >= READ_ATTEMPTS_WITHOUT_PAUSE => self.pause_read().await?,
-                Err(Failure::ConnectionLoss | Failure::SessionLost) => {
-                    self.connected().await?;
-                }
+                Err(Failure::ConnectionLoss) => attempts.after_connection_loss(self).await?,
+                Err(Failure::SessionLost) => attempts.after_session_loss(self).await?,
             }
         }
-        Err(ClientError::ConnectionLoss)
-    }
-
-    /// Waits for a connection, and then pauses, so that the session's other requests can use the connection before the
-    /// read breaks it again.
-    async fn pause_read(&self) -> Result<(), ClientError> {
-        self.connected().await?;
-        let timeout_ms = self.timeout_ms().unwrap_or_default();
-        let pause_ms = (timeout_ms / READ_PAUSE_DIVISOR).min(READ_PAUSE_MAX_MS);
-        let pause = self.sleep_until(self.now().plus(pause_ms));
-        // Also stop waiting when the client ends, because it then has no driver to advance the clock and end the pause.
-        future::or(self.wait_for_state(State::is_final), pause).await;
-        Ok(())
     }
 
     /// Pipelines several reads, and retries each until it gets a reply. A result is `None` if its znode does not exist.
@@ -441,14 +416,14 @@ impl Client {
     }
 
     async fn create_unless_present(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
+        let mut attempts = Attempts::default();
         let code = loop {
             match self.send_create(path, &[], mode).await {
                 Ok(_) => return Ok(()),
                 Err(Failure::Code(code)) => break code,
                 // Retrying is safe, because `NodeExists` counts as success.
-                Err(Failure::ConnectionLoss | Failure::SessionLost) => {
-                    self.connected().await?;
-                }
+                Err(Failure::ConnectionLoss) => attempts.after_connection_loss(self).await?,
+                Err(Failure::SessionLost) => attempts.after_session_loss(self).await?,
             }
         };
 

@@ -22,7 +22,7 @@
 use client::Events;
 use client::core::Failure;
 use client::error::ClientError;
-use client::handle::Client;
+use client::handle::{Attempts, Client};
 use client::watches::Change;
 use client::znodes::{CreateMode, delete};
 use ids::Millis;
@@ -200,6 +200,7 @@ impl DoubleBarrier {
     ) -> Result<WaitOutcome, ClientError> {
         let client = &self.client;
         let ready = self.ready_path();
+        let mut attempts = Attempts::default();
         while client.session() == Some(session) {
             let changes = client.change_count();
             // Check the events too, because a participant may have entered, left and deleted `ready` before we read it.
@@ -223,7 +224,7 @@ impl DoubleBarrier {
 
             let participant_count = self.children().await?.len();
             if participant_count >= self.members as usize {
-                saw_ready = self.create_ready(arrival_zxid, events).await?;
+                saw_ready = self.create_ready(arrival_zxid, events, &mut attempts).await?;
                 continue;
             }
             let has_changed = client.wait_for_change_until(changes, deadline).await;
@@ -236,12 +237,21 @@ impl DoubleBarrier {
 
     /// Creates `ready`, as the participant that has arrived with the transaction `arrival_zxid`. Returns whether
     /// `ready` was created: false if it already exists, or the outcome is unknown.
-    async fn create_ready(&self, arrival_zxid: i64, events: &Events) -> Result<bool, ClientError> {
+    async fn create_ready(
+        &self,
+        arrival_zxid: i64,
+        events: &Events,
+        attempts: &mut Attempts,
+    ) -> Result<bool, ClientError> {
         let ready = self.ready_path();
         let created = match self.client.create(&ready, &[], CreateMode::Persistent).await {
             Ok((_, stat)) => stat.czxid,
             Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
                 return Err(ClientError::refused(code, &ready));
+            }
+            Err(Failure::ConnectionLoss) => {
+                attempts.after_connection_loss(&self.client).await?;
+                return Ok(false);
             }
             Err(_) => return Ok(false),
         };

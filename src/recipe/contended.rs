@@ -1,26 +1,41 @@
 //! Writes that other clients may make at the same time.
 //!
-//! A write that loses the race, or whose outcome is unknown, is not an error. The caller reads the znode again.
+//! A write that loses the race, or whose outcome is unknown, is not an error while attempts are left. The caller reads
+//! the znode again.
 
 use client::core::Failure;
+use client::handle::Attempts;
 use client::znodes::parent;
 use client::{Client, ClientError, Code, CreateMode};
 
 /// Tries to create a persistent znode. If its parent is missing, creates that instead.
-pub(crate) async fn try_create(client: &Client, path: &str, data: &[u8]) -> Result<(), ClientError> {
+pub(crate) async fn try_create(
+    client: &Client,
+    path: &str,
+    data: &[u8],
+    attempts: &mut Attempts,
+) -> Result<(), ClientError> {
     match client.create(path, data, CreateMode::Persistent).await {
         Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
             client.ensure(parent(path), CreateMode::Persistent).await
         }
         Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => Err(ClientError::refused(code, path)),
+        Err(Failure::ConnectionLoss) => attempts.after_connection_loss(client).await,
         _ => Ok(()),
     }
 }
 
 /// Tries to replace the data of a znode that has `version`.
-pub(crate) async fn try_set(client: &Client, path: &str, data: &[u8], version: i32) -> Result<(), ClientError> {
+pub(crate) async fn try_set(
+    client: &Client,
+    path: &str,
+    data: &[u8],
+    version: i32,
+    attempts: &mut Attempts,
+) -> Result<(), ClientError> {
     match client.set(path, data, version).await {
         Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => Err(ClientError::refused(code, path)),
+        Err(Failure::ConnectionLoss) => attempts.after_connection_loss(client).await,
         _ => Ok(()),
     }
 }

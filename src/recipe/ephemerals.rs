@@ -10,7 +10,7 @@ mod removal;
 
 use client::core::Failure;
 use client::error::ClientError;
-use client::handle::Client;
+use client::handle::{Attempts, Client};
 use client::znodes::{CreateMode, MultiError, OpOutcome, delete, parent};
 use futures_lite::future;
 use tree::code::Code;
@@ -161,6 +161,7 @@ impl Ephemerals {
             session,
             naming: Naming::Unique,
         };
+        let mut attempts = Attempts::default();
         while client.connected().await? == session {
             let ops = prefixes
                 .iter()
@@ -179,6 +180,7 @@ impl Ephemerals {
                     }
                     // Nothing was created, or another client deleted some of the znodes. Remove the rest and retry.
                     Ephemerals::for_deletion(client.clone(), paths, session).remove().await;
+                    attempts.after_connection_loss(client).await?;
                 }
             }
         }
@@ -205,6 +207,7 @@ impl Ephemerals {
             naming: Naming::Reusable,
         };
         let mut must_replace = false;
+        let mut attempts = Attempts::default();
         while client.connected().await? == session {
             let mut ops = Vec::new();
             if must_replace {
@@ -223,7 +226,7 @@ impl Ephemerals {
                     return Err(ClientError::refused(code, path));
                 }
                 // The znode exists, or the outcome is unknown. Either way, it may be ours.
-                Err(_) => {
+                Err(error) => {
                     client.sync(path).await?;
                     let existing = client.exists(path, NO_WATCH).await?;
                     if let Some(stat) = existing
@@ -233,6 +236,9 @@ impl Ephemerals {
                         return Ok(Some(ephemerals(stat.czxid)));
                     }
                     must_replace = existing.is_some();
+                    if error == MultiError::ConnectionLoss {
+                        attempts.after_connection_loss(client).await?;
+                    }
                 }
             }
         }
@@ -255,6 +261,7 @@ impl Ephemerals {
             session,
             naming: Naming::Reusable,
         };
+        let mut attempts = Attempts::default();
         while client.connected().await? == session {
             let bound = client.bound_to(session);
             match bound.create(path, data.as_bytes(), CreateMode::Ephemeral).await {
@@ -270,7 +277,7 @@ impl Ephemerals {
                     match client.get(path, NO_WATCH).await? {
                         Some(node) if node.data == data.as_bytes() => return Ok(Some(ephemerals(node.stat.czxid))),
                         Some(_) => return Ok(None),
-                        None => {}
+                        None => attempts.after_connection_loss(client).await?,
                     }
                 }
             }

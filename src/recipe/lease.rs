@@ -14,6 +14,7 @@ use std::pin::pin;
 
 use client::core::State;
 use client::error::ClientError;
+use client::handle::Attempts;
 use client::znodes::MultiError;
 use futures_lite::future;
 use ids::Millis;
@@ -49,7 +50,7 @@ impl Ephemerals {
     /// whether the znodes still exist.
     ///
     /// # Errors
-    /// If the ACL does not allow reading the znodes.
+    /// If the ACL does not allow reading the znodes, or every attempt loses its connection.
     pub async fn confirm(&self) -> Result<bool, ClientError> {
         let confirmed = async {
             if !self.lease_exceeds(START_ABOVE_PERCENT) {
@@ -153,11 +154,13 @@ impl Ephemerals {
     async fn renew(&self) -> Result<bool, ClientError> {
         let client = self.client();
         let paths = self.paths();
+        let mut attempts = Attempts::default();
         loop {
             // If the sync is rejected, by an overloaded server for example, the lease is merely not extended.
             let _ = client.sync(&paths[0]).await;
             match client.multi(self.check_ops()).await {
-                Err(MultiError::ConnectionLoss | MultiError::SessionLost) => {
+                Err(MultiError::ConnectionLoss) => attempts.after_connection_loss(client).await?,
+                Err(MultiError::SessionLost) => {
                     client.connected().await?;
                 }
                 Err(MultiError::Refused { code, .. }) if code == Code::NoAuth.to_i32() => {

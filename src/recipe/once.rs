@@ -8,7 +8,7 @@
 //! If the session ends before the marker is found, the outcome is unknown.
 
 use client::error::ClientError;
-use client::handle::Client;
+use client::handle::{Attempts, Client};
 use client::znodes::{CreateMode, MultiError, OpOutcome, delete};
 use proto::record::MultiOp;
 
@@ -80,6 +80,7 @@ impl ExactlyOnce {
         validate(or_root(&self.dir))?;
         let marker = child(&self.dir, &format!("_c_{}", random_uuid(&self.client)));
         let mut session = self.client.connected().await?;
+        let mut attempts = Attempts::default();
         loop {
             // The marker of an earlier session is deleted with that session.
             let previous = self.marker.take_if(|previous| previous.session == session);
@@ -118,6 +119,7 @@ impl ExactlyOnce {
                         return Ok(None);
                     }
                     self.marker = previous;
+                    attempts.after_connection_loss(&self.client).await?;
                 }
             }
         }

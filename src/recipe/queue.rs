@@ -11,7 +11,7 @@ mod index;
 use std::collections::HashSet;
 
 use client::error::ClientError;
-use client::handle::Client;
+use client::handle::{Attempts, Client};
 use client::znodes::{CreateMode, MultiError, delete};
 use futures_lite::future;
 use ids::Millis;
@@ -263,7 +263,9 @@ impl Queue {
             return Ok(None);
         };
 
+        let cleanup = taken.remove_on_drop();
         let is_ours = taken.confirm().await?;
+        cleanup.disarm();
         if !is_ours {
             return Ok(None);
         }
@@ -281,18 +283,21 @@ impl Item {
     /// it, or if another client has deleted the item.
     ///
     /// # Errors
-    /// If the server rejects a request, or the outcome can no longer be determined.
+    /// If the server rejects a request, or the outcome can no longer be determined. In the second case, an item that
+    /// was not removed is put back in the background.
     pub async fn done(self) -> Result<bool, ClientError> {
         // If our claim was deleted, the znode may now be the next consumer's claim.
         let read_claim = self.taken.ownership(&self.client);
         let Some(claim) = self.taken.during_session(read_claim).await else {
             return Ok(false);
         };
-        if claim? == Ownership::Lost {
+        let claim = claim?;
+        if claim == Ownership::Lost {
             return Ok(false);
         }
 
         let session = self.taken.session();
+        let mut attempts = Attempts::default();
         while self.client.session() == Some(session) {
             let ops = vec![delete(self.claim_path()), delete(self.entry_path.as_str())];
             match self.client.bound_to(session).multi(ops).await {
@@ -306,12 +311,11 @@ impl Item {
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, &self.entry_path)),
                 Err(MultiError::SessionLost) => {}
                 Err(MultiError::ConnectionLoss) => {
-                    if self.is_claim_gone().await? {
-                        // If the entry is left, another client has deleted the claim, and the multi had no effect.
-                        let read_entry = self.client.exists(self.entry_path.as_str(), NO_WATCH);
-                        let entry = self.taken.during_session(read_entry).await;
-                        let entry = entry.ok_or(ClientError::ConnectionLoss)??;
-                        return Ok(entry.is_none());
+                    let cleanup = self.taken.remove_on_drop();
+                    let outcome = self.find_outcome(claim, &mut attempts).await?;
+                    cleanup.disarm();
+                    if let Some(is_removed) = outcome {
+                        return Ok(is_removed);
                     }
                 }
             }
@@ -323,23 +327,22 @@ impl Item {
         &self.taken.paths()[0]
     }
 
-    /// Finds out whether the claim has been deleted, after the reply to a multi was lost. Fails with
-    /// [`ClientError::ConnectionLoss`] if the session ends first, because the claim then proves nothing.
-    async fn is_claim_gone(&self) -> Result<bool, ClientError> {
-        let read_claim = async {
-            self.client.sync(self.claim_path()).await?;
-            self.client.exists(self.claim_path(), NO_WATCH).await
+    /// Finds out whether the item has been removed, after the reply to a multi was lost. Returns `None` if the claim is
+    /// left, so that the multi must be sent again. Fails with [`ClientError::ConnectionLoss`] if the session ends
+    /// first, because a missing claim then proves nothing.
+    async fn find_outcome(&self, claim: Ownership, attempts: &mut Attempts) -> Result<Option<bool>, ClientError> {
+        let read = async {
+            if self.taken.is_left(&self.client, claim, attempts).await? {
+                return Ok(None);
+            }
+            // If the entry is left, another client has deleted the claim, and the multi had no effect.
+            let entry = self.client.exists(&self.entry_path, NO_WATCH).await?;
+            Ok(Some(entry.is_none()))
         };
-        let Some(claim) = self.taken.during_session(read_claim).await else {
-            return Err(ClientError::ConnectionLoss);
-        };
-        let claim = claim?;
-        if self.client.session() != Some(self.taken.session()) {
-            return Err(ClientError::ConnectionLoss);
+        match self.taken.during_session(read).await {
+            Some(outcome) if self.taken.has_session() => outcome,
+            _ => Err(ClientError::ConnectionLoss),
         }
-
-        // Another consumer that has an old listing may have claimed the same name since.
-        Ok(claim.is_none_or(|stat| stat.czxid > self.taken.token()))
     }
 
     /// Releases the claim, so that another consumer can take the item.

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use client::error::ClientError;
-use client::handle::Client;
+use client::handle::{Attempts, Client};
 use ids::Millis;
 
 use crate::contended::{try_create, try_set};
@@ -193,18 +193,26 @@ impl Semaphore {
     /// Stores or verifies the number of leases, which kazoo keeps in the semaphore's znode.
     async fn check_lease_count(&self) -> Result<(), ClientError> {
         let wanted = self.leases.to_string();
+        let mut attempts = Attempts::default();
         loop {
             match self.client.get(&self.path, NO_WATCH).await? {
                 Some(node) if node.data == wanted.as_bytes() => return Ok(()),
                 Some(node) if node.data.is_empty() => {
-                    try_set(&self.client, &self.path, wanted.as_bytes(), node.stat.version).await?;
+                    try_set(
+                        &self.client,
+                        &self.path,
+                        wanted.as_bytes(),
+                        node.stat.version,
+                        &mut attempts,
+                    )
+                    .await?;
                 }
                 Some(node) => {
                     let found = String::from_utf8_lossy(&node.data);
                     let problem = format!("the semaphore has {found} leases, not {wanted}");
                     return Err(ClientError::invalid_data(&self.path, problem));
                 }
-                None => try_create(&self.client, &self.path, wanted.as_bytes()).await?,
+                None => try_create(&self.client, &self.path, wanted.as_bytes(), &mut attempts).await?,
             }
         }
     }

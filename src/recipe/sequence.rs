@@ -4,7 +4,7 @@
 //! that is behind the numbers of its children, and its next names would be out of order or already in use.
 
 use client::error::ClientError;
-use client::handle::Client;
+use client::handle::{Attempts, Client};
 use client::znodes::{CreateMode, MultiError, delete};
 use proto::record::Stat;
 use tree::code::Code;
@@ -57,6 +57,7 @@ pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool,
     let steps_max = BATCH_BYTES.div_ceil(STEP_BYTES + 2 * prefix.len());
     // The counter and the error code of the last rejected transaction.
     let mut refused = None;
+    let mut attempts = Attempts::default();
     loop {
         client.sync(parent).await?;
         let Some(stat) = client.exists(parent, NO_WATCH).await? else {
@@ -82,8 +83,11 @@ pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool,
             [create, delete(format!("{prefix}{number:0DIGITS$}"))]
         };
         let steps = (next..wanted).take(steps_max).flat_map(step).collect();
-        if let Err(MultiError::Refused { code, .. }) = client.multi(steps).await {
-            refused = Some((next, code));
+        match client.multi(steps).await {
+            Ok(_) => attempts = Attempts::default(),
+            Err(MultiError::Refused { code, .. }) => refused = Some((next, code)),
+            Err(MultiError::ConnectionLoss) => attempts.after_connection_loss(client).await?,
+            Err(MultiError::SessionLost) => {}
         }
     }
 }

@@ -4,7 +4,7 @@
 //! a key would map to a different lock. The number can change only if the parent is deleted.
 
 use client::error::ClientError;
-use client::handle::Client;
+use client::handle::{Attempts, Client};
 
 use crate::contended::{try_create, try_set};
 use crate::paths::child;
@@ -22,6 +22,7 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
         return Err(ClientError::invalid_data(root, "cannot have 0 stripes; use at least 1"));
     }
     let wanted = count.to_string();
+    let mut attempts = Attempts::default();
     loop {
         match client.get(root, NO_WATCH).await? {
             Some(node) if node.data == wanted.as_bytes() => {
@@ -31,7 +32,7 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
             // With a chroot, `/` usually exists before its first use, so an empty root is initialized instead of
             // rejected.
             Some(node) if root == "/" && node.data.is_empty() => {
-                try_set(client, root, wanted.as_bytes(), node.stat.version).await?;
+                try_set(client, root, wanted.as_bytes(), node.stat.version, &mut attempts).await?;
             }
             Some(node) => {
                 let found = String::from_utf8_lossy(&node.data);
@@ -41,7 +42,7 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
                 );
                 return Err(ClientError::invalid_data(root, problem));
             }
-            None => try_create(client, root, wanted.as_bytes()).await?,
+            None => try_create(client, root, wanted.as_bytes(), &mut attempts).await?,
         }
     }
 }

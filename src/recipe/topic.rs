@@ -13,7 +13,7 @@ mod offsets;
 
 use client::core::{Failure, State};
 use client::error::ClientError;
-use client::handle::Client;
+use client::handle::{Attempts, Client};
 use client::znodes::{CreateMode, OpOutcome, delete};
 use ids::Millis;
 use tree::code::Code;
@@ -371,6 +371,7 @@ impl Subscription {
     /// If the server rejects a request, or another client has taken over the subscription.
     pub async fn confirm(&mut self, next: i64) -> Result<(), ClientError> {
         let text = next.to_string();
+        let mut attempts = Attempts::default();
         self.version = loop {
             match self.client.set(&self.path, text.as_bytes(), self.version).await {
                 Ok(stat) => break stat.version,
@@ -382,6 +383,7 @@ impl Subscription {
                     if self.was_written(text.as_bytes()).await? {
                         break self.version + 1;
                     }
+                    attempts.after_connection_loss(&self.client).await?;
                 }
             }
         };

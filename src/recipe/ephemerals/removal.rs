@@ -5,7 +5,7 @@
 
 use client::RetryPolicy;
 use client::error::ClientError;
-use client::handle::Client;
+use client::handle::{Attempts, Client};
 use client::znodes::{MultiError, delete};
 use futures_lite::future;
 use tree::code::Code;
@@ -71,16 +71,16 @@ impl Ephemerals {
         Cleanup::new(&self.client, async move { znodes.delete().await })
     }
 
-    /// Deletes the znodes, unless they have already been deleted with their session. If the server rejects that, it is
-    /// retried in the background.
+    /// Deletes the znodes, unless they have already been deleted with their session. If that fails, it is retried in
+    /// the background.
     ///
     /// # Cancel safety
     /// If the future is dropped after its first poll, the znodes are deleted in the background.
     pub async fn remove(&self) {
         let cleanup = self.remove_on_drop();
         let outcome = self.during_session(self.for_background().try_delete()).await;
-        let was_rejected = matches!(outcome, Some(Err(_)));
-        if !was_rejected {
+        let has_failed = matches!(outcome, Some(Err(_)));
+        if !has_failed {
             cleanup.disarm();
         }
     }
@@ -88,14 +88,17 @@ impl Ephemerals {
     /// Deletes the znode at `path` if the current session has created it with `data`, even if the reply was lost.
     pub(crate) async fn remove_if_owned(client: Client, path: String, data: Vec<u8>) {
         let Some(session) = client.session() else { return };
-        let own = Ephemerals {
-            naming: Naming::Reusable,
-            ..Ephemerals::for_deletion(client, vec![path], session)
-        };
+        let own = Ephemerals::for_deletion(client, vec![path], session);
         let remove = || async {
             own.client.sync(&own.paths[0]).await?;
             match own.client.get(&own.paths[0], NO_WATCH).await? {
-                Some(znode) if znode.stat.ephemeral_owner == session && znode.data == data => own.try_delete().await,
+                Some(znode) if znode.stat.ephemeral_owner == session && znode.data == data => {
+                    let found = Ephemerals {
+                        czxid: znode.stat.czxid,
+                        ..own.clone()
+                    };
+                    found.delete_unless_replaced(Ownership::Held).await
+                }
                 _ => Ok(()),
             }
         };
@@ -124,7 +127,10 @@ impl Ephemerals {
         let Some(first) = self.paths.first() else { return Ok(()) };
         match self.naming {
             Naming::Unique => self.delete_all().await?,
-            Naming::Reusable => self.delete_unless_replaced(first).await?,
+            Naming::Reusable => {
+                let ownership = self.ownership(&self.client).await?;
+                self.delete_unless_replaced(ownership).await?;
+            }
         }
         tracing::debug!(path = first, "deleted the ephemeral znode");
         Ok(())
@@ -143,27 +149,38 @@ impl Ephemerals {
         Ok(())
     }
 
-    /// Reads the znode before each attempt to delete it, because a delete cannot be conditional on the owner. An attempt
-    /// whose reply was lost may have freed the name for another client.
-    async fn delete_unless_replaced(&self, path: &str) -> Result<(), ClientError> {
+    /// Deletes the only znode, for which a read has just returned `ownership`. A delete cannot be conditional on the
+    /// owner, so each further attempt needs a new read: the lost one may have freed the name for another client.
+    async fn delete_unless_replaced(&self, ownership: Ownership) -> Result<(), ClientError> {
+        let path = self.paths[0].as_str();
         // The end of the session frees the name too.
         let client = self.client.bound_to(self.session);
-        let initial = self.ownership(&self.client).await?;
-        if initial == Ownership::Lost {
-            return Ok(());
-        }
-        loop {
-            match client.multi(vec![delete(path)]).await {
-                Ok(_) | Err(MultiError::SessionLost) => return Ok(()),
-                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => return Ok(()),
+        let mut attempts = Attempts::default();
+        let mut is_left = ownership != Ownership::Lost;
+        while is_left {
+            is_left = match client.multi(vec![delete(path)]).await {
+                Ok(_) | Err(MultiError::SessionLost) => false,
+                Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => false,
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, path)),
-                Err(MultiError::ConnectionLoss) => self.client.sync(path).await?,
-            }
-            // A znode that has become unreadable has a successor's ACL.
-            if self.ownership(&self.client).await? != initial {
-                return Ok(());
-            }
+                Err(MultiError::ConnectionLoss) => self.is_left(&self.client, ownership, &mut attempts).await?,
+            };
         }
+        Ok(())
+    }
+
+    /// Counts a delete whose reply was lost, and returns whether the first znode is still as it was `before`. The
+    /// timeouts of `reader` apply.
+    pub(crate) async fn is_left(
+        &self,
+        reader: &Client,
+        before: Ownership,
+        attempts: &mut Attempts,
+    ) -> Result<bool, ClientError> {
+        reader.sync(&self.paths[0]).await?;
+        // Pause first, so that the next delete directly follows the read.
+        attempts.after_connection_loss(reader).await?;
+        // A znode that has become unreadable has a successor's ACL.
+        Ok(self.ownership(reader).await? == before)
     }
 
     /// Reads whether the connected member still has the first znode. The timeouts of `reader` apply.

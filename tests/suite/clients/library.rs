@@ -7,6 +7,7 @@ mod closing;
 #[path = "../../../docs/examples/lock.rs"]
 mod lock_example;
 mod locks;
+mod lost_writes;
 mod queues;
 mod recovery;
 mod relative_paths;

@@ -1,4 +1,4 @@
-//! A proxy that holds back one request while the test acts, so that a race does not depend on timing.
+//! A proxy that holds back a request while the test acts, so that a race does not depend on timing.
 
 use std::io::{self, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -18,9 +18,6 @@ pub enum Reply {
     LoseWithRequest,
 }
 
-/// Runs before the held request is forwarded.
-type Hook = Box<dyn FnOnce() -> Reply + Send>;
-
 /// Starts a proxy that calls `hook` before it forwards the first request with the opcode `op`. Returns its address.
 pub fn start_proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + Send + 'static) -> String {
     start_proxy_for(server, move |request| opcode_of(request) == op, hook)
@@ -29,29 +26,36 @@ pub fn start_proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + S
 /// Like [`start_proxy`], for the first request for which `is_wanted` returns true.
 pub fn start_proxy_for(
     server: SocketAddr,
-    is_wanted: impl Fn(&[u8]) -> bool + Copy + Send + 'static,
+    is_wanted: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
     hook: impl FnOnce() -> Reply + Send + 'static,
 ) -> String {
+    let hook = Mutex::new(Some(hook));
+    start_proxy_with(server, move |request| {
+        if !is_wanted(request) {
+            return Reply::Deliver;
+        }
+        let hook = hook.lock().expect("no hook panics").take();
+        hook.map_or(Reply::Deliver, |hook| hook())
+    })
+}
+
+/// Starts a proxy that calls `hook` before it forwards each request. Returns its address.
+pub fn start_proxy_with(server: SocketAddr, hook: impl Fn(&[u8]) -> Reply + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
     let address = listener.local_addr().expect("the listener is bound").to_string();
-    let hook = Arc::new(Mutex::new(Some(Box::new(hook) as Hook)));
+    let hook = Arc::new(hook);
 
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let hook = Arc::clone(&hook);
-            thread::spawn(move || forward(client, server, is_wanted, &hook));
+            thread::spawn(move || forward(client, server, &*hook));
         }
     });
     address
 }
 
-/// Forwards one connection. The first wanted request, on any connection, takes and runs `hook`.
-fn forward(
-    mut client: TcpStream,
-    server: SocketAddr,
-    is_wanted: impl Fn(&[u8]) -> bool,
-    hook: &Mutex<Option<Hook>>,
-) -> io::Result<()> {
+/// Forwards one connection.
+fn forward(mut client: TcpStream, server: SocketAddr, hook: impl Fn(&[u8]) -> Reply) -> io::Result<()> {
     let mut server = TcpStream::connect(server)?;
     server.set_nodelay(true)?;
     client.set_nodelay(true)?;
@@ -59,13 +63,10 @@ fn forward(
 
     loop {
         let request = read_frame(&mut client)?;
-        if is_wanted(&request) {
-            let hook = hook.lock().expect("no hook panics").take();
-            match hook.map_or(Reply::Deliver, |hook| hook()) {
-                Reply::Deliver => {}
-                Reply::Lose => client.shutdown(Shutdown::Both)?,
-                Reply::LoseWithRequest => return client.shutdown(Shutdown::Both),
-            }
+        match hook(&request) {
+            Reply::Deliver => {}
+            Reply::Lose => client.shutdown(Shutdown::Both)?,
+            Reply::LoseWithRequest => return client.shutdown(Shutdown::Both),
         }
         server.write_all(&frame(&request))?;
     }

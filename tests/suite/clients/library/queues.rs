@@ -54,14 +54,14 @@ fn claims(client: &Client) -> usize {
 }
 
 /// Returns whether the request is a multi that begins with a delete. The other multis renew the lease.
-fn deletes_claim(request: &[u8]) -> bool {
+pub(super) fn is_delete(request: &[u8]) -> bool {
     opcode_of(request) == opcode::MULTI && request[HEADER_LEN..].starts_with(&opcode::DELETE.to_be_bytes())
 }
 
 /// Takes the item on a connection that breaks at the delete of the claim, after `other` has run `interfere`.
 fn take_until_delete(server: &Server, other: &Client, interfere: fn(&Client)) -> Item {
     let other = other.clone();
-    let address = start_proxy_for(server.address(), deletes_claim, move || {
+    let address = start_proxy_for(server.address(), is_delete, move || {
         interfere(&other);
         Reply::LoseWithRequest
     });
@@ -144,6 +144,16 @@ fn done_needs_no_permission_to_read_the_claim() {
 
     assert_eq!(wait_on(item.done()), Ok(true));
     assert_eq!(claims(&client), 0);
+}
+
+#[test]
+fn done_repeats_a_lost_delete_of_an_unreadable_claim() {
+    let (server, other) = start_with_item();
+    let item = take_until_delete(&server, &other, |_| {});
+    make_claim_unreadable(&other);
+
+    assert_eq!(wait_on(item.done()), Ok(true));
+    assert_eq!(claims(&other), 0);
 }
 
 #[test]
