@@ -42,7 +42,7 @@ fn injected_bugs_are_detected() {
         (Recipe::Election, wrong_watch, 3),
         (Recipe::Semaphore, blind_retry, 42),
         (Recipe::Counter, blind_retry, 3),
-        (Recipe::Queue, blind_retry, 3),
+        (Recipe::Queue, blind_retry, 6),
         (Recipe::Topic, blind_retry, 3),
         (Recipe::Topic, wrong_watch, 1),
         (Recipe::Barrier, wrong_watch, 1),

@@ -46,7 +46,8 @@ fn two_processes_have_the_same_runs() {
 /// Regression: the replay of a run that panicked printed only the end of its trace, and no result.
 #[test]
 fn the_suggested_command_prints_the_whole_trace_of_a_panic() {
-    let report = failing_output("--bug TrustsStaleList --seed 16 --seeds 200 --jobs 1");
+    // Shrinking replays a run for each of its faults, so the search starts at a seed that fails with only a few.
+    let report = failing_output("--bug TrustsStaleList --seed 110 --seeds 200 --jobs 1");
     let (_, suggested) = report.rsplit_once("run: sim ").expect("the report suggests a command");
 
     let trace = failing_output(suggested);
