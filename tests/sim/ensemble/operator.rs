@@ -252,9 +252,17 @@ impl Operator {
         let (_, proposed) = peer.electorate().versions();
         if peer.is_looking() {
             self.check_electorate(node, peer.electorate());
-        } else if proposed == Some(self.current.version()) && peer.is_joining_leader() {
-            self.received_versions.insert(node, self.current.version());
+        } else if let Some(version) = proposed
+            && peer.is_joining_leader()
+            && self.was_committed(version)
+        {
+            self.received_versions.insert(node, version);
         }
+    }
+
+    /// Returns whether a configuration is in effect, or was in effect when a leader proposed another.
+    fn was_committed(&self, version: u64) -> bool {
+        self.current.version() == version || self.bases.values().any(|base| base.version() == version)
     }
 
     /// Returns whether a server may have missed a change of ports, and so cannot find the others without an edit of its

@@ -297,3 +297,9 @@ fn a_consumer_whose_claim_was_deleted_does_not_report_a_remaining_item_as_remove
 fn two_candidates_that_cannot_hear_each_other_cause_no_storm() {
     assert_passes(&ProxyTrial::new(Profile::Partitions, None), [6_000_230]);
 }
+
+/// The bug was in the check, which took only the newest member list for committed.
+#[test]
+fn a_member_may_vote_with_a_list_that_was_replaced_while_its_snapshot_arrived() {
+    assert_passes(&KeeperTrial::new(Profile::Members, None), [7_308_771]);
+}
