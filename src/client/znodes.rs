@@ -383,7 +383,7 @@ impl Client {
     /// Creates an empty znode unless it exists, and any missing ancestors, including the chroot.
     ///
     /// # Errors
-    /// If the server rejects a create.
+    /// If the server rejects a create, or every attempt loses its connection.
     pub async fn ensure(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
         // The empty path is the parent of a top-level znode.
         let path = if path.is_empty() { "/" } else { path };

@@ -122,7 +122,7 @@ impl DoubleBarrier {
     /// A participant that arrives while the others are inside is admitted too.
     ///
     /// # Errors
-    /// If the server rejects a request.
+    /// If the server rejects a request, or every attempt loses its connection.
     ///
     /// # Cancel safety
     /// If the future is dropped, or after an error, the participant withdraws in the background.
@@ -244,13 +244,14 @@ impl DoubleBarrier {
         attempts: &mut Attempts,
     ) -> Result<bool, ClientError> {
         let ready = self.ready_path();
+        attempts.check_limit()?;
         let created = match self.client.create(&ready, &[], CreateMode::Persistent).await {
             Ok((_, stat)) => stat.czxid,
             Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
                 return Err(ClientError::refused(code, &ready));
             }
             Err(Failure::ConnectionLoss) => {
-                attempts.after_connection_loss(&self.client).await?;
+                attempts.count_and_wait(&self.client).await?;
                 return Ok(false);
             }
             Err(_) => return Ok(false),

@@ -15,12 +15,13 @@ pub(crate) async fn try_create(
     data: &[u8],
     attempts: &mut Attempts,
 ) -> Result<(), ClientError> {
+    attempts.check_limit()?;
     match client.create(path, data, CreateMode::Persistent).await {
         Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
             client.ensure(parent(path), CreateMode::Persistent).await
         }
         Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => Err(ClientError::refused(code, path)),
-        Err(Failure::ConnectionLoss) => attempts.after_connection_loss(client).await,
+        Err(Failure::ConnectionLoss) => attempts.count_and_wait(client).await,
         _ => Ok(()),
     }
 }
@@ -33,9 +34,10 @@ pub(crate) async fn try_set(
     version: i32,
     attempts: &mut Attempts,
 ) -> Result<(), ClientError> {
+    attempts.check_limit()?;
     match client.set(path, data, version).await {
         Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => Err(ClientError::refused(code, path)),
-        Err(Failure::ConnectionLoss) => attempts.after_connection_loss(client).await,
+        Err(Failure::ConnectionLoss) => attempts.count_and_wait(client).await,
         _ => Ok(()),
     }
 }

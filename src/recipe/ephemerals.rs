@@ -110,7 +110,7 @@ impl Ephemerals {
     /// random id. Returns `None` if the session ends first, which also deletes any znodes that were created.
     ///
     /// # Errors
-    /// If the server rejects a request.
+    /// If the server rejects a request, or every attempt loses its connection.
     ///
     /// # Cancel safety
     /// If the future is dropped, any znodes that it created are deleted in the background.
@@ -191,7 +191,7 @@ impl Ephemerals {
     /// the session ends first.
     ///
     /// # Errors
-    /// If the server rejects a request.
+    /// If the server rejects a request, or every attempt loses its connection.
     pub async fn create_or_replace(
         client: &Client,
         path: &str,
@@ -248,7 +248,7 @@ impl Ephemerals {
     /// Creates the znode `path` unless it exists. Returns `None` if it exists, or if the session ends first.
     ///
     /// # Errors
-    /// If the server rejects a request.
+    /// If the server rejects a request, or every attempt loses its connection.
     pub async fn claim(client: &Client, path: &str, owner: &str) -> Result<Option<Ephemerals>, ClientError> {
         validate(path)?;
         let session = client.connected().await?;

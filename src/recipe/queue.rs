@@ -194,7 +194,7 @@ impl Queue {
     /// many items, because later calls do not depend on the length of the queue.
     ///
     /// # Errors
-    /// If the server rejects a request.
+    /// If the server rejects a request, or every attempt loses its connection.
     pub async fn take(&mut self, deadline: Option<Millis>) -> Result<Option<Item>, ClientError> {
         self.client.prepare_lease();
         let client = waiting(&self.client, deadline);
@@ -283,8 +283,8 @@ impl Item {
     /// it, or if another client has deleted the item.
     ///
     /// # Errors
-    /// If the server rejects a request, or the outcome can no longer be determined. In the second case, an item that
-    /// was not removed is put back in the background.
+    /// If the server rejects a request, or the outcome can no longer be determined. If every attempt loses its
+    /// connection, the item is put back in the background.
     pub async fn done(self) -> Result<bool, ClientError> {
         // If our claim was deleted, the znode may now be the next consumer's claim.
         let read_claim = self.taken.ownership(&self.client);
@@ -311,12 +311,16 @@ impl Item {
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, &self.entry_path)),
                 Err(MultiError::SessionLost) => {}
                 Err(MultiError::ConnectionLoss) => {
-                    let cleanup = self.taken.remove_on_drop();
-                    let outcome = self.find_outcome(claim, &mut attempts).await?;
-                    cleanup.disarm();
-                    if let Some(is_removed) = outcome {
+                    if let Some(is_removed) = self.find_outcome(claim, &mut attempts).await? {
                         return Ok(is_removed);
                     }
+                    if claim == Ownership::Unreadable {
+                        // The znode that is left may be the next consumer's claim.
+                        return Err(ClientError::refused(Code::NoAuth.to_i32(), self.claim_path()));
+                    }
+                    let put_back = self.taken.remove_on_drop();
+                    attempts.check_limit()?;
+                    put_back.disarm();
                 }
             }
         }

@@ -51,7 +51,7 @@ pub(crate) async fn catch_up(client: &Client, parent: &str) -> Result<(), Client
 /// counter first.
 ///
 /// # Errors
-/// If `parent` does not exist, or the server rejects a request.
+/// If `parent` does not exist, the server rejects a request, or every attempt loses its connection.
 pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool, ClientError> {
     let prefix = format!("{}/skipped-", parent.trim_end_matches('/'));
     let steps_max = BATCH_BYTES.div_ceil(STEP_BYTES + 2 * prefix.len());
@@ -83,10 +83,11 @@ pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool,
             [create, delete(format!("{prefix}{number:0DIGITS$}"))]
         };
         let steps = (next..wanted).take(steps_max).flat_map(step).collect();
+        attempts.check_limit()?;
         match client.multi(steps).await {
             Ok(_) => attempts = Attempts::default(),
             Err(MultiError::Refused { code, .. }) => refused = Some((next, code)),
-            Err(MultiError::ConnectionLoss) => attempts.after_connection_loss(client).await?,
+            Err(MultiError::ConnectionLoss) => attempts.count_and_wait(client).await?,
             Err(MultiError::SessionLost) => {}
         }
     }

@@ -368,7 +368,8 @@ impl Subscription {
     /// Records that all messages before `next` have been processed.
     ///
     /// # Errors
-    /// If the server rejects a request, or another client has taken over the subscription.
+    /// If the server rejects a request, another client has taken over the subscription, or every attempt loses its
+    /// connection.
     pub async fn confirm(&mut self, next: i64) -> Result<(), ClientError> {
         let text = next.to_string();
         let mut attempts = Attempts::default();

@@ -29,12 +29,22 @@ impl Attempts {
     /// # Errors
     /// [`ClientError::ConnectionLoss`] if that was the last attempt, or the error of [`Client::connected`].
     pub async fn after_connection_loss(&mut self, client: &Client) -> Result<(), ClientError> {
+        self.count_and_wait(client).await?;
+        self.check_limit()
+    }
+
+    /// Like [`after_connection_loss`](Attempts::after_connection_loss), for a caller that has yet to read whether the
+    /// attempt was applied. If it needs another one, it calls [`check_limit`](Attempts::check_limit).
+    ///
+    /// # Errors
+    /// The same as [`Client::connected`].
+    pub async fn count_and_wait(&mut self, client: &Client) -> Result<(), ClientError> {
         self.lost_count += 1;
         client.connected().await?;
         if self.lost_count >= ATTEMPTS_WITHOUT_PAUSE {
             pause(client).await;
         }
-        self.check_limit()
+        Ok(())
     }
 
     /// Counts an attempt whose session ended before it was sent, and waits for the next session.
@@ -44,7 +54,11 @@ impl Attempts {
         self.check_limit()
     }
 
-    fn check_limit(&self) -> Result<(), ClientError> {
+    /// Checks that another attempt is allowed.
+    ///
+    /// # Errors
+    /// [`ClientError::ConnectionLoss`] if it is not.
+    pub fn check_limit(&self) -> Result<(), ClientError> {
         if self.lost_count >= ATTEMPTS_MAX {
             return Err(ClientError::ConnectionLoss);
         }

@@ -158,6 +158,7 @@ impl Ephemerals {
         let mut attempts = Attempts::default();
         let mut is_left = ownership != Ownership::Lost;
         while is_left {
+            attempts.check_limit()?;
             is_left = match client.multi(vec![delete(path)]).await {
                 Ok(_) | Err(MultiError::SessionLost) => false,
                 Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => false,
@@ -178,7 +179,7 @@ impl Ephemerals {
     ) -> Result<bool, ClientError> {
         reader.sync(&self.paths[0]).await?;
         // Pause first, so that the next delete directly follows the read.
-        attempts.after_connection_loss(reader).await?;
+        attempts.count_and_wait(reader).await?;
         // A znode that has become unreadable has a successor's ACL.
         Ok(self.ownership(reader).await? == before)
     }

@@ -14,7 +14,7 @@ use recipe::{Lock, Mode, Registration, Semaphore, sequence, stripes};
 use support::server::{Server, Settings};
 use support::wire::opcode;
 
-use super::queues::is_delete;
+use super::queues::{CLAIM, ENTRY, is_delete};
 use super::{config, connect, create, wait_on};
 use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::frames::opcode_of;
@@ -121,6 +121,30 @@ fn done_puts_the_item_back_after_the_last_attempt() {
     assert_eq!(wait_on(item.done()), Err(ClientError::ConnectionLoss));
     let again = wait_on(queue.take(None)).unwrap().unwrap();
     assert_eq!(wait_on(again.done()), Ok(true));
+}
+
+#[test]
+fn done_reads_the_outcome_of_the_last_attempt() {
+    let server = start(Settings::new());
+    let direct = connect(&server);
+    let sent = AtomicUsize::new(0);
+    let address = start_proxy_with(server.address(), move |request| {
+        if !is_delete(request) {
+            return Reply::Deliver;
+        }
+        if sent.fetch_add(1, Ordering::SeqCst) + 1 == ATTEMPTS_MAX {
+            // Apply the request here. If it were forwarded, it would race with the client's next connection.
+            wait_on(direct.remove(CLAIM)).unwrap();
+            wait_on(direct.remove(ENTRY)).unwrap();
+        }
+        Reply::LoseWithRequest
+    });
+    let client = wait_on(Client::connect(config(&address))).unwrap();
+    let mut queue = Queue::new(&client, "/queue", OWNER);
+    wait_on(queue.push(&[b"item"], PRIORITY)).unwrap();
+    let item = wait_on(queue.take(None)).unwrap().unwrap();
+
+    assert_eq!(wait_on(item.done()), Ok(true));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A queue's consumer that has lost its claim leaves the item and the next consumer's claim alone.
 
-use client::{Acl, Client, perms};
+use client::{Acl, Client, Code, perms};
 use recipe::queue::{Item, PRIORITY, Queue};
 use support::server::{Server, Settings};
 use support::wire::opcode;
@@ -11,8 +11,8 @@ use crate::command_line::frames::opcode_of;
 use crate::command_line::interceptor::{Reply, start_proxy_for};
 use crate::start;
 
-const ENTRY: &str = "/queue/entries/entry-100-0000000000";
-const CLAIM: &str = "/queue/taken/entry-100-0000000000";
+pub(super) const ENTRY: &str = "/queue/entries/entry-100-0000000000";
+pub(super) const CLAIM: &str = "/queue/taken/entry-100-0000000000";
 /// The length of a request's xid and opcode.
 const HEADER_LEN: usize = 8;
 
@@ -147,13 +147,16 @@ fn done_needs_no_permission_to_read_the_claim() {
 }
 
 #[test]
-fn done_repeats_a_lost_delete_of_an_unreadable_claim() {
-    let (server, other) = start_with_item();
-    let item = take_until_delete(&server, &other, |_| {});
-    make_claim_unreadable(&other);
+fn done_repeats_no_delete_of_a_claim_that_it_cannot_read() {
+    let (server, successor) = start_with_item();
+    let item = take_until_delete(&server, &successor, |successor| {
+        take_over(successor);
+        make_claim_unreadable(successor);
+    });
+    make_claim_unreadable(&successor);
 
-    assert_eq!(wait_on(item.done()), Ok(true));
-    assert_eq!(claims(&other), 0);
+    assert!(wait_on(item.done()).unwrap_err().is(Code::NoAuth));
+    assert_eq!(claims(&successor), 1);
 }
 
 #[test]
