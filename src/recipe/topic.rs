@@ -381,10 +381,12 @@ impl Subscription {
                 }
                 // Our own write may have been applied, so check what changed the version.
                 Err(_) => {
+                    // Pause before the check, because the subscription can be lost during the pause.
+                    attempts.count_and_wait(&self.client).await?;
                     if self.was_written(text.as_bytes()).await? {
                         break self.version + 1;
                     }
-                    attempts.after_connection_loss(&self.client).await?;
+                    attempts.check_limit()?;
                 }
             }
         };
