@@ -93,7 +93,7 @@ pub struct LearnerHandler {
     /// Its lag behind the last proposal.
     proposal_lag: Lag,
     /// Its lag behind the last commit.
-    commit_lag: Lag,
+    pub(super) commit_lag: Lag,
     /// How it is synchronised, once that is decided.
     pub sync_kind: Option<SyncKind>,
     /// NEWLEADER was sent.

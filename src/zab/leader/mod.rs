@@ -22,6 +22,7 @@ mod progress;
 mod promises;
 mod reconfig;
 mod rounds;
+mod stalled_disk;
 mod sync_limit;
 mod tick;
 
@@ -122,6 +123,8 @@ pub struct Leader {
     active_since: Millis,
     /// When the local disk last completed a sync or had nothing to sync.
     disk_progress_at: Millis,
+    /// When writes last began to wait for the local disk.
+    disk_wait: Option<stalled_disk::DiskWait>,
     rounds: rounds::Rounds,
     handing_over: Option<handover::HandOver>,
     /// The next leader, if a reconfiguration designated one.
@@ -178,6 +181,7 @@ impl Leader {
             check_at: now,
             active_since: now,
             disk_progress_at: now,
+            disk_wait: None,
             rounds: rounds::Rounds::default(),
             handing_over: None,
             designated: None,

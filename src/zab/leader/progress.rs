@@ -5,6 +5,7 @@
 
 use ids::Millis;
 
+use super::lag::Lag;
 use super::{HandlerStage, Leader, LearnerHandler, Phase};
 use crate::message::LinkId;
 
@@ -15,6 +16,8 @@ pub enum ProgressSource {
     Learner,
     /// The link has accepted more data. This is the only source for a learner that runs ZooKeeper or an older release.
     Link,
+    /// The learner's answers may be among its packets that the leader cannot read yet.
+    Unread,
 }
 
 impl Leader {
@@ -28,6 +31,10 @@ impl Leader {
             return;
         }
         handler.on_progress(now);
+        if source == ProgressSource::Unread {
+            handler.commit_lag = Lag::default();
+            return;
+        }
 
         if self.phase == Phase::Syncing && self.advances_quorum(link) {
             self.deadline = now.plus(self.limits.init_ms);

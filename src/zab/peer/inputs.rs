@@ -104,6 +104,14 @@ impl Peer {
         }
     }
 
+    /// Records that new writes wait, because the local log is behind or has no room. Call it before each tick for as
+    /// long as they do.
+    pub fn on_writes_waiting(&mut self, now: Millis) {
+        if let Some(leader) = self.mode.leader_mut() {
+            leader.on_writes_waiting(self.local.history(), now);
+        }
+    }
+
     /// Called when a snapshot of the state at `zxid` has been sent.
     pub fn on_snapshot_sent(&mut self, link: LinkId, zxid: Zxid, out: &mut Outbox) {
         if let Some(leader) = self.mode.leader_mut() {
