@@ -12,10 +12,13 @@
 //! to the callers.
 
 use std::future::Future;
-use std::io;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+use std::{fs, io};
+
+use runtime::blocking::ThreadPool;
 
 /// The unit of every write, in bytes. It is the page size, and at least the physical block size of any suitable disk.
 ///
@@ -92,6 +95,40 @@ pub struct Metadata {
     pub inode: u64,
     /// When it was created, as the time since 1970, if the file system records that.
     pub created: Option<Duration>,
+}
+
+impl Metadata {
+    /// Returns whether both describe the same file. The result is certain only while one of the files is open, because
+    /// inode numbers are reused.
+    pub fn is_same_file(&self, other: &Metadata) -> bool {
+        self.device == other.device && self.inode == other.inode
+    }
+}
+
+/// A file that is open for reading, so that its contents outlast its name. [`Disk::hold`] returns it.
+#[derive(Debug)]
+pub struct HeldFile {
+    /// Identifies the file.
+    pub metadata: Metadata,
+    /// Its length when it was opened, in bytes.
+    pub(crate) len: u64,
+    /// `None` on a disk in memory, which finds the file by its inode number.
+    pub(crate) file: Option<Arc<fs::File>>,
+}
+
+/// The thread that closes held files. Closing a removed file frees its blocks, and so waits for the disk.
+static CLOSER: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::serial_bounded("close", CLOSE_QUEUE_LEN_MAX));
+
+/// The most files that wait for [`CLOSER`]. Further ones are closed in place.
+const CLOSE_QUEUE_LEN_MAX: usize = 256;
+
+impl Drop for HeldFile {
+    fn drop(&mut self) {
+        if let Some(file) = self.file.take() {
+            // If the queue is full or no thread can be started, the call is dropped here, and the file with it.
+            let _ = CLOSER.spawn(move || drop(file));
+        }
+    }
 }
 
 /// The reason given in error messages for an unreadable page of a mapped file.
@@ -192,6 +229,18 @@ pub trait Disk: Clone + 'static {
     fn metadata_async(&self, path: &Path) -> impl Future<Output = io::Result<Metadata>> {
         async { self.metadata(path) }
     }
+    /// Like [`metadata_async`](Disk::metadata_async) for each of `paths`, at the cost of one call.
+    fn metadata_of_all(&self, paths: Vec<PathBuf>) -> impl Future<Output = io::Result<Vec<io::Result<Metadata>>>> {
+        async move { Ok(paths.iter().map(|path| self.metadata(path)).collect()) }
+    }
+    /// Sets the access and modification times of a file or directory to the present, if the disk records times.
+    fn touch(&self, _path: &Path) -> impl Future<Output = io::Result<()>> {
+        async { Ok(()) }
+    }
+    /// Opens a file for [`read_held`](Disk::read_held).
+    fn hold(&self, path: &Path) -> impl Future<Output = io::Result<HeldFile>>;
+    /// Reads a part of a held file, which may have lost its name. Fails if the file ends before the end of `range`.
+    fn read_held(&self, held: &HeldFile, range: Range<u64>) -> impl Future<Output = io::Result<Vec<u8>>>;
     /// Returns whether a file or directory is known to exist.
     fn exists(&self, path: &Path) -> bool {
         self.metadata(path).is_ok()
@@ -202,6 +251,10 @@ pub trait Disk: Clone + 'static {
     }
     /// Returns the names of the files and directories in `dir`, in any order.
     fn names(&self, dir: &Path) -> io::Result<Vec<String>>;
+    /// Like [`names`](Disk::names), but only the calling task waits for the disk.
+    fn names_async(&self, dir: &Path) -> impl Future<Output = io::Result<Vec<String>>> {
+        async { self.names(dir) }
+    }
     /// Reads a small file that [`write_text`](Disk::write_text) has written. After a crash, it may hold anything.
     fn read_text(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Like [`read_text`](Disk::read_text), but only the calling task waits for the disk.

@@ -11,6 +11,7 @@
 //! - [`register`]: stores a small value that is replaced atomically.
 //! - [`mirrored`]: stores a value of any length twice, in a file that is replaced atomically.
 //! - [`generation`]: replaces one complete state with another.
+//! - [`held`]: keeps files open, and copies them back if another program removes them.
 //! - [`disk`]: the disk interface. [`os`] implements it with real files, and [`mem`] in memory, with
 //!   fault injection.
 //! - [`lock`]: allows one server per directory, and waits for the writes of the previous one.
@@ -25,6 +26,7 @@ mod aliases;
 pub mod disk;
 pub mod error;
 pub mod generation;
+pub mod held;
 pub mod inspect;
 pub mod lock;
 pub mod log;

@@ -36,6 +36,16 @@ impl DirLock {
     /// # Errors
     /// If another process holds the lock, or a system call fails.
     pub fn take(dir: &Path) -> Result<DirLock, LockError> {
+        let lock = DirLock::take_without_waiting(dir)?;
+        segments::wait_for_writes(dir);
+        Ok(lock)
+    }
+
+    /// Like [`take`](DirLock::take), for the process that has the logs open, after its lock file was removed.
+    ///
+    /// # Errors
+    /// As `take`.
+    pub fn take_without_waiting(dir: &Path) -> Result<DirLock, LockError> {
         let path = dir.join(LOCK_NAME);
         let fail = |action: &'static str, path: &Path| {
             let path = path.to_owned();
@@ -65,7 +75,6 @@ impl DirLock {
             Err(error) if is_no_space(&error) => {}
             written => written.map_err(fail("write", &path))?,
         }
-        segments::wait_for_writes(dir);
         Ok(DirLock { _file: file })
     }
 }

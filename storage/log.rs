@@ -16,11 +16,12 @@
 //!
 //! The log is single-threaded, and no borrow is held across an await. Records may be appended during a sync, and are
 //! written by the next one. Other modules add the methods that prepare and purge segments (`prepare`), read durable
-//! records back (`read`), and truncate the log (`truncate`).
+//! records back (`read`), truncate the log (`truncate`), and restore removed segments (`held`).
 
 mod chunk;
 #[cfg(test)]
 mod faults;
+mod held;
 mod read;
 mod state;
 #[cfg(test)]
@@ -35,9 +36,11 @@ use std::sync::Arc;
 
 use crate::disk::{BLOCK, Disk, DiskFile, FreeSpace, Strategy, Wait, block_up};
 use crate::error::{AppendError, OpenError, SyncError};
+use crate::held::HeldFiles;
 use crate::record::{self, BATCH_HEADER_LEN, Position, SegmentId};
 use crate::segment::{self, BATCHES_AT, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
 pub(crate) use chunk::Active;
+pub use held::NeededSegment;
 pub use read::{Located, LogCursor};
 use state::ChunkKind;
 pub(crate) use state::{Prepared, SegmentInfo, State};
@@ -129,6 +132,8 @@ pub struct Log<D: Disk> {
     pub(crate) options: LogOptions,
     /// Shared with cursors.
     pub(crate) state: Rc<RefCell<State<D::File>>>,
+    /// The newest segments, which stay readable if another program removes them.
+    pub(crate) held: HeldFiles,
     /// Whether a sync is in progress. This flag and the next three detect a caller that fails to serialize conflicting
     /// operations.
     syncing: Cell<bool>,
@@ -160,6 +165,7 @@ impl<D: Disk> Log<D> {
             is_low_on_space: Cell::new(false),
             options,
             state: Rc::new(RefCell::new(state)),
+            held: HeldFiles::default(),
             syncing: Cell::new(false),
             preparing: Cell::new(false),
             purging: Cell::new(false),

@@ -25,18 +25,19 @@ mod tests;
 
 use std::cell::Cell;
 use std::io::Write as _;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{LazyLock, mpsc};
+use std::sync::{Arc, LazyLock, mpsc};
 use std::time::Duration;
 use std::{fs, io, thread};
 
 use runtime::file::{unblock, unblock_read};
-use rustix::fs::{OFlags, statfs};
+use rustix::fs::{AtFlags, CWD, OFlags, Timespec, Timestamps, UTIME_NOW, statfs, utimensat};
 
-use crate::disk::{Disk, Entry, FreeSpace, Metadata, OpenMode, Strategy};
+use crate::disk::{Disk, Entry, FreeSpace, HeldFile, Metadata, OpenMode, Strategy};
 use crate::lock::segments::SegmentLock;
 use crate::scrub::ScrubTarget;
 use crate::sys::map::ReadMap;
@@ -176,10 +177,34 @@ impl Disk for OsDisk {
         unblock_at(path, metadata).await
     }
 
+    async fn metadata_of_all(&self, paths: Vec<PathBuf>) -> io::Result<Vec<io::Result<Metadata>>> {
+        unblock(move || Ok(paths.iter().map(|path| metadata(path)).collect())).await
+    }
+
+    async fn touch(&self, path: &Path) -> io::Result<()> {
+        unblock_at(path, touch).await
+    }
+
+    async fn hold(&self, path: &Path) -> io::Result<HeldFile> {
+        unblock_at(path, hold).await
+    }
+
+    async fn read_held(&self, held: &HeldFile, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let file = Arc::clone(held.file.as_ref().expect("this disk has opened the file"));
+        unblock(move || {
+            let mut bytes = vec![0; (range.end - range.start) as usize];
+            file.read_exact_at(&mut bytes, range.start)?;
+            Ok(bytes)
+        })
+        .await
+    }
+
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
-        fs::read_dir(dir)?
-            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
-            .collect()
+        names(dir)
+    }
+
+    async fn names_async(&self, dir: &Path) -> io::Result<Vec<String>> {
+        unblock_at(dir, names).await
     }
 
     fn read_text(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -207,17 +232,49 @@ impl Disk for OsDisk {
 }
 
 fn metadata(path: &Path) -> io::Result<Metadata> {
-    let found = fs::metadata(path)?;
+    Ok(convert_metadata(&fs::metadata(path)?))
+}
+
+fn convert_metadata(found: &fs::Metadata) -> Metadata {
     let created = found
         .created()
         .ok()
         .and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-    Ok(Metadata {
+    Metadata {
         is_dir: found.is_dir(),
         device: found.dev(),
         inode: found.ino(),
         created,
+    }
+}
+
+fn touch(path: &Path) -> io::Result<()> {
+    // Unlike any explicit time, this value is also allowed for a user who may write the file but does not own it.
+    let now = Timespec {
+        tv_sec: 0,
+        tv_nsec: UTIME_NOW,
+    };
+    let times = Timestamps {
+        last_access: now,
+        last_modification: now,
+    };
+    Ok(utimensat(CWD, path, &times, AtFlags::empty())?)
+}
+
+fn hold(path: &Path) -> io::Result<HeldFile> {
+    let file = fs::File::open(path)?;
+    let found = file.metadata()?;
+    Ok(HeldFile {
+        metadata: convert_metadata(&found),
+        len: found.len(),
+        file: Some(Arc::new(file)),
     })
+}
+
+fn names(dir: &Path) -> io::Result<Vec<String>> {
+    fs::read_dir(dir)?
+        .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+        .collect()
 }
 
 /// Runs a blocking call for `path` on a file thread.

@@ -94,7 +94,7 @@ impl<D: Disk> Log<D> {
         // after an error it would be unknown whether that file is still the old one.
         self.state.borrow_mut().next = None;
         let index = self.state.borrow().active.segment_id.index + 1;
-        let spare = self.take_spare(options.segment_len);
+        let spare = self.take_spare(options.segment_len).await;
 
         let prepared = match spare {
             Some(number) => reuse_spare(&self.disk, &options, number, index).await,
@@ -105,6 +105,7 @@ impl<D: Disk> Log<D> {
         };
         self.check_free_space_async().await;
         let file = prepared.map_err(|step| self.prepare_error(index, options.segment_len, step))?;
+        self.hold_new_segment(index).await;
 
         let state = &mut *self.state.borrow_mut();
         assert_eq!(
@@ -122,11 +123,18 @@ impl<D: Disk> Log<D> {
     }
 
     /// Takes a spare for a segment of `segment_len` bytes, and returns its number. Spares have the configured length.
-    fn take_spare(&self, segment_len: u64) -> Option<u64> {
+    async fn take_spare(&self, segment_len: u64) -> Option<u64> {
         if segment_len != self.options.segment_len {
             return None;
         }
-        self.state.borrow_mut().spares.pop()
+        loop {
+            let number = self.state.borrow_mut().spares.pop()?;
+            // Another program may have removed it.
+            let path = self.dir().join(segment::spare_name(number));
+            if self.disk.metadata_async(&path).await.is_ok() {
+                return Some(number);
+            }
+        }
     }
 
     /// Speeds up the current or next preparation of a segment by skipping the zero fill. This only makes writes to that
@@ -237,6 +245,7 @@ impl<D: Disk> Log<D> {
         }
 
         guard.commit();
+        self.held.release(&path);
         if becomes_spare {
             self.state.borrow_mut().spares.push(index);
         }

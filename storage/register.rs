@@ -101,6 +101,26 @@ impl<D: Disk> Register<D> {
         Ok((register, slot.value))
     }
 
+    /// Returns a register with the same state that writes to the file which now has this one's name. That file must be
+    /// a durable copy of this one's.
+    ///
+    /// # Errors
+    /// The file cannot be opened.
+    pub async fn reopened(&self, disk: &D) -> io::Result<Register<D>> {
+        let file = disk.open(&self.path, OpenMode::Existing, Strategy::Buffered).await?;
+        assert!(!self.saving.get(), "a register is reopened between saves");
+        Ok(Register {
+            file,
+            path: self.path.clone(),
+            number: self.number.clone(),
+            saving: Cell::new(false),
+            closed: self.closed.clone(),
+            value: self.value.clone(),
+            is_redundant: self.is_redundant.clone(),
+            is_written: self.is_written.clone(),
+        })
+    }
+
     /// Saves `value` durably in both slots, with two writes and two syncs.
     ///
     /// # Errors

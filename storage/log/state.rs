@@ -266,6 +266,26 @@ impl<F: DiskFile> State<F> {
         }
     }
 
+    /// Returns whether the log may still write to segment `index`.
+    pub(super) fn is_writable(&self, index: u64) -> bool {
+        index >= self.durable.index
+    }
+
+    /// Directs all further writes to segment `index` to `file`, which has the same contents as the previous one.
+    pub(super) fn replace_file(&mut self, index: u64, file: &Rc<F>) {
+        for chunk in self.sealed.iter_mut().chain(&mut self.open) {
+            if chunk.segment_id.index == index {
+                chunk.file = Rc::clone(file);
+            }
+        }
+        if self.active.segment_id.index == index {
+            self.active.file = Rc::clone(file);
+        }
+        if let Some(next) = self.next.as_mut().filter(|next| next.index == index) {
+            next.file = Rc::clone(file);
+        }
+    }
+
     /// Returns the unbroken run of segments that ends with the active one.
     pub fn readable(&self) -> impl DoubleEndedIterator<Item = &SegmentInfo> {
         let first = self.segments.iter().rposition(|info| !info.linked).unwrap_or(0);

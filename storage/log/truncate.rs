@@ -14,7 +14,7 @@
 
 use super::read::Scan;
 use super::{InProgress, Log};
-use crate::disk::{Disk, Wait};
+use crate::disk::{Disk, Wait, ignore_not_found};
 use crate::error::{PurgeError, ReadError, TruncateError};
 use crate::segment;
 
@@ -96,7 +96,7 @@ impl<D: Disk> Log<D> {
     pub(crate) async fn remove_dropped_segments(&self) -> Result<(), PurgeError> {
         while let Some(index) = self.first_dropped() {
             let path = self.segment_path(index);
-            self.disk.remove(&path).await.map_err(PurgeError::io("remove", &path))?;
+            ignore_not_found(self.disk.remove(&path).await).map_err(PurgeError::io("remove", &path))?;
             self.state.borrow_mut().dropped_segments.retain(|&other| other != index);
         }
         Ok(())

@@ -15,6 +15,7 @@
 
 mod drive;
 mod file;
+mod held;
 mod image;
 mod map;
 mod space;
@@ -23,12 +24,13 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use crate::disk::{Disk, DiskFile, Entry, FreeSpace, Metadata, OpenMode, Strategy, block_down, write_padded};
+use crate::disk::{Disk, DiskFile, Entry, FreeSpace, HeldFile, Metadata, OpenMode, Strategy, block_down, write_padded};
 use crate::scrub::ScrubTarget;
 
 pub use drive::{block_on, poll_once};
@@ -544,6 +546,14 @@ impl Disk for MemDisk {
             inode: file.map_or(0, |&file| file as u64),
             created: None,
         })
+    }
+
+    async fn hold(&self, path: &Path) -> io::Result<HeldFile> {
+        self.hold_file(path)
+    }
+
+    async fn read_held(&self, held: &HeldFile, range: Range<u64>) -> io::Result<Vec<u8>> {
+        self.read_held_file(held, range)
     }
 
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {

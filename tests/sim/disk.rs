@@ -16,13 +16,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use storage::MemDisk;
-use storage::disk::{Disk, Entry, FreeSpace, Metadata, OpenMode, Strategy};
+use storage::disk::{Disk, Entry, FreeSpace, HeldFile, Metadata, OpenMode, Strategy};
 use storage::mem::{Call, block_on};
 use storage::scrub::ScrubTarget;
 use support::random::Random;
@@ -416,6 +417,14 @@ impl Disk for SimDisk {
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         self.mem.metadata(path)
+    }
+
+    async fn hold(&self, path: &Path) -> io::Result<HeldFile> {
+        self.mem.hold(path).await
+    }
+
+    async fn read_held(&self, held: &HeldFile, range: Range<u64>) -> io::Result<Vec<u8>> {
+        self.mem.read_held(held, range).await
     }
 
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {

@@ -1,0 +1,131 @@
+//! The segments that recovery needs, which the log holds open so that it can restore them after their removal.
+//!
+//! Invariant: a restored segment has every durable batch, and receives all later ones, including those that are already
+//! waiting for a sync.
+
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use super::Log;
+use crate::disk::{Disk, HeldFile, OpenMode};
+use crate::held::RestoreError;
+use crate::record::SegmentId;
+
+/// The most segments that are held. By default, a snapshot is due before the log has grown by this many.
+const HELD_SEGMENTS_MAX: usize = 66;
+
+/// A segment that recovery would read, or that is prepared for the next records.
+pub struct NeededSegment {
+    /// Its index.
+    pub index: u64,
+    /// The path that it must have.
+    pub path: PathBuf,
+    /// Its file, if the log holds it.
+    pub held: Option<Rc<HeldFile>>,
+    /// The seq from which a snapshot makes it unnecessary. `None` until a later segment is durable.
+    pub last_seq: Option<u64>,
+}
+
+impl<D: Disk> Log<D> {
+    /// Returns the segments that are needed in addition to a snapshot at `from_seq`, oldest first.
+    pub fn needed_segments(&self, from_seq: u64) -> Vec<NeededSegment> {
+        let state = self.state.borrow();
+        let mut needed = Vec::new();
+        if let Some(next) = &state.next {
+            needed.push(self.needed_segment(next.index, None));
+        }
+
+        let mut last_seq = None;
+        for info in state.readable().rev() {
+            needed.push(self.needed_segment(info.index, last_seq));
+            let is_durable = info.index <= state.durable.index;
+            if is_durable && info.prev_seq <= from_seq {
+                break;
+            }
+            last_seq = is_durable.then_some(info.prev_seq);
+        }
+        needed.reverse();
+        needed
+    }
+
+    /// Holds the newest of the [needed segments](Log::needed_segments) that exist, and releases all other segments.
+    ///
+    /// # Errors
+    /// A segment exists, but cannot be opened.
+    pub async fn hold_segments(&self, from_seq: u64) -> io::Result<()> {
+        let mut needed = self.needed_segments(from_seq);
+        needed.reverse();
+        needed.truncate(HELD_SEGMENTS_MAX);
+        self.held
+            .retain(|path| needed.iter().any(|segment| segment.path == path));
+        for segment in needed {
+            self.held.hold_if_new(&self.disk, &segment.path).await?;
+        }
+        Ok(())
+    }
+
+    /// Copies a held segment back to its path, and writes to the copy from now on.
+    ///
+    /// The caller must keep syncs, truncations and the preparation of segments from running meanwhile. Records may be
+    /// appended.
+    ///
+    /// # Errors
+    /// See [`HeldFiles::restore`](crate::held::HeldFiles::restore).
+    pub async fn restore_segment(&self, index: u64) -> Result<(), RestoreError> {
+        let path = self.segment_path(index);
+        let reopen = async || {
+            if !self.state.borrow().is_writable(index) {
+                return Ok(());
+            }
+            let file = self.disk.open(&path, OpenMode::Existing, self.options.strategy).await?;
+            assert!(!self.syncing.get(), "a segment is restored between syncs");
+            self.state.borrow_mut().replace_file(index, &Rc::new(file));
+            Ok(())
+        };
+        self.held.restore(&self.disk, &path, reopen).await
+    }
+
+    /// Stops using a segment that cannot be restored. The prepared segment is prepared again, and the active one is
+    /// [closed](Log::close_segment).
+    ///
+    /// # Panics
+    /// As `close_segment`.
+    pub fn abandon_segment(&self, index: u64) {
+        let id = {
+            let state = &mut *self.state.borrow_mut();
+            if state.next.take_if(|next| next.index == index).is_some()
+                && let Some(waiter) = state.next_waiter.take()
+            {
+                waiter.wake();
+            }
+            SegmentId {
+                index,
+                ..state.active.segment_id
+            }
+        };
+        self.close_segment(id);
+    }
+
+    /// Holds a segment that has just been prepared. If that fails, [`hold_segments`](Log::hold_segments) tries again.
+    pub(crate) async fn hold_new_segment(&self, index: u64) {
+        let path = self.segment_path(index);
+        match self.disk.hold(&path).await {
+            Ok(file) => self.held.insert(&path, file),
+            Err(_) => self.held.release(&path),
+        }
+        for path in self.held.paths().iter().rev().skip(HELD_SEGMENTS_MAX) {
+            self.held.release(path);
+        }
+    }
+
+    fn needed_segment(&self, index: u64, last_seq: Option<u64>) -> NeededSegment {
+        let path = self.segment_path(index);
+        NeededSegment {
+            index,
+            held: self.held.get(&path),
+            path,
+            last_seq,
+        }
+    }
+}
