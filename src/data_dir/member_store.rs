@@ -16,10 +16,13 @@
 //! Appending and syncing belong to `ServerLog` and continue between these operations. An operation that needs exclusive
 //! access locks the mutexes of `ServerLog`.
 
+mod base_dirs;
 mod damaged;
 mod members;
+mod needed;
 mod reached;
 mod reading;
+mod restoring;
 mod stage;
 #[cfg(test)]
 mod tests;
@@ -35,6 +38,7 @@ use std::time::Duration;
 use output::cause::with_cause;
 use process::error::RunError;
 use runtime::mutex::{Mutex, MutexGuard};
+use storage::held::HeldFiles;
 use storage::{Disk, Log, Register, RegisterError, SyncError, remove_generation};
 use tree::tree::Tree;
 use zab::outbox::Epochs;
@@ -44,12 +48,15 @@ use crate::recovery::epochs::{EpochRecord, open_register};
 use crate::recovery::generation::{self, RecoveryStats, StoreOptions};
 use crate::recovery::identity::IdentityFile;
 use crate::server_log::ServerLog;
+use base_dirs::BaseDirs;
 use members::KnownLists;
 use reading::Readers;
+use restoring::Restoration;
 use stage::Staged;
 
 pub(super) use members::peek_members;
 pub use reading::BACKUP_LINK;
+pub use restoring::FileStatus;
 pub use truncate::Truncation;
 
 /// How long lengthy operations sleep to let other tasks run.
@@ -85,6 +92,10 @@ pub struct MemberStore<D: Disk> {
     /// Held while stale generations are removed.
     removing: Mutex,
     readers: Readers<D>,
+    /// The needed files other than segments, which the logs hold themselves.
+    held: HeldFiles,
+    bases: BaseDirs,
+    restoration: Restoration,
 }
 
 /// A snapshot file of the current generation.
@@ -168,6 +179,9 @@ where
             stale: RefCell::new(stale),
             removing: Mutex::default(),
             readers: Readers::default(),
+            held: HeldFiles::default(),
+            bases: BaseDirs::default(),
+            restoration: Restoration::default(),
         };
         Ok((store, tree, stats))
     }

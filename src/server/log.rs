@@ -15,6 +15,7 @@
 pub mod backup_retention;
 pub mod backup_source;
 mod commands;
+pub(crate) mod file_watch;
 pub(crate) mod scrub;
 mod space;
 pub mod wait;
@@ -100,6 +101,7 @@ where
         runtime::spawn(self.clone().sync()).detach();
         runtime::spawn(self.clone().mark_when_idle()).detach();
         self.spawn_space_tasks();
+        runtime::spawn(file_watch::watch(Rc::clone(&self.store), Arc::clone(&self.shared))).detach();
     }
 
     /// Syncs whenever entries are pending, until the disk fails.
@@ -112,6 +114,7 @@ where
                 continue;
             }
 
+            self.store.wait_for_restoration().await;
             let started = runtime::now();
             let wait = self.choose_wait(started);
             if let Err(error) = self.log.sync_by(wait).await {

@@ -82,6 +82,8 @@ where
             return Ok(());
         }
         self.lists.borrow_mut().saved = None;
+        // The save replaces the file.
+        self.held.release(&self.paths().committed_members());
         let text = list.to_text();
         mirrored::save(&self.disk, &self.paths().base, COMMITTED_MEMBERS, text.as_bytes()).await?;
         self.lists.borrow_mut().saved = Some(Arc::clone(list));

@@ -166,7 +166,8 @@ where
         self.remove_staged_files().await;
     }
 
-    fn next_paths(&self) -> DataPaths {
+    /// Returns the paths of the generation in which a state is staged.
+    pub(super) fn next_paths(&self) -> DataPaths {
         self.paths().with_generation(self.record.get().generation + 1)
     }
 

@@ -240,6 +240,8 @@ where
         let dir = self.paths.borrow().snapshots();
         let seqs = snapshots.iter().map(|snapshot| snapshot.seq);
         let later = seqs.filter(|seq| *seq > last.to_u64());
+        // A snapshot that is still held would be restored.
+        self.release_snapshots_above(&dir, last);
         Ok(remove_durably(&self.disk, &dir, later).await?)
     }
 }

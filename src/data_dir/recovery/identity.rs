@@ -8,7 +8,7 @@
 //! It is stored little-endian in a register. The `identity` file next to the data is authoritative. If the log has a
 //! separate directory, an `owner` file there records where the data was, for use in messages only.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use ids::{Sid, Zxid};
@@ -180,6 +180,14 @@ impl<D: Disk> IdentityFile<D> {
         register.save(&encoded).await.map_err(failed)?;
         self.register = Some(register);
         self.identity = Some(identity);
+        Ok(())
+    }
+
+    /// Continues with the copy that has replaced the file. See [`Register::reopened`].
+    pub(crate) async fn reopen(&mut self, disk: &D) -> io::Result<()> {
+        if let Some(register) = &self.register {
+            self.register = Some(register.reopened(disk).await?);
+        }
         Ok(())
     }
 

@@ -16,6 +16,7 @@ use runtime::{sleep, timeout};
 use super::turn::Roles;
 use super::{ExecutorState, LogRole};
 use crate::link::links::{FINISH_MAX, Links};
+use crate::log::file_watch;
 
 /// How long the other executors wait for the replica's `End`, in addition to the replica's own shutdown timeout.
 const END_MARGIN: Duration = Duration::from_secs(2);
@@ -87,6 +88,7 @@ impl<H: Host> ExecutorState<H> {
     /// Waits until the log is synced, and records its end.
     async fn end_log(&self, role: &LogRole<H::Disk>, drain_timeout: Duration) -> Result<(), RunError> {
         self.wait_for_replica_end(&role.ended, drain_timeout).await?;
+        file_watch::check_before_exit(&role.store, drain_timeout).await?;
         // With `forceSync=no`, replies do not wait for the disk, but shutdown does.
         let deadline = runtime::now() + drain_timeout;
         let has_unsynced = || role.log.log().pending() > 0;

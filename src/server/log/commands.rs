@@ -32,17 +32,17 @@ where
             ToLog::Truncate { last, reload } => self.truncate(last, reload).await?,
             ToLog::BeginState { zxid } => {
                 self.sync_and_report().await?;
-                store.begin_state(zxid).await?;
+                store.change_files(store.begin_state(zxid)).await?;
             }
             ToLog::State(bytes) => store.add_state(&bytes).await,
             ToLog::EndState { metadata } => {
                 self.sync_and_report().await?;
-                let is_ready = store.end_state(&metadata).await?;
+                let is_ready = store.change_files(store.end_state(&metadata)).await?;
                 self.report(FromLog::StateReady { is_ready });
             }
             ToLog::Reload => {
                 self.sync_and_report().await?;
-                let tree = Box::new(store.reload().await?);
+                let tree = Box::new(store.change_files(store.reload()).await?);
                 self.report(FromLog::Reloaded { tree });
             }
             ToLog::Damaged => store.mark_damaged(),
@@ -70,7 +70,7 @@ where
     /// Saves the epochs. With `adopt`, the staged generation becomes current, and the old one is removed.
     async fn save_epochs(&self, epochs: Epochs, adopt: bool) -> Result<(), MemberStoreError> {
         self.sync_and_report().await?;
-        let snapshot_dir = self.store.save(epochs, adopt).await?;
+        let snapshot_dir = self.store.change_files(self.store.save(epochs, adopt)).await?;
         if snapshot_dir.is_some() {
             let store = Rc::clone(&self.store);
             runtime::spawn(async move { store.remove_stale().await }).detach();
@@ -82,7 +82,7 @@ where
     /// Truncates the log after `last`. With `reload`, the report includes the tree at that zxid.
     async fn truncate(&self, last: Zxid, reload: bool) -> Result<(), MemberStoreError> {
         self.sync_and_report().await?;
-        let (kept, tree) = match self.store.truncate(last, reload).await? {
+        let (kept, tree) = match self.store.change_files(self.store.truncate(last, reload)).await? {
             Some(truncation) => (Some(truncation.kept), truncation.tree),
             None => (None, None),
         };
@@ -93,7 +93,7 @@ where
     /// Stores the committed member list. A full disk delays a required save, and skips any other.
     async fn save_members(&self, list: &Arc<EnsembleConfig>, is_required: bool) -> Result<(), MemberStoreError> {
         let mut is_logged = false;
-        while let Err(source) = self.store.save_members(list).await {
+        while let Err(source) = self.store.change_files(self.store.save_members(list)).await {
             let path = self.store.paths().committed_members();
             if !matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
                 return Err(MemberStoreError::Members { path, source });

@@ -144,7 +144,8 @@ impl<D: Disk> Scrubber<D> {
 
         let mut result = Ok(());
         let mut previous_end = None;
-        for segment in segments {
+        let removed = self.count_removed(&segments).await;
+        for segment in segments.into_iter().skip(removed) {
             let id = segment.id;
             let previous = previous_end.take();
             // Reading the open segment would delay appends. If the log is busy, that segment will be closed soon, and
@@ -166,6 +167,18 @@ impl<D: Disk> Scrubber<D> {
             }
         }
         result
+    }
+
+    /// Returns how many of the oldest `segments` do not exist. A cleanup job may remove those, as a purge does.
+    /// `file_watch` restores any that a restart needs.
+    async fn count_removed(&self, segments: &[DurableSegment]) -> usize {
+        for (count, segment) in segments.iter().enumerate() {
+            let found = self.disk.metadata_async(&segment.path).await;
+            if !found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+                return count;
+            }
+        }
+        segments.len()
     }
 
     /// Like [`report`](Scrubber::report), and keeps the file of a damaged segment from being reused.

@@ -73,12 +73,11 @@ enum SegmentDamage {
     /// The record that creates a znode is overwritten.
     Record,
     Header,
-    Removed,
     Emptied,
 }
 
 impl SegmentDamage {
-    const ALL: [SegmentDamage; 4] = [Self::Record, Self::Header, Self::Removed, Self::Emptied];
+    const ALL: [SegmentDamage; 3] = [Self::Record, Self::Header, Self::Emptied];
 
     /// Damages the segment of a standalone server that has the creation of `znode`.
     fn apply(self, server: &SimEnsemble, znode: &str) {
@@ -87,7 +86,6 @@ impl SegmentDamage {
         server.damage(0, |disk| match self {
             SegmentDamage::Record => overwrite(disk, &segment, in_record),
             SegmentDamage::Header => overwrite(disk, &segment, OFFSET_IN_HEADER),
-            SegmentDamage::Removed => disk.remove_unrecorded(&segment),
             SegmentDamage::Emptied => disk.corrupt(&segment, Vec::clear),
         });
     }
