@@ -14,8 +14,8 @@ use futures_channel::oneshot;
 use rustix::process::getpid;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
-use crate::environment;
 use crate::task_limit::explain_thread;
+use crate::{environment, file_guard};
 
 /// A thread exits after it has been idle for this long, unless its pool keeps it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,6 +23,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A bounded set of threads, which are started on demand. Calls start in the order in which they were submitted.
 pub struct ThreadPool {
     shared: Arc<Shared>,
+    /// Whether each call holds its executor's [`file_guard`] until it ends.
+    holds_file_guard: bool,
 }
 
 /// Why a call produced no result.
@@ -84,10 +86,13 @@ impl ThreadPool {
         ThreadPool::new(name, 1, calls_max, IdlePolicy::AllExit)
     }
 
-    /// Creates a pool that runs up to `threads_max` calls at once, and queues the others. After its first call it never
-    /// rejects one, even if the process cannot start any more threads.
+    /// Creates a pool of file threads that runs up to `threads_max` calls at once, and queues the others. After its
+    /// first call it never rejects one, even if the process cannot start any more threads.
     pub(crate) fn persistent(name: &'static str, threads_max: usize) -> ThreadPool {
-        ThreadPool::new(name, threads_max, usize::MAX, IdlePolicy::OneStays)
+        ThreadPool {
+            holds_file_guard: true,
+            ..ThreadPool::new(name, threads_max, usize::MAX, IdlePolicy::OneStays)
+        }
     }
 
     fn new(name: &'static str, threads_max: usize, calls_max: usize, idle_policy: IdlePolicy) -> ThreadPool {
@@ -99,7 +104,10 @@ impl ThreadPool {
             state: Mutex::default(),
             queued: Condvar::new(),
         });
-        ThreadPool { shared }
+        ThreadPool {
+            shared,
+            holds_file_guard: false,
+        }
     }
 
     /// Starts a thread if the pool has none. Returns whether it has one now.
@@ -145,8 +153,12 @@ impl ThreadPool {
 
         self.start_thread_if_needed(&mut state)?;
 
+        let guard = self.holds_file_guard.then(file_guard::current);
         state.calls += 1;
-        state.queue.push_back(Box::new(call));
+        state.queue.push_back(Box::new(move || {
+            call();
+            drop(guard);
+        }));
         // Unlock before notifying. Otherwise the woken thread would immediately block on the lock.
         drop(state);
         self.shared.queued.notify_one();

@@ -19,6 +19,7 @@ pub mod environment;
 mod event_loop;
 mod executor;
 pub mod file;
+pub mod file_guard;
 mod glommio_driver;
 pub mod mutex;
 pub mod notify;

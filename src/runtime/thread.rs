@@ -5,7 +5,7 @@ use std::{io, process, thread};
 use futures_channel::oneshot;
 
 use crate::task_limit::explain_thread;
-use crate::{Executor, environment};
+use crate::{Executor, environment, file_guard};
 
 /// The exit code after a panic on an executor's thread. It is the same as for a panic on the main thread.
 const PANIC_EXIT: i32 = 101;
@@ -33,9 +33,10 @@ where
         let run = async move { drop(sender.send(main().await)) };
         environment.start_executor(name, Box::pin(run));
     } else {
+        let file_guard = file_guard::current();
         let run = move || {
             let _guard = ExitOnPanic;
-            let result = create().and_then(|executor| executor.run(main()));
+            let result = file_guard::hold(file_guard, || create()?.run(main()));
             drop(sender.send(result));
         };
         let name = name.chars().take(NAME_LEN_MAX).collect();

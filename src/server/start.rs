@@ -25,6 +25,7 @@ use process::error::RunError;
 use process::reload::{Reloader, Reloads};
 use process::signals::{Stop, StopReason};
 use process::systemd;
+use runtime::file_guard;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use security::audit;
 use security::certificates::Certificates;
@@ -47,6 +48,9 @@ pub enum Ended {
 /// Runs a server until it is stopped. `greeting` is printed once it is listening, and `settings` are shown on the admin
 /// port. They also supply the [`AddedSettings`], so pass those that were loaded with `config`.
 /// If there is a `reloader`, SIGHUP reloads the configuration.
+///
+/// The data directories are normally unlocked when this returns. If a write still waits for a stalled disk, they stay
+/// locked until it has ended, and another server cannot start on them before.
 ///
 /// # Errors
 /// The server failed to start, or had to stop.
@@ -83,7 +87,8 @@ pub fn run(
     admin::start(admin_state(&context, settings, restore_gate.clone())?);
     systemd::notify_when_ready(context.status_queries.clone());
 
-    let ended = claim_data(&context.config).and_then(|_locks| block_on(run_executors::<OsHost>(plan, context, &dump)));
+    let ended = claim_data(&context.config)
+        .and_then(|locks| file_guard::protect(locks, || block_on(run_executors::<OsHost>(plan, context, &dump))));
     restore_gate.on_stopped();
     if let Some(audit) = &audit {
         audit::end(audit);

@@ -3,6 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -61,8 +62,10 @@ fn starts_and_stops(layout: &str) {
     let stop = Stop::default();
     let context = ExecutorContext::new(config, AddedSettings::new(&[]), &plan, stop.clone()).unwrap();
     let server = thread::spawn(move || {
-        let _locks = claim_data(&context.config)?;
-        block_on(run_executors::<OsHost>(&plan, context, &ThreadDump::default()))
+        let locks = claim_data(&context.config)?;
+        file_guard::protect(locks, || {
+            block_on(run_executors::<OsHost>(&plan, context, &ThreadDump::default()))
+        })
     });
 
     let mut peers = [election_port, quorum_port].map(connect);
@@ -103,4 +106,41 @@ fn a_link_elsewhere_starts_and_stops() {
     starts_and_stops(&format!("replica+log+serve={first}/link={last}"));
     starts_and_stops(&format!("replica={first}/link+serve={last}/log={first}"));
     starts_and_stops(&format!("replica={first}/link+log={last}/serve={first},{last}"));
+}
+
+/// Regression: the locks were released when the executors had ended, although a file thread could still write.
+#[test]
+fn the_directory_stays_locked_until_a_stalled_write_has_ended() {
+    let directory = tempfile::tempdir().unwrap();
+    let (end_stall, stall) = mpsc::channel::<()>();
+    let (report_start, started) = mpsc::channel();
+    let write = move || {
+        report_start.send(()).unwrap();
+        Ok(stall.recv())
+    };
+    let fail_during_write = move || async move {
+        let mut writing = Box::pin(runtime::file::unblock(write));
+        assert!(future::poll_once(&mut writing).await.is_none());
+        started.recv().unwrap();
+        Err(RunError::Fatal("a sync has failed".to_owned()))
+    };
+
+    let locks = vec![DirLock::take(directory.path()).unwrap()];
+    let ended = file_guard::protect(locks, || {
+        let create = || Ok(Executor::new(Some(Driver::Epoll))?);
+        block_on(
+            runtime::start_executor("log", create, fail_during_write)
+                .unwrap()
+                .join(),
+        )
+    });
+    assert!(matches!(ended, Err(RunError::Fatal(_))));
+    assert!(DirLock::take(directory.path()).is_err(), "the write can still happen");
+
+    drop(end_stall);
+    let begun = Instant::now();
+    while let Err(error) = DirLock::take(directory.path()) {
+        assert!(begun.elapsed() < TIMEOUT, "{error}");
+        thread::sleep(Duration::from_millis(5));
+    }
 }
