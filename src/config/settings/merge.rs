@@ -160,6 +160,13 @@ impl Settings {
     /// only if it looks like a mistake. `is_for_zookeeper` is set for a line of the file and for `-Dzookeeper.name`. A
     /// bare `-Dname` is most likely meant for the JVM, so it is compared only with keys that may be written that way.
     fn report_unknown(&mut self, name: &str, origin: &Origin, is_for_zookeeper: bool) {
+        let bare = name.strip_prefix(SYSTEM_PREFIX).unwrap_or(name);
+        if let Some(key) = keys::find(&format!("{OWN_PREFIX}{bare}")) {
+            let text = format!("has no effect without its prefix; did you mean {}?", key.name);
+            self.warning_at(origin, name, text);
+            return;
+        }
+
         let suggestion = self.suggest(name, origin);
         if name.starts_with(OWN_PREFIX) {
             let hint = suggestion.map_or_else(String::new, |suggestion| format!("; did you mean {suggestion}?"));

@@ -135,6 +135,19 @@ fn a_key_in_the_wrong_form_is_ignored_with_the_right_form_named() {
 }
 
 #[test]
+fn an_own_setting_without_its_prefix_causes_a_warning() {
+    let warning = "has no effect without its prefix; did you mean ringkeeper.dataMemoryMb?";
+    for name in ["dataMemoryMb", "zookeeper.dataMemoryMb"] {
+        let line = format!("{name}=100");
+        assert_eq!(
+            minimal_with(&line).warnings(&[]),
+            [format!("zoo.cfg:3: {name}: {warning}")]
+        );
+        assert_eq!(minimal_with("").warnings(&[&line]), [format!("-D{name}: {warning}")]);
+    }
+}
+
+#[test]
 fn the_misspelling_check_is_limited_to_the_first_unknown_names() {
     // Regression: a megabyte of unknown names took seconds, because each was compared with every known key.
     let unknown = |count: usize| {
