@@ -6,6 +6,7 @@ use config::Config;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use metrics::prometheus;
+use shared::replica_progress::ReplicaHealth;
 use status::command::FourLetterCommand;
 use status::identity::{INSTANCE, INSTANCE_HEADER};
 use status::roles::Mode;
@@ -191,11 +192,23 @@ async fn metrics(admin: &AdminState) -> AdminResponse {
 }
 
 async fn live(admin: &AdminState) -> AdminResponse {
-    let response = match query_status(admin, FourLetterCommand::Ruok).await {
-        Some(_) => AdminResponse::text(StatusCode::OK, "live"),
-        None => not_responding(),
-    };
-    response.with_header(INSTANCE_HEADER, &*INSTANCE)
+    liveness(admin).await.with_header(INSTANCE_HEADER, &*INSTANCE)
+}
+
+async fn liveness(admin: &AdminState) -> AdminResponse {
+    let progress = &admin.shared.replica_progress;
+    let health = progress.health();
+    if health == ReplicaHealth::Hung
+        && let Some(problem) = health.problem()
+    {
+        return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, problem);
+    }
+    // An executor that loads data cannot answer, and a restart would only begin that work again.
+    if progress.is_loading() || query_status(admin, FourLetterCommand::Ruok).await.is_some() {
+        AdminResponse::text(StatusCode::OK, "live")
+    } else {
+        not_responding()
+    }
 }
 
 async fn ready(admin: &AdminState) -> AdminResponse {
@@ -205,6 +218,9 @@ async fn ready(admin: &AdminState) -> AdminResponse {
     if admin.shared.observations.is_damaged() {
         let reason = "this member's data is damaged, and it waits for a leader's state";
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason);
+    }
+    if let Some(problem) = admin.shared.replica_progress.health().problem() {
+        return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, problem);
     }
 
     let Some(report) = query_status(admin, FourLetterCommand::Ruok).await else {

@@ -16,6 +16,7 @@ pub mod disk_space;
 mod durable_report;
 mod log_pressure;
 mod observations;
+pub mod replica_progress;
 pub mod scrubbing;
 pub mod shedding;
 
@@ -31,6 +32,7 @@ use disk_space::DiskSpace;
 pub use durable_report::DurableReport;
 pub use log_pressure::{LogPressure, LogRoom};
 pub use observations::Observations;
+use replica_progress::ReplicaProgress;
 use scrubbing::Scrubbing;
 use shedding::Shedding;
 
@@ -45,6 +47,8 @@ pub struct Shared {
     pub counters: Counters,
     /// Status flags and hints, which a reader may see with a delay.
     pub observations: Observations,
+    /// Whether the replica makes progress.
+    pub replica_progress: ReplicaProgress,
     /// How far followers may be ahead of this leader.
     pub durable_report: DurableReport,
     /// The scrubber's metrics, requests and findings.
@@ -68,6 +72,7 @@ impl Shared {
             connections: ConnectionCounts::new(frontend_count),
             counters: Counters::default(),
             observations: Observations::default(),
+            replica_progress: ReplicaProgress::default(),
             durable_report: DurableReport::default(),
             scrubbing: Scrubbing::default(),
             shedding: Shedding::new(frontend_count),

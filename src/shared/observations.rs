@@ -23,7 +23,7 @@ impl Observations {
         self.is_damaged.store(is_damaged, Ordering::Relaxed);
     }
 
-    /// Returns how many times a member's replica has run its timers. When the count stops rising, the frontends know
+    /// Returns how many times the replica has run its timers. When the count stops rising, the frontends know
     /// that the replica is stalled. A stalled replica could not report that in a message.
     pub fn replica_ticks(&self) -> u64 {
         self.replica_ticks.load(Ordering::Relaxed)

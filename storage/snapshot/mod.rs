@@ -19,11 +19,13 @@
 //! returned. [`Snapshots`] selects the one to load, and retains the newest ones.
 
 mod read;
+mod spool;
 mod store;
 mod write;
 
 pub(crate) use read::{ChunkScan, DamageAt, OTHER_SEQ, TAIL_LEN_MAX};
 pub use read::{SnapshotReader, fuzz_snapshot};
+pub use spool::SpoolFile;
 pub use store::{LoadError, Loaded, Snapshots, remove_durably};
 pub use write::SnapshotWriter;
 

@@ -51,7 +51,9 @@ impl<D: Disk> Snapshots<D> {
         for entry in disk.list(dir).await.map_err(SnapshotError::io("list", dir))? {
             if is_left_over(&entry.name) {
                 let path = dir.join(&entry.name);
-                disk.remove(&path).await.map_err(SnapshotError::io("remove", &path))?;
+                // The owner of a spool file may be removing it at the same time.
+                let removed = ignore_not_found(disk.remove(&path).await);
+                removed.map_err(SnapshotError::io("remove", &path))?;
             }
             if let Some(seq) = seq_of(&entry.name) {
                 seqs.push(seq);

@@ -188,8 +188,8 @@ probe_client_port() {
     [ "$probe" = live ] || exec ringkeeper status "$@"
     state=$(ringkeeper status --json "$@") || true
     printf '%s\n' "$state"
-    # Only a server that has responded has this field.
-    case $state in *'"zxid":'*) exit 0 ;; *) exit 1 ;; esac
+    # Only a server that has responded has a zxid. It can still respond while its replica hangs.
+    case $state in *'executor hangs'*) exit 1 ;; *'"zxid":'*) exit 0 ;; *) exit 1 ;; esac
 }
 
 # Exits with 0 if the server is `live` (it responds) or `ready` (it serves clients), as the argument asks. The container may have no

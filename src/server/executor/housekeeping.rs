@@ -34,7 +34,7 @@ use super::space_keeper::SpaceKeeper;
 use super::turn::Roles;
 use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
 use crate::replica::member::Member;
-use crate::replica::snapshots::{self, RETRY_DELAY, SnapshotControl, WriteError};
+use crate::replica::snapshots::{self, Interruption, Outcome, RETRY_DELAY, SnapshotControl, WriteError, spool};
 
 /// With purging on, a snapshot is due at the latest when the log has grown by 1/8 of its volume. This leaves room for
 /// the log that the retained snapshots need.
@@ -48,6 +48,9 @@ const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 2;
 
 /// The number of containers and TTL nodes checked before yielding to other tasks.
 const SWEEP_NODES: usize = 256;
+
+/// How often a standalone replica shows the frontends that it runs. A member does so with its timers.
+const STANDALONE_TICK: Duration = Duration::from_millis(250);
 
 const MICROS_PER_MINUTE: u64 = 60_000_000;
 const SECONDS_PER_HOUR: u64 = 3600;
@@ -102,6 +105,9 @@ impl<H: Host> Housekeeping<H> {
         });
         drop(replica);
 
+        if !context.has_peers {
+            runtime::spawn(count_ticks(Arc::clone(&context.shared))).detach();
+        }
         runtime::spawn(Rc::clone(&housekeeping).expire_sessions()).detach();
         runtime::spawn(Rc::clone(&housekeeping).reap_expired_nodes()).detach();
         runtime::spawn(Rc::clone(&housekeeping).save_config_changes()).detach();
@@ -109,6 +115,7 @@ impl<H: Host> Housekeeping<H> {
         runtime::spawn(Rc::clone(&housekeeping).serve_scrubber()).detach();
         runtime::spawn(Rc::clone(&housekeeping).receive_reloads(context.reloads.clone())).detach();
         runtime::spawn(Rc::clone(&housekeeping).receive_added_settings(context.reloads.clone())).detach();
+        runtime::spawn(Rc::clone(&housekeeping).spool_snapshots()).detach();
         LimitTracker::<H>::start(context);
         SpaceKeeper::<H>::start(&roles.replica(), context, Rc::clone(&housekeeping.has_written));
         runtime::spawn(housekeeping.take_snapshots()).detach();
@@ -260,6 +267,11 @@ impl<H: Host> Housekeeping<H> {
         }
     }
 
+    /// Moves the rest of a snapshot to disk if its learner is too slow.
+    async fn spool_snapshots(self: Rc<Self>) {
+        spool::run(H::disk(), &self.tree, &self.snapshot_control).await;
+    }
+
     /// Triggers a snapshot for each request on the channel.
     async fn serve_snapshot_requests(self: Rc<Self>, channel: RequestChannel<(), Option<PathBuf>>) {
         loop {
@@ -306,12 +318,12 @@ impl<H: Host> Housekeeping<H> {
 
         let dir = guard.dir();
         let head = match snapshots::write(H::disk(), &self.tree, &dir, &guard).await {
-            Ok(Some(head)) => head,
-            Ok(None) if self.snapshot_control.is_lent() => {
+            Ok(Outcome::Complete(head)) => head,
+            Ok(Outcome::Abandoned(Interruption::Transfer)) => {
                 tracing::info!("abandoned a snapshot to send one to a learner; retrying after that");
                 return SnapshotAttempt::Interrupted;
             }
-            Ok(None) => {
+            Ok(Outcome::Abandoned(Interruption::Replacement)) => {
                 tracing::info!("abandoned a snapshot because the tree is about to be replaced");
                 return SnapshotAttempt::Finished;
             }
@@ -380,6 +392,14 @@ impl<H: Host> Housekeeping<H> {
         } else {
             tracing::warn!("nothing is purged until the next snapshot, because the newest {kept} cannot be read");
         }
+    }
+}
+
+/// Counts the ticks of a standalone replica, by which the frontends notice that it hangs.
+async fn count_ticks(shared: Arc<Shared>) {
+    loop {
+        shared.observations.count_replica_tick();
+        sleep(STANDALONE_TICK).await;
     }
 }
 

@@ -126,6 +126,12 @@ impl<'a> Reporter<'a> {
     fn local_command_output(&self, command: FourLetterCommand, mask: Option<i64>) -> Option<String> {
         let shared = &self.context.shared;
         let is_idle = self.context.mode == Mode::Idle;
+        // Health checks, including `ringkeeper status`, look for the mode in the output of these two commands.
+        if matches!(command, FourLetterCommand::Srvr | FourLetterCommand::Stat)
+            && let Some(problem) = shared.replica_progress.health().problem()
+        {
+            return Some(format!("{NOT_SERVING}Refusing writes: {problem}\n"));
+        }
         let text = match command {
             FourLetterCommand::Srvr if is_idle => self.idle_srvr(),
             _ if is_idle && command.needs_a_leader() => NOT_SERVING.to_owned(),

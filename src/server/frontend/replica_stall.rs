@@ -1,4 +1,5 @@
-//! Closes a frontend's connections when the replica, on another executor, has been stalled for too long.
+//! Notices that the replica, on another executor, has been stalled for too long. The probes then fail, and a member
+//! closes its connections.
 //!
 //! Only the replica reports active sessions to the leader, and only the replica can notice that the leader is gone or
 //! has been replaced. If the frontend went on answering pings and reads during a stall, a client would believe that it
@@ -8,6 +9,7 @@
 //! does not count as a stall. Long stalls in close succession form a *series*, and their durations add up, as they do
 //! for the heartbeats in `link/stalls.rs`.
 
+use shared::replica_progress::ReplicaHealth;
 use status::roles::Mode;
 
 use super::connection::Phase;
@@ -16,6 +18,11 @@ use super::connection::table::ConnTable;
 use super::context::Context;
 
 const INTERVAL_MS: u64 = CHECK_INTERVAL.as_millis() as u64;
+
+/// The stall after which a standalone server is not ready. A member uses `syncLimit`, whose usual value this is.
+const STANDALONE_STALL_MAX_MS: u64 = 10_000;
+/// The stall after which a server is not live.
+const HUNG_AFTER_MS: u64 = 30_000;
 
 /// How long the replica has not run its timers. A stall is *long* from `ringkeeper.suspectAfterMs` on.
 #[derive(Default)]
@@ -31,6 +38,46 @@ pub struct ReplicaStall {
     running_ms: u64,
     /// Whether this series has been logged.
     is_logged: bool,
+    health: HealthCheck,
+}
+
+/// How long the replica has not run its timers, for the probes. Unlike in a series, only the current stall counts.
+#[derive(Default)]
+struct HealthCheck {
+    /// The number of times that the replica had run its timers at the last check.
+    ticks: u64,
+    stalled_ms: u64,
+    /// The part of `stalled_ms` since data was last being loaded.
+    unexplained_ms: u64,
+}
+
+impl HealthCheck {
+    /// Counts one interval. A stall of `stall_max_ms` makes the server not ready.
+    fn measure(&mut self, ticks: u64, is_loading: bool, stall_max_ms: u64) -> ReplicaHealth {
+        if ticks != self.ticks {
+            *self = HealthCheck {
+                ticks,
+                ..HealthCheck::default()
+            };
+            return ReplicaHealth::Running;
+        }
+
+        self.stalled_ms += INTERVAL_MS;
+        self.unexplained_ms += INTERVAL_MS;
+        // A frontend can start before the replica, which waits until all frontends have copied the tree.
+        let has_started = ticks > 0;
+        if is_loading || !has_started {
+            self.unexplained_ms = 0;
+        }
+
+        if self.unexplained_ms >= HUNG_AFTER_MS {
+            ReplicaHealth::Hung
+        } else if self.stalled_ms >= stall_max_ms {
+            ReplicaHealth::Stalled
+        } else {
+            ReplicaHealth::Running
+        }
+    }
 }
 
 /// Returns whether the replica's stall puts a session with this timeout at risk.
@@ -49,8 +96,12 @@ pub fn endangers(timeout_ms: i32, context: &Context) -> bool {
 }
 
 impl ReplicaStall {
-    /// Closes the connections whose sessions the stall puts at risk. Call it once in each [`CHECK_INTERVAL`].
+    /// Publishes the replica's health, and closes the connections whose sessions the stall puts at risk. Call it once
+    /// in each [`CHECK_INTERVAL`].
     pub fn check(&mut self, conns: &mut ConnTable, context: &mut Context) {
+        if context.is_first_frontend() {
+            self.publish_health(context);
+        }
         let Some(membership) = &context.settings.config.membership else {
             return;
         };
@@ -66,6 +117,20 @@ impl ReplicaStall {
                 self.warn_once(stalled_ms);
             }
         }
+    }
+
+    fn publish_health(&mut self, context: &Context) {
+        let membership = context.settings.config.membership.as_ref();
+        let stall_max_ms = membership.map_or(STANDALONE_STALL_MAX_MS, |membership| membership.sync_limit_ms);
+        let ticks = context.shared.observations.replica_ticks();
+        let progress = &context.shared.replica_progress;
+        let health = self.health.measure(ticks, progress.is_loading(), stall_max_ms);
+        if health != progress.health()
+            && let Some(problem) = health.problem()
+        {
+            tracing::warn!(stalled_ms = self.health.stalled_ms, "{problem}");
+        }
+        progress.set_health(health);
     }
 
     /// Counts one interval. During a long stall, returns the duration of its series.
@@ -88,6 +153,7 @@ impl ReplicaStall {
         if self.running_ms >= long_ms {
             *self = ReplicaStall {
                 ticks,
+                health: std::mem::take(&mut self.health),
                 ..ReplicaStall::default()
             };
         }
@@ -103,5 +169,35 @@ impl ReplicaStall {
                  check that its CPU is not overloaded, and restart this member if the stall lasts"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks for `time_ms` while the count of ticks stays at `ticks`, and returns the last result.
+    fn stall(check: &mut HealthCheck, ticks: u64, is_loading: bool, time_ms: u64) -> ReplicaHealth {
+        let results = (0..time_ms / INTERVAL_MS).map(|_| check.measure(ticks, is_loading, STANDALONE_STALL_MAX_MS));
+        results.reduce(|_, later| later).unwrap()
+    }
+
+    #[test]
+    fn a_stall_ends_readiness_and_later_liveness_until_the_next_tick() {
+        let mut check = HealthCheck::default();
+        assert_eq!(stall(&mut check, 1, false, 10_000), ReplicaHealth::Running);
+        assert_eq!(stall(&mut check, 1, false, 100), ReplicaHealth::Stalled);
+        assert_eq!(stall(&mut check, 1, false, 19_900), ReplicaHealth::Stalled);
+        assert_eq!(stall(&mut check, 1, false, 100), ReplicaHealth::Hung);
+        assert_eq!(stall(&mut check, 2, false, 100), ReplicaHealth::Running);
+    }
+
+    #[test]
+    fn the_time_of_starting_or_loading_is_no_hang() {
+        let mut check = HealthCheck::default();
+        assert_eq!(stall(&mut check, 0, false, 60_000), ReplicaHealth::Stalled);
+        assert_eq!(stall(&mut check, 1, true, 60_000), ReplicaHealth::Stalled);
+        assert_eq!(stall(&mut check, 1, false, 29_900), ReplicaHealth::Stalled);
+        assert_eq!(stall(&mut check, 1, false, 100), ReplicaHealth::Hung);
     }
 }

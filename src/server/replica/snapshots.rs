@@ -6,6 +6,9 @@
 //! Invariant: a failed snapshot loses no data. The log keeps the transactions that it would have covered, and the
 //! snapshot is retried later.
 
+pub(crate) mod spool;
+pub(crate) mod traversal;
+
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -24,6 +27,7 @@ use tree::tree::Tree;
 
 use super::log_port::LogPort;
 use crate::mailbox::messages::ToLog;
+use spool::Spooler;
 
 /// The writer pauses for `PAUSE` after this many bytes, which limits it to 25 MB/s on any disk.
 ///
@@ -71,6 +75,23 @@ pub enum WriteError {
     CorruptTree,
 }
 
+/// How the writing of a snapshot has ended, if not with an error.
+pub enum Outcome {
+    /// The file is durable.
+    Complete(SnapshotHead),
+    /// The file was discarded. The reason may no longer hold by now.
+    Abandoned(Interruption),
+}
+
+/// Why snapshot work must stop.
+#[derive(Clone, Copy)]
+pub enum Interruption {
+    /// A learner needs the tree for a transfer.
+    Transfer,
+    /// The tree or its files are about to be replaced.
+    Replacement,
+}
+
 /// Decides when a snapshot is due, and coordinates writing and purging with other users of the tree and its files.
 ///
 /// Code that is about to replace the tree or its files suspends snapshots, and waits until the current work has
@@ -100,6 +121,7 @@ pub struct SnapshotControl {
     /// Whether old snapshots are being removed because space is short. A snapshot may be written meanwhile.
     is_trimming: Cell<bool>,
     pub(crate) space: SpaceNeeds,
+    pub(super) spooler: Spooler,
 }
 
 /// An amount of log.
@@ -190,6 +212,7 @@ impl SnapshotControl {
             resumed: Notify::default(),
             is_trimming: Cell::default(),
             space: SpaceNeeds::default(),
+            spooler: Spooler::default(),
         }
     }
 
@@ -245,9 +268,9 @@ impl SnapshotControl {
         self.due.wait().await;
     }
 
-    /// Whether a snapshot is being written, or old ones are being purged.
+    /// Whether a snapshot is being written or spooled, or old ones are being purged.
     pub fn is_writing(&self) -> bool {
-        self.is_busy.get() || self.is_trimming.get()
+        self.is_busy.get() || self.is_trimming.get() || self.spooler.is_busy()
     }
 
     /// Returns a guard for removing old snapshots, or `None` if the files are about to be replaced.
@@ -350,16 +373,15 @@ impl SnapshotGuard<'_> {
         self.control.dir.borrow().clone()
     }
 
-    /// Waits until the log is durable up to `zxid`. Returns `false` if the snapshot was abandoned meanwhile.
+    /// Waits until the log is durable up to `zxid`, or the work must stop.
     ///
     /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end.
-    async fn wait_for_log(&self, zxid: Zxid) -> bool {
-        while self.control.is_ahead_of_log(zxid) && !self.is_abandoned() {
+    async fn wait_for_log(&self, zxid: Zxid) {
+        while self.control.is_ahead_of_log(zxid) && self.interruption().is_none() {
             self.control.space.awaits_log.set(true);
             self.control.wake_writer.wait().await;
         }
         self.control.space.awaits_log.set(false);
-        !self.is_abandoned()
     }
 
     /// Whether the writer, which has written `written_bytes`, must work at full speed.
@@ -368,9 +390,13 @@ impl SnapshotGuard<'_> {
         is_log_far_ahead || tree.snapshot_backlog_bytes() > BACKLOG_MAX_BYTES || self.control.space.is_short.get()
     }
 
-    /// Whether the work should stop.
-    pub fn is_abandoned(&self) -> bool {
-        self.control.is_suspended.get() || self.control.is_lent.get()
+    /// Returns why the work must stop, if it must.
+    fn interruption(&self) -> Option<Interruption> {
+        if self.control.is_lent.get() {
+            Some(Interruption::Transfer)
+        } else {
+            self.control.is_suspended.get().then_some(Interruption::Replacement)
+        }
     }
 }
 
@@ -380,8 +406,7 @@ impl Drop for SnapshotGuard<'_> {
     }
 }
 
-/// Writes a snapshot of the current state of `tree`, yielding to other tasks as it goes. Returns its header, or `None`
-/// if it was abandoned.
+/// Writes a snapshot of the current state of `tree`, yielding to other tasks as it goes.
 ///
 /// # Errors
 /// See [`WriteError`]. The tree's snapshot is cancelled.
@@ -390,7 +415,7 @@ pub async fn write<D: Disk>(
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
     guard: &SnapshotGuard<'_>,
-) -> Result<Option<SnapshotHead>, WriteError> {
+) -> Result<Outcome, WriteError> {
     guard.control.log_growth.set(LogGrowth::default());
     guard.control.thresholds.set(None);
     let space = &guard.control.space;
@@ -401,17 +426,10 @@ pub async fn write<D: Disk>(
     space.written_bytes.set(0);
     space.failed_at.set(result.is_err().then(runtime::now));
 
-    if let Ok(Outcome::Complete) = result {
-        return Ok(Some(head));
+    if !matches!(result, Ok(Outcome::Complete(_))) {
+        tree.borrow_mut().cancel_snapshot();
     }
-    tree.borrow_mut().cancel_snapshot();
-    result.map(|_| None)
-}
-
-/// How the writing of a snapshot has ended, if not with an error.
-enum Outcome {
-    Complete,
-    Abandoned,
+    result
 }
 
 /// Writes the file of the tree's running snapshot. An incomplete file is discarded.
@@ -425,10 +443,10 @@ async fn write_body<D: Disk>(
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
     let result = write_items(&disk, &mut writer, tree, head, guard).await;
     match result {
-        Ok(Outcome::Complete) => {
+        Ok(Outcome::Complete(_)) => {
             writer.finish(&metadata(head)).await?;
         }
-        Ok(Outcome::Abandoned) | Err(_) => writer.abandon().await,
+        Ok(Outcome::Abandoned(_)) | Err(_) => writer.abandon().await,
     }
     result
 }
@@ -445,8 +463,8 @@ async fn write_items<D: Disk>(
     let mut bytes_since_pause = 0;
     let mut written = 0;
     loop {
-        if guard.is_abandoned() {
-            return Ok(Outcome::Abandoned);
+        if let Some(interruption) = guard.interruption() {
+            return Ok(Outcome::Abandoned(interruption));
         }
 
         let must_hurry = guard.must_hurry(&tree.borrow(), written);
@@ -477,11 +495,11 @@ async fn write_items<D: Disk>(
 
     encoder.end();
     writer.write(encoder.bytes()).await?;
-    if guard.wait_for_log(head.zxid).await {
-        Ok(Outcome::Complete)
-    } else {
-        Ok(Outcome::Abandoned)
-    }
+    guard.wait_for_log(head.zxid).await;
+    Ok(match guard.interruption() {
+        Some(interruption) => Outcome::Abandoned(interruption),
+        None => Outcome::Complete(*head),
+    })
 }
 
 /// Removes all but the newest `kept` snapshots in `dir`, and tells the log to purge what only they needed.

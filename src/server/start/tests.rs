@@ -7,6 +7,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use futures_lite::future;
+use runtime::{Driver, Executor};
 use tuning::{Machine, PlanOptions};
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Catches up learners that are far behind, with entries from the log on disk or with a snapshot.
 //!
 //! A snapshot is sent as a SNAP packet, then the tree in pieces as the link accepts them, then the signature. Zab
-//! decides what each learner gets.
+//! decides what each learner gets. The pieces for a slow learner can take a detour through the disk ([`spool`]).
 //!
 //! Invariant: only one snapshot is sent at a time, because a tree supports only one traversal at a time. Voters go
 //! first.
@@ -10,8 +10,6 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 use codec::quorum::PeerPacket;
-use codec::snapshot::Encoder;
-use data_dir::snapshot;
 use ids::{Millis, Zxid};
 use tree::snapshot::SnapshotHead;
 use zab::message::{LinkId, Packet};
@@ -23,11 +21,9 @@ use crate::replica::database::Database;
 use crate::replica::log_port::LogPort;
 use crate::replica::member::Member;
 use crate::replica::member::connections::QuorumConnections;
+use crate::replica::snapshots::spool::{self, Spool, Spooled};
+use crate::replica::snapshots::traversal::{Piece, Traversal};
 
-/// The number of nodes encoded between checks of the piece's length.
-const SLICE_NODES: usize = 8;
-/// The size of a snapshot piece. One piece is in flight at a time.
-const PIECE_BYTES: usize = 512 * 1024;
 /// How long a voter waits for the snapshot of a learner that does not vote. Most transfers end sooner.
 const VOTER_WAIT_MAX_MS: i64 = 10_000;
 
@@ -69,9 +65,19 @@ struct WaitingLearner {
 struct OutgoingSnapshot {
     link: LinkId,
     head: SnapshotHead,
-    encoder: Encoder,
+    source: Source,
+    /// Whether the link has sent all pieces so far, and waits for the spool.
+    is_link_idle: bool,
     /// When the transfer last made progress, by the protocol's clock.
     progress_at: Millis,
+}
+
+/// Where the next piece of a snapshot comes from. A snapshot only moves forward through these.
+enum Source {
+    Tree(Traversal),
+    Spool(Spool),
+    /// The tree again, for what the spool has not taken.
+    Rest(Traversal),
 }
 
 #[derive(Clone, Copy)]
@@ -126,12 +132,12 @@ impl LearnerTransfers {
     }
 
     /// Starts the next snapshot, unless one is being sent or written to disk. The snapshot writer is asked to stop, so
-    /// a later tick succeeds.
+    /// a later tick succeeds. A snapshot that is being sent is spooled if necessary, or continued from its spool.
     pub fn begin_next(&mut self, member: &mut Member, db: &Database) -> Progress {
         self.waiting
             .retain(|learner| member.connections.socket_of(learner.link).is_some());
-        if self.snapshot.is_some() {
-            return Progress::Pending;
+        if let Some(snapshot) = self.snapshot.take() {
+            return self.continue_snapshot(snapshot, member, db);
         }
         let first_voter = self.waiting.iter().position(|learner| is_voter(member, learner.link));
         let next = first_voter.unwrap_or(0);
@@ -152,7 +158,8 @@ impl LearnerTransfers {
         let snapshot = OutgoingSnapshot {
             link,
             head,
-            encoder: Encoder::new(head.sessions),
+            source: Source::Tree(Traversal::new(&head)),
+            is_link_idle: true,
             progress_at: member.clock(),
         };
         self.send_piece(snapshot, member, db)
@@ -233,42 +240,71 @@ impl LearnerTransfers {
         Progress::LogSent { link, last }
     }
 
-    /// Encodes and queues the next piece of a snapshot, or its end.
+    /// Begins to spool a snapshot whose learner is too slow, and sends a piece for which the link waits.
+    fn continue_snapshot(&mut self, mut outgoing: OutgoingSnapshot, member: &mut Member, db: &Database) -> Progress {
+        outgoing.source = match outgoing.source {
+            Source::Tree(traversal) if spool::is_needed(&db.tree().borrow()) => {
+                tracing::info!("a learner receives its snapshot slowly: moving the rest of it to temporary files");
+                Source::Spool(db.snapshots().spooler.begin(traversal))
+            }
+            source => source,
+        };
+        if outgoing.is_link_idle {
+            return self.send_piece(outgoing, member, db);
+        }
+        self.snapshot = Some(outgoing);
+        Progress::Pending
+    }
+
+    /// Queues the next piece of a snapshot, or its end, unless the spool is still reading it.
     fn send_piece(&mut self, mut outgoing: OutgoingSnapshot, member: &mut Member, db: &Database) -> Progress {
         assert!(
             self.snapshot.is_none() && db.snapshots().is_lent(),
             "a tree supports one traversal at a time"
         );
         let OutgoingSnapshot { link, head, .. } = outgoing;
-        let encoder = &mut outgoing.encoder;
-        loop {
-            let step = db
-                .tree()
-                .borrow_mut()
-                .snapshot_step(SLICE_NODES, |item| snapshot::encode(item, encoder));
-            if step.is_corrupt {
-                return Progress::CorruptTree;
+        let piece = match &mut outgoing.source {
+            Source::Tree(traversal) | Source::Rest(traversal) => {
+                let piece = match traversal.piece(&mut db.tree().borrow_mut()) {
+                    Piece::Inner(bytes) => Bytes::copy_from_slice(bytes),
+                    Piece::Last(bytes) => return send_last_piece(link, &head, bytes, member),
+                    Piece::CorruptTree => return Progress::CorruptTree,
+                };
+                traversal.discard_piece();
+                piece
             }
-            if step.done {
-                break;
-            }
+            Source::Spool(spool) => match spool.take() {
+                Some(Spooled::Piece(piece)) => piece,
+                Some(Spooled::Rest(traversal)) => {
+                    outgoing.source = Source::Rest(traversal);
+                    return self.send_piece(outgoing, member, db);
+                }
+                Some(Spooled::CorruptTree) => return Progress::CorruptTree,
+                Some(Spooled::Unreadable(error)) => {
+                    tracing::warn!("cannot read a part of a learner's snapshot back: {error}; it must reconnect");
+                    db.tree().borrow_mut().cancel_snapshot();
+                    return Progress::Failed(link, CloseReason::SyncFailed);
+                }
+                None => {
+                    outgoing.is_link_idle = true;
+                    self.snapshot = Some(outgoing);
+                    return Progress::Pending;
+                }
+            },
+        };
 
-            if encoder.bytes().len() >= runtime::work::slice_len(PIECE_BYTES) {
-                let piece = Bytes::copy_from_slice(encoder.bytes());
-                member.connections.send_raw(link, piece);
-                encoder.clear();
-                self.snapshot = Some(outgoing);
-                return Progress::PieceSent(link);
-            }
-        }
-
-        encoder.end();
-        encoder.sign();
-        let last_piece = Bytes::copy_from_slice(encoder.bytes());
-        member.connections.send_raw(link, last_piece);
-        tracing::info!(zxid = %head.zxid, znodes = head.nodes, "a snapshot was sent to a learner");
-        Progress::SnapshotSent { link, zxid: head.zxid }
+        member.connections.send_raw(link, piece);
+        outgoing.is_link_idle = false;
+        self.snapshot = Some(outgoing);
+        Progress::PieceSent(link)
     }
+}
+
+/// Queues the piece that ends the snapshot `head`.
+fn send_last_piece(link: LinkId, head: &SnapshotHead, piece: &[u8], member: &mut Member) -> Progress {
+    member.connections.send_raw(link, Bytes::copy_from_slice(piece));
+    tracing::info!(zxid = %head.zxid, znodes = head.nodes, "a snapshot was sent to a learner");
+    Progress::SnapshotSent { link, zxid: head.zxid }
 }
 
 /// Returns whether the learner on `link` can count toward a quorum.
