@@ -329,11 +329,23 @@ fn storage(settings: &mut Settings) -> Storage {
         },
         retention: Retention {
             snapshots: settings.u32("autopurge.snapRetainCount"),
-            purge: match settings.int_if_set("autopurge.purgeInterval") {
-                None => Purge::EverySnapshot,
-                Some(0) => Purge::Never,
-                Some(hours) => Purge::Hours(hours),
-            },
+            purge: purge(settings),
         },
+    }
+}
+
+/// Returns when old files are purged. ZooKeeper's users often switch that off because a job does it, so this warns.
+fn purge(settings: &mut Settings) -> Purge {
+    match settings.int_if_set("autopurge.purgeInterval") {
+        None => Purge::EverySnapshot,
+        Some(0) => {
+            settings.warning(
+                "autopurge.purgeInterval",
+                "purging is off, so the disk will fill up: zkCleanup.sh and PurgeTxnLog exit with 0, but remove none \
+                 of Ringkeeper's files; remove this setting, and disable any such job",
+            );
+            Purge::Never
+        }
+        Some(hours) => Purge::Hours(hours),
     }
 }

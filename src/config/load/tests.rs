@@ -159,6 +159,16 @@ fn purging_is_on_unless_it_is_switched_off() {
 }
 
 #[test]
+fn switching_purging_off_warns_that_zookeepers_cleanup_script_removes_nothing() {
+    let warnings = minimal_with("autopurge.purgeInterval=0").warnings(&[]);
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].starts_with("zoo.cfg:3: autopurge.purgeInterval: purging is off"));
+    assert!(warnings[0].contains("zkCleanup.sh"));
+
+    assert_eq!(minimal_with("autopurge.purgeInterval=1").warnings(&[]), NO_WARNINGS);
+}
+
+#[test]
 fn the_sample_file_of_zookeeper_is_read() {
     let folder = ConfigDir::new("");
     // Avoid the sample's own dataDir, where the host may have real data.

@@ -32,11 +32,6 @@ fn invalid_values_fall_back_as_in_zookeeper() {
              (transactions)",
         ),
         (
-            "autopurge.purgeInterval=-1",
-            "autopurge.purgeInterval: found \"-1\"; using 0; allowed: a whole number from 0 to 2147483647 (hours; 0 \
-             disables purging)",
-        ),
-        (
             "enforceQuota=yes",
             "enforceQuota: found \"yes\"; using false; allowed: true or false",
         ),
@@ -54,6 +49,18 @@ fn invalid_values_fall_back_as_in_zookeeper() {
     for (line, expected) in cases {
         assert_eq!(warning(line), expected);
     }
+}
+
+#[test]
+fn a_negative_purge_interval_is_reported_together_with_its_effect() {
+    let warnings = minimal_with("autopurge.purgeInterval=-1").warnings(&[]);
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert_eq!(
+        warnings[0],
+        "zoo.cfg:3: autopurge.purgeInterval: found \"-1\"; using 0; allowed: a whole number from 0 to 2147483647 \
+         (hours; 0 disables purging)"
+    );
+    assert!(warnings[1].contains("purging is off"), "{warnings:?}");
 }
 
 #[test]
