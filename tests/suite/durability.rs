@@ -1,5 +1,6 @@
 //! A server's own files: acknowledged writes survive crashes, upgrades, full or failing disks, and damage.
 
+mod cleanup_jobs;
 mod damaged_pages;
 mod directories;
 mod disk_space;

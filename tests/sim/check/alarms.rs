@@ -19,8 +19,13 @@ const MISTAKES: [&str; 6] = [
 ];
 /// A part of the error with which the scrubber reports a damaged file.
 pub const SCRUBBER_FINDING: &str = "the scrubber found";
-/// Parts of the errors that report damaged files.
-const DAMAGE: [&str; 2] = [SCRUBBER_FINDING, "falling back to the previous snapshot"];
+/// Parts of the errors that report damaged or removed files.
+const DAMAGE: [&str; 4] = [
+    SCRUBBER_FINDING,
+    "falling back to the previous snapshot",
+    "was removed or replaced",
+    "cannot be copied back",
+];
 /// Parts of the errors that report a failed operation of the disk.
 const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rejected"];
 
