@@ -105,6 +105,7 @@ fn session_fields(session: &ConnSessionStatus) -> Value {
         "session_timeout": session.timeout_ms,
         "last_cxid": session.last_cxid.unwrap_or(-1),
         "last_zxid": session.last_zxid,
+        "last_zxid_str": session.last_zxid.to_string(),
         "last_response_time": session.last_response_ms,
         "last_latency": session.last_latency_ms,
         "min_latency": latency.min_ms,
@@ -184,7 +185,12 @@ pub(super) fn hash(_: &AdminState, report: &StatusReport) -> Fields {
 }
 
 fn digest_json((zxid, digest): &(Zxid, u64)) -> Value {
-    json!({ "zxid": zxid.to_wire(), "digest": digest.cast_signed(), "digest_version": DIGEST_VERSION })
+    json!({
+        "zxid": zxid.to_wire(),
+        "zxid_str": zxid.to_wire().to_string(),
+        "digest": digest.cast_signed(),
+        "digest_version": DIGEST_VERSION,
+    })
 }
 
 /// Returns the text of a standalone server's configuration file, or null on a member.
@@ -274,7 +280,10 @@ pub(super) fn observers(_: &AdminState, report: &StatusReport) -> Fields {
     let observers: Vec<&LearnerStatus> = all
         .filter(|member| member.is_observer && member.state != MemberState::Down)
         .collect();
-    let to_json = |member: &&LearnerStatus| json!({ "sid": member.sid.to_u64(), "last_zxid": member.last.to_wire() });
+    let to_json = |member: &&LearnerStatus| {
+        let zxid = member.last.to_wire();
+        json!({ "sid": member.sid.to_u64(), "last_zxid": zxid, "last_zxid_str": zxid.to_string() })
+    };
     Ok(json!({
         "synced_observers": observers.iter().filter(|member| member.is_serving).count(),
         "observers": observers.iter().map(to_json).collect::<Vec<_>>(),
@@ -314,6 +323,7 @@ pub(super) fn server_stats(admin: &AdminState, report: &StatusReport) -> Fields 
             "log_dir_size": directory_bytes(&paths.log_base),
             "provider_null": false,
             "last_processed_zxid": zxid.to_wire(),
+            "last_processed_zxid_str": zxid.to_wire().to_string(),
             "server_state": mode,
             "outstanding_requests": outstanding,
             "avg_latency": average(latency),

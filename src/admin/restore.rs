@@ -124,7 +124,8 @@ pub(super) async fn answer(
             // `AdminState` owns the sender, so this cannot fail.
             let _ = stopped.wait_for(|has_stopped| *has_stopped).await;
             *pending_reply.lock().unwrap_or_else(PoisonError::into_inner) = Some(stopped);
-            commands::success(COMMAND, json!({ "last_zxid": zxid.to_wire() })).with_header("connection", "close")
+            let fields = json!({ "last_zxid": zxid.to_wire(), "last_zxid_str": zxid.to_wire().to_string() });
+            commands::success(COMMAND, fields).with_header("connection", "close")
         }
         Err(error) => {
             if let Some(counter) = error.counter() {

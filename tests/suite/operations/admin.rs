@@ -218,6 +218,9 @@ fn assert_restore_replaces_tree(server: &Server, admin: SocketAddr) {
     let body: Value = serde_json::from_str(&body).expect("JSON");
     assert_eq!(status, 200, "{kind}: {body}");
     assert!(body["last_zxid"].is_number(), "{kind}: {body}");
+    if matches!(kind, Kind::Ringkeeper(_)) {
+        assert_eq!(body["last_zxid_str"], body["last_zxid"].to_string());
+    }
     assert!(body["error"].is_null(), "{kind}: {body}");
 
     until("the old state is gone", || {
