@@ -270,17 +270,9 @@ impl Lifetime {
     /// Returns whether a leader may regard the session as expired, even if no transaction has closed it yet.
     pub fn may_have_expired(&self, facts: Facts<'_>) -> bool {
         let now = facts.now;
-        let may_wait_for_log = match facts.healthy_since() {
-            Some(since) => now < since + self.longest_timeout(),
-            None => true,
-        };
-        let is_old = match self.opened_at {
-            Some(opened_at) => now + self.tolerance(facts) >= opened_at + self.shortest_timeout(),
-            None => true,
-        };
         // If many sessions expire together, the leader proposes their closes in several turns.
         let may_await_close = self.may_have_timed_out_at(now, facts);
-        self.may_have_ended_at(now, facts) || may_await_close || (may_wait_for_log && is_old)
+        self.may_have_ended_at(now, facts) || may_await_close
     }
 
     /// Returns whether the session may end before its timeout.
@@ -441,4 +433,38 @@ fn follows_pause(contact: &Contact, facts: Facts<'_>) -> bool {
 fn report_time(facts: Facts<'_>) -> Micros {
     let rules = facts.rules;
     rules.timing.heartbeat + PROCESSING_TIME + rules.round_trips(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::roles::Roles;
+    use crate::check::rules::Rules;
+
+    #[test]
+    fn an_election_does_not_explain_the_expiry_of_an_active_session() {
+        let timeout = 2 * SECOND;
+        let active_at = 5 * timeout;
+        let mut lifetime = Lifetime {
+            opened_at: Some(0),
+            ..Lifetime::default()
+        };
+        lifetime.on_requested(timeout);
+        lifetime.on_contact(Contact {
+            sent_at: active_at,
+            answered_at: active_at,
+            server: Some(0),
+            has_reached_leader: true,
+        });
+
+        let rules = Rules {
+            servers: 3,
+            ..Rules::default()
+        };
+        let history = History::default();
+        let without_leader = Roles::new(rules.servers);
+        let at = |now| Facts::new(now, &rules, &history, &without_leader);
+        assert!(!lifetime.may_have_expired(at(active_at + timeout / 2)));
+        assert!(lifetime.may_have_expired(at(active_at + timeout)));
+    }
 }
