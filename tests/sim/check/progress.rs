@@ -76,6 +76,10 @@ pub struct Progress {
     /// A member that could have led, at the last check during [`STEADY`]. Later the faults are over, and a new leader
     /// may already have changed the members' histories.
     candidate: Option<NodeId>,
+    /// The last member that won an election before [`BEGUN_BY`], and all that have won one since.
+    winners: NodeSet,
+    /// Whether one of those needed a member that cannot follow, at the last check during [`STEADY`].
+    has_dependent_winner: bool,
     /// When the first transaction after [`BEGUN_BY`] was proposed, and by which leader.
     first_write: Option<(Micros, NodeId)>,
     /// Whether the end of [`STEADY`] has been checked.
@@ -116,6 +120,14 @@ impl Progress {
         }
     }
 
+    /// Records that `member` has won an election.
+    pub fn on_win(&mut self, now: Micros, member: NodeId) {
+        if now < BEGUN_BY {
+            self.winners = 0;
+        }
+        self.winners |= only(member);
+    }
+
     /// Checks at the end of [`STEADY`] that one leader has served throughout, and so has every healthy member that can
     /// reach it.
     ///
@@ -128,6 +140,8 @@ impl Progress {
         }
         if facts.now < STEADY.end {
             self.candidate = (0..rules.servers).find(|member| can_lead(*member, facts, quorums));
+            let mut winners = (0..rules.servers).filter(|member| contains(self.winners, *member));
+            self.has_dependent_winner = winners.any(|winner| needs_faulty_voter(winner, rules, quorums));
             return Ok(());
         }
 
@@ -139,7 +153,7 @@ impl Progress {
         let Some(candidate) = self.candidate else {
             return Ok(());
         };
-        if hits_known_limitation(rules) {
+        if self.has_dependent_winner {
             return Ok(());
         }
         let start = self.steady_start(facts);
@@ -273,19 +287,18 @@ fn steady_quorum(start: Micros, facts: Facts<'_>) -> Option<(NodeId, NodeSet)> {
     is_quorum.then_some((leader, serving))
 }
 
-/// Returns whether the run has a combination of faults in which the ensemble may not make progress: links are cut while
-/// some member can vote but cannot follow. The winner of the election may then keep relying on that member.
-/// `docs/reference/ensembles.md` documents this limitation.
-fn hits_known_limitation(rules: &Rules) -> bool {
-    let only_votes = |planned: &PlannedFault| match planned.fault {
-        Fault::Crash { .. } => planned.end < STEADY.end,
-        Fault::SlowDisk { .. } | Fault::Stall { role: "log", .. } => true,
-        _ => false,
+/// Returns whether `winner` is healthy, but reaches a quorum only with a member that can vote and cannot follow. The
+/// ensemble may keep electing such a winner. `docs/reference/ensembles.md` documents this limitation.
+fn needs_faulty_voter(winner: NodeId, rules: &Rules, quorums: &Quorums) -> bool {
+    let faulty_voter = |planned: &PlannedFault| match planned.fault {
+        Fault::Crash { node, .. } if planned.end < STEADY.end => Some(node),
+        Fault::SlowDisk { node, .. } | Fault::Stall { node, role: "log" } => Some(node),
+        _ => None,
     };
-    let has_cuts = rules
-        .plan
-        .has(|fault| matches!(fault, Fault::OneWay { .. } | Fault::Partition { .. }));
-    has_cuts && rules.plan.faults.iter().any(only_votes)
+    let faulty_voters = set_of(rules.plan.faults.iter().filter_map(faulty_voter));
+    let reached = reached_by(winner, rules);
+    let followers = reached & with_data(rules, quorums);
+    faulty_voters != 0 && !rules.members.has_quorum(followers) && rules.members.has_quorum(reached | faulty_voters)
 }
 
 /// Returns the healthy members whose links to `member` work in both directions. The set is empty if `member` has a
