@@ -295,10 +295,15 @@ impl<D: Disk> Log<D> {
     /// # Cancel safety
     /// Not cancel safe: dropping the future before it completes closes the log, as an error does.
     pub async fn sync(&self) -> Result<u64, SyncError> {
-        self.sync_by(Wait::Async).await
+        let durable_seq = self.sync_by(Wait::Async).await?;
+        if self.needs_free_space() {
+            self.check_free_space_async().await;
+        }
+        Ok(durable_seq)
     }
 
-    /// Like [`sync`](Log::sync), but `wait` selects whether the thread blocks.
+    /// Like [`sync`](Log::sync), but `wait` selects whether the thread blocks. With [`Wait::Async`], the caller checks
+    /// the free space if the log [needs it](Log::needs_free_space), and can acknowledge the records first.
     ///
     /// # Errors
     /// As `sync`.
@@ -375,6 +380,12 @@ impl<D: Disk> Log<D> {
     /// Returns whether the disk was low on free space at the last [check](Log::check_free_space).
     pub fn is_low_on_space(&self) -> bool {
         self.is_low_on_space.get()
+    }
+
+    /// Returns whether the log needs free space beyond its allocated segments. Each sync may then use some of it, so it
+    /// must be checked again for [`has_room`](Log::has_room) to turn false in time.
+    pub fn needs_free_space(&self) -> bool {
+        self.free_bytes_wanted.get() > 0
     }
 
     /// Returns the free bytes below which the disk [is low on space](Log::is_low_on_space).
@@ -463,9 +474,7 @@ impl<D: Disk> Log<D> {
             Err(source) => return Err(self.fail("write and sync", end.index, source)),
         }
 
-        // On this disk the log needs free space beyond its allocated segments, and this write may have used some of it.
-        // Check again, so that `has_room` turns false in time.
-        if self.free_bytes_wanted.get() > 0 {
+        if wait == Wait::Blocking && self.needs_free_space() {
             self.check_free_space();
         }
         Ok(())

@@ -3,12 +3,10 @@
 //!
 //! These operations use plain system calls instead:
 //!
-//! - Buffered writes to a file whose syncs are fast. A worker thread costs more than the copy into the page cache. Such
-//!   a write may occasionally wait for the journal.
+//! - Stores into the map of [`Strategy::Mapped`].
 //! - Writes and syncs with [`Wait::Blocking`], which is used when no other task would be delayed. A worker thread and
 //!   its two wake-ups cost a third of a sync.
-//! - `map`, `free` and the other methods that are not async. A server that is serving uses the async ones, except that
-//!   a log whose space cannot be allocated in advance checks the free space after each batch.
+//! - `map`, `free` and the other methods that are not async. A server that is serving uses the async ones.
 //!
 //! There are fallbacks for file systems that lack a feature:
 //!
@@ -112,7 +110,7 @@ impl Disk for OsDisk {
             opened = open_file(path, open, strategy).await;
         }
         let (file, lock) = opened?;
-        OsFile::new(file, lock, path, strategy, self.clone())
+        Ok(OsFile::new(file, lock, path, strategy, self.clone()))
     }
 
     fn free(&self, dir: &Path) -> Option<FreeSpace> {

@@ -1,32 +1,26 @@
 //! File operations that suspend only the calling task.
 //!
-//! Writes and syncs go through io_uring where the driver can submit them. Everything else is an ordinary system call on
-//! one of the executor's file threads. Operations run in parallel, so that a sync of the log does not wait behind a
-//! snapshot. Reads, of which there may be one for each learner, queue for threads of their own.
+//! Each is an ordinary system call on one of the executor's file threads. Only [`File::write_at`] uses a worker of
+//! io_uring instead, where the driver has one. Operations run in parallel, so that a sync of the log does not wait
+//! behind a snapshot. Reads, of which there may be one for each learner, queue for threads of their own.
 //!
 //! Invariant: an operation returns only after the kernel has completed it, with the kernel's result. Only a write that
 //! io_uring has cancelled is retried, and never a sync.
 //!
 //! If its future is dropped, an operation either does not start or runs to its end in the background.
 
-mod worker;
-
-use std::cell::{OnceCell, RefCell};
-use std::ops::Range;
-use std::os::fd::OwnedFd;
+use std::cell::Cell;
+use std::ops::{Deref, Range};
 use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::{fs, io};
 
-use glommio::io::BufferedFile;
 use rustix::io::Errno;
 
 use crate::blocking::ThreadPool;
 use crate::environment;
 use crate::event_loop::EventLoop;
-use crate::glommio_driver::into_io_error;
-use crate::sys::glommio_fd::adopt;
 
 /// The most file threads of one executor. A server has about five tasks that use them.
 const THREADS_MAX: usize = 16;
@@ -37,17 +31,22 @@ const READ_THREADS_MAX: usize = 4;
 thread_local! {
     static THREADS: Rc<ThreadPool> = Rc::new(ThreadPool::persistent("files", THREADS_MAX));
     static READ_THREADS: Rc<ThreadPool> = Rc::new(ThreadPool::persistent("file-reads", READ_THREADS_MAX));
+    /// Whether the kernel has cancelled a write, because it could not start a worker for this executor's ring.
+    static LACKS_RING_WORKER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// An open file. It must stay on one executor.
+/// An open file.
 #[derive(Debug)]
 pub struct File {
-    file: Arc<fs::File>,
-    /// A second descriptor of the same open file, because glommio syncs only files that it owns.
-    duplicate: RefCell<Option<OwnedFd>>,
-    /// glommio's handle to the file, which takes over `duplicate`. The handle is created only once an io_uring worker
-    /// exists, because glommio may need that worker to close the handle.
-    for_glommio: OnceCell<BufferedFile>,
+    file: DroppedOnThread<Arc<fs::File>>,
+}
+
+/// A value that is dropped on a file thread, because it closes a file. Closing waits for the server of a network file
+/// system, and for the journal if the file has been removed.
+#[derive(Debug)]
+pub struct DroppedOnThread<T: Send + 'static> {
+    /// `None` only once it has been taken for the drop.
+    value: Option<T>,
 }
 
 /// Runs a blocking file system call on a file thread.
@@ -85,22 +84,11 @@ pub async fn unblock_read<T: Send + 'static>(call: impl FnOnce() -> io::Result<T
 }
 
 impl File {
-    /// Binds an open file to the current executor.
-    ///
-    /// # Errors
-    /// The process is out of file descriptors.
-    pub fn new(file: fs::File) -> io::Result<File> {
-        let is_on_glommio = EventLoop::current().is_none();
-        let duplicate = if is_on_glommio {
-            Some(file.try_clone()?.into())
-        } else {
-            None
-        };
-        Ok(File {
-            file: Arc::new(file),
-            duplicate: RefCell::new(duplicate),
-            for_glommio: OnceCell::new(),
-        })
+    /// Takes ownership of an open file.
+    pub fn new(file: fs::File) -> File {
+        File {
+            file: DroppedOnThread::new(Arc::new(file)),
+        }
     }
 
     /// Returns the file, for calls that may block the executor's thread.
@@ -127,7 +115,7 @@ impl File {
     /// If `range` is out of bounds.
     pub async fn write_at(&self, buffer: Vec<u8>, range: Range<usize>, offset: u64) -> (Vec<u8>, io::Result<usize>) {
         let ring = match EventLoop::current_ring() {
-            Some(ring) if !worker::is_missing() => ring,
+            Some(ring) if !LACKS_RING_WORKER.get() => ring,
             _ => return self.write_on_thread(buffer, range, offset).await,
         };
 
@@ -138,15 +126,14 @@ impl File {
             // A retry is safe: the cancelled request has ended, and the retry writes all bytes again. Its result
             // therefore does not depend on what the cancelled request did.
             (buffer, Err(error)) if Errno::from_io_error(&error) == Some(Errno::CANCELED) => {
-                worker::set_missing();
+                stop_using_ring();
                 self.write_on_thread(buffer, range, offset).await
             }
             completed => completed,
         }
     }
 
-    /// Like [`write_at`](File::write_at), but always on a file thread. A write through io_uring would update the file's
-    /// timestamps on the executor's thread.
+    /// Like [`write_at`](File::write_at), but always on a file thread.
     ///
     /// # Panics
     /// If `range` is out of bounds.
@@ -169,48 +156,62 @@ impl File {
     /// # Errors
     /// The state of all bytes written since the last successful sync is unknown, even after another sync.
     pub async fn sync_data(&self) -> io::Result<()> {
-        let ring = EventLoop::current_ring();
-        let is_on_glommio = EventLoop::current().is_none();
-        let uses_io_uring = ring.is_some() || is_on_glommio;
-        let has_worker = uses_io_uring && worker::start().await;
-        if !has_worker {
-            return self.unblock(fs::File::sync_data).await;
-        }
-
-        let Some(ring) = ring else {
-            return self.ensure_glommio_file().fdatasync().await.map_err(into_io_error);
-        };
-        let completion = ring.borrow_mut().sync_data(Arc::clone(&self.file));
-        let (_, synced) = completion.await.expect("the ring outlives its tasks");
-        synced.map(drop)
+        self.unblock(fs::File::sync_data).await
     }
 
-    /// Returns glommio's handle to the file. The first call creates it from the duplicate descriptor.
-    fn ensure_glommio_file(&self) -> &BufferedFile {
-        self.for_glommio.get_or_init(|| {
-            let duplicate = self.duplicate.take().expect("the file was bound to glommio");
-            adopt(duplicate)
-        })
-    }
-
-    /// Closes the file on a file thread, because closing waits for the server of a network file system. Errors of
-    /// earlier writes are reported by a sync, not by this.
+    /// Closes the file, and waits until that is done. Errors of earlier writes are reported by a sync, not by this.
     ///
     /// # Errors
     /// No thread can be started. The file is closed anyway.
     pub async fn close(self) -> io::Result<()> {
-        let File {
-            file,
-            duplicate,
-            for_glommio,
-        } = self;
-        if let Some(copy) = for_glommio.into_inner() {
-            copy.close().await.map_err(into_io_error)?;
-        }
+        self.file.drop_and_wait().await
+    }
+}
+
+impl<T: Send + 'static> DroppedOnThread<T> {
+    /// Wraps a value.
+    pub fn new(value: T) -> DroppedOnThread<T> {
+        DroppedOnThread { value: Some(value) }
+    }
+
+    /// Drops the value, and waits until that is done.
+    ///
+    /// # Errors
+    /// No thread can be started. The value is dropped anyway.
+    pub async fn drop_and_wait(mut self) -> io::Result<()> {
+        let value = self.value.take();
         unblock(move || {
-            drop((file, duplicate));
+            drop(value);
             Ok(())
         })
         .await
+    }
+}
+
+impl<T: Send + 'static> Deref for DroppedOnThread<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.value.as_ref().expect("it has not been dropped")
+    }
+}
+
+impl<T: Send + 'static> Drop for DroppedOnThread<T> {
+    fn drop(&mut self) {
+        if let Some(value) = self.value.take() {
+            // If this thread is exiting or no file thread can be started, the value is dropped here, with the call.
+            drop(THREADS.try_with(|threads| threads.spawn(move || drop(value))));
+        }
+    }
+}
+
+/// Records a cancelled write. The ring is not tried again, because the kernel takes about 30 ms to give up each time.
+fn stop_using_ring() {
+    let was_known = LACKS_RING_WORKER.replace(true);
+    if !was_known {
+        tracing::warn!(
+            "the kernel cannot start an io_uring worker, so ordinary threads write files until the next restart; \
+             check the limit on processes (pids.max, TasksMax or ulimit -u)"
+        );
     }
 }

@@ -164,7 +164,7 @@ pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dum
     };
 
     if let Some(ends) = log {
-        let is_dedicated = loaded.is_none();
+        let is_dedicated = loaded.is_none() && link.is_none();
         executor.start_log(ends, is_dedicated).await?;
     }
 
@@ -205,7 +205,7 @@ struct LogRole<D: Disk> {
 impl<H: Host> ExecutorState<H> {
     /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks.
     ///
-    /// `is_dedicated` is set if this executor has neither the replica nor a frontend.
+    /// `is_dedicated` is set if this executor has no other role.
     async fn start_log(&mut self, ends: LogEnds, is_dedicated: bool) -> Result<(), RunError> {
         let config = &self.context.config;
         let disk = H::disk();
@@ -331,23 +331,28 @@ impl<H: Host> ExecutorState<H> {
 
     /// Chooses how the log is written.
     ///
-    /// If a member's log shares its executor with other roles, `DirectDsync` is preferred, because it needs no worker
-    /// thread and does not block the executor on a slow disk. A failed `DirectDsync` write cannot be retried. That
-    /// strategy is therefore the default only on file systems that overwrite in place, where a full disk cannot make
-    /// the write fail.
+    /// If a member's log shares its executor with other roles, `DirectDsync` is preferred, because it takes the least
+    /// CPU time. A failed `DirectDsync` write cannot be retried. That strategy is therefore the default only on file
+    /// systems that overwrite in place, where a full disk cannot make the write fail.
+    ///
+    /// A member never stores into a map. A store waits for a frozen file system, and before Linux 6.6 it meanwhile keeps
+    /// every other thread from allocating memory.
     fn write_strategy(&self, is_dedicated: bool) -> Strategy {
         let is_shared = self.context.has_peers && !is_dedicated;
         match self.context.config.local.storage.strategy {
             LogStrategy::Auto if is_shared && H::disk().overwrites_in_place(&self.paths.log_base) => {
                 Strategy::DirectDsync
             }
+            LogStrategy::Mapped if self.context.has_peers => Strategy::Buffered,
             configured => recovery::strategy(configured),
         }
     }
 
-    /// Chooses how to wait for an fsync. By default, an executor that runs only the log blocks its thread.
+    /// Chooses how to wait for an fsync. By default, an executor that runs only the log blocks its thread. A member
+    /// never blocks its other roles.
     fn wait_rule(&self, is_dedicated: bool) -> WaitRule {
         match self.context.config.local.storage.strategy {
+            _ if self.context.has_peers && !is_dedicated => WaitRule::Always(Wait::Async),
             LogStrategy::Blocking => WaitRule::Always(Wait::Blocking),
             LogStrategy::Auto | LogStrategy::Direct | LogStrategy::DirectDsync if is_dedicated => {
                 WaitRule::Always(Wait::Blocking)

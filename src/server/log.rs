@@ -131,6 +131,11 @@ where
                     "slow fsync of the log, which delays every write (see fsync.warningthresholdms)"
                 );
             }
+
+            if wait == Wait::Async && self.log.log().needs_free_space() {
+                self.log.log().check_free_space_async().await;
+                self.publish_room();
+            }
         }
     }
 

@@ -89,8 +89,8 @@ impl SegmentLock {
 }
 
 impl Drop for SegmentLock {
-    /// Releases the lock explicitly if no write is in flight. Closing the file would not be enough: a forked child may
-    /// share the open file, and glommio closes its own descriptor later or never.
+    /// Releases the lock explicitly if no write is in flight. Closing the file would not be enough, because a forked
+    /// child may share the open file.
     fn drop(&mut self) {
         if self.writes.get() == 0 {
             // If this fails, the kernel releases the lock when the file's last descriptor is closed.

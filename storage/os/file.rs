@@ -1,13 +1,16 @@
 //! An open file on the real disk, and its buffers. The file's [`Strategy`] decides how it is written and synced.
+//!
+//! Invariant: with [`Wait::Async`], the executor's thread neither writes nor syncs, and a durable write is one job for
+//! another thread. Only [`Strategy::Mapped`] stores on the executor's thread.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io, mem};
 
-use runtime::file::File;
+use runtime::file::{DroppedOnThread, File};
 use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 use rustix::io::Errno;
 
@@ -24,12 +27,6 @@ const SPARE_BUFFERS_MAX: usize = 2;
 /// would otherwise stay allocated on a quiet server.
 const SPARE_LEN_MAX_BYTES: usize = 4 << 20;
 
-/// The longest sync that counts as fast. A write can block its thread on the file system's journal, even through
-/// io_uring. A write therefore starts on the executor's thread only if the last sync was fast and began less than
-/// `FAST_SYNC_WINDOW` ago. Otherwise it runs on a file thread.
-const FAST_SYNC_MAX: Duration = Duration::from_millis(20);
-const FAST_SYNC_WINDOW: Duration = Duration::from_secs(1);
-
 /// The maximum number of retries of a write that fails with EAGAIN or EINTR. With `RETRY_DELAY` between them, they take
 /// about a second.
 const RETRIES_MAX: u32 = 100;
@@ -39,7 +36,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 pub struct OsFile {
     /// The lock that makes the next process wait for this file's writes. `None` if the file is not a segment, or could
     /// not be locked.
-    lock: Option<SegmentLock>,
+    lock: DroppedOnThread<Option<SegmentLock>>,
     file: File,
     path: PathBuf,
     strategy: Strategy,
@@ -50,9 +47,6 @@ pub struct OsFile {
     /// The buffers of completed writes, kept for reuse.
     spare: RefCell<Vec<Vec<u8>>>,
     disk: OsDisk,
-    /// When the last durable write began, if it took at most [`FAST_SYNC_MAX`]. `None` if it was slower, or if there
-    /// has been none.
-    last_fast_sync_at: Cell<Option<Instant>>,
 }
 
 /// A buffer to write from.
@@ -69,42 +63,43 @@ pub struct AlignedBuffer {
     aligned: Range<usize>,
 }
 
-/// How a write reaches the kernel.
-#[derive(Clone, Copy)]
-enum Route {
-    /// A system call on the executor's thread.
-    Inline,
-    /// A system call on a file thread.
-    Thread,
-    /// io_uring, if the driver writes through it.
-    Ring,
+/// Whether a write must be followed by a separate sync.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Then {
+    Return,
+    Sync,
+}
+
+/// The result of one attempt to write.
+struct Attempt {
+    /// The number of bytes written.
+    written: io::Result<usize>,
+    /// The result of the sync. There is one only after a complete write.
+    synced: io::Result<()>,
 }
 
 impl OsFile {
-    /// Binds a file that was opened for `strategy` to the current executor.
+    /// Wraps a file that was opened for `strategy`.
     pub(super) fn new(
         file: fs::File,
         lock: Option<SegmentLock>,
         path: &Path,
         strategy: Strategy,
         disk: OsDisk,
-    ) -> io::Result<OsFile> {
-        let file = File::new(file)?;
-        let path = path.to_owned();
-        Ok(OsFile {
-            lock,
-            file,
-            path,
+    ) -> OsFile {
+        OsFile {
+            lock: DroppedOnThread::new(lock),
+            file: File::new(file),
+            path: path.to_owned(),
             strategy,
             has_direct_flag: Cell::new(is_direct(strategy)),
             map: RefCell::default(),
             spare: RefCell::default(),
             disk,
-            last_fast_sync_at: Cell::new(None),
-        })
+        }
     }
 
-    /// Writes `memory[range]` at `offset`.
+    /// Writes `memory[range]` at `offset`. Returns the error of the write, or else the result of its sync.
     ///
     /// Retrying a write is safe, although retrying a sync is not. A retry writes all bytes again, and with O_DSYNC also
     /// syncs them again, so its result does not depend on any earlier attempt.
@@ -114,23 +109,28 @@ impl OsFile {
         range: Range<usize>,
         offset: u64,
         wait: Wait,
-    ) -> io::Result<()> {
+        then: Then,
+    ) -> io::Result<io::Result<()>> {
         if self.strategy == Strategy::Mapped {
-            return self.store(&memory[range], offset);
+            self.store(&memory[range], offset)?;
+            return Ok(match (then, wait) {
+                (Then::Return, _) => Ok(()),
+                (Then::Sync, Wait::Blocking) => self.file.as_std().sync_data(),
+                (Then::Sync, Wait::Async) => self.sync().await,
+            });
         }
 
-        let mut route = self.route(wait);
         let mut was_short = false;
         let mut retries = 0;
         loop {
             let was_direct = self.has_direct_flag.get();
-            let write = self.write_once(route, memory, range.clone(), offset);
-            let written = match &self.lock {
+            let write = self.write_once(memory, range.clone(), offset, wait, then);
+            let Attempt { written, synced } = match &*self.lock {
                 Some(lock) => lock.during(write).await,
                 None => write.await,
             };
             match written {
-                Ok(len) if len == range.len() => return Ok(()),
+                Ok(len) if len == range.len() => return Ok(synced),
                 // Retry the first short write, which a signal can cause. Treat a second one as a full disk.
                 Ok(_) if was_short => return Err(io::ErrorKind::StorageFull.into()),
                 Ok(_) => was_short = true,
@@ -143,47 +143,43 @@ impl OsFile {
                     _ => return Err(error),
                 },
             }
-
-            // A retry may block, so run it on a file thread, unless the caller allows the executor to block.
-            if wait == Wait::Async {
-                route = Route::Thread;
-            }
         }
     }
 
-    /// Chooses how the first attempt of a write reaches the kernel.
-    fn route(&self, wait: Wait) -> Route {
-        let is_fast = || {
-            self.last_fast_sync_at
-                .get()
-                .is_some_and(|at| at.elapsed() < FAST_SYNC_WINDOW)
-        };
-        match wait {
-            Wait::Blocking => Route::Inline,
-            Wait::Async if !is_fast() => Route::Thread,
-            Wait::Async if !is_direct(self.strategy) => Route::Inline,
-            // A write through io_uring can outlive this process. Use the ring only if the file holds a segment lock,
-            // which makes the next process wait for that write.
-            Wait::Async if self.has_direct_flag.get() && self.lock.is_some() => Route::Ring,
-            Wait::Async => Route::Thread,
-        }
-    }
-
-    /// Makes one attempt to write `memory[range]`, and returns the number of bytes written.
+    /// Makes one attempt to write `memory[range]`.
     async fn write_once(
         &self,
-        route: Route,
         memory: &mut Vec<u8>,
         range: Range<usize>,
         offset: u64,
-    ) -> io::Result<usize> {
-        let (buffer, written) = match route {
-            Route::Inline => return self.file.as_std().write_at(&memory[range], offset),
-            Route::Thread => self.file.write_on_thread(mem::take(memory), range, offset).await,
-            Route::Ring => self.file.write_at(mem::take(memory), range, offset).await,
+        wait: Wait,
+        then: Then,
+    ) -> Attempt {
+        if wait == Wait::Blocking {
+            return Attempt::run(self.file.as_std(), &memory[range], offset, then);
+        }
+
+        let buffer = mem::take(memory);
+        // A write through io_uring can outlive this process. Use the ring only if the file holds a segment lock, which
+        // makes the next process wait for that write.
+        let uses_ring = self.strategy == Strategy::DirectDsync && self.has_direct_flag.get() && self.lock.is_some();
+        if uses_ring {
+            let (buffer, written) = self.file.write_at(buffer, range, offset).await;
+            *memory = buffer;
+            return Attempt::without_sync(written);
+        }
+
+        let job = move |file: &fs::File| {
+            let attempt = Attempt::run(file, &buffer[range], offset, then);
+            Ok((buffer, attempt))
         };
-        *memory = buffer;
-        written
+        match self.file.unblock(job).await {
+            Ok((buffer, attempt)) => {
+                *memory = buffer;
+                attempt
+            }
+            Err(error) => Attempt::without_sync(Err(error)),
+        }
     }
 
     /// Switches to the page cache, for a disk that rejects direct writes of single blocks. O_DSYNC stays set.
@@ -218,6 +214,28 @@ impl OsFile {
     }
 }
 
+impl Attempt {
+    /// Writes `bytes` at `offset`, and blocks this thread meanwhile.
+    fn run(file: &fs::File, bytes: &[u8], offset: u64, then: Then) -> Attempt {
+        let written = file.write_at(bytes, offset);
+        let is_complete = written.as_ref().is_ok_and(|len| *len == bytes.len());
+        if !is_complete || then == Then::Return {
+            return Attempt::without_sync(written);
+        }
+        Attempt {
+            written,
+            synced: file.sync_data(),
+        }
+    }
+
+    fn without_sync(written: io::Result<usize>) -> Attempt {
+        Attempt {
+            written,
+            synced: Ok(()),
+        }
+    }
+}
+
 impl DiskFile for OsFile {
     type Buffer = OsBuffer;
 
@@ -241,7 +259,8 @@ impl DiskFile for OsFile {
 
     async fn write(&self, buffer: OsBuffer, len: usize, offset: u64) -> io::Result<()> {
         let (mut memory, range) = buffer.into_prefix(len);
-        self.write_with_retries(&mut memory, range, offset, Wait::Async).await?;
+        self.write_with_retries(&mut memory, range, offset, Wait::Async, Then::Return)
+            .await??;
         self.recycle(memory);
         Ok(())
     }
@@ -249,29 +268,21 @@ impl DiskFile for OsFile {
     async fn write_durable(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait) -> io::Result<()> {
         let (mut memory, range) = buffer.into_prefix(len);
         let write_syncs = self.strategy == Strategy::DirectDsync;
-        let began = Instant::now();
+        let then = if write_syncs { Then::Return } else { Then::Sync };
 
         let mut waiting = None;
-        while let Err(error) = self.write_with_retries(&mut memory, range.clone(), offset, wait).await {
-            // Wait for space and retry only if the write is separate from the sync. With O_DSYNC the error may come
-            // from the sync, and a failed sync must not be retried.
-            if write_syncs || !is_no_space(&error) {
-                return Err(error);
+        let synced = loop {
+            let write = self.write_with_retries(&mut memory, range.clone(), offset, wait, then);
+            match write.await {
+                Ok(synced) => break synced,
+                // Wait for space and retry only if the write is separate from the sync. With O_DSYNC the error may come
+                // from the sync, and a failed sync must not be retried.
+                Err(error) if write_syncs || !is_no_space(&error) => return Err(error),
+                Err(error) => self.disk.space.wait(&mut waiting, &self.path, &error).await,
             }
-            self.disk.space.wait(&mut waiting, &self.path, &error).await;
-        }
-        drop(waiting);
+        };
         self.recycle(memory);
-
-        if !write_syncs {
-            match wait {
-                Wait::Blocking => self.file.as_std().sync_data()?,
-                Wait::Async => self.sync().await?,
-            }
-        }
-        let was_fast = began.elapsed() <= FAST_SYNC_MAX;
-        self.last_fast_sync_at.set(was_fast.then_some(began));
-        Ok(())
+        synced
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
@@ -300,9 +311,7 @@ impl DiskFile for OsFile {
     }
 
     async fn close(self) -> io::Result<()> {
-        // Drop the lock first, because it holds a second descriptor of the file. Closing the last descriptor may block,
-        // so that must happen in `close`, on a file thread.
-        drop(self.lock);
+        self.lock.drop_and_wait().await?;
         self.file.close().await
     }
 }

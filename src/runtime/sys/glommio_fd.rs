@@ -1,4 +1,4 @@
-//! Conversions between glommio's sockets and files, and owned file descriptors.
+//! Conversions between glommio's sockets and owned file descriptors.
 #![expect(unsafe_code, reason = "glommio offers only raw descriptors")]
 
 use std::cell::{RefCell, RefMut};
@@ -34,7 +34,7 @@ impl AsFd for SharedStream {
     }
 }
 
-/// Converts a descriptor into a glommio socket or file. Must be called on a glommio executor.
+/// Converts a descriptor into a glommio socket. Must be called on a glommio executor.
 pub(crate) fn adopt<T: FromRawFd>(fd: OwnedFd) -> T {
     // SAFETY:
     // - owned: `into_raw_fd` gives up our only handle, so the result is the sole owner and closes it once;

@@ -1,4 +1,4 @@
-//! Polls for events, and writes and syncs files, with io_uring.
+//! Polls for events, and writes files, with io_uring.
 //!
 //! Each socket has one multishot poll. Requests are queued here and submitted by the next [`Ring::poll`], with the same
 //! system call that waits. The kernel defers its work on completions to that call (`DEFER_TASKRUN`), so it never
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::{fs, io, mem};
 
 use futures_channel::oneshot;
-use io_uring::types::{Fd, FsyncFlags};
+use io_uring::types::Fd;
 use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode, squeue};
 use rustix::event::epoll::EventFlags;
 use rustix::io::Errno;
@@ -123,7 +123,8 @@ impl Ring {
         self.queued.push_back(request.user_data(CANCELLATION));
     }
 
-    /// Starts writing `buffer[range]` at `offset`.
+    /// Starts writing `buffer[range]` at `offset`, on a worker of the kernel. A write that this thread started itself
+    /// could block it: on the journal to update the file's timestamps, and in older kernels on a frozen file system.
     pub fn write(
         &mut self,
         file: Arc<fs::File>,
@@ -135,24 +136,9 @@ impl Ring {
         let len = u32::try_from(range.len()).unwrap_or(u32::MAX);
         let request = opcode::Write::new(Fd(file.as_raw_fd()), bytes, len)
             .offset(offset)
-            .build();
-        self.start_on_file(request, file, buffer)
-    }
+            .build()
+            .flags(squeue::Flags::ASYNC);
 
-    /// Starts an fdatasync.
-    pub fn sync_data(&mut self, file: Arc<fs::File>) -> oneshot::Receiver<Completion> {
-        let request = opcode::Fsync::new(Fd(file.as_raw_fd()))
-            .flags(FsyncFlags::DATASYNC)
-            .build();
-        self.start_on_file(request, file, Vec::new())
-    }
-
-    fn start_on_file(
-        &mut self,
-        request: squeue::Entry,
-        file: Arc<fs::File>,
-        buffer: Vec<u8>,
-    ) -> oneshot::Receiver<Completion> {
         let (done, completion) = oneshot::channel();
         let operation = Operation::File {
             _file: file,

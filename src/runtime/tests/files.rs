@@ -10,17 +10,17 @@ use futures_lite::future;
 use rustix::process::{Resource, Rlimit, Uid, getrlimit, getuid, setrlimit};
 
 use super::on_each_driver;
-use crate::file::{File, unblock};
+use crate::file::{DroppedOnThread, File, unblock};
 use crate::{spawn, yield_now};
 
 fn temporary_file() -> File {
-    File::new(tempfile::tempfile().unwrap()).unwrap()
+    File::new(tempfile::tempfile().unwrap())
 }
 
 /// Checks that the sync of a pipe fails with the kernel's error.
 async fn assert_pipe_cannot_be_synced() {
     let (_, writer) = std::io::pipe().unwrap();
-    let pipe = File::new(OwnedFd::from(writer).into()).unwrap();
+    let pipe = File::new(OwnedFd::from(writer).into());
     assert_eq!(pipe.sync_data().await.unwrap_err().kind(), ErrorKind::InvalidInput);
 }
 
@@ -28,7 +28,7 @@ async fn assert_pipe_cannot_be_synced() {
 fn a_write_stores_its_range_and_returns_its_buffer() {
     on_each_driver(async || {
         let named = tempfile::NamedTempFile::new().unwrap();
-        let file = File::new(named.reopen().unwrap()).unwrap();
+        let file = File::new(named.reopen().unwrap());
         let (buffer, written) = file.write_at(b"abcdef".to_vec(), 1..4, 2).await;
         assert_eq!(buffer.as_slice(), b"abcdef".as_slice());
         assert_eq!(written.unwrap(), 3);
@@ -42,7 +42,7 @@ fn a_write_stores_its_range_and_returns_its_buffer() {
 #[test]
 fn the_kernels_errors_reach_the_caller() {
     on_each_driver(async || {
-        let full = File::new(fs::OpenOptions::new().write(true).open("/dev/full").unwrap()).unwrap();
+        let full = File::new(fs::OpenOptions::new().write(true).open("/dev/full").unwrap());
         let (buffer, written) = full.write_at(vec![1; 8], 0..8, 0).await;
         assert_eq!(buffer.len(), 8);
         assert_eq!(written.unwrap_err().kind(), ErrorKind::StorageFull);
@@ -73,6 +73,20 @@ fn a_sync_completes_although_the_executor_never_sleeps() {
     });
 }
 
+#[test]
+fn a_value_that_closes_a_file_is_dropped_on_a_file_thread() {
+    struct Reporter(mpsc::Sender<thread::Thread>);
+    impl Drop for Reporter {
+        fn drop(&mut self) {
+            self.0.send(thread::current()).unwrap();
+        }
+    }
+
+    let (sender, dropped_on) = mpsc::channel();
+    drop(DroppedOnThread::new(Reporter(sender)));
+    assert_eq!(dropped_on.recv().unwrap().name(), Some("files"));
+}
+
 /// The kernel may run the write after the descriptor's number would have been reused.
 #[test]
 fn a_cancelled_write_cannot_reach_a_file_that_is_opened_later() {
@@ -86,14 +100,6 @@ fn a_cancelled_write_cannot_reach_a_file_that_is_opened_later() {
             assert_eq!(next.as_std().metadata().unwrap().len(), 0);
         }
     });
-}
-
-/// When an executor syncs for the first time, and so starts its io_uring worker.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum FirstSync {
-    BeforeLimit,
-    BeforeWrite,
-    AfterWrite,
 }
 
 /// Regression test: io_uring cancelled the requests for which it could not start a worker, and the server exited.
@@ -115,25 +121,16 @@ fn writes_and_syncs_succeed_at_the_limit_on_processes() {
         return;
     }
 
-    for first_sync in [FirstSync::AfterWrite, FirstSync::BeforeWrite, FirstSync::BeforeLimit] {
-        on_each_driver(async move || write_and_sync_at_the_limit(first_sync).await);
-    }
+    on_each_driver(write_and_sync_at_the_limit);
 }
 
 /// Writes, syncs and closes a file while no thread can be started.
-async fn write_and_sync_at_the_limit(first_sync: FirstSync) {
+async fn write_and_sync_at_the_limit() {
     let file = temporary_file();
     // A server has a file thread from opening its files.
     unblock(|| Ok(())).await.unwrap();
-    if first_sync == FirstSync::BeforeLimit {
-        file.sync_data().await.unwrap();
-    }
 
     let limit = forbid_new_threads();
-    if first_sync != FirstSync::AfterWrite {
-        file.sync_data().await.unwrap();
-    }
-
     let (_, written) = file.write_at(b"abcdef".to_vec(), 1..4, 2).await;
     assert_eq!(written.unwrap(), 3);
     future::try_zip(file.sync_data(), file.sync_data()).await.unwrap();

@@ -2,7 +2,7 @@
 //! stalled.
 //!
 //! The ordinary pings between members pass through the replica. They stop when the replica's or the link's executor is
-//! busy or blocked, for example by a large copy or by a write to a frozen disk. This thread then sends a heartbeat that
+//! busy or blocked, for example by a large copy or by a write to the audit log. This thread then sends a heartbeat that
 //! the replica has prepared in advance. It uses the election connections, which carry nothing else between elections.
 //! No request passes through this thread.
 //!

@@ -52,15 +52,12 @@ fn a_segment_is_locked_exactly_while_it_is_open() {
         for strategy in Strategy::ALL {
             Executor::new(Some(driver)).unwrap().run(async {
                 let file = OsDisk::new().open(&path, OpenMode::Existing, strategy).await.unwrap();
-                // The first write never goes through io_uring.
-                for _ in 0..2 {
-                    file.write_durable(file.buffer(BLOCK), BLOCK, 0, Wait::Async)
-                        .await
-                        .unwrap();
-                }
+                file.write_durable(file.buffer(BLOCK), BLOCK, 0, Wait::Async)
+                    .await
+                    .unwrap();
                 assert!(is_locked(&path), "{driver}, {strategy:?}");
 
-                drop(file);
+                file.close().await.unwrap();
                 assert!(!is_locked(&path), "{driver}, {strategy:?}");
             });
         }

@@ -1,7 +1,7 @@
 //! A sync of the log fails in a running server. The write must not be acknowledged, and the server must exit with code
 //! 1.
 //!
-//! A disk that fails is tested on each driver. On epoll, syncs are ordinary system calls, so strace can also make a
+//! A disk that fails is tested on each driver. Syncs are ordinary system calls, so strace can also make a
 //! single one fail, which shows that it is not retried. An interrupted write, in contrast, is retried.
 
 use std::fs;

@@ -1,7 +1,6 @@
 //! The file systems that operators use. The server must run on each, and on a full disk it must reject writes, serve
 //! reads, and lose no data.
 
-use std::time::Duration;
 use std::{fs, thread};
 
 use support::client::Session;
@@ -225,8 +224,6 @@ fn a_member_answers_reads_while_its_disk_stalls() {
         let mut reader = ensemble.session(follower);
 
         let _stall = ensemble.stall_disk(follower);
-        // After a fast sync, a member assumes for a while that its disk is fast. Wait until that time has passed.
-        thread::sleep(Duration::from_secs(1));
         for number in 0..3 {
             writer.create(&path(number), b"", PERSISTENT).expect("two disks work");
             until("the follower has the znode", || {

@@ -1,10 +1,12 @@
-//! An ensemble keeps its leader while its disk is slow.
+//! A member keeps serving while its disk is slow or frozen.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Stdio};
+use std::time::Duration;
 
+use support::disk::FileSystem;
 use support::driver::Driver;
 use support::ensemble::{Ensemble, Settings};
 use support::needs;
@@ -12,8 +14,10 @@ use support::server::Kind;
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
+use crate::under_test;
+
 /// The system calls for files and directories that can wait for a disk.
-const DISK_CALLS: &str = "fsync,fdatasync,fallocate,getdents64,statfs,/^(mkdir|rmdir|rename|unlink)";
+const DISK_CALLS: &str = "pwrite64,fsync,fdatasync,fallocate,getdents64,statfs,/^(mkdir|rmdir|rename|unlink)";
 
 fn count_lines(ensemble: &Ensemble, index: usize, line: &str) -> usize {
     ensemble.member(index).log().matches(line).count()
@@ -99,4 +103,47 @@ fn the_replica_does_not_wait_for_a_slow_disk_during_a_snapshot_and_a_purge() {
         .filter(|line| line.split(' ').next() == Some(&replica))
         .collect();
     assert!(by_replica.is_empty(), "{by_replica:#?}");
+}
+
+#[test]
+fn a_member_serves_writes_while_its_xfs_is_frozen() {
+    freeze_each_member(FileSystem::Xfs, ["auto", "direct-dsync", "blocking"]);
+}
+
+#[test]
+fn a_member_serves_writes_while_its_ext4_is_frozen() {
+    freeze_each_member(FileSystem::Ext4, ["mapped", "auto", "direct"]);
+}
+
+/// Starts a member for each driver, with these log strategies. Freezes one file system after the other, and writes
+/// through its member.
+///
+/// Regression: a member wrote its log on the replica's thread, which the frozen file system then blocked.
+fn freeze_each_member(system: FileSystem, strategies: [&str; 3]) {
+    // With these timeouts, no election can end the wait for a blocked member.
+    let settings = Settings::new()
+        .line("syncLimit", 120)
+        .line("ringkeeper.suspectAfterMs", 20_000)
+        .property("ringkeeper.layout", "single")
+        .each(|member| member.file_system(system, 512))
+        .drivers(&Driver::ALL);
+    let mut ensemble = Ensemble::prepare(&vec![under_test(); 3], settings);
+    for (index, strategy) in strategies.into_iter().enumerate() {
+        ensemble.change_settings(index, |member| member.property("ringkeeper.log.strategy", strategy));
+        ensemble.spawn(index);
+    }
+    ensemble.wait_until_all_serve();
+
+    for (index, strategy) in strategies.into_iter().enumerate() {
+        let mut session = ensemble.session(index);
+        session.connection().set_limit(Duration::from_secs(5));
+        let mut write = || {
+            for _ in 0..20 {
+                session.set("/", b"", ANY_VERSION).expect(strategy);
+            }
+        };
+        write();
+        let _frozen = ensemble.stall_disk(index);
+        write();
+    }
 }

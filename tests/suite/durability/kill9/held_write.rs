@@ -86,7 +86,6 @@ fn hold_a_write(server: &Server, disk: &mut HoldingDisk) {
     session.create("/before", b"", PERSISTENT).expect("it serves");
 
     let mut attempt = 0;
-    // The server uses io_uring only after a fast sync.
     until("a write goes through io_uring", || {
         attempt += 1;
         let marker = format!("<marker-{attempt}>");
@@ -100,10 +99,9 @@ fn hold_a_write(server: &Server, disk: &mut HoldingDisk) {
             return true;
         }
 
-        // A file thread has made this write. Let it complete, and make a fast write before the next attempt.
+        // A file thread is busy with another file. Let it finish before the next attempt.
         disk.command("release", "released");
         session.receive_reply().expect("it serves");
-        session.set("/before", b"", ANY_VERSION).expect("it serves");
         false
     });
 }
