@@ -136,12 +136,7 @@ impl<'a> Reporter<'a> {
             FourLetterCommand::Srvr if is_idle => self.idle_srvr(),
             _ if is_idle && command.needs_a_leader() => NOT_SERVING.to_owned(),
             FourLetterCommand::Ruok => "imok".to_owned(),
-            FourLetterCommand::Conf => self.conf(),
             FourLetterCommand::Envi => envi(),
-            FourLetterCommand::Dirs => {
-                let sizes = self.directory_sizes();
-                format!("datadir_size: {}\nlogdir_size: {}\n", sizes.data_bytes, sizes.log_bytes)
-            }
             FourLetterCommand::Isro => self.isro().to_owned(),
             FourLetterCommand::Gtmk => shared.trace_mask().to_string(),
             FourLetterCommand::Stmk => {

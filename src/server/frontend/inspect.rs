@@ -218,8 +218,17 @@ impl Frontend {
         command: FourLetterCommand,
         now: Now,
     ) -> Box<dyn FnOnce(StatusReport) -> StatusAnswer + Send> {
-        let options = Reporter::new(&self.context, &self.digests).text_options(now);
+        let reporter = Reporter::new(&self.context, &self.digests);
+        let options = reporter.text_options(now);
         match requester {
+            Requester::Client(id) if command == FourLetterCommand::Conf => {
+                let conf = reporter.conf();
+                Box::new(move |_| StatusAnswer::Text(id, conf.measure()))
+            }
+            Requester::Client(id) if command == FourLetterCommand::Dirs => {
+                let directories = reporter.directories();
+                Box::new(move |_| StatusAnswer::Text(id, directories.measure()))
+            }
             Requester::Client(id) => {
                 Box::new(move |report| StatusAnswer::Text(id, text::format(command, &report, options)))
             }

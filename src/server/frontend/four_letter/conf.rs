@@ -2,6 +2,7 @@
 //! list for `status`.
 
 use std::fmt::{Display, Write as _};
+use std::path::PathBuf;
 
 use config::Membership;
 use status::host;
@@ -10,15 +11,66 @@ use tree::tree::CONFIG;
 
 use super::Reporter;
 
-/// The sizes of a server's directories. If they are the same directory, both are its full size, as in ZooKeeper.
-pub(super) struct DirectorySizes {
-    pub data_bytes: u64,
-    pub log_bytes: u64,
+/// A server's directories. Measuring them waits for the disk, so an executor must not do it. If they are the same
+/// directory, both have its full size, as in ZooKeeper.
+pub(crate) struct Directories {
+    data: PathBuf,
+    log: PathBuf,
+}
+
+/// The output of `conf`, in the three parts around the sizes of the directories.
+pub(crate) struct Conf {
+    directories: Directories,
+    before_data_size: String,
+    before_log_size: String,
+    rest: String,
+}
+
+impl Directories {
+    /// Returns the output of `dirs`.
+    pub fn measure(&self) -> String {
+        let data_bytes = host::directory_bytes(&self.data);
+        let log_bytes = host::directory_bytes(&self.log);
+        format!("datadir_size: {data_bytes}\nlogdir_size: {log_bytes}\n")
+    }
+}
+
+impl Conf {
+    /// Returns the complete output.
+    pub fn measure(self) -> String {
+        let mut text = self.before_data_size;
+        setting(&mut text, "dataDirSize", host::directory_bytes(&self.directories.data));
+        text.push_str(&self.before_log_size);
+        setting(&mut text, "dataLogSize", host::directory_bytes(&self.directories.log));
+        text.push_str(&self.rest);
+        text
+    }
 }
 
 impl Reporter<'_> {
-    /// Returns the output of `conf`: one `key=value` line per setting, and on a member the member list.
-    pub(super) fn conf(&self) -> String {
+    /// Prepares the output of `conf`: one `key=value` line per setting, and on a member the member list.
+    pub(in crate::frontend) fn conf(&self) -> Conf {
+        let local = &self.context.settings.config.local;
+        let secure_address = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
+        let secure_port = secure_address.map_or(0, |(_, port)| *port);
+        let data_dir = local.data_dir.join("version-2");
+        let log_dir = local.data_log_dir.join("version-2");
+
+        let mut before_data_size = String::new();
+        setting(&mut before_data_size, "clientPort", port(local.client_port));
+        setting(&mut before_data_size, "secureClientPort", port(secure_port));
+        setting(&mut before_data_size, "dataDir", data_dir.display());
+        let mut before_log_size = String::new();
+        setting(&mut before_log_size, "dataLogDir", log_dir.display());
+        Conf {
+            directories: self.directories(),
+            before_data_size,
+            before_log_size,
+            rest: self.settings_after_directories(),
+        }
+    }
+
+    fn settings_after_directories(&self) -> String {
         let settings = &self.context.settings;
         let local = &settings.config.local;
         let membership = settings.config.membership.as_ref();
@@ -66,31 +118,22 @@ impl Reporter<'_> {
         Some(format!("serverId={}\n{list}\n", membership.my_id.to_u64()))
     }
 
-    /// Measures the snapshot and log directories.
-    pub(super) fn directory_sizes(&self) -> DirectorySizes {
-        DirectorySizes {
-            data_bytes: host::directory_bytes(&self.context.settings.snapshot_dir),
-            log_bytes: host::directory_bytes(&self.context.settings.log_dir),
+    /// Returns the snapshot and log directories.
+    pub(in crate::frontend) fn directories(&self) -> Directories {
+        Directories {
+            data: self.context.settings.snapshot_dir.clone(),
+            log: self.context.settings.log_dir.clone(),
         }
     }
 
-    /// Writes the settings that ZooKeeper reports on every server.
+    /// Writes the remaining settings that ZooKeeper reports on every server.
     fn write_server_settings(&self, text: &mut String) {
         let settings = &self.context.settings;
         let local = &settings.config.local;
-        let sizes = self.directory_sizes();
-        let secure_address = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
-        let secure_port = secure_address.map_or(0, |(_, port)| *port);
         let backlog = local.listen_backlog.map_or(-1, i64::from);
         let membership = settings.config.membership.as_ref();
         let server_id = membership.map_or(0, |membership| membership.my_id.to_u64());
 
-        setting(text, "clientPort", port(local.client_port));
-        setting(text, "secureClientPort", port(secure_port));
-        setting(text, "dataDir", local.data_dir.join("version-2").display());
-        setting(text, "dataDirSize", sizes.data_bytes);
-        setting(text, "dataLogDir", local.data_log_dir.join("version-2").display());
-        setting(text, "dataLogSize", sizes.log_bytes);
         setting(text, "tickTime", settings.tick_time_ms);
         setting(text, "maxClientCnxns", local.max_client_cnxns);
         setting(text, "minSessionTimeout", settings.session_timeout_min_ms);

@@ -74,9 +74,9 @@ pub(crate) struct StatusQueries {
     /// The number of the last query.
     last_number: u32,
     open: Vec<(Requester, StatusQuery)>,
-    /// The lanes for metrics, for lists of connections, and for all other scans. They are separate so that the first
-    /// two do not wait for a list of a million watches.
-    pub lanes: [Rc<Lane>; 3],
+    /// The lanes for metrics, for lists of connections, for the sizes of directories, and for all other scans. They are
+    /// separate so that the first two wait neither for a list of a million watches nor for a disk.
+    pub lanes: [Rc<Lane>; 4],
 }
 
 /// A status query and the parts collected so far.
@@ -118,12 +118,13 @@ impl StatusQueries {
         context: &Context,
         now: Now,
     ) -> Result<(), Requester> {
-        let [metrics, connections, others] = &self.lanes;
+        let [metrics, connections, directories, others] = &self.lanes;
         let lane = match command {
             FourLetterCommand::Mntr => metrics,
             // A single frontend knows the totals of its watches without a scan.
             FourLetterCommand::Wchs if context.count == 1 => metrics,
             FourLetterCommand::Cons | FourLetterCommand::Stat | FourLetterCommand::Crst => connections,
+            FourLetterCommand::Conf | FourLetterCommand::Dirs => directories,
             _ if command.scans_clients() => others,
             _ => {
                 self.begin(requester, command, context, now);
