@@ -5,10 +5,11 @@
 //! the turn.
 //!
 //! Invariant: each packet is returned once, in order. Bytes are acknowledged to the link (`Taken`) only after they are
-//! handled, so a peer is never read faster than its packets are processed.
+//! handled or held, so a peer is never read faster than its packets are processed.
 //!
 //! A connection returns packets for one slice of work per turn. The rest is *deferred*.
 
+mod held;
 mod outgoing;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use crate::link::LinkError;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::link::stalls::StallFilter;
 use crate::mailbox::Outlet;
+use held::HeldRequests;
 use outgoing::{SendQueue, SharedProposals};
 
 /// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
@@ -64,6 +66,8 @@ pub struct QuorumConnection {
     pub stalls: StallFilter,
     /// The link's report that this blocked connection has closed, while its snapshot is being stored.
     pub postponed_close: Option<FromLink>,
+    /// The learner's requests that wait for the leader's log.
+    pub held: HeldRequests,
     decoder: Decoder,
     /// Bytes received but not yet examined.
     incoming: BytesMut,
@@ -167,6 +171,7 @@ impl QuorumConnections {
             progress_due_at: None,
             is_raw: false,
             capabilities: Capabilities::default(),
+            held: HeldRequests::default(),
             decoder: Decoder::new(self.limits),
             incoming: BytesMut::new(),
             decoding: Bytes::new(),
@@ -236,7 +241,7 @@ impl QuorumConnections {
             return false;
         };
         let deferred_bytes = if connection.is_deferred {
-            connection.decoding.len() + connection.incoming.len()
+            connection.buffered_len()
         } else {
             0
         };
@@ -353,6 +358,19 @@ impl QuorumConnection {
         self.incoming.extend_from_slice(bytes);
     }
 
+    /// Returns the oldest held packet, unless there is none or it must wait for a later turn.
+    pub fn next_held(&mut self) -> Option<PeerPacket> {
+        let slice = self.work_slice.get_or_insert_with(Slice::begin);
+        if slice.is_used_up() {
+            self.is_deferred = true;
+        }
+        if self.is_deferred {
+            return None;
+        }
+        work::charge(1);
+        self.held.pop()
+    }
+
     /// Returns the next packet, or `None` if it is not complete yet or must wait for a later turn.
     ///
     /// # Errors
@@ -402,6 +420,11 @@ impl QuorumConnection {
     /// Whether an incomplete or deferred packet is buffered.
     pub fn is_partial(&self) -> bool {
         !self.decoding.is_empty() || !self.incoming.is_empty()
+    }
+
+    /// Returns the number of received bytes that have not been decoded.
+    pub fn buffered_len(&self) -> usize {
+        self.decoding.len() + self.incoming.len()
     }
 
     /// Returns the least length of the packet that is being decoded.

@@ -8,6 +8,9 @@
 //! packets are handled first, because the last one may be a HANDOVER. A blocked connection ends at once and loses its
 //! packets, so that a full log cannot hide the loss of the leader. The exception is a snapshot that is being stored.
 //!
+//! A leader whose log has no room *holds* a learner's requests and reads on, because acknowledgements and pongs need no
+//! room. It blocks the connection only when it holds too much.
+//!
 //! Any received bytes show that the peer is alive, so a large packet is not mistaken for silence. If the leader's pings
 //! are stuck after such a packet, or after proposals for which the log has no room, this member sends it unsolicited
 //! pongs.
@@ -283,10 +286,13 @@ impl ZabHandler<'_> {
                 is_raw,
                 ..
             } = *connection;
-            if self.is_blocked(link, direction, is_raw) {
-                if !self.zab.blocked.contains(&socket) {
-                    self.zab.blocked.push(socket);
-                }
+            let holds_too_much = connection.held.is_full() && self.must_hold_requests();
+            if holds_too_much {
+                self.member
+                    .input(|peer, clock, _| peer.on_progress(link, ProgressSource::Unread, clock));
+            }
+            if holds_too_much || self.is_blocked(link, direction, is_raw) {
+                self.retry_later(socket);
                 if direction == Direction::FromLeader {
                     self.zab.redial.on_reply();
                 }
@@ -298,6 +304,10 @@ impl ZabHandler<'_> {
                 self.read_packet(socket, link)
             };
             if !has_read {
+                let connection = self.member.connections.get_mut(socket);
+                if connection.is_some_and(|connection| !connection.held.is_empty()) {
+                    self.retry_later(socket);
+                }
                 let is_mid_packet = self.member.connections.acknowledge(socket);
                 if is_mid_packet {
                     arrivals::on_partial_packet(self.member, link);
@@ -306,6 +316,23 @@ impl ZabHandler<'_> {
                 return;
             }
         }
+    }
+
+    /// Lists a connection for [`retry_blocked`](Self::retry_blocked).
+    fn retry_later(&mut self, socket: SocketId) {
+        if !self.zab.blocked.contains(&socket) {
+            self.zab.blocked.push(socket);
+        }
+    }
+
+    /// Whether this member leads, and cannot order the requests of its learners yet.
+    fn must_hold_requests(&self) -> bool {
+        let ReplicaState::Leader(term, ..) = &*self.state else {
+            return false;
+        };
+        // During a handover, local requests are held but forwarded ones are still processed.
+        let local_requests_wait = !self.clients.held.is_empty() && !term.is_paused;
+        self.db.lacks_room() || self.db.log().is_full() || local_requests_wait
     }
 
     /// Whether a connection's next packet must wait, for the protocol or for room in the log.
@@ -325,12 +352,7 @@ impl ZabHandler<'_> {
             }
             // Requests wait until the new leader has applied its history.
             (Direction::FromLearner, ReplicaState::Looking(looking)) => looking.joined().is_some(),
-            (Direction::FromLearner, state) if state.is_preparing() => true,
-            // During a handover, local requests are held but forwarded ones are still processed.
-            (Direction::FromLearner, ReplicaState::Leader(term, ..)) => {
-                self.db.lacks_room() || log.is_full() || (!self.clients.held.is_empty() && !term.is_paused)
-            }
-            (Direction::FromLearner, ReplicaState::Learner(..) | ReplicaState::Standalone(_)) => false,
+            (Direction::FromLearner, state) => state.is_preparing(),
         }
     }
 
@@ -368,12 +390,26 @@ impl ZabHandler<'_> {
         }
     }
 
-    /// Handles the next packet. Returns false if there is none.
+    /// Handles or holds the next packet. Returns false if there is none.
     fn read_packet(&mut self, socket: SocketId, link: LinkId) -> bool {
+        let must_hold = self.must_hold_requests();
         let Some(connection) = self.member.connections.get_mut(socket) else {
             return false;
         };
+        if !must_hold && !connection.held.is_empty() {
+            let Some(packet) = connection.next_held() else {
+                return false;
+            };
+            self.on_packet(link, packet);
+            return true;
+        }
+
+        let buffered_len = connection.buffered_len();
         match connection.next_packet() {
+            Ok(Some(packet)) if must_hold && connection.held.applies_to(&packet) => {
+                let encoded_len = buffered_len - connection.buffered_len();
+                connection.held.push(packet, encoded_len);
+            }
             Ok(Some(packet)) => self.on_packet(link, packet),
             Ok(None) => return false,
             Err(invalid) => self.disconnect_peer(link, &invalid.to_string()),
