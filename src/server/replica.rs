@@ -20,6 +20,7 @@ mod clients;
 mod control;
 mod database;
 mod digests;
+mod expiry_delay;
 mod frontends;
 mod leading;
 mod learning;
@@ -62,6 +63,7 @@ use clients::Clients;
 use clients::syncs::SyncWaiter;
 use control::Controls;
 use database::Database;
+use expiry_delay::{ExpiryDelay, SOURCE_LAG_MAX_MS};
 use frontends::Frontends;
 use leading::{Leading, Sequencer};
 use log_port::LogPort;
@@ -108,6 +110,7 @@ pub struct Replica {
     db: Database,
     announcer: Announcer,
     controls: Controls,
+    expiry_delay: ExpiryDelay,
     /// `None` on a standalone server.
     ensemble: Option<Box<Ensemble>>,
     shared: Arc<Shared>,
@@ -156,6 +159,7 @@ impl Replica {
             db,
             announcer: Announcer::default(),
             controls: Controls::default(),
+            expiry_delay: ExpiryDelay::default(),
             ensemble,
             shared,
             metrics: Metrics::new(),
@@ -213,6 +217,10 @@ impl Replica {
         monitor::notify(|monitor| monitor.on_request(&message));
         match message {
             ToReplica::Touch(session) => self.with_requests(now, |requests, _| requests.touch(session)),
+            ToReplica::Running { frontend } => {
+                self.expiry_delay.on_frontend_running(frontend, now.monotonic);
+                self.observe_stall(now);
+            }
             ToReplica::QueryStatus(query, command) => self.start_status_query(query, command, now),
             ToReplica::Status(id, status) => self.clients.frontends.post(id.frontend, ToFrontend::Status(id, status)),
             ToReplica::ReadPage(request) => self.read_page(request),
@@ -269,12 +277,14 @@ impl Replica {
     /// Runs a member's timers.
     pub fn on_member_tick(&mut self, now: Now) {
         self.with_zab(now, |zab| zab.on_tick());
+        self.observe_stall(now);
     }
 
     /// Marks every session that has timed out as closing, and closes the first of them. [`announce`](Replica::announce)
-    /// closes the rest. Expiry is postponed while the log has no room, and during and shortly after a stall.
+    /// closes the rest. Expiry is postponed while the log has no room, and by every stall of this server.
     pub fn expire(&mut self, now: Now) {
-        let horizon = self.with_zab(now, |zab| zab.expiry_horizon()).unwrap_or(now.monotonic);
+        self.observe_stall(now);
+        let horizon = self.expiry_delay.horizon(now.monotonic);
 
         let expired = self.clients.sessions.expire_local(horizon);
         self.metrics.count(Counter::StaleSessionsExpired, expired);
@@ -408,6 +418,24 @@ impl Replica {
             metrics: &mut self.metrics,
             now,
         })
+    }
+
+    /// Postpones the expiry of sessions if a stall has just ended.
+    fn observe_stall(&mut self, now: Now) {
+        if let Some(running_at) = self.with_zab(now, |zab| zab.link_running_at()) {
+            self.expiry_delay.on_link_running(running_at);
+        }
+        // While the log is behind, the replica does not read the frontends on other executors.
+        let lag_max_ms = if self.is_behind() { i64::MAX } else { SOURCE_LAG_MAX_MS };
+        let Some(mut stall) = self.expiry_delay.take_stall(lag_max_ms, now.monotonic) else {
+            return;
+        };
+
+        stall.grace_ms += self.with_zab(now, |zab| zab.java_report_delay_ms()).unwrap_or(0);
+        self.clients.sessions.locals_mut().tracker_mut().on_stall(stall);
+        if let Some(sequencer) = self.state.sequencer_mut() {
+            sequencer.on_stall(stall);
+        }
     }
 
     /// Whether requests are held that could be handled now, and only wait for the next slice of work.

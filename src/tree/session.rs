@@ -7,7 +7,7 @@
 //!
 //! Sessions that expire in the same tick form a *bucket*. Invariant: an open session is in the bucket of its expiry
 //! time, and a closing session is in none. After its last touch, a session lives for at least its timeout and at most
-//! one more tick (ZooKeeper's `ExpiryQueue`).
+//! one more tick (ZooKeeper's `ExpiryQueue`). A [`Stall`] of the server does not count toward that timeout.
 //!
 //! `now` is the caller's monotonic time. The tracker does not know about connections, or which member owns a session.
 
@@ -63,6 +63,21 @@ impl SessionState {
 /// An open session, and the time at which it expires unless it is touched.
 pub type SessionExpiry = (SessionId, Millis);
 
+/// A time in which the server could not hear its clients.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Stall {
+    /// How long it lasted.
+    pub length_ms: i64,
+    /// When it ended.
+    pub ended_at: Millis,
+    /// How long the server then needs to learn which clients were active.
+    pub grace_ms: i64,
+}
+
+/// How often the expiry of a silent session is postponed, so that repeated stalls cannot keep it alive. Each
+/// postponement makes up for all stalls until then.
+const POSTPONEMENTS_MAX: u8 = 3;
+
 /// The end of a bucket's list.
 const NONE: u32 = u32::MAX;
 
@@ -74,6 +89,10 @@ struct Slot {
     is_closing: bool,
     /// The key of its bucket. Meaningless if the session is closing.
     expiry: i64,
+    /// When its timeout elapses, on a clock that stops during stalls.
+    running_deadline_ms: i64,
+    /// How often its expiry has been postponed since its last touch.
+    postponements: u8,
     prev: u32,
     next: u32,
 }
@@ -99,6 +118,9 @@ pub struct SessionTracker {
     by_id: NumberMap<i64, u32>,
     /// The slot of the first session in each bucket, by expiry time. The times are multiples of the tick.
     buckets: BTreeMap<i64, u32>,
+    /// The total length of all stalls.
+    stalled_ms: i64,
+    last_stall: Option<Stall>,
 }
 
 impl SessionTracker {
@@ -114,6 +136,8 @@ impl SessionTracker {
             free: Vec::new(),
             by_id: NumberMap::default(),
             buckets: BTreeMap::new(),
+            stalled_ms: 0,
+            last_stall: None,
         }
     }
 
@@ -131,11 +155,14 @@ impl SessionTracker {
             timeout_ms,
             is_closing: false,
             expiry: 0,
+            running_deadline_ms: 0,
+            postponements: 0,
             prev: NONE,
             next: NONE,
         });
         self.by_id.insert(id.to_i64(), at);
-        self.link(at, self.expiry_after(timeout_ms, now));
+        let expiry = self.restart_timeout(at, now);
+        self.link(at, expiry);
     }
 
     /// Extends a session's expiry. Returns false if it is closing or unknown, in which case the caller drops the frame.
@@ -189,6 +216,12 @@ impl SessionTracker {
         }
     }
 
+    /// Records a stall, which postpones the expiry of the sessions that were open during it.
+    pub fn on_stall(&mut self, stall: Stall) {
+        self.stalled_ms += stall.length_ms;
+        self.last_stall = Some(stall);
+    }
+
     /// Marks every expired session as closing and appends it to `due`. The caller must issue a closeSession request for
     /// each.
     pub fn expire(&mut self, now: Millis, due: &mut Vec<SessionId>) {
@@ -198,13 +231,17 @@ impl SessionTracker {
             self.buckets.remove(&expiry);
             let mut at = head;
             while at != NONE {
-                let slot = &mut self.slots[at as usize];
+                let slot = self.slots[at as usize];
                 assert!(
                     !slot.is_closing && slot.expiry == expiry,
                     "a bucket holds only open sessions with its expiry time"
                 );
-                slot.is_closing = true;
-                due.push(SessionId::new(slot.id));
+                if let Some(postponed) = self.postpone(at, now) {
+                    self.link(at, postponed);
+                } else {
+                    self.slots[at as usize].is_closing = true;
+                    due.push(SessionId::new(slot.id));
+                }
                 at = slot.next;
             }
         }
@@ -257,21 +294,49 @@ impl SessionTracker {
         }
     }
 
-    /// Returns the end of the tick in which the timeout elapses.
-    fn expiry_after(&self, timeout_ms: i32, now: Millis) -> i64 {
-        let deadline_ms = now.plus(i64::from(timeout_ms)).to_i64();
+    /// Returns the end of the tick that contains `deadline_ms`.
+    fn bucket_of(&self, deadline_ms: i64) -> i64 {
         let next_tick = deadline_ms.div_euclid(self.tick_ms) + 1;
         next_tick.saturating_mul(self.tick_ms)
     }
 
+    /// Starts a session's timeout at `now`, and returns the bucket in which it elapses.
+    fn restart_timeout(&mut self, at: u32, now: Millis) -> i64 {
+        let slot = &mut self.slots[at as usize];
+        let deadline_ms = now.plus(i64::from(slot.timeout_ms)).to_i64();
+        slot.running_deadline_ms = deadline_ms - self.stalled_ms;
+        slot.postponements = 0;
+        self.bucket_of(deadline_ms)
+    }
+
     /// Moves a session to the bucket in which its timeout, counted from `now`, elapses.
     fn reschedule(&mut self, at: u32, now: Millis) {
-        let slot = self.slots[at as usize];
-        let expiry = self.expiry_after(slot.timeout_ms, now);
-        if expiry != slot.expiry {
+        let expiry = self.restart_timeout(at, now);
+        if expiry != self.slots[at as usize].expiry {
             self.unlink(at);
             self.link(at, expiry);
         }
+    }
+
+    /// Gives a session that is due the time that it has lost to stalls. Returns its new bucket, or `None` if it has
+    /// expired anyway.
+    fn postpone(&mut self, at: u32, now: Millis) -> Option<i64> {
+        let stall = self.last_stall?;
+        let slot = self.slots[at as usize];
+        // A session that was touched during a stall has lost only the rest of it.
+        let latest_ms = stall.ended_at.plus(i64::from(slot.timeout_ms)).to_i64();
+        let earliest_ms = stall.ended_at.plus(stall.grace_ms).to_i64();
+        let extended_ms = slot.running_deadline_ms + self.stalled_ms;
+        let deadline_ms = extended_ms.min(latest_ms).max(earliest_ms);
+
+        let expiry = self.bucket_of(deadline_ms);
+        if expiry <= now.to_i64() || slot.postponements == POSTPONEMENTS_MAX {
+            return None;
+        }
+        let slot = &mut self.slots[at as usize];
+        slot.running_deadline_ms = deadline_ms - self.stalled_ms;
+        slot.postponements += 1;
+        Some(expiry)
     }
 
     /// Puts a session at the front of the bucket for `expiry`.
@@ -397,6 +462,39 @@ mod tests {
         tracker.remove(id);
         assert_eq!(tracker.state(id), SessionState::Unknown);
         assert_eq!(tracker.len(), 0);
+    }
+
+    fn stall(from_ms: i64, to_ms: i64) -> Stall {
+        Stall {
+            length_ms: to_ms - from_ms,
+            ended_at: at(to_ms),
+            grace_ms: 0,
+        }
+    }
+
+    #[test]
+    fn a_session_keeps_the_rest_of_its_timeout_during_a_stall() {
+        let mut tracker = SessionTracker::new(10);
+        tracker.track(SessionId::new(1), 6000, at(0));
+        tracker.on_stall(stall(2000, 10_000));
+        let mut due = Vec::new();
+        tracker.expire(at(10_000), &mut due);
+        assert_eq!(tracker.next_expiry(), Some(at(14_010)));
+
+        tracker.expire(at(14_010), &mut due);
+        assert_eq!(due, [SessionId::new(1)]);
+    }
+
+    #[test]
+    fn repeated_stalls_do_not_keep_a_silent_session_alive() {
+        let mut tracker = SessionTracker::new(10);
+        tracker.track(SessionId::new(1), 1000, at(0));
+        let mut due = Vec::new();
+        for second in 0..10 {
+            tracker.on_stall(stall(second * 1000, (second + 1) * 1000));
+            tracker.expire(at((second + 1) * 1000), &mut due);
+        }
+        assert_eq!(due, [SessionId::new(1)]);
     }
 
     #[test]

@@ -21,8 +21,10 @@ use tree::code::Code;
 
 use super::turn::Roles;
 use crate::frontend::connection::budget::CHECK_INTERVAL;
+use crate::frontend::context::Context;
 use crate::frontend::inspect::browse::Browsing;
 use crate::frontend::inspect::status_query::{Requester, STATUS_QUERY_TIMEOUT};
+use crate::mailbox::messages::ToReplica;
 
 /// Builds the replies that have waited, slice by slice. The end of each turn wakes this task again if more are due.
 pub async fn step_long_replies(roles: Rc<Roles>) {
@@ -35,18 +37,30 @@ pub async fn step_long_replies(roles: Rc<Roles>) {
     }
 }
 
-/// Periodically checks paused and stalled connections, and returns free memory to the OS.
+/// Periodically checks paused and stalled connections, reports to the replica, and returns free memory to the OS.
 pub async fn check_connections(roles: Rc<Roles>) {
     let pool = ThreadPool::serial("memory");
+    roles.serve(Now::read(), |frontend| report_running(frontend.context()));
     loop {
         sleep(CHECK_INTERVAL).await;
         let now = Now::read();
-        roles.serve(now, |frontend| frontend.check_connections(now));
+        roles.serve(now, |frontend| {
+            frontend.check_connections(now);
+            report_running(frontend.context());
+        });
         let should_release = roles.frontend().should_release_memory(now);
         if should_release {
             // If no thread can be started, the allocator keeps the memory for reuse.
             drop(pool.run(memory::release).await);
         }
+    }
+}
+
+/// Reports to the replica that this frontend runs, unless the replica has yet to read the earlier messages.
+fn report_running(context: &Context) {
+    if !context.to_replica.is_full() {
+        let frontend = context.index;
+        context.to_replica.post(ToReplica::Running { frontend });
     }
 }
 

@@ -1,13 +1,10 @@
-//! The rules for a stalled member: how long it sends heartbeats, which of them a partner accepts, and how far session
-//! expiry is postponed. They take the time as an argument and do no I/O.
+//! The rules for a stalled member: how long it sends heartbeats, and which of them a partner accepts. They take the time
+//! as an argument and do no I/O.
 //!
 //! A *long stall* is a gap between ticks of more than `suspectAfterMs`. Long stalls with less than that time between
 //! them form one *series*, which is treated as a single stall.
 
 use ids::Millis;
-
-/// The shortest gap between ticks that postpones session expiry. Regular ticks can be 50 ms apart.
-const EXPIRY_STALL_MIN_MS: i64 = 200;
 
 /// When the heartbeat thread sends, in ms since the last tick.
 #[derive(Clone, Copy, Debug)]
@@ -20,8 +17,6 @@ pub struct HeartbeatTiming {
     pub suspect_ms: i64,
     /// No heartbeat is sent from this time on. The stalls of a series share this budget.
     pub until_ms: i64,
-    /// `syncLimit`: a stalled member has lost its role by this time.
-    pub sync_ms: i64,
 }
 
 impl HeartbeatTiming {
@@ -39,7 +34,6 @@ impl HeartbeatTiming {
             interval_ms,
             suspect_ms,
             until_ms,
-            sync_ms,
         }
     }
 }
@@ -137,46 +131,6 @@ impl StallFilter {
     }
 }
 
-/// Postpones session expiry during and after a stall, until the reports of active sessions have arrived.
-#[derive(Clone, Copy, Default)]
-pub struct ExpiryDelay {
-    last: Option<ObservedStall>,
-}
-
-/// A stall, as session expiry sees it.
-#[derive(Clone, Copy)]
-struct ObservedStall {
-    began_at: Millis,
-    /// When the member was last found to be stalled.
-    seen_at: Millis,
-}
-
-impl ExpiryDelay {
-    /// Records that the member has made no progress between `running_at` and `now`.
-    pub fn observe(&mut self, running_at: Millis, now: Millis, timing: &HeartbeatTiming) {
-        if elapsed_ms(running_at, now) > timing.suspect_ms.max(EXPIRY_STALL_MIN_MS) {
-            self.last = Some(ObservedStall {
-                began_at: running_at,
-                seen_at: now,
-            });
-        }
-    }
-
-    /// Returns the time up to which sessions may be expired. That is `now`, except during a grace period after a stall,
-    /// in which the reports of active sessions can arrive. The period includes `ping_ms`, the time within which the
-    /// next ping is sent.
-    ///
-    /// A session that was overdue by `syncLimit` when the stall began is expired in any case, so repeated stalls cannot
-    /// postpone expiry forever.
-    pub fn horizon(&self, now: Millis, ping_ms: i64, timing: &HeartbeatTiming) -> Millis {
-        let grace_ms = ping_ms + timing.suspect_ms.max(EXPIRY_STALL_MIN_MS);
-        match self.last {
-            Some(stall) if elapsed_ms(stall.seen_at, now) <= grace_ms => stall.began_at.plus(-timing.sync_ms),
-            _ => now,
-        }
-    }
-}
-
 fn elapsed_ms(then: Millis, now: Millis) -> i64 {
     now.to_i64() - then.to_i64()
 }
@@ -269,37 +223,5 @@ mod tests {
         assert!(accepts(&mut filter, 1200, 1325));
         assert!(filter.accepts(Stalled::OwnLink, at(7), at(1400), &default_timing()));
         assert!(accepts(&mut filter, 1200, 9000), "one continuous stall");
-    }
-
-    #[test]
-    fn regular_ticks_do_not_postpone_expiry_with_a_short_suspicion_time() {
-        let timing = HeartbeatTiming::new(10, 30, 10_000);
-        let mut delay = ExpiryDelay::default();
-        delay.observe(at(1000), at(1050), &timing);
-        assert_eq!(delay.horizon(at(1050), 0, &timing), at(1050));
-    }
-
-    #[test]
-    fn expiry_waits_for_the_reply_to_the_next_ping() {
-        let mut delay = ExpiryDelay::default();
-        delay.observe(at(20_000), at(25_000), &default_timing());
-
-        let ping_ms = 1000;
-        let grace_end = at(25_000 + ping_ms + default_timing().suspect_ms);
-        assert!(delay.horizon(grace_end, ping_ms, &default_timing()) < at(20_000));
-        let later = grace_end.plus(1);
-        assert_eq!(delay.horizon(later, ping_ms, &default_timing()), later);
-    }
-
-    #[test]
-    fn repeated_stalls_postpone_expiry_by_a_bounded_time() {
-        let mut delay = ExpiryDelay::default();
-        for now in (20_000..60_000).step_by(600) {
-            delay.observe(at(now - 600), at(now), &default_timing());
-            assert_eq!(
-                delay.horizon(at(now), 0, &default_timing()),
-                at(now - 600 - default_timing().sync_ms)
-            );
-        }
     }
 }

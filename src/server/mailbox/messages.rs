@@ -239,6 +239,11 @@ pub enum ToReplica {
     },
     /// The session's client is active, so its timeout restarts.
     Touch(SessionId),
+    /// A periodic report that a frontend reads its clients. While it is missing, no session expires.
+    Running {
+        /// The index of the frontend.
+        frontend: u16,
+    },
     /// A connection that had a session has closed.
     Release {
         /// The connection.

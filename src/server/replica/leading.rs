@@ -26,7 +26,7 @@ use tree::java::{crashes_java, misuses_quota_node};
 use tree::prep::{Prep, PrepContext, PrepSettings};
 use tree::reaper::ReaperSweep;
 use tree::request::Request;
-use tree::session::{SessionState, SessionTracker};
+use tree::session::{SessionState, SessionTracker, Stall};
 use tree::txn::{Txn, TxnOp};
 
 use super::database::Database;
@@ -80,6 +80,11 @@ impl Sequencer {
         for (session, timeout_ms) in timeouts {
             self.tracker.renew(session, timeout_ms, now);
         }
+    }
+
+    /// Keeps a stall of this server from counting toward the timeouts of its sessions.
+    pub fn on_stall(&mut self, stall: Stall) {
+        self.tracker.on_stall(stall);
     }
 
     /// Returns the timeouts and states of all global sessions.

@@ -96,6 +96,9 @@ impl ZabHandler<'_> {
         self.zab.heartbeats.on_tick(self.member, &mut self.zab.election, now);
         self.run_actions();
         self.dial_leader_if_due();
+        if self.db.lacks_room() || self.db.is_behind() || self.db.log().is_full() {
+            self.member.input(|peer, clock, _| peer.on_writes_waiting(clock));
+        }
         self.drive(|peer, clock, out| peer.on_tick(clock, out));
 
         self.while_looking(|waiting| waiting.expire(now));
@@ -151,9 +154,14 @@ impl ZabHandler<'_> {
         self.member.link().dispatch();
     }
 
-    /// Returns the monotonic time up to which sessions may be expired. A stall postpones it.
-    pub fn expiry_horizon(&mut self) -> Millis {
-        self.zab.heartbeats.expiry_horizon(self.member, self.now.monotonic)
+    /// Returns when the link role was last known to run.
+    pub fn link_running_at(&self) -> Millis {
+        self.zab.heartbeats.link_running_at(self.member)
+    }
+
+    /// Returns how much later than the others a ZooKeeper learner reports its active sessions, or 0 if there is none.
+    pub fn java_report_delay_ms(&self) -> i64 {
+        self.zab.heartbeats.java_report_delay_ms(self.member)
     }
 
     /// Returns this member's part of a status query.

@@ -1,5 +1,7 @@
 //! Sessions that move between members, and connections that misbehave.
 
+mod stalls;
+
 use std::io::{Read as _, Write as _};
 
 use support::client::{Handshake, Reply};

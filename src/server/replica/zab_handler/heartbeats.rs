@@ -17,7 +17,7 @@ use zab::settings::ZabLimits;
 
 use super::election_port::ElectionPort;
 use crate::link::messages::{Heartbeat, Pulse, SocketId, ToLink};
-use crate::link::stalls::{ExpiryDelay, HeartbeatTiming, Stalled};
+use crate::link::stalls::{HeartbeatTiming, Stalled};
 use crate::replica::member::Member;
 
 /// A member's heartbeat, and the times of its ticks on the monotonic clock.
@@ -25,7 +25,6 @@ pub struct Heartbeats {
     /// What the heartbeat thread was last given.
     prepared: Heartbeat,
     ticked_at: Millis,
-    expiry: ExpiryDelay,
     /// The interval between pings to a ZooKeeper learner.
     java_ping_ms: i64,
 }
@@ -48,23 +47,27 @@ impl Heartbeats {
         Heartbeats {
             prepared,
             ticked_at: now,
-            expiry: ExpiryDelay::default(),
             java_ping_ms: limits.tick_ms / 2,
         }
     }
 
-    /// Returns the monotonic time up to which sessions may be expired. This is `now`, except during and shortly after a
-    /// stall of the replica or the link, when the reports of active sessions have not arrived yet.
-    pub fn expiry_horizon(&mut self, member: &Member, now: Millis) -> Millis {
-        self.observe_stall(member, now);
+    /// Returns when the link role was last known to run. On the replica's executor, it runs whenever the replica does.
+    pub fn link_running_at(&self, member: &Member) -> Millis {
+        if member.link().is_near() {
+            self.ticked_at
+        } else {
+            self.prepared.pulse.get()
+        }
+    }
+
+    /// Returns how much later than the others a ZooKeeper learner reports its active sessions, or 0 if there is none.
+    pub fn java_report_delay_ms(&self, member: &Member) -> i64 {
         let has_java = member.peer().handlers().any(|(_, handler)| !handler.is_ringkeeper);
-        let ping_ms = if has_java { self.java_ping_ms } else { 0 };
-        self.expiry.horizon(now, ping_ms, &self.prepared.timing)
+        if has_java { self.java_ping_ms } else { 0 }
     }
 
     /// Reports a tick to the link role, and keeps the heartbeat current. Call this before the peer's tick.
     pub fn on_tick(&mut self, member: &mut Member, election: &mut ElectionPort, now: Millis) {
-        self.observe_stall(member, now);
         let partners = partners(member);
         let previous_tick = self.ticked_at;
         // Read this before the new tick is posted, because the link role may handle that at once.
@@ -132,17 +135,6 @@ impl Heartbeats {
         if connection.stalls.accepts(stalled, stall, clock, &self.prepared.timing) {
             member.input(|peer, clock, _| peer.on_read_paused(link, clock));
         }
-    }
-
-    /// Postpones session expiry if the replica or the link role has been stalled until `now`. A stall of the link role
-    /// is ignored once it has lasted longer than `syncLimit`, because all learners have left by then, and no reports of
-    /// active sessions are still to come.
-    fn observe_stall(&mut self, member: &Member, now: Millis) {
-        let Heartbeat { pulse, timing, .. } = &self.prepared;
-        let handled_at = pulse.get();
-        let waits_for_link = !member.link().is_near() && now <= handled_at.plus(timing.sync_ms);
-        let running_at = if waits_for_link { handled_at } else { self.ticked_at };
-        self.expiry.observe(running_at, now, timing);
     }
 }
 
