@@ -206,7 +206,7 @@ pub const LEADER: &[Gauge] = &[
     ),
     number(
         "member_<id>_leader_priority",
-        "The leader priority of that member if it serves, or -1 while it drains.",
+        "The leader priority of that member if it serves: -1 while it drains, and -2 while it lacks disk space.",
     ),
     number(
         "member_<id>_reachable",
