@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use ids::{Millis, SessionId, Sid};
+use ids::{Millis, SessionId};
 use runtime::request_channel::RequestChannel;
 
 /// How long a session that rebalancing has disconnected is remembered, in ms.
@@ -66,9 +66,6 @@ pub struct Shedding {
     /// The channel to each frontend.
     pub orders: Vec<RequestChannel<ShedOrder, ShedOutcome>>,
     is_draining: AtomicBool,
-    /// The members that may take over leadership in a requested handover. The list is empty if no handover is
-    /// requested, or if the replica has already taken the request.
-    successors: Mutex<Vec<Sid>>,
     recent: Mutex<RecentlyShed>,
 }
 
@@ -78,7 +75,6 @@ impl Shedding {
         Shedding {
             orders: (0..frontend_count).map(|_| RequestChannel::default()).collect(),
             is_draining: AtomicBool::new(false),
-            successors: Mutex::default(),
             recent: Mutex::default(),
         }
     }
@@ -88,25 +84,9 @@ impl Shedding {
         self.is_draining.load(Ordering::Relaxed)
     }
 
-    /// Starts or ends a drain.
+    /// Starts or ends a drain. The replica notices that at its next tick, and gives up leadership.
     pub fn set_draining(&self, is_draining: bool) {
         self.is_draining.store(is_draining, Ordering::Relaxed);
-        self.request_handover(Vec::new());
-    }
-
-    /// Asks the replica to hand over leadership to the first of the `successors` with the highest priority that can
-    /// lead.
-    pub fn request_handover(&self, successors: Vec<Sid>) {
-        *self.successors.lock().unwrap_or_else(PoisonError::into_inner) = successors;
-    }
-
-    /// Removes and returns the successors of a requested handover. The list is empty if no handover is requested, or if
-    /// the server is not draining.
-    pub fn take_successors(&self) -> Vec<Sid> {
-        if !self.is_draining() {
-            return Vec::new();
-        }
-        std::mem::take(&mut self.successors.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns the sessions that rebalancing has just disconnected.

@@ -15,6 +15,7 @@ mod candidate;
 mod early_learners;
 mod fetch_backoff;
 mod first_contact;
+mod fitness;
 mod foreign_data;
 mod founding;
 mod inputs;
@@ -40,7 +41,7 @@ use crate::config::EnsembleConfig;
 use crate::election::{Candidacy, Election, ElectionSettings};
 use crate::electorate::{ConfigReader, Electorate};
 use crate::history::History;
-use crate::leader::{Leader, LearnerHandler, Priority};
+use crate::leader::{Leader, LearnerHandler, Priority, StepAside};
 use crate::message::LinkId;
 use crate::origin::EnsembleId;
 use crate::outbox::Epochs;
@@ -49,6 +50,7 @@ use candidate::Candidate;
 use early_learners::EarlyLearners;
 use fetch_backoff::FetchBackoff;
 use first_contact::FirstContact;
+use fitness::Fitness;
 use foreign_data::ForeignData;
 use local_state::LocalState;
 use member::Member;
@@ -104,6 +106,7 @@ pub struct Peer {
 
     // For terms as the leader
     early_learners: EarlyLearners,
+    fitness: Fitness,
     handover_backoff: HandoverBackoff,
     /// The latest epoch that a voter is known to have promised.
     promised_elsewhere: Epoch,
@@ -146,6 +149,7 @@ impl Peer {
             foreign_data: ForeignData::default(),
             warnings: LeaderlessWarnings::default(),
             early_learners: EarlyLearners::default(),
+            fitness: Fitness::new(),
             handover_backoff: HandoverBackoff::default(),
             promised_elsewhere: Epoch::default(),
             new_id: init.new_id,
@@ -235,6 +239,19 @@ impl Peer {
         } else {
             configured
         }
+    }
+
+    /// Returns the priority that was last passed to [`on_own_priority`](Peer::on_own_priority).
+    pub fn own_priority(&self) -> Priority {
+        self.fitness.priority()
+    }
+
+    /// Returns how this member can step aside now, if it leads and has been unfit for `grace_ms`.
+    pub fn plan_step_aside(&self, grace_ms: i64, now: Millis) -> Option<StepAside> {
+        if !self.fitness.is_due(grace_ms, now) {
+            return None;
+        }
+        self.mode.leader()?.plan_step_aside(self.fitness.priority(), now)
     }
 
     /// Returns the best voter above the priority `own` that has kept up for long enough, if this member leads.

@@ -1,8 +1,8 @@
 //! Draining: a member refuses new sessions, hands over leadership, and closes its connections gradually.
 //!
 //! The proxies' health connections are closed first. A proxy then moves its sessions by itself, so its other
-//! connections are closed last. The drain lasts until it is undone, and the member hands over again if it is elected
-//! meanwhile.
+//! connections are closed last. The drain lasts until it is undone, and the member is unfit to lead meanwhile, on
+//! which its replica acts.
 //!
 //! Invariant: unless a drain is forced, it ends when no other member accepts clients. The disconnected clients would
 //! have nowhere to go, and their sessions would expire.
@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, zip};
 use hyper::StatusCode;
-use ids::Sid;
 use shared::shedding::Group;
 use status::roles::Mode;
 use tokio::time::sleep;
@@ -33,13 +32,6 @@ const BUSY_WAIT_MAX: Duration = Duration::from_secs(3);
 const POLLS_MAX: usize = 3;
 /// The pause between the polls of a draining member, while another member accepts clients.
 const DESTINATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of handovers in one drain. Without a limit, handovers could repeat forever: a successor with a
-/// slow disk may be passed over each time in favour of another draining member.
-const HANDOVERS_MAX: usize = 10;
-/// How often a draining member checks whether it leads.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The pause after a handover doubles up to this limit, because each attempt interrupts the writes of all clients.
-const HANDOVER_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A member that has had no leader for this long, in ms, is cut off and not about to win an election.
 const ELECTION_MAX_MS: i64 = 5_000;
 
@@ -83,8 +75,7 @@ pub(crate) async fn run(admin: Arc<AdminState>) {
         let request = *changes.borrow_and_update();
         let drain = async {
             if let Some(DrainRequest { rate, force }) = request {
-                let vacate = zip(close_all(&admin, rate), avoid_leading(&admin));
-                zip(vacate, undo_if_stranded(&admin, force)).await;
+                zip(close_all(&admin, rate), undo_if_stranded(&admin, force)).await;
             }
             pending().await
         };
@@ -180,32 +171,4 @@ async fn close_group(closer: &mut Closer<'_>, group: Group, rate: Rate) -> Resul
             closer.close_any(group, count - idle.closed).await?;
         }
     }
-}
-
-/// Hands over whenever this member leads and another can.
-async fn avoid_leading(admin: &AdminState) {
-    let mut attempts = 0;
-    let mut pause = LEADER_CHECK_INTERVAL;
-    while attempts < HANDOVERS_MAX {
-        let successors = successors(admin, attempts).await.unwrap_or_default();
-        if successors.is_empty() {
-            sleep(LEADER_CHECK_INTERVAL).await;
-            continue;
-        }
-        admin.shared.shedding.request_handover(successors);
-        attempts += 1;
-        pause = HANDOVER_PAUSE_MAX.min(2 * pause);
-        sleep(pause).await;
-    }
-    tracing::warn!("draining: no further handover is tried after {HANDOVERS_MAX}; run the drain again to continue");
-}
-
-/// Returns the members that may take over, or none if this member does not lead.
-async fn successors(admin: &AdminState, attempts: usize) -> Result<Vec<Sid>, Failure> {
-    if own_status(admin).await?.mode != Mode::Leader {
-        return Ok(Vec::new());
-    }
-    let members = poll::members(admin).await?;
-    let ids = plan::successors(&members, attempts);
-    Ok(ids.into_iter().map(Sid::new).collect())
 }

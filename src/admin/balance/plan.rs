@@ -9,9 +9,6 @@ use super::messages::{Availability, MemberLoad};
 const TOLERANCE_PERCENT: u32 = 10;
 /// The least tolerance, in connections. Monitoring, and the members' own queries, cause such differences.
 const TOLERANCE_MIN: u32 = 4;
-/// A member whose client address is unknown cannot be asked whether it is draining too. Such members are offered as
-/// successors only in this many handovers at the start of a drain.
-const BLIND_HANDOVERS_MAX: usize = 3;
 
 /// How the connections are spread over the members that accept clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,17 +80,6 @@ pub(super) fn is_stranded(members: &[MemberLoad], id: u64) -> bool {
     let is_draining = members.iter().any(|member| member.id == id && member.state == Draining);
     let may_accept = |member: &MemberLoad| matches!(member.state, Accepting | Lagging | QueryFailed | Unknown);
     is_draining && !members.iter().any(may_accept)
-}
-
-/// Returns the members to which a draining leader may hand over, best first. `attempts` counts its earlier handovers.
-pub(super) fn successors(members: &[MemberLoad], attempts: usize) -> Vec<u64> {
-    let is_unknown = |member: &&MemberLoad| member.state == Availability::Unknown && attempts < BLIND_HANDOVERS_MAX;
-    let mut unknown: Vec<&MemberLoad> = members.iter().filter(is_unknown).collect();
-    // Among the members of unknown state, start with a different one at each attempt. The previous choice may have been
-    // draining, and may have handed leadership back.
-    let first_choice = attempts.checked_rem(unknown.len()).unwrap_or(0);
-    unknown.rotate_left(first_choice);
-    accepting(members).chain(unknown).map(|member| member.id).collect()
 }
 
 /// Returns the members that accept clients and are in step with the leader.
@@ -196,19 +182,5 @@ mod tests {
         assert!(!stranded(Draining, Lagging));
         assert!(!stranded(Draining, Availability::QueryFailed));
         assert!(!stranded(Down, Down), "without a leader, no session expires");
-    }
-
-    #[test]
-    fn leadership_never_circles_among_draining_members() {
-        let one_accepts = members(&[(Accepting, 0), (Draining, 0), (Draining, 0)]);
-        assert_eq!(successors(&one_accepts, 9), [1]);
-
-        let one_lags = members(&[(Lagging, 0), (Draining, 0), (Draining, 0)]);
-        assert!(successors(&one_lags, 0).is_empty());
-
-        let blind = members(&[(Unknown, 0), (Unknown, 0), (Draining, 0)]);
-        assert_eq!(successors(&blind, 0), [1, 2]);
-        assert_eq!(successors(&blind, 1), [2, 1]);
-        assert!(successors(&blind, BLIND_HANDOVERS_MAX).is_empty());
     }
 }

@@ -18,6 +18,7 @@ use runtime::clock::Now;
 use serde_json::{Value, json};
 use status::roles::{LearnerStatus, Mode};
 use status::status_report::StatusReport;
+use zab::leader::Priority;
 
 use super::figures::{self, FIGURES, Readings, metric, round_to_tenth, zxid};
 use crate::own_address;
@@ -312,8 +313,7 @@ fn add_leaders_view(member: &mut Value, status: &LearnerStatus) {
     member["lag_ms"] = json!(status.lag_ms);
     member["lag_zxids"] = json!(status.lag_zxids);
     if member.get("is_draining").is_none() {
-        // A draining member reports a negative priority.
-        member["is_draining"] = json!(status.priority.is_some_and(|priority| priority < 0));
+        member["is_draining"] = json!(status.priority == Some(Priority::DRAINING.to_i32()));
     }
 }
 

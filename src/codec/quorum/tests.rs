@@ -258,6 +258,7 @@ fn a_priority_is_one_number_from_a_learner() {
     for (priority, data) in [
         (Priority::new(100), &[0, 0, 0, 100][..]),
         (Priority::DRAINING, &MINUS_ONE),
+        (Priority::NO_SPACE, &[0xff, 0xff, 0xff, 0xfe]),
     ] {
         assert_eq!(raw(&encoded(&PeerPacket::Priority(priority))), priority_packet(data));
         assert_eq!(

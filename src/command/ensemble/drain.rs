@@ -21,8 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The least time between two progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-const LEADER_ADVICE: &str = " A handover needs a quorum of Ringkeeper voters, and one of them must be in step and not \
-                             draining. The other voters must reach its quorum port; the leader logs it if they do not.";
+const LEADER_ADVICE: &str = " Another voter must be in step, have disk space, and not be draining. The other voters \
+                             must reach its quorum port; the leader logs it if they do not.";
 
 /// Move all clients and the leadership away from a member.
 ///

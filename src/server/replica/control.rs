@@ -28,11 +28,14 @@ use super::sessions::local::is_created_by;
 use crate::mailbox::messages::{ControlCall, ToFrontend};
 use postponed::Postponed;
 use refusal::{Program, Refusal};
+use transfer::PendingTransfer;
 
 /// How long a member waits for another member's reply, in ms.
 const REPLY_TIMEOUT_MS: i64 = 3_000;
 /// The most unanswered status requests of one member's clients. Each visits all connections of a member.
 const STATUS_REQUESTS_MAX: usize = 16;
+/// The most transfers of leadership, including dry runs, that wait for the voters to probe a successor.
+const TRANSFERS_MAX: usize = 16;
 /// The frontend that collects the status and writes the audit log for control requests. Every server has this one.
 const CONTROL_FRONTEND: u16 = 0;
 
@@ -44,6 +47,8 @@ pub struct Controls {
     waiting: Vec<PendingCall>,
     /// The requests that wait for the tree. They are handled at the next tick.
     postponed: Postponed,
+    /// The transfers of leadership that wait for the voters to probe a successor.
+    transfers: Vec<PendingTransfer>,
 }
 
 /// A request that waits for its reply.
@@ -133,6 +138,48 @@ impl Controls {
         }
     }
 
+    /// Answers the transfers of leadership that need not wait any longer, and starts the first that is accepted.
+    /// `confirm` fails with a voter that has not confirmed yet that it reaches a successor.
+    pub fn advance_transfers(
+        &mut self,
+        requests: &mut Requests<'_>,
+        mut confirm: impl FnMut(&mut Member, Sid) -> Result<(), Sid>,
+    ) {
+        let mut accepted = None;
+        for transfer in std::mem::take(&mut self.transfers) {
+            if accepted.is_some() {
+                self.transfers.push(transfer);
+                continue;
+            }
+            let member = requests.member.as_mut().expect("only a member has transfers");
+            let reply = match transfer.decide(member, requests.state, &mut confirm) {
+                Ok(Some(plan)) => plan,
+                Err(refusal) => refused(&refusal),
+                Ok(None) => {
+                    self.transfers.push(transfer);
+                    continue;
+                }
+            };
+
+            if let Some(successor) = transfer.successor_to_start(&reply) {
+                log_execution(requests, transfer.envelope());
+                accepted = Some(successor);
+            }
+            self.route(requests, transfer.envelope().answer(reply));
+        }
+
+        // The replies must leave before the handover closes the links.
+        if let Some(successor) = accepted {
+            for transfer in std::mem::take(&mut self.transfers) {
+                self.route(
+                    requests,
+                    transfer.envelope().answer(refused(&Refusal::HandoverInProgress)),
+                );
+            }
+            transfer::start(requests.member.as_mut().expect("it leads"), successor);
+        }
+    }
+
     /// Fails the requests that another member has not answered in time.
     pub fn expire(&mut self, frontends: &Frontends, now: Millis) {
         for PendingCall { call, .. } in self.waiting.extract_if(.., |pending| pending.deadline <= now) {
@@ -166,26 +213,15 @@ impl Controls {
                 let describe = ToFrontend::Describe(Box::new(envelope.clone()));
                 requests.clients.frontends.post(CONTROL_FRONTEND, describe);
             }
-            ControlRequest::TransferLeader {
-                successor,
-                ref draining,
-                ref unchecked,
-                is_dry_run,
-            } => {
-                let member = requests
-                    .member
-                    .as_ref()
-                    .expect("a standalone server refuses this request");
-                let plan = transfer::plan(member, requests.state, successor, draining, unchecked)?;
-                // The reply must leave before the handover closes the links.
-                self.route(requests, envelope.answer(plan.clone()));
-                if !is_dry_run
-                    && let ControlReply::TransferLeader { leader, successor, .. } = plan
-                    && successor != leader
-                {
-                    log_execution(requests, envelope);
-                    transfer::start(requests.member.as_mut().expect("it leads"), successor, requests.now);
-                }
+            ControlRequest::TransferLeader { .. } if self.transfers.len() >= TRANSFERS_MAX => {
+                return Err(Refusal::HandoverInProgress);
+            }
+            ControlRequest::TransferLeader { .. } => {
+                let member = requests.member.as_ref();
+                let member = member.expect("a standalone server refuses this request");
+                self.transfers
+                    .push(PendingTransfer::new(envelope.clone(), member.clock()));
+                member.alarm.notify();
             }
             ControlRequest::CloseSession { session, is_dry_run } => {
                 let reply = close_session(requests, envelope, SessionId::new(session), is_dry_run)?;

@@ -23,7 +23,7 @@ use process::signals::Stop;
 use proto::quorum::payload::Capabilities;
 use runtime::clock::Now;
 use runtime::notify::Notify;
-use shared::Shared;
+use shared::{LogRoom, Shared};
 use status::roles::{LearnerStatus, MemberState};
 use tree::tree::Tree;
 use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
@@ -207,13 +207,16 @@ impl Member {
         self.leader_priority = priority;
     }
 
-    /// Returns the priority that this member reports to its leader, which uses it to choose a successor.
+    /// Returns the priority that this member reports to its leader, which uses it to choose a successor. It also shows
+    /// whether this member is fit to lead.
     pub(super) fn reported_priority(&self) -> Priority {
-        let priority = self.peer.priority_to_report(self.priority(), self.clock);
-        if self.shared.shedding.is_draining() {
+        let shared = &self.shared;
+        if shared.log_pressure.room() == LogRoom::Out {
+            Priority::NO_SPACE
+        } else if shared.shedding.is_draining() {
             Priority::DRAINING
         } else {
-            priority
+            self.peer.priority_to_report(self.priority(), self.clock)
         }
     }
 

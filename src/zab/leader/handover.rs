@@ -1,5 +1,5 @@
-//! Leadership handover: a leader names its successor to avoid an election. It does so when it stops, is drained, runs
-//! out of zxids, or has a follower with a higher priority.
+//! Leadership handover: a leader names its successor to avoid an election. It does so when it stops, is unfit to lead,
+//! runs out of zxids, or has a follower with a higher priority. `successor` has the ranking of the candidates.
 //!
 //! 1. `hand_over` sends PAUSE to all Ringkeeper learners.
 //! 2. Each replies PAUSED after its last forwarded request.
@@ -14,12 +14,11 @@
 //! follows.
 
 use alloc::collections::BTreeSet;
-use core::cmp::Reverse;
 
 use ids::{Millis, Sid, Zxid};
 use probe::Probe;
 
-use super::{Leader, LearnerHandler};
+use super::{Leader, LearnerHandler, Priority};
 use crate::history::History;
 use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
@@ -27,7 +26,7 @@ use crate::outbox::{Action, CloseReason, Outbox};
 /// A handover in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HandOver {
-    /// Whether this member is stopping, and so cannot be part of the successor's quorum.
+    /// Whether this member is stopping or lacks space, and so cannot be part of the successor's quorum.
     leaves: bool,
     /// The deadline, which bounds how long clients wait.
     until: Millis,
@@ -73,43 +72,23 @@ impl Leader {
         }
     }
 
-    /// Starts a handover to the first of the `candidates` with the highest priority that can lead. If none can, or if
-    /// the Ringkeeper members are not a quorum, the term continues. Returns whether the handover has started.
-    pub fn hand_over_to(&mut self, candidates: &[Sid], now: Millis, out: &mut Outbox) -> bool {
-        if !self.is_active() || self.handing_over.is_some() || !self.has_handover_quorum() {
+    /// Starts a handover to `successor`. `own` is the priority that this member reports. If `successor` cannot lead, or
+    /// if the Ringkeeper members with space are not a quorum, the term continues. Returns whether it has started.
+    pub fn hand_over_to(&mut self, successor: Sid, own: Priority, now: Millis, out: &mut Outbox) -> bool {
+        let can_lead = self
+            .handler_of(successor)
+            .is_some_and(|handler| self.can_succeed(handler));
+        let has_quorum = self.is_next_quorum(own, LearnerHandler::can_follow_successor);
+        if !self.is_active() || self.handing_over.is_some() || !can_lead || !has_quorum {
             return false;
         }
-        let Some(preferred) = self.best_candidate(candidates) else {
-            return false;
-        };
 
-        let leaves = false;
+        let leaves = own == Priority::NO_SPACE;
         self.hand_over(leaves, now, out);
         if let Some(handover) = &mut self.handing_over {
-            handover.preferred = Some(preferred);
+            handover.preferred = Some(successor);
         }
         true
-    }
-
-    /// Returns whether this member and the followers that support a handover are a quorum.
-    fn has_handover_quorum(&self) -> bool {
-        let can_follow = |sid: Sid| {
-            self.handler_of(sid)
-                .is_some_and(|handler| handler.supports_handover() && !handler.is_observer)
-        };
-        let verifier = self.electorate.committed().verifier();
-        verifier.is_quorum(|sid| sid == self.me || can_follow(sid))
-    }
-
-    /// Returns the first of the `candidates` with the highest priority that can take over.
-    fn best_candidate(&self, candidates: &[Sid]) -> Option<Sid> {
-        // Of equal elements, `min_by_key` returns the first, whereas `max_by_key` would return the last.
-        let best = candidates
-            .iter()
-            .filter_map(|sid| self.handler_of(*sid))
-            .filter(|handler| self.can_succeed(handler))
-            .min_by_key(|handler| Reverse(handler.priority))?;
-        Some(best.sid)
     }
 
     /// Records the result of probing the quorum port of the learner on `link`.
@@ -117,14 +96,6 @@ impl Leader {
         if let Some(handler) = self.handlers.get_mut(&link) {
             handler.unreached_by = unreached_by;
         }
-    }
-
-    /// Returns whether a learner can take over through a handover: it must be a voter with weight that supports
-    /// handovers, and no voter may have failed to reach its quorum port.
-    pub(super) fn can_succeed(&self, handler: &LearnerHandler) -> bool {
-        let verifier = self.electorate.committed().verifier();
-        let votes = !handler.is_observer && verifier.is_voter(handler.sid) && verifier.weight(handler.sid) > 0;
-        votes && handler.supports_handover() && handler.unreached_by.is_none()
     }
 
     /// Returns the successor once it is known. Call this after every input.
@@ -164,15 +135,11 @@ impl Leader {
     /// Returns whether waiting for acknowledgements would lead to a better successor.
     fn is_best_behind(&self, preferred: Option<Sid>) -> bool {
         let candidates = self.handlers.values().filter(|handler| self.can_succeed(handler));
-        let best = candidates.max_by_key(|handler| {
-            let is_preferred = Some(handler.sid) == preferred;
-            (is_preferred, handler.priority, handler.acked)
-        });
+        let best = candidates.max_by_key(|handler| handler.rank(preferred));
         best.is_some_and(|handler| handler.acked < self.committed)
     }
 
-    /// Chooses a member that has everything on disk, provided that the members ready to follow it form a quorum. Those
-    /// that all voters reach come first, then the preferred one, then the highest priority, and then the highest sid.
+    /// Chooses the best member that has everything on disk, provided that the members ready to follow it form a quorum.
     fn choose_successor(&self, handover: HandOver) -> Option<Sid> {
         let verifier = self.electorate.committed().verifier();
         let ready_voters = self.handlers.values().filter(|handler| {
@@ -197,11 +164,7 @@ impl Leader {
             return None;
         }
 
-        let best = candidates.max_by_key(|handler| {
-            let is_reached = handler.unreached_by.is_none();
-            let is_preferred = Some(handler.sid) == handover.preferred;
-            (is_reached, is_preferred, handler.priority, handler.sid)
-        })?;
+        let best = candidates.max_by_key(|handler| handler.rank(handover.preferred))?;
         Some(best.sid)
     }
 
@@ -230,7 +193,7 @@ impl Leader {
 
 impl LearnerHandler {
     /// Returns whether the learner can take part in a handover.
-    fn supports_handover(&self) -> bool {
+    pub(super) fn supports_handover(&self) -> bool {
         self.is_serving && self.is_ringkeeper
     }
 

@@ -23,6 +23,7 @@ mod promises;
 mod reconfig;
 mod rounds;
 mod stalled_disk;
+mod successor;
 mod sync_limit;
 mod tick;
 
@@ -38,6 +39,7 @@ pub use handover::RequestFlow;
 pub use priority::{LAGGING_AFTER_MS, Priority};
 pub use progress::ProgressSource;
 pub use rounds::ROUND_MARK;
+pub use successor::{Rank, StepAside};
 
 use crate::electorate::Electorate;
 use crate::history::History;

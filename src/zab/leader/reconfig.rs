@@ -16,6 +16,7 @@ use core::cmp::Reverse;
 use ids::{Millis, Sid, Zxid};
 use probe::Probe;
 
+use super::successor::best;
 use super::{HandlerStage, Leader, LearnerHandler};
 use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
@@ -144,8 +145,8 @@ impl Leader {
         }
     }
 
-    /// Chooses the leader under the proposed configuration: this leader if possible, then a Ringkeeper member (which
-    /// supports handover), then the highest priority, then the member that has acknowledged the most.
+    /// Chooses the leader under the proposed configuration: this leader if possible, or else the best of the voters
+    /// that have acknowledged the change.
     fn designate(&self, at: Zxid) -> Sid {
         let proposed = self.electorate.proposed().expect("a configuration is proposed");
         let own_addresses = |config: &EnsembleConfig| config.member(self.me).map(|member| member.addresses.clone());
@@ -158,9 +159,7 @@ impl Leader {
             let votes = !handler.is_observer && proposed.voters().contains(&handler.sid);
             votes && handler.acked >= at && proposed.verifier().weight(handler.sid) > 0
         };
-        let rank = |handler: &&LearnerHandler| (handler.is_ringkeeper, handler.priority, handler.acked, handler.sid);
-        let best = self.handlers.values().filter(can_lead).max_by_key(rank);
-        best.map_or(self.me, |handler| handler.sid)
+        best(self.handlers.values().filter(can_lead)).map_or(self.me, |handler| handler.sid)
     }
 }
 

@@ -120,9 +120,9 @@ impl Candidate {
         self.yielding.on_failed_term(cause);
     }
 
-    /// Makes this member yield to a successor that has missed its handover.
-    pub fn on_missed_handover(&mut self) {
-        self.yielding.on_missed_handover();
+    /// Makes this member yield, because a successor has missed its handover, or because it has stepped aside.
+    pub fn yield_in_next_election(&mut self) {
+        self.yielding.begin_with_next_election();
     }
 
     /// Records that this member serves as the leader, which ends a yield after failed terms.

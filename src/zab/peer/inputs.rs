@@ -14,7 +14,7 @@ use super::foreign_data::restored_late;
 use super::joining::JoinCheck;
 use super::mode::PeerMode;
 use crate::config::EnsembleConfig;
-use crate::leader::{Priority, ProgressSource};
+use crate::leader::{Priority, ProgressSource, StepAside};
 use crate::message::{Hello, LinkId, Packet};
 use crate::origin::HeldData;
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
@@ -322,10 +322,10 @@ impl Peer {
         }
     }
 
-    /// Starts a handover to the best of `candidates` that can lead, if this member leads and there is one.
-    pub fn hand_over_to(&mut self, candidates: &[Sid], now: Millis, out: &mut Outbox) {
+    /// Starts a handover to `successor`, if this member leads and `successor` can.
+    pub fn hand_over_to(&mut self, successor: Sid, now: Millis, out: &mut Outbox) {
         if let Some(leader) = self.mode.leader_mut() {
-            leader.hand_over_to(candidates, now, out);
+            leader.hand_over_to(successor, self.fitness.priority(), now, out);
             self.after_input(now, out);
         }
     }
@@ -334,7 +334,7 @@ impl Peer {
     pub fn hand_over_by_priority(&mut self, own: Priority, now: Millis, out: &mut Outbox) -> Option<Sid> {
         let successor = self.better_leader(own, now)?;
         let leader = self.mode.leader_mut()?;
-        let has_started = leader.hand_over_to(&[successor], now, out);
+        let has_started = leader.hand_over_to(successor, own, now, out);
         if !has_started {
             return None;
         }
@@ -344,6 +344,24 @@ impl Peer {
         self.handover_backoff.on_handover(successor, first_wait_ms, now);
         self.after_input(now, out);
         Some(successor)
+    }
+
+    /// Records the priority that this member reports, which shows whether it is fit to lead. Call this in every role.
+    pub fn on_own_priority(&mut self, priority: Priority, now: Millis) {
+        self.fitness.on_priority(priority, now);
+    }
+
+    /// Carries out what [`plan_step_aside`](Peer::plan_step_aside) has just returned. If an election follows, this
+    /// member yields in it.
+    pub fn step_aside(&mut self, plan: StepAside, now: Millis, out: &mut Outbox) {
+        self.fitness.on_attempt(now);
+        match plan {
+            StepAside::HandOver(successor) => self.hand_over_to(successor, now, out),
+            StepAside::Resign => {
+                let reason = "this member is unfit to lead, and ZooKeeper members do not support a handover";
+                self.abandon_term(ZabEvent::Resigns { reason }, now, out);
+            }
+        }
     }
 
     /// Resigns immediately. The learners notice when their connections close.

@@ -148,7 +148,7 @@ impl JoinCheck<'_> {
 
         if is_designated && notification.vote.is_for(leader) {
             Probe::MemberYieldsToSuccessor.reach();
-            self.candidate.on_missed_handover();
+            self.candidate.yield_in_next_election();
         }
         self.election.on_premature_decision();
         Some("the elected member does not lead")

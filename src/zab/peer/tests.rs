@@ -19,6 +19,7 @@ use crate::vote::{Notification, PeerState};
 mod damage;
 mod defects;
 mod early_commit;
+mod fitness;
 mod handover;
 mod lag;
 mod lone_learner;
@@ -110,7 +111,7 @@ struct World {
     quorum_port_blocked: BTreeSet<u64>,
     /// Members that receive no notifications from each other.
     separated: BTreeSet<u64>,
-    /// The members whose notifications look like those of ZooKeeper.
+    /// The members whose notifications and hellos look like those of ZooKeeper.
     posing_as_zookeeper: BTreeSet<u64>,
     limits: ZabLimits,
 }
@@ -308,8 +309,11 @@ impl World {
         self.act(from.sid, |peer, now, out| peer.on_connected(from.link, now, out));
     }
 
-    fn send(&mut self, from: End, packet: Packet) {
+    fn send(&mut self, from: End, mut packet: Packet) {
         let Some(to) = self.other_end(from) else { return };
+        if let Packet::Hello(hello) = &mut packet {
+            hello.is_ringkeeper &= !self.posing_as_zookeeper.contains(&from.sid);
+        }
         if matches!(packet, Packet::HandOver { .. }) && self.misses_handover == Some(to.sid) {
             return self.close(from);
         }

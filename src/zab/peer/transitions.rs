@@ -112,6 +112,9 @@ impl Peer {
                 if !leader.is_active() {
                     self.candidate.on_failed_term(support.failure_cause(&leader));
                 }
+                if self.fitness.on_term_ended() {
+                    self.candidate.yield_in_next_election();
+                }
                 leader.close_learners(successor, out);
             }
             PeerMode::Learning { learner, .. } => {

@@ -9,7 +9,8 @@
 //! fails. Otherwise the voters would wait for it again, and a leader that keeps restarting could be back in time to win
 //! every election.
 //!
-//! A member also yields to a successor that has missed its handover, and while it is in a [minority](super::minority).
+//! A member also yields to a successor that has missed its handover, after it has [stepped aside](super::fitness), and
+//! while it is in a [minority](super::minority).
 //!
 //! Invariant: a yield after a failed term always ends. A yield never lets a shorter history win, and never leaves the
 //! election to empty members that this member hears.
@@ -135,9 +136,8 @@ impl Yielding {
         is_due
     }
 
-    /// Makes this member yield, because the successor has missed its handover. The successor is still the best leader,
-    /// but would lose the election to a member with a higher id.
-    pub fn on_missed_handover(&mut self) {
+    /// Makes this member yield, because another member is the better leader but could lose the election to its id.
+    pub fn begin_with_next_election(&mut self) {
         self.state = State::Due;
     }
 

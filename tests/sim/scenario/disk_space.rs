@@ -323,7 +323,11 @@ fn a_follower_catches_up_with_more_log_than_its_volume_holds() {
 fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk_is_full() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        let [leader, follower, _] = ensemble.roles();
+        let [leader, follower, other] = ensemble.roles();
+        // The leader stays despite its full disk once its probes have found that neither follower could succeed it.
+        ensemble.partition([follower], [other]);
+        ensemble.run_for(10 * SECOND);
+
         let mut old = session_with_data(&ensemble, leader, 1);
         ensemble.slow_link(leader, follower, 20 * MILLI);
 

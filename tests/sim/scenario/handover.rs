@@ -1,5 +1,7 @@
 //! A handover that goes wrong costs little more than one that succeeds.
 
+mod fitness;
+
 use super::ensemble::{Session, Settings, SimEnsemble};
 use super::request::PERSISTENT;
 use super::{SEEDS, for_seeds};

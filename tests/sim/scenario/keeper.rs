@@ -100,14 +100,26 @@ fn add_watch(session: &mut Session, path: &str, mode: WatchMode) {
     session.call(opcode::ADD_WATCH, &body).expect("it serves");
 }
 
-fn request_handover(operator: &mut Session, to: NodeId) {
-    let transfer = ControlRequest::TransferLeader {
+fn transfer(to: NodeId) -> ControlRequest {
+    ControlRequest::TransferLeader {
         successor: to as i64 + 1,
         draining: Vec::new(),
         unchecked: Vec::new(),
         is_dry_run: false,
-    };
-    operator.send(CONTROL_OP, &encode(&transfer));
+    }
+}
+
+/// Lets the voters probe `to` in a dry run, so that a handover to it starts at once for a while.
+fn prepare_handover(operator: &mut Session, to: NodeId) {
+    let mut request = transfer(to);
+    if let ControlRequest::TransferLeader { is_dry_run, .. } = &mut request {
+        *is_dry_run = true;
+    }
+    operator.call(CONTROL_OP, &encode(&request)).expect("it serves");
+}
+
+fn request_handover(operator: &mut Session, to: NodeId) {
+    operator.send(CONTROL_OP, &encode(&transfer(to)));
 }
 
 /// Returns requests that create `top` and remove it again. A lost, repeated or reordered write changes a reply.
@@ -155,6 +167,8 @@ fn assert_round_answered(session: &mut Session, round: &[Exchange]) {
 
 /// Keeps requests in flight on both followers, from before `replace_leader` until one of them leads.
 fn requests_survive(replace_leader: impl Fn(&mut SimEnsemble, &mut Session, [NodeId; 3])) {
+    const ROUNDS_MIN: u32 = 20;
+
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&LINES));
         let roles @ [leader, follower, other] = ensemble.roles();
@@ -165,7 +179,9 @@ fn requests_survive(replace_leader: impl Fn(&mut SimEnsemble, &mut Session, [Nod
             clients.push((session, round(&format!("/{node}"))));
         }
 
-        for number in 0..20 {
+        prepare_handover(&mut operator, follower);
+        let started_at = ensemble.now();
+        for number in 0.. {
             for (session, round) in &mut clients {
                 send_round(session, round);
             }
@@ -178,10 +194,16 @@ fn requests_survive(replace_leader: impl Fn(&mut SimEnsemble, &mut Session, [Nod
             for (session, round) in &mut clients {
                 assert_round_answered(session, round);
             }
-        }
 
-        let status = ensemble.status();
-        assert!(status[follower].leads || status[other].leads);
+            // A leader that has yet to apply a commit postpones a transfer until its next tick.
+            let status = ensemble.status();
+            let is_replaced = status[follower].leads || status[other].leads;
+            if is_replaced && number >= ROUNDS_MIN {
+                break;
+            }
+            let is_late = ensemble.now() > started_at + SECOND;
+            assert!(is_replaced || !is_late, "the leader was not replaced");
+        }
     });
 }
 
@@ -310,6 +332,7 @@ fn a_large_removal_survives_a_handover() {
         let mut session = populate(&ensemble, member);
         let mut operator = ensemble.session(leader);
 
+        prepare_handover(&mut operator, successor);
         begin_removal(&ensemble, &mut session);
         request_handover(&mut operator, successor);
         ensemble.wait_for("handover", |servers| servers[successor].leads);

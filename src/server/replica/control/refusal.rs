@@ -44,7 +44,7 @@ pub enum Refusal {
     HandoverInProgress,
     #[error("the leader or the member list is changing; try again")]
     MembersChanging,
-    #[error("too few Ringkeeper members are up: they must form a quorum for a handover")]
+    #[error("too few Ringkeeper members are up and have disk space: they must form a quorum for a handover")]
     NoHandoverQuorum,
     #[error("there is no member {wanted}; the members are {}", .members.join(", "))]
     NoSuchMember { wanted: i64, members: Vec<String> },
@@ -95,6 +95,8 @@ pub enum Obstacle {
     RunsZooKeeper,
     #[error("is draining, until `ringkeeper drain --undo` is run")]
     Draining,
+    #[error("lacks disk space; its log has the cause and the next step")]
+    NoSpace,
     #[error("cannot be reached by member {voter}; check its address in DNS, and any firewall")]
     Unreachable { voter: i64 },
     #[error("did not report whether it is draining; try again")]

@@ -1,14 +1,13 @@
 //! Moves leadership at an operator's request: checks or chooses the successor, and starts the handover.
 //!
-//! Invariant: a request is refused, and changes nothing, if leadership could only move through an election, or if the
-//! successor would hand over again to a voter with a higher priority.
+//! Invariant: a request is refused, and changes nothing, if leadership could only move through an election, if the
+//! successor would hand over again to a voter with a higher priority, or unless the voters have just reached it.
 
 use std::cmp::Reverse;
 
-use ids::Sid;
+use ids::{Millis, Sid};
 use proto::quorum::payload::Capabilities;
-use proto::record::{ControlReply, NO_MEMBER};
-use runtime::clock::Now;
+use proto::record::{ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
 use status::roles::{LearnerStatus, MemberState};
 use zab::leader::Priority;
 
@@ -17,9 +16,96 @@ use super::{leader_id, wire_id};
 use crate::replica::member::Member;
 use crate::replica::state::ReplicaState;
 
+/// How long a request waits for the voters to reach the successor, in ms. A connection attempt on a link that drops
+/// packets fails only after `cnxTimeout`, and the reply must arrive before [`super::REPLY_TIMEOUT_MS`].
+const CONFIRMATION_TIMEOUT_MS: i64 = 2_000;
+
+/// A request for a transfer that has no reply yet.
+#[derive(Debug)]
+pub struct PendingTransfer {
+    envelope: ControlEnvelope,
+    /// On the protocol's clock.
+    deadline: Millis,
+}
+
+impl PendingTransfer {
+    /// Starts to wait with the request for a transfer in `envelope`.
+    pub fn new(envelope: ControlEnvelope, now: Millis) -> PendingTransfer {
+        let deadline = now.plus(CONFIRMATION_TIMEOUT_MS);
+        PendingTransfer { envelope, deadline }
+    }
+
+    /// Returns the envelope of the request.
+    pub fn envelope(&self) -> &ControlEnvelope {
+        &self.envelope
+    }
+
+    /// Returns the handover that the request would start, or `None` while `confirm` waits for a voter.
+    pub fn decide(
+        &self,
+        member: &mut Member,
+        state: &ReplicaState,
+        confirm: impl FnOnce(&mut Member, Sid) -> Result<(), Sid>,
+    ) -> Result<Option<ControlReply>, Refusal> {
+        let ControlMessage::Request {
+            request:
+                ControlRequest::TransferLeader {
+                    successor: wanted,
+                    draining,
+                    unchecked,
+                    ..
+                },
+            ..
+        } = &self.envelope.message
+        else {
+            unreachable!("only a request for a transfer waits here");
+        };
+        let plan = plan(member, state, *wanted, draining, unchecked)?;
+        let Some(successor) = new_leader(&plan) else {
+            return Ok(Some(plan));
+        };
+
+        match confirm(member, successor) {
+            Ok(()) => Ok(Some(plan)),
+            Err(_) if member.clock() < self.deadline => Ok(None),
+            Err(voter) => Err(Refusal::UnfitSuccessor(vec![Unfit {
+                member: wire_id(successor),
+                obstacle: Obstacle::Unreachable { voter: wire_id(voter) },
+            }])),
+        }
+    }
+
+    /// Returns the member to which the leader must hand over after this `reply`. A dry run has none.
+    pub fn successor_to_start(&self, reply: &ControlReply) -> Option<Sid> {
+        match self.envelope.message {
+            ControlMessage::Request {
+                request: ControlRequest::TransferLeader { is_dry_run: false, .. },
+                ..
+            } => new_leader(reply),
+            _ => None,
+        }
+    }
+}
+
+/// Starts the handover that [`PendingTransfer::decide`] has accepted.
+pub fn start(member: &mut Member, successor: Sid) {
+    tracing::info!(successor = successor.to_u64(), "transferring leadership on request");
+    member.input(|peer, clock, out| peer.hand_over_to(successor, clock, out));
+}
+
+/// Returns the successor that a reply names, unless that member leads already.
+fn new_leader(reply: &ControlReply) -> Option<Sid> {
+    match *reply {
+        ControlReply::TransferLeader { leader, successor, .. } if successor != leader => {
+            Some(Sid::new(successor.cast_unsigned()))
+        }
+        _ => None,
+    }
+}
+
 /// Returns the handover that a request would start, or why it is refused. `wanted` is the successor, or [`NO_MEMBER`]
 /// for any. The client has found the members in `draining` to be draining, and could not query those in `unchecked`.
-pub fn plan(
+fn plan(
     member: &Member,
     state: &ReplicaState,
     wanted: i64,
@@ -45,7 +131,10 @@ pub fn plan(
         return Err(Refusal::MembersChanging);
     }
     let successor = choose_successor(member, wanted, draining, unchecked)?;
-    let takes_part = |sid| sid == member.me() || follows_handover(member, sid);
+    let takes_part = |sid| match member.learner_with_id(sid) {
+        Some(handler) => handler.can_follow_successor(),
+        None => sid == member.me() && member.peer().own_priority() != Priority::NO_SPACE,
+    };
     if !member.config().verifier().is_quorum(takes_part) {
         return Err(Refusal::NoHandoverQuorum);
     }
@@ -61,20 +150,12 @@ pub fn plan(
     })
 }
 
-/// Starts the handover that [`plan`] has accepted.
-pub fn start(member: &mut Member, successor: i64, now: Now) {
-    tracing::info!(successor, "transferring leadership on request");
-    member.advance_clock(now);
-    member.input(|peer, clock, out| peer.hand_over_to(&[Sid::new(successor.cast_unsigned())], clock, out));
-}
-
-/// Returns `wanted` if that member can lead. If `wanted` is [`NO_MEMBER`], chooses among the members that can lead: by
-/// the highest priority, then the least lag, and then the highest id.
+/// Returns `wanted` if that member can lead. If `wanted` is [`NO_MEMBER`], returns the best member that can lead.
 fn choose_successor(member: &Member, wanted: i64, draining: &[i64], unchecked: &[i64]) -> Result<i64, Refusal> {
     let id = |status: &LearnerStatus| wire_id(status.sid);
     let mut candidates = member.members();
     candidates.retain(|status| !status.is_joining && (wanted == NO_MEMBER || id(status) == wanted));
-    candidates.sort_by_key(|status| (Reverse(status.priority), status.lag_zxids, Reverse(status.sid)));
+    candidates.sort_by_key(|status| Reverse(member.learner_with_id(status.sid).map(|handler| handler.rank(None))));
 
     let mut unfit = Vec::new();
     for status in &candidates {
@@ -144,20 +225,19 @@ fn obstacle(member: &Member, status: &LearnerStatus, is_draining: bool) -> Optio
         return Some(Obstacle::NoWeight);
     }
 
+    let Some(handler) = member.learner_with_id(status.sid) else {
+        return Some(Obstacle::Down);
+    };
+
     match status.state {
         MemberState::Down => Some(Obstacle::Down),
+        _ if handler.priority == Priority::NO_SPACE => Some(Obstacle::NoSpace),
         MemberState::Lagging => Some(Obstacle::Lagging { txns: status.lag_zxids }),
-        MemberState::Up if !follows_handover(member, status.sid) => Some(Obstacle::RunsZooKeeper),
+        MemberState::Up if !handler.can_follow_successor() => Some(Obstacle::RunsZooKeeper),
         MemberState::Up if is_draining => Some(Obstacle::Draining),
         MemberState::Up => {
-            let voter = member.learner_with_id(status.sid)?.unreached_by?;
+            let voter = handler.unreached_by?;
             Some(Obstacle::Unreachable { voter: wire_id(voter) })
         }
     }
-}
-
-/// Whether a member can vote for the successor without an election.
-fn follows_handover(member: &Member, sid: Sid) -> bool {
-    let mut handlers = member.peer().handlers().map(|(_, handler)| handler);
-    handlers.any(|handler| handler.sid == sid && handler.is_serving && handler.is_ringkeeper && !handler.is_observer)
 }

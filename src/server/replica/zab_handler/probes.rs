@@ -4,6 +4,8 @@
 //! incoming ones, the leader runs *rounds* of probes for each follower: it dials that follower's quorum port, and asks
 //! the other followers to do the same. A *probe* is one such connection attempt, and sends no packet.
 //!
+//! Rounds repeat in the background. A handover that can wait first runs a new one, which is called a *confirmation*.
+//!
 //! Invariant: a member has at most one probe and one round for each other member. Members without
 //! [`Capabilities::PROBES`] are neither dialled nor asked.
 
@@ -24,9 +26,11 @@ const SHORT_PAUSE_MS: i64 = 1_000;
 /// How long a connection must stay open for its probe to succeed, in ms. Being accepted is not enough, because a proxy
 /// that cannot reach the member accepts the connection and then closes it.
 const OPEN_MIN_MS: i64 = 200;
-/// The maximum age of a successful round on which the leader bases a handover by priority, in ms. Such a handover can
-/// wait, so the leader runs a new round if the last result is older.
+/// For how long a handover may rely on a confirmation, in ms.
 const RESULT_VALID_MS: i64 = 500;
+/// How long a confirmation waits for a voter that is unfit or does not keep up, in ms. Such a voter may not be reading
+/// the leader's packets, and must not prevent a handover among the others.
+const UNSTEADY_WAIT_MS: i64 = 1_000;
 
 /// This member's probes and, while it leads, its rounds.
 #[derive(Default)]
@@ -52,14 +56,28 @@ enum DialResult {
 /// The state of the probes of one follower.
 enum Round {
     /// No round is running. `since` is when the last round ended, or when the follower began to serve.
-    Idle { since: Millis, is_reached: bool },
+    Idle {
+        since: Millis,
+        is_reached: bool,
+        purpose: Purpose,
+    },
     /// The voters are dialling the follower.
     Running {
         /// The voters whose results are missing, each with the link on which it was asked, or `None` for the leader.
         awaited: BTreeMap<Sid, Option<LinkId>>,
         /// The first voter that has reported a failure.
         unreached_by: Option<Sid>,
+        purpose: Purpose,
     },
+}
+
+/// Why a round was started.
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// Its pause was over.
+    Routine,
+    /// A handover has waited for it since this time.
+    Confirmation(Millis),
 }
 
 impl Probes {
@@ -114,7 +132,10 @@ impl Probes {
     /// Records the result that `voter` has reported.
     pub(super) fn on_result(&mut self, member: &Member, voter: Sid, target: Sid, is_reached: bool) {
         let Some(link) = link_of(member, target) else { return };
-        let Some(Round::Running { awaited, unreached_by }) = self.rounds.get_mut(&link) else {
+        let Some(Round::Running {
+            awaited, unreached_by, ..
+        }) = self.rounds.get_mut(&link)
+        else {
             return;
         };
         let was_awaited = awaited.remove(&voter).is_some();
@@ -137,21 +158,31 @@ impl Probes {
         }
     }
 
-    /// Returns whether the voters have reached `target` within the last [`RESULT_VALID_MS`], or `target` takes no part
-    /// in rounds. Otherwise starts a round, unless one is running.
-    pub(super) fn confirm(&mut self, member: &mut Member, target: Sid) -> bool {
+    /// Succeeds if the voters have confirmed within the last [`RESULT_VALID_MS`] that they reach `target`, or if `target`
+    /// takes no part in rounds. Otherwise starts a confirmation, unless one is running, and returns a voter that has not
+    /// reached `target` yet.
+    pub(super) fn confirm(&mut self, member: &mut Member, target: Sid) -> Result<(), Sid> {
         let Some(link) = link_of(member, target) else {
-            return true;
+            return Ok(());
         };
+        let now = member.clock();
         match self.rounds.get(&link) {
             Some(Round::Idle {
                 since,
                 is_reached: true,
-            }) if member.clock() <= since.plus(RESULT_VALID_MS) => true,
-            Some(Round::Running { .. }) => false,
-            Some(Round::Idle { .. }) | None => {
-                self.start_round(member, link, target);
-                false
+                purpose: Purpose::Confirmation(_),
+            }) if now <= since.plus(RESULT_VALID_MS) => Ok(()),
+            Some(Round::Running {
+                awaited,
+                unreached_by,
+                purpose: Purpose::Confirmation(_),
+            }) => {
+                let missing = unreached_by.or(awaited.keys().next().copied());
+                Err(missing.unwrap_or(member.me()))
+            }
+            Some(Round::Idle { .. } | Round::Running { .. }) | None => {
+                self.start_round(member, link, target, Purpose::Confirmation(now));
+                Err(member.me())
             }
         }
     }
@@ -183,22 +214,28 @@ impl Probes {
         let round = self.rounds.entry(link).or_insert(Round::Idle {
             since: now,
             is_reached: false,
+            purpose: Purpose::Routine,
         });
         match round {
-            Round::Idle { since, is_reached } => {
+            Round::Idle { since, is_reached, .. } => {
                 let pause_ms = if *is_reached { PAUSE_MS } else { SHORT_PAUSE_MS };
                 if now >= since.plus(pause_ms) {
-                    self.start_round(member, link, target);
+                    self.start_round(member, link, target, Purpose::Routine);
                 }
             }
-            Round::Running { awaited, unreached_by } => {
-                // A voter that no longer serves on its link will not report.
-                awaited.retain(|_, asked_on| asked_on.is_none_or(|link| member.is_serving(link)));
+            Round::Running {
+                awaited,
+                unreached_by,
+                purpose,
+            } => {
+                let purpose = *purpose;
+                awaited.retain(|_, asked_on| asked_on.is_none_or(|link| is_awaited(member, link, purpose)));
                 if awaited.is_empty() {
                     let unreached_by = *unreached_by;
                     *round = Round::Idle {
                         since: now,
                         is_reached: unreached_by.is_none(),
+                        purpose,
                     };
                     log_change(member, link, target, unreached_by);
                     member.input(|peer, _, _| peer.on_probed(link, unreached_by));
@@ -207,7 +244,7 @@ impl Probes {
         }
     }
 
-    fn start_round(&mut self, member: &mut Member, link: LinkId, target: Sid) {
+    fn start_round(&mut self, member: &mut Member, link: LinkId, target: Sid, purpose: Purpose) {
         let mut awaited = BTreeMap::from([(member.me(), None)]);
         for (voter_link, voter) in followers(member) {
             if voter != target {
@@ -218,10 +255,23 @@ impl Probes {
         let round = Round::Running {
             awaited,
             unreached_by: None,
+            purpose,
         };
         self.rounds.insert(link, round);
         self.dial(member, target);
     }
+}
+
+/// Returns whether a round still waits for the result of the voter that was asked on `link`.
+fn is_awaited(member: &Member, link: LinkId, purpose: Purpose) -> bool {
+    let is_overdue = match purpose {
+        Purpose::Routine => false,
+        Purpose::Confirmation(since) => member.clock() >= since.plus(UNSTEADY_WAIT_MS),
+    };
+    // A voter that no longer serves on its link will not report.
+    member
+        .learner(link)
+        .is_some_and(|voter| voter.is_serving && (voter.is_steady() || !is_overdue))
 }
 
 /// Returns the followers that take part in rounds, with their links. There are none unless this member leads.

@@ -1,6 +1,6 @@
 //! Begins and ends a member's terms. This is the only place where the `ReplicaState` changes.
 //!
-//! A leader hands over when it stops, is drained, runs out of zxids, or has a follower with a higher priority.
+//! A leader hands over when it stops, is unfit to lead, runs out of zxids, or has a follower with a higher priority.
 //! Ringkeeper members then keep their clients and hold their requests. If that fails, or the leader is lost, the
 //! clients wait for an election (`looking.rs`).
 //!
@@ -85,12 +85,10 @@ impl ZabHandler<'_> {
         self.zab.has_resigned = true;
     }
 
-    /// Starts a handover if a drain has asked for it, the epoch is almost used up, or a follower has a higher priority.
+    /// Starts a handover if an operator has asked for it, the epoch is almost used up, this leader is unfit, or a
+    /// follower has a higher priority.
     pub(super) fn hand_over_if_due(&mut self) {
-        let successors = self.zab.shared.shedding.take_successors();
-        if !successors.is_empty() && self.state.leads() {
-            self.drive(|peer, clock, out| peer.hand_over_to(&successors, clock, out));
-        }
+        self.advance_leader_transfers();
 
         if self.state.leads() && !self.state.is_paused() && self.db.prepared().counter() >= ROLL_OVER_AT {
             Probe::HandoverBeforeCounterOverflow.reach();
@@ -100,8 +98,34 @@ impl ZabHandler<'_> {
         }
 
         if self.state.leads() {
-            priority::hand_over_if_outranked(self.member, &mut self.zab.probes, self.metrics);
+            priority::give_way_if_due(self.member, &mut self.zab.probes, &self.zab.shared, self.metrics);
             self.run_actions();
+        }
+        self.drop_held_clients_without_room();
+    }
+
+    /// Starts or refuses the requested transfers of leadership for which the voters have probed the successor.
+    fn advance_leader_transfers(&mut self) {
+        let mut requests = Requests {
+            state: self.state,
+            clients: self.clients,
+            db: self.db,
+            member: Some(self.member),
+            metrics: self.metrics,
+            now: self.now,
+        };
+        let probes = &mut self.zab.probes;
+        self.controls
+            .advance_transfers(&mut requests, |member, successor| probes.confirm(member, successor));
+        self.run_actions();
+    }
+
+    /// Disconnects the clients that a handover holds, if this member cannot join the successor for lack of space.
+    fn drop_held_clients_without_room(&mut self) {
+        let is_between_terms = self.member.serving_state() == ServingState::HandingOver;
+        if is_between_terms && self.state.is_paused() && self.db.log().is_out_of_room() {
+            tracing::info!("closing the clients' connections: this member lacks the disk space to follow a leader");
+            self.while_looking(|waiting| waiting.drop_clients());
         }
     }
 

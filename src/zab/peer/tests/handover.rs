@@ -52,9 +52,7 @@ fn a_leader_waits_for_the_preferred_successor() {
     let mut world = started(3);
     world.stall_disk(1);
     world.propose(1);
-    let non_member = Sid::new(9);
-    let candidates = [non_member, Sid::new(1)];
-    world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
+    world.act(3, |peer, now, out| peer.hand_over_to(Sid::new(1), now, out));
     world.settle();
 
     world.resume_disk(1);
@@ -68,7 +66,7 @@ fn a_leader_stays_if_no_candidate_can_lead() {
     let mut world = started(3);
     world.kill(1);
     world.settle();
-    world.act(3, |peer, now, out| peer.hand_over_to(&[Sid::new(1)], now, out));
+    world.act(3, |peer, now, out| peer.hand_over_to(Sid::new(1), now, out));
     world.settle();
     assert_eq!(world.leader(), 3);
     assert_eq!(world.propose(1).epoch(), Epoch::new(1));

@@ -30,12 +30,16 @@ impl World {
 fn a_stop_or_a_drain_waits_briefly_for_the_highest_priority() {
     let stop: fn(&mut World) = |world| world.begin_stop(3);
     let drain: fn(&mut World) = |world| {
-        let candidates = [Sid::new(2), Sid::new(1)];
-        world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
+        world.act(3, |peer, now, out| {
+            peer.on_own_priority(Priority::DRAINING, now);
+            let plan = peer.plan_step_aside(0, now).expect("the followers keep up");
+            peer.step_aside(plan, now, out);
+        });
     };
     // Member 1 has the highest priority, but its disk stalls for `lag_ms`.
     let successor_after = |begin_handover: fn(&mut World), lag_ms: i64| {
         let mut world = started(3);
+        world.run(100);
         world.report_priority(2, 0);
         world.stall_disk(1);
         world.propose(1);

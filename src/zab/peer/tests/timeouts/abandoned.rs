@@ -220,7 +220,7 @@ fn a_successor_may_take_four_seconds_to_store_its_epoch() {
     let after_stall_of_successor = |stall_ms: i64| {
         let mut world = started(3);
         world.stall_disk(2);
-        world.act(3, |peer, now, out| peer.hand_over_to(&[Sid::new(2)], now, out));
+        world.act(3, |peer, now, out| peer.hand_over_to(Sid::new(2), now, out));
         world.run(stall_ms);
 
         world.resume_disk(2);

@@ -1,0 +1,201 @@
+//! Leadership leaves a member that cannot write, and moves only to a member that the voters can follow.
+
+use proto::jute::{decode, encode};
+use proto::record::{CONTROL_OP, ControlReply, ControlRequest, NO_MEMBER};
+use support::wire::code;
+
+use crate::ensemble::{INIT_LIMIT, SHORT_TIMEOUT_MS, Session, Settings, SimEnsemble};
+use crate::request::{ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT};
+use crate::{SEEDS, Seed, for_seeds};
+use sim::faults::Fault;
+use sim::network::NodeId;
+use sim::schedule::{MILLI, Micros, SECOND};
+
+const VALUE: [u8; 10_000] = [7; 10_000];
+/// More writes of [`VALUE`] than fit into the segments that a log has allocated.
+const WRITES_MAX: usize = 30;
+/// The time after which the leader has probed its followers for the first time.
+const FIRST_PROBES: Micros = 2 * SECOND;
+/// The longest time until the successor of a leader with a full disk leads.
+const TAKEOVER_MAX: Micros = 2 * SECOND;
+
+/// Starts three voters with the znode `/v`, and waits until they have found each other reachable.
+fn start(seed: Seed) -> SimEnsemble {
+    // Authorization of the operator's requests is not under test.
+    let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["skipACL=yes"]));
+    ensemble.create(0, "/v", b"");
+    ensemble.run_for(FIRST_PROBES);
+    ensemble
+}
+
+/// Leaves no free space on a server's volume. Unlike with [`Fault::FullDisk`], the server can measure that.
+fn fill_volume(ensemble: &SimEnsemble, node: NodeId) {
+    ensemble.disk(node, |disk| {
+        let paths = disk.paths();
+        let files = paths.iter().filter_map(|path| disk.bytes(path));
+        disk.set_capacity(Some(files.map(|bytes| bytes.len() as u64).sum()));
+    });
+}
+
+fn write_until_refused(session: &mut Session) {
+    let error = (0..WRITES_MAX).find_map(|_| session.set("/v", &VALUE, ANY_VERSION).err());
+    assert_eq!(error, Some(code::SYSTEM_ERROR));
+}
+
+fn server_id(node: NodeId) -> i64 {
+    node as i64 + 1
+}
+
+/// Asks for a transfer of leadership. Returns the server id of the successor, or the reason for the refusal.
+fn transfer(operator: &mut Session, successor: i64) -> Result<i64, String> {
+    let request = ControlRequest::TransferLeader {
+        successor,
+        draining: Vec::new(),
+        unchecked: Vec::new(),
+        is_dry_run: false,
+    };
+    let body = operator.call(CONTROL_OP, &encode(&request)).expect("it serves");
+    match decode(&body).expect("it is a reply") {
+        ControlReply::TransferLeader { successor, .. } => Ok(successor),
+        ControlReply::Refused { reason } => Err(reason),
+        reply => panic!("{reply:?}"),
+    }
+}
+
+/// Regression: a refused write left nothing to sync, so the leader never noticed. It expired no session either.
+#[test]
+fn a_leader_with_a_full_disk_is_replaced_and_a_dead_client_loses_its_lock() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = start(seed.with_log());
+        let [leader, follower, other] = ensemble.roles();
+        let mut writer = ensemble.session(leader);
+        let mut rival = ensemble.session(follower);
+        let mut holder = ensemble.session_with_timeout(other, SHORT_TIMEOUT_MS);
+        holder.create("/lock", b"", EPHEMERAL).expect("it is free");
+        drop(holder);
+
+        ensemble.inject(Fault::FullDisk { node: leader });
+        write_until_refused(&mut writer);
+        let took = ensemble.wait_for_leader_among(&[follower, other]);
+        assert!(took < TAKEOVER_MAX, "{took} µs");
+        ensemble.assert_logged(leader, "lacks disk space");
+        assert!(writer.connection().closes(), "the client must try another member");
+
+        // The new leader restarts the timeout, and rounds it up to a tick.
+        ensemble.run_for(7 * SECOND);
+        rival.create("/lock", b"", EPHEMERAL).expect("the session has expired");
+    });
+}
+
+#[test]
+fn a_leader_with_a_full_volume_is_replaced_while_a_follower_forwards_writes() {
+    for_seeds(3, |seed| {
+        let ensemble = start(seed);
+        let [leader, follower, other] = ensemble.roles();
+        let mut session = ensemble.session(follower);
+
+        fill_volume(&ensemble, leader);
+        let started_at = ensemble.now();
+        for _ in 0..WRITES_MAX {
+            session.set("/v", &VALUE, ANY_VERSION).expect("a quorum has space");
+        }
+        ensemble.wait_for_leader_among(&[follower, other]);
+        let took = ensemble.now() - started_at;
+        assert!(took < TAKEOVER_MAX, "{took} µs");
+    });
+}
+
+#[test]
+fn a_leader_stays_and_serves_reads_if_the_members_with_space_are_no_quorum() {
+    for_seeds(3, |seed| {
+        let ensemble = start(seed);
+        let [leader, follower, _] = ensemble.roles();
+        let mut session = ensemble.session(leader);
+        let before = ensemble.status();
+
+        fill_volume(&ensemble, follower);
+        for _ in 0..WRITES_MAX {
+            session.set("/v", &VALUE, ANY_VERSION).expect("a quorum has space");
+        }
+        ensemble.run_for(100 * MILLI);
+        let refusal = transfer(&mut session, server_id(follower)).expect_err("it is unfit");
+        assert!(refusal.contains("lacks disk space"), "{refusal}");
+
+        ensemble.inject(Fault::FullDisk { node: leader });
+        write_until_refused(&mut session);
+        ensemble.run_for(INIT_LIMIT);
+        assert_eq!(ensemble.status()[leader], before[leader]);
+        session.exists("/v", NO_WATCH).expect("it serves");
+    });
+}
+
+#[test]
+fn three_full_disks_cause_no_series_of_elections() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = start(seed);
+        let [leader, ..] = ensemble.roles();
+        let mut session = ensemble.session(leader);
+        let before = ensemble.status();
+
+        for node in ensemble.all() {
+            fill_volume(&ensemble, node);
+        }
+        write_until_refused(&mut session);
+        ensemble.run_for(INIT_LIMIT);
+        for (status, before) in ensemble.status().iter().zip(before) {
+            assert!(status.promises <= before.promises + 1, "{status:?}");
+        }
+        assert!(ensemble.status().iter().any(|status| status.leads));
+    });
+}
+
+#[test]
+fn a_disk_that_is_full_for_a_moment_causes_no_handover() {
+    for_seeds(3, |seed| {
+        let ensemble = start(seed);
+        let [leader, ..] = ensemble.roles();
+        let mut session = ensemble.session(leader);
+        let before = ensemble.status();
+
+        let full = ensemble.inject(Fault::FullDisk { node: leader });
+        write_until_refused(&mut session);
+        ensemble.lift(full);
+        ensemble.run_for(3 * SECOND);
+        assert_eq!(ensemble.status(), before);
+        session.create("/w", b"", PERSISTENT).expect("it has space again");
+    });
+}
+
+/// Regression: the leader relied on its last probes, and the third member could not follow the successor.
+#[test]
+fn a_transfer_is_refused_just_after_the_link_between_the_followers_has_failed() {
+    for_seeds(3, |seed| {
+        let ensemble = start(seed);
+        let [leader, follower, other] = ensemble.roles();
+        let mut operator = ensemble.session(leader);
+        let before = ensemble.status();
+
+        ensemble.partition([follower], [other]);
+        for successor in [server_id(follower), NO_MEMBER] {
+            let refusal = transfer(&mut operator, successor).expect_err("a voter could not follow");
+            assert!(refusal.contains("be reached by member"), "{refusal}");
+        }
+        ensemble.run_for(SECOND);
+        assert_eq!(ensemble.status(), before);
+    });
+}
+
+#[test]
+fn a_transfer_does_not_wait_for_the_probe_of_a_frozen_voter() {
+    for_seeds(3, |seed| {
+        let ensemble = start(seed);
+        let [leader, follower, other] = ensemble.roles();
+        let mut operator = ensemble.session(leader);
+
+        ensemble.pause(other);
+        ensemble.run_for(10 * MILLI);
+        assert_eq!(transfer(&mut operator, server_id(follower)), Ok(server_id(follower)));
+        let took = ensemble.wait_for_leader_among(&[follower]);
+        assert!(took < SECOND, "{took} µs");
+    });
+}
