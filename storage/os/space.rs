@@ -48,7 +48,8 @@ impl SpaceTracker {
             return None;
         }
         let is_copy_on_write = self.is_copy_on_write.get() || copies_on_write(statistics);
-        let block_len = u64::try_from(statistics.f_bsize).unwrap_or(0);
+        // The counts are in units of `f_frsize`. `f_bsize` is the preferred size of a write, 1 MiB on virtiofs.
+        let block_len = u64::try_from(statistics.f_frsize).unwrap_or(0);
         let bytes = if self.waiting.get() > 0 {
             0
         } else {
@@ -125,5 +126,24 @@ pub(super) fn overwrite_in_place(path: &Path) {
     });
     if let Err(error) = marked {
         tracing::debug!(path = %path.display(), %error, "blocks will be copied on write");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: with the sizes that virtiofs reports, the volume seemed 256 times as large as it was.
+    #[test]
+    fn blocks_are_counted_in_fragments() {
+        let mut statistics = statfs("/").unwrap();
+        statistics.f_bsize = 1 << 20;
+        statistics.f_frsize = 4096;
+        statistics.f_blocks = 1000;
+        statistics.f_bavail = 10;
+
+        let free = SpaceTracker::default().free(&statistics).unwrap();
+        assert_eq!(free.bytes, 10 * 4096);
+        assert_eq!(free.total_bytes, 1000 * 4096);
     }
 }
