@@ -32,7 +32,28 @@ pub struct LimitTracker<H> {
     added: AddedSettings,
     paths: DataPaths,
     has_marker: bool,
+    volume: VolumeSize,
     host: PhantomData<H>,
+}
+
+/// The largest size that the volume has reported since the start or the last reload.
+///
+/// A ZFS dataset reports its own files plus the free space of its pool, so it shrinks when other datasets grow. That
+/// must not lower the data limit.
+#[derive(Default)]
+struct VolumeSize {
+    bytes_max: u64,
+}
+
+impl VolumeSize {
+    /// Returns `resources` with the largest size so far.
+    fn apply(&mut self, resources: Resources) -> Resources {
+        self.bytes_max = self.bytes_max.max(resources.volume_bytes.unwrap_or(0));
+        Resources {
+            volume_bytes: resources.volume_bytes.and(Some(self.bytes_max)),
+            ..resources
+        }
+    }
 }
 
 /// Sets the limits with which a server starts.
@@ -56,6 +77,7 @@ impl<H: Host> LimitTracker<H> {
             added: context.added,
             paths,
             has_marker,
+            volume: VolumeSize::default(),
             host: PhantomData,
         };
         runtime::spawn(tracker.run()).detach();
@@ -73,6 +95,7 @@ impl<H: Host> LimitTracker<H> {
             let reloaded = async { Some(self.context.reloads.next_added(&mut seen).await) };
             if let Some(added) = future::or(reloaded, timeout).await {
                 self.added = added;
+                self.volume = VolumeSize::default();
                 self.config = self.context.reloads.latest().unwrap_or(self.config);
             }
 
@@ -83,6 +106,7 @@ impl<H: Host> LimitTracker<H> {
                 // No thread can be started.
                 Err(_) => H::resources(&self.config.local),
             };
+            let resources = self.volume.apply(resources);
             publish(&self.context, &self.config, &self.added, resources);
         }
     }

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::thread;
+use std::time::Duration;
 
 use support::client::{Handshake, Received, Session};
 use support::four_letter::metric;
@@ -129,6 +130,24 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
         let mut session = session.reattach(server.address()).expect("sessions survive a crash");
         assert_has_nodes(&mut session, first_refused + 1);
     });
+}
+
+/// Regression: the limit fell whenever the volume reported a smaller size, as a ZFS dataset does when its pool fills.
+#[test]
+fn the_data_limit_follows_a_shrinking_volume_only_after_a_reload() {
+    let server = start(Settings::new().disk_mib(192));
+    let disk = server.disk().expect("it has its own");
+    let limit_mib = || metric(server.address(), "zk_data_memory_limit_bytes") >> 20;
+    disk.run(r#"mount -o remount,size=240m "$1""#);
+    until("the limit has grown", || limit_mib() == 80);
+
+    disk.run(r#"mount -o remount,size=192m "$1""#);
+    // The server reads the size every second.
+    thread::sleep(Duration::from_millis(1500));
+    assert_eq!(limit_mib(), 80);
+
+    server.send_signal("HUP");
+    until("the limit has shrunk", || limit_mib() == 64);
 }
 
 #[test]
