@@ -11,7 +11,7 @@ use output::cause::with_cause;
 use runtime::mutex::{Mutex, MutexGuard};
 use runtime::notify::Notify;
 use shared::LogRoom;
-use shared::disk_space::UrgentPurge;
+use shared::disk_space::{PurgeRequest, RestOfLog, UrgentPurge};
 use storage::record::SegmentId;
 use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait};
 
@@ -374,17 +374,26 @@ impl<D: Disk> ServerLog<D> {
         limit
     }
 
-    /// Removes the segments below `wanted` because space is short, unless a running backup needs them.
-    pub async fn purge_urgently(&self, wanted: u64) -> UrgentPurge {
+    /// Removes segments because space is short, unless a running backup needs them. Also returns what else could go.
+    pub async fn purge_urgently(&self, request: PurgeRequest) -> UrgentPurge {
         let _guard = self.purging.lock().await;
         let log = self.log();
-        let oldest = self.limit_purge(&log, wanted, IdleHolds::Ignored);
-        let has_freed = self.purge_before(&log, oldest).await > 0;
-        let is_held = log.segments_before(oldest) < log.segments_before(wanted);
+        let limit = |wanted| self.limit_purge(&log, wanted, IdleHolds::Ignored);
+        let has_freed = self.purge_before(&log, limit(request.purge_before)).await > 0;
+
+        let unneeded = log.segments_before(request.needed_snapshot);
+        let removable = log.segments_before(limit(request.needed_snapshot));
+        let rest = if removable < unneeded {
+            RestOfLog::HeldByBackup
+        } else if unneeded < log.segments_before(request.next_snapshot) {
+            RestOfLog::Replaceable
+        } else {
+            RestOfLog::Needed
+        };
         UrgentPurge {
             has_freed,
-            is_held,
-            oldest_end: log.oldest_segment_end(),
+            removable_bytes: removable as u64 * log.options().segment_len,
+            rest,
         }
     }
 

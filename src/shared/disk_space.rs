@@ -15,16 +15,36 @@ pub struct DiskSpace {
     /// The log asks to use this many bytes for a new segment. The task that frees space replies whether the log may do
     /// so.
     pub segments: RequestChannel<u64, bool>,
-    /// Asks the log to remove its segments below this zxid at once. The requester must keep the member from switching
-    /// to another generation of its data directory meanwhile, because the zxid comes from the current generation's
-    /// snapshots.
-    pub purges: RequestChannel<u64, UrgentPurge>,
+    /// Asks the log to remove segments at once. The requester must keep the member from switching to another generation
+    /// of its data directory meanwhile, because the zxids come from the current generation's snapshots.
+    pub purges: RequestChannel<PurgeRequest, UrgentPurge>,
     /// The threshold above which free space is ample. If more than this remains free, the log takes space without
     /// waiting for the reply in `segments`.
     ample_bytes: AtomicU64,
     /// The free space that the log needs in addition to its segments.
     log_floor_bytes: AtomicU64,
     obstacle: Mutex<Option<WriteRefusal>>,
+    free_bytes: Mutex<FreeBytes>,
+}
+
+/// The free space at the last check. A value is `None` if it is unknown or unlimited.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FreeBytes {
+    /// On the volume of the log.
+    pub log: Option<u64>,
+    /// On the volume of the snapshots, which may be the same.
+    pub snapshots: Option<u64>,
+}
+
+/// A request in [`DiskSpace::purges`].
+#[derive(Clone, Copy, Debug)]
+pub struct PurgeRequest {
+    /// The zxid below which the log is purged, or 0 to purge nothing.
+    pub purge_before: u64,
+    /// The zxid of the snapshot that would be the oldest if all unnecessary ones were removed, or 0 if there is none.
+    pub needed_snapshot: u64,
+    /// The zxid that a new snapshot would have, or 0 if the newest one already has it.
+    pub next_snapshot: u64,
 }
 
 /// The result of a request in [`DiskSpace::purges`].
@@ -32,10 +52,21 @@ pub struct DiskSpace {
 pub struct UrgentPurge {
     /// Whether any segment was removed.
     pub has_freed: bool,
-    /// Whether a running backup still needs the oldest segment.
-    pub is_held: bool,
-    /// The last zxid of the oldest segment, unless that is the active one.
-    pub oldest_end: Option<u64>,
+    /// The size of the remaining segments that only the unnecessary snapshots need.
+    pub removable_bytes: u64,
+    /// Whether more than those segments could be purged.
+    pub rest: RestOfLog,
+}
+
+/// What keeps the log that remains when all unnecessary snapshots are gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestOfLog {
+    /// A running backup needs segments that no snapshot does.
+    HeldByBackup,
+    /// A new snapshot would make segments unnecessary.
+    Replaceable,
+    /// Even a new snapshot would need every segment.
+    Needed,
 }
 
 impl DiskSpace {
@@ -57,6 +88,16 @@ impl DiskSpace {
     /// Sets [`log_floor_bytes`](DiskSpace::log_floor_bytes).
     pub fn set_log_floor_bytes(&self, bytes: u64) {
         self.log_floor_bytes.store(bytes, Relaxed);
+    }
+
+    /// Returns the free space at the last check.
+    pub fn free_bytes(&self) -> FreeBytes {
+        *self.free_bytes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets [`free_bytes`](DiskSpace::free_bytes).
+    pub fn set_free_bytes(&self, free_bytes: FreeBytes) {
+        *self.free_bytes.lock().unwrap_or_else(PoisonError::into_inner) = free_bytes;
     }
 
     /// Returns why the server cannot free enough disk space, or `None` if it has enough.

@@ -4,20 +4,23 @@
 //! the first of these steps that helps:
 //!
 //! 1. Purge the log before the oldest snapshot.
-//! 2. Remove the oldest snapshot, even if `autopurge.snapRetainCount` would keep it.
+//! 2. Remove the oldest snapshot. One that `autopurge.snapRetainCount` retains goes only as a [last resort](outlook).
 //! 3. Request a new snapshot, after which the other steps apply again.
 //!
 //! Invariants: an intact snapshot and the log after it always remain. No file is removed while purging is off, and no
 //! log is removed that a running backup needs.
 //!
-//! The [reserve](survey) is the free space that is kept for the next snapshot. The log may use that space only while a
-//! snapshot waits for the log, while the files are being replaced, or if no snapshot would free any space.
+//! The [reserve](survey) is the space that is kept for the next snapshot. Old snapshots that could be removed count
+//! towards it. The log may use that space only while a snapshot waits for the log, while the files are being replaced,
+//! while purging is off, or if no snapshot would free any space.
 
+mod outlook;
 mod survey;
 
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::marker::PhantomData;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +33,7 @@ use process::reload::Reloads;
 use runtime::request_channel::QueuedRequest;
 use runtime::sleep;
 use shared::Shared;
+use shared::disk_space::{FreeBytes, PurgeRequest, RestOfLog};
 use status::refusal::WriteRefusal;
 use storage::Disk as _;
 use storage::disk::BLOCK;
@@ -39,7 +43,8 @@ use super::ExecutorContext;
 use crate::log::scrub::retention::{is_purge_safe, list};
 use crate::replica::Replica;
 use crate::replica::snapshots::{self, RETRY_DELAY, SnapshotControl, TrimGuard};
-use survey::Survey;
+use outlook::{Demand, Outlook};
+use survey::{Removable, Survey};
 
 /// The interval between checks, because other processes also fill and free the disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +58,9 @@ const FILE_OVERHEAD_BYTES: u64 = 3 * BLOCK as u64;
 enum Step {
     /// Nothing needs to be done, or nothing can be done now.
     Idle,
-    /// Files were removed.
+    /// Nothing needs to be done yet, because old snapshots can still make room.
+    Covered,
+    /// Files were removed, or the oldest snapshot has turned out to be needed. Another step follows.
     Freed,
     /// Work is in progress that will free space.
     Waiting,
@@ -133,11 +140,20 @@ impl<H: Host> SpaceKeeper<H> {
             };
 
             self.publish_survey(&survey);
-            if survey.has_room() || space.awaits_log.get() {
+            if survey.has_room() {
                 reply_to_log(request, true);
             }
 
-            let step = self.step(&survey).await;
+            let demand = Demand {
+                has_segment_request: request.is_some(),
+                is_snapshot_due: is_check_due,
+                has_incoming_snapshot: space.incoming_bytes.get() > 0,
+            };
+            let step = self.step(&survey, demand).await;
+            if step != Step::Freed && space.awaits_log.get() {
+                reply_to_log(request, true);
+            }
+
             let is_obstacle = matches!(step, Step::Blocked | Step::NeedsOperator(_));
             // Measure again before reporting an obstacle, because the purge that follows a snapshot may have freed
             // space since the survey.
@@ -160,10 +176,10 @@ impl<H: Host> SpaceKeeper<H> {
                 Step::Waiting if request.is_some() => sleep(WAIT_INTERVAL).await,
                 // No space can be freed now, but a later snapshot could free some. Refuse the segment if it would use
                 // the space that this snapshot needs.
-                Step::Blocked | Step::NeedsOperator(WriteRefusal::PurgingOff | WriteRefusal::HeldByBackup) => {
+                Step::Blocked | Step::NeedsOperator(WriteRefusal::HeldByBackup) => {
                     return !survey.would_displace_snapshot();
                 }
-                Step::Idle | Step::Waiting | Step::NeedsOperator(_) => return true,
+                Step::Idle | Step::Covered | Step::Waiting | Step::NeedsOperator(_) => return true,
             }
         }
     }
@@ -182,12 +198,18 @@ impl<H: Host> SpaceKeeper<H> {
         let space = &self.control.space;
         // Read the snapshot's progress before the free space. A stale value then only makes the reserve larger.
         let written_bytes = space.written_bytes.get();
-        let log_volume = disk.free_async(&self.paths.log_base).await?;
+        let log_volume = disk.free_async(&self.paths.log_base).await;
         let snapshot_volume_bytes = self.free_on_snapshot_volume(&disk).await;
+        let log_bytes = log_volume.map(|free| free.bytes);
+        self.shared.disk_space.set_free_bytes(FreeBytes {
+            log: log_bytes,
+            snapshots: snapshot_volume_bytes.or(log_bytes).filter(|bytes| *bytes != u64::MAX),
+        });
+
         let segment_bytes = u64::from(self.config.local.storage.segment_size_kib) * 1024;
         let unwritten_bytes = self.snapshot_len().saturating_sub(written_bytes);
         Some(Survey {
-            log_volume,
+            log_volume: log_volume?,
             snapshot_volume_bytes,
             snapshot_bytes: unwritten_bytes.max(space.incoming_bytes.get()),
             segment_bytes,
@@ -211,12 +233,13 @@ impl<H: Host> SpaceKeeper<H> {
     }
 
     /// Frees space once, if that is needed and allowed now.
-    async fn step(&self, survey: &Survey) -> Step {
+    async fn step(&self, survey: &Survey, demand: Demand) -> Step {
         if !survey.is_tight() && !survey.must_trim() {
             return Step::Idle;
         }
         let config = self.reloads.latest().unwrap_or_else(|| Arc::clone(&self.config));
-        if config.local.storage.retention.purge == Purge::Never {
+        let retention = &config.local.storage.retention;
+        if retention.purge == Purge::Never {
             return Step::NeedsOperator(WriteRefusal::PurgingOff);
         }
         if H::disk().is_reclaiming() {
@@ -226,14 +249,22 @@ impl<H: Host> SpaceKeeper<H> {
             return Step::Idle;
         };
 
-        self.free_space(survey, &guard).await.unwrap_or_else(|error| {
+        let freed = self.free_space(survey, demand, retention.snapshots as usize, &guard);
+        freed.await.unwrap_or_else(|error| {
             tracing::warn!("cannot free disk space: {error}");
             Step::NeedsOperator(WriteRefusal::DiskFull)
         })
     }
 
-    /// Purges old log, or else removes the oldest snapshot, or else requests a new snapshot.
-    async fn free_space(&self, survey: &Survey, guard: &TrimGuard<'_>) -> std::io::Result<Step> {
+    /// Purges old log, or else removes the oldest snapshot, or else requests a new snapshot. `retained` is
+    /// `autopurge.snapRetainCount`.
+    async fn free_space(
+        &self,
+        survey: &Survey,
+        demand: Demand,
+        retained: usize,
+        guard: &TrimGuard<'_>,
+    ) -> io::Result<Step> {
         let disk = H::disk();
         let dir = guard.dir();
         let snapshots = list(&disk, &dir).await?;
@@ -243,29 +274,65 @@ impl<H: Host> SpaceKeeper<H> {
             disk.sync_dir(&dir).await?;
         }
 
-        let purge_before = oldest.map_or(0, |(seq, _)| *seq);
-        let Some(purged) = self.shared.disk_space.purges.request(purge_before).await else {
+        let newest = snapshots.first().map(|(seq, _)| *seq);
+        let is_oldest_needed = self.newest_unreadable.get() == newest;
+        let needed = if is_oldest_needed {
+            snapshots.last()
+        } else {
+            snapshots.first()
+        };
+        let tree_zxid = self.tree.borrow().last_zxid().to_u64();
+        let request = PurgeRequest {
+            purge_before: oldest.map_or(0, |(seq, _)| *seq),
+            needed_snapshot: needed.map_or(0, |(seq, _)| *seq),
+            next_snapshot: if newest < Some(tree_zxid) { tree_zxid } else { 0 },
+        };
+        let Some(purged) = self.shared.disk_space.purges.request(request).await else {
             return Ok(Step::Idle);
         };
         if purged.has_freed {
             return Ok(Step::Freed);
         }
-        if purged.is_held && !survey.lacks_snapshot_reserve() {
-            return Ok(Step::NeedsOperator(WriteRefusal::HeldByBackup));
+
+        let removable = Removable {
+            snapshot_bytes: bytes_before(&disk, &dir, request.needed_snapshot).await?,
+            log_bytes: purged.removable_bytes,
+        };
+        let outlook = Outlook::new(survey, removable, purged.rest, demand);
+        let has_surplus = snapshots.len() > retained && survey.must_trim();
+        if snapshots.len() > 1 && !is_oldest_needed && (has_surplus || outlook.needs_removal()) {
+            self.remove_oldest(&dir, &snapshots, retained).await?;
+            return Ok(Step::Freed);
+        }
+        Ok(self.step_without_removal(&outlook, guard))
+    }
+
+    /// Removes the last of `snapshots`, unless none of the others is intact.
+    async fn remove_oldest(&self, dir: &Path, snapshots: &[(u64, PathBuf)], retained: usize) -> io::Result<()> {
+        let [(newest, _), .., (_, path)] = snapshots else {
+            return Ok(());
+        };
+        let disk = H::disk();
+        let remaining = snapshots.len() - 1;
+        // A snapshot that is to be the only one is always read, because the scrubber may not have checked it yet.
+        let is_trusted = remaining > 1 && self.is_newest_intact();
+        if !is_trusted && !is_purge_safe(&disk, dir, remaining).await {
+            self.newest_unreadable.set(Some(*newest));
+            return Ok(());
         }
 
-        let newest = snapshots.first().map(|(seq, _)| *seq);
-        if snapshots.len() > 1 && self.newest_unreadable.get() != newest {
-            let Some((_, path)) = oldest else { return Ok(Step::Idle) };
-            if self.is_newest_intact() || is_purge_safe(&disk, &dir, snapshots.len() - 1).await {
-                remove_snapshot(&disk, &dir, path).await?;
-                return Ok(Step::Freed);
-            }
-            self.newest_unreadable.set(newest);
+        remove_snapshot(&disk, dir, path).await?;
+        if remaining < retained {
+            tracing::warn!(
+                path = %path.display(),
+                remaining,
+                "removed a snapshot that autopurge.snapRetainCount retains, because writes need its space; enlarge the \
+                 volume, or remove other programs' files from it"
+            );
+        } else {
+            tracing::info!(path = %path.display(), "removed an old snapshot early, because space is short");
         }
-
-        let zxid_to_exceed = purged.oldest_end.map(|end| end.max(newest.unwrap_or(0)));
-        Ok(self.request_snapshot(survey, guard, zxid_to_exceed))
+        Ok(())
     }
 
     /// Whether the newest snapshot is known to be intact without reading it.
@@ -273,15 +340,28 @@ impl<H: Host> SpaceKeeper<H> {
         self.has_written.get() && self.shared.scrubbing.damaged_snapshots().is_empty()
     }
 
-    /// Requests a snapshot if there is space for it, and if it would allow log to be purged. That requires the tree's
-    /// zxid to be above `zxid_to_exceed`. `None` means that no snapshot would allow a purge.
-    fn request_snapshot(&self, survey: &Survey, guard: &TrimGuard<'_>, zxid_to_exceed: Option<u64>) -> Step {
-        if guard.is_snapshot_in_progress() {
-            return Step::Waiting;
-        }
-        let is_tree_beyond = |zxid| self.tree.borrow().last_zxid().to_u64() > zxid;
-        let is_useful = survey.is_tight() && zxid_to_exceed.is_some_and(is_tree_beyond);
-        let fits = survey.free_for_snapshots() >= self.snapshot_len();
+    /// Decides what to do while no file is to be removed.
+    fn step_without_removal(&self, outlook: &Outlook, guard: &TrimGuard<'_>) -> Step {
+        let Outlook {
+            after_removal, rest, ..
+        } = outlook;
+        let has_reserve = after_removal.has_room() && !after_removal.lacks_snapshot_reserve();
+        let step = match rest {
+            RestOfLog::HeldByBackup if !after_removal.lacks_snapshot_reserve() => {
+                Step::NeedsOperator(WriteRefusal::HeldByBackup)
+            }
+            _ if guard.is_snapshot_in_progress() => Step::Waiting,
+            RestOfLog::Replaceable if after_removal.is_tight() => self.request_snapshot(outlook),
+            _ => Step::NeedsOperator(WriteRefusal::DiskFull),
+        };
+        // With the reserve intact, the log neither waits for a requested snapshot nor meets an obstacle.
+        if has_reserve { Step::Covered } else { step }
+    }
+
+    /// Requests a snapshot if there is space for it.
+    fn request_snapshot(&self, outlook: &Outlook) -> Step {
+        let survey = &outlook.after_removal;
+        let fits = survey.fits_snapshot();
         let space = &self.control.space;
         let last_snapshot_fitted = self.last_snapshot_fitted.replace(fits);
         if fits && !last_snapshot_fitted {
@@ -291,11 +371,11 @@ impl<H: Host> SpaceKeeper<H> {
         let has_failed = space.failed_at.get().is_some_and(|at| runtime::since(at) < RETRY_DELAY);
         // Blocks that are reserved for root, or compression, can provide more than the reported space.
         let may_fit = fits || survey.is_exhausted();
-        if !is_useful {
-            return Step::NeedsOperator(WriteRefusal::DiskFull);
-        }
         if has_failed || !may_fit {
             return Step::Blocked;
+        }
+        if outlook.should_postpone_snapshot() {
+            return Step::Covered;
         }
 
         let waits_for_transfer = self.control.is_lent() && !survey.has_room();
@@ -311,6 +391,7 @@ impl<H: Host> SpaceKeeper<H> {
     fn publish_obstacle(&self, step: Step, survey: &Survey) {
         let obstacle = match step {
             _ if survey.has_room() && !survey.lacks_snapshot_reserve() => None,
+            Step::Covered => None,
             Step::NeedsOperator(obstacle) => Some(obstacle),
             Step::Blocked => Some(WriteRefusal::DiskFull),
             Step::Idle | Step::Freed | Step::Waiting => return,
@@ -338,14 +419,22 @@ fn reply_to_log(request: &mut Option<QueuedRequest<u64, bool>>, may_allocate: bo
     }
 }
 
+/// Returns the size of the snapshots in `dir` that are older than `zxid`.
+async fn bytes_before(disk: &impl storage::Disk, dir: &Path, zxid: u64) -> io::Result<u64> {
+    let entries = disk.list(dir).await?;
+    let older = entries
+        .iter()
+        .filter(|entry| storage::snapshot::seq_of(&entry.name).is_some_and(|seq| seq < zxid));
+    Ok(older.map(|entry| entry.len).sum())
+}
+
 /// Durably removes a snapshot, before its log is purged.
-async fn remove_snapshot(disk: &impl storage::Disk, dir: &Path, path: &Path) -> std::io::Result<()> {
+async fn remove_snapshot(disk: &impl storage::Disk, dir: &Path, path: &Path) -> io::Result<()> {
     // The file is unlinked as a whole. Truncating it in steps would break a backup that is downloading it.
     match disk.remove(path).await {
         // The purge that follows a snapshot has already removed the file.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         removed => removed?,
     }
-    tracing::info!(path = %path.display(), "removed an old snapshot early, because space is short");
     disk.sync_dir(dir).await
 }

@@ -1,5 +1,7 @@
 //! A small volume does not fill with files that a snapshot can replace, and one that is full frees itself.
 
+mod retention;
+
 use std::path::{Path, PathBuf};
 
 use storage::mem::block_on;
@@ -15,8 +17,8 @@ use sim::faults::Fault;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
 
-/// Room for 32 segments.
-const VOLUME_BYTES: u64 = 2 << 20;
+const SEGMENT_BYTES: u64 = 64 << 10;
+const VOLUME_BYTES: u64 = 32 * SEGMENT_BYTES;
 const VALUE_LEN: usize = 10_000;
 /// The number of values that fill a sixth of the volume.
 const ZNODES: usize = 34;
@@ -122,7 +124,7 @@ fn a_server_that_starts_on_a_full_volume_frees_it() {
 #[test]
 fn without_purging_nothing_is_deleted_and_enabling_it_frees_the_volume() {
     for_seeds(SEEDS, |seed| {
-        let mut server = start(seed.with_log(), 1, &["autopurge.purgeInterval=0"]);
+        let mut server = start(seed.with_log(), 1, &["autopurge.purgeInterval=0", "snapCount=20"]);
         let mut session = session_with_data(&server, 0, ZNODES);
         let segments: Vec<PathBuf> = server.files(0, "segment.");
 
@@ -140,6 +142,35 @@ fn without_purging_nothing_is_deleted_and_enabling_it_frees_the_volume() {
         assert_eq!(overwrite_until_refused(&mut server.session(0)), WRITES);
         assert_eq!(server.metric(0, "zk_writes_refused"), 0);
         assert_version(&server, written + WRITES);
+    });
+}
+
+/// Regression: the log left room for a snapshot and two segments, although no snapshot could free anything.
+#[test]
+fn without_purging_the_log_takes_the_whole_volume() {
+    for_seeds(2, |seed| {
+        let server = start(seed, 1, &["autopurge.purgeInterval=0"]);
+        let mut session = session_with_data(&server, 0, ZNODES);
+        assert!(overwrite_until_refused(&mut session) < WRITES);
+        let free_bytes = VOLUME_BYTES - server.disk(0, used_bytes);
+        assert!(free_bytes < SEGMENT_BYTES, "{free_bytes} bytes are free");
+    });
+}
+
+#[test]
+fn metrics_report_the_free_space() {
+    for_seeds(1, |seed| {
+        let server = start(seed, 1, &[]);
+        let free_bytes = || ["zk_log_free_bytes", "zk_snapshot_free_bytes"].map(|name| server.metric(0, name));
+        server.run_for(2 * SECOND);
+
+        leave_free(&server, 0, 1_000_000);
+        server.run_for(2 * SECOND);
+        assert_eq!(free_bytes(), [1_000_000; 2]);
+
+        server.disk(0, |disk| disk.set_capacity(None));
+        server.run_for(2 * SECOND);
+        assert_eq!(free_bytes(), [-1; 2]);
     });
 }
 
@@ -210,6 +241,12 @@ fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
         leave_free(&ensemble, leader, 450 << 10);
         ensemble.spawn(&[leader]);
         ensemble.run_for(5 * SECOND);
+        // On such a disk, even an idle log needs free space, for which the old snapshots go.
+        ensemble.disk(leader, MemDisk::copy_on_write);
+        for _ in 0..3 {
+            leave_free(&ensemble, leader, 0);
+            ensemble.run_for(2 * SECOND);
+        }
         assert_eq!(ensemble.files(leader, "snapshot.").len(), 1);
 
         ensemble.disk(leader, |disk| disk.set_capacity(Some(VOLUME_BYTES)));

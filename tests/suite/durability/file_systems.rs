@@ -170,6 +170,26 @@ fn a_snapshotted_btrfs_fills_up_and_recovers() {
     assert_has_nodes(&mut crash_and_resume(&mut server, &session), INITIAL_NODES + 1);
 }
 
+/// Regression: statfs ignores the quota, so the log filled it, and no write succeeded again.
+#[test]
+fn a_btrfs_quota_refuses_no_write() {
+    /// Their log is larger than the quota.
+    const WRITES: usize = 500;
+
+    let mut server = Server::prepare(&under_test(), settings(FileSystem::Btrfs));
+    let disk = server.disk().expect("it has its own");
+    disk.run(r#"btrfs quota enable "$1" && btrfs quota rescan -w "$1" && btrfs qgroup limit 24M "$1""#);
+    server.restart();
+    let mut session = Session::open(server.address());
+    // A snapshot of these is larger than a segment, so it does not fit once an allocation has failed.
+    create_initial_nodes(&mut session);
+
+    for _ in 0..WRITES {
+        session.set(&path(0), &value(0), ANY_VERSION).expect("it frees space");
+    }
+    assert_has_nodes(&mut crash_and_resume(&mut server, &session), INITIAL_NODES);
+}
+
 /// A server that allowed 50 MB requests used to need 764 MiB of disk to start.
 #[test]
 fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {

@@ -7,11 +7,13 @@ use storage::disk::FreeSpace;
 
 /// The reserve includes this many segments, because the log that is already allocated can still enlarge the data.
 const RESERVE_SEGMENTS: u64 = 2;
-/// Old snapshots are removed when the slack is less than the next segment and this many more.
+/// Files that no setting retains are removed when the slack is less than the next segment and this many more.
 const TRIM_SEGMENTS: u64 = 2;
 /// Limits the headroom, which is how much the log can still grow when a snapshot is requested for lack of space. The
 /// headroom is the size of the snapshot, but at most the size of the volume divided by this.
 const HEADROOM_DIVISOR: u64 = 16;
+/// A snapshot that is about to begin gets its estimated size, plus that size divided by this.
+const ESTIMATE_MARGIN_DIVISOR: u64 = 16;
 /// The largest snapshot, in percent of the volume, for which the volume can hold two snapshots and a short log.
 const DATA_PERCENT_MAX: u64 = 40;
 
@@ -32,10 +34,56 @@ pub struct Survey {
     pub log_floor_bytes: u64,
 }
 
+/// The space that the snapshots before the newest one take, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Removable {
+    /// Their files.
+    pub snapshot_bytes: u64,
+    /// The log that only they need.
+    pub log_bytes: u64,
+}
+
 impl Survey {
+    /// Returns the survey as it would be after the removal.
+    pub fn without(&self, removable: Removable) -> Survey {
+        let mut survey = *self;
+        let for_snapshots = survey.snapshot_volume_bytes.as_mut();
+        let for_snapshots = for_snapshots.unwrap_or(&mut survey.log_volume.bytes);
+        *for_snapshots = for_snapshots.saturating_add(removable.snapshot_bytes);
+        survey.log_volume.bytes = survey.log_volume.bytes.saturating_add(removable.log_bytes);
+        survey
+    }
+
     /// Whether the log can have its next segment without touching the reserve.
     pub fn has_room(&self) -> bool {
         self.log_volume.bytes >= self.log_reserve() + self.next_segment_bytes
+    }
+
+    /// Whether a snapshot of the present data still fits after the next segment.
+    pub fn fits_segment_and_snapshot(&self) -> bool {
+        self.log_volume.bytes >= self.bytes_for_segment_and_snapshot()
+    }
+
+    /// Whether the rest of the next snapshot fits, going by its estimated size.
+    pub fn fits_snapshot(&self) -> bool {
+        self.free_for_snapshots() >= self.snapshot_bytes
+    }
+
+    /// Whether the next snapshot fits even if it is larger than estimated, and the log can continue meanwhile.
+    pub fn fits_snapshot_safely(&self) -> bool {
+        let margin_bytes = self.snapshot_bytes / ESTIMATE_MARGIN_DIVISOR;
+        let floor_bytes = if self.shares_volume() { self.log_floor_bytes } else { 0 };
+        self.free_for_snapshots() >= self.snapshot_bytes + margin_bytes + floor_bytes
+    }
+
+    /// Whether the log has the space that it needs in addition to its segments. It refuses writes otherwise.
+    pub fn has_log_floor(&self) -> bool {
+        self.log_volume.bytes >= self.log_floor_bytes
+    }
+
+    /// Whether the log can have its next segment, and write to it.
+    pub fn fits_segment(&self) -> bool {
+        self.log_volume.bytes >= self.log_floor_bytes + self.next_segment_bytes
     }
 
     /// Whether a snapshot should begin, unless old ones can be removed instead.
@@ -43,7 +91,7 @@ impl Survey {
         self.log_volume.bytes < self.ample_bytes() + self.next_segment_bytes
     }
 
-    /// Whether the oldest snapshot and its log must go.
+    /// Whether the files that no setting retains must go.
     pub fn must_trim(&self) -> bool {
         let log_wants = self.log_reserve() + self.next_segment_bytes + TRIM_SEGMENTS * self.segment_bytes;
         self.log_volume.bytes < log_wants || self.lacks_snapshot_reserve()
@@ -62,8 +110,7 @@ impl Survey {
 
     /// Returns how much the log can grow after its next segment, and still leave room for a snapshot.
     pub fn log_bytes_max(&self) -> u64 {
-        let snapshot_bytes = if self.shares_volume() { self.snapshot_bytes } else { 0 };
-        let needed_bytes = snapshot_bytes + self.log_floor_bytes + self.next_segment_bytes;
+        let needed_bytes = self.bytes_for_segment_and_snapshot();
         self.log_volume.bytes.saturating_sub(needed_bytes)
     }
 
@@ -95,6 +142,12 @@ impl Survey {
     /// Whether the snapshots are on the log's volume.
     fn shares_volume(&self) -> bool {
         self.snapshot_volume_bytes.is_none()
+    }
+
+    /// Returns what the next segment and a snapshot of the present data need on the log's volume.
+    fn bytes_for_segment_and_snapshot(&self) -> u64 {
+        let snapshot_bytes = if self.shares_volume() { self.snapshot_bytes } else { 0 };
+        snapshot_bytes + self.log_floor_bytes + self.next_segment_bytes
     }
 
     /// Returns the space that is kept free for the next snapshot.

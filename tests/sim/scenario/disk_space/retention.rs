@@ -1,0 +1,80 @@
+//! Snapshots that `autopurge.snapRetainCount` retains are removed only if writes need their space.
+
+use super::*;
+
+const RETAINED: usize = 8;
+const WARNING: &str = "removed a snapshot that autopurge.snapRetainCount retains";
+
+/// Starts a server on a large volume, and writes until it has all the snapshots that it retains.
+fn start_with_snapshots(seed: Seed, znodes: usize) -> (SimEnsemble, Session) {
+    let server = start(seed.with_log(), 1, &["autopurge.snapRetainCount=8", "snapCount=2"]);
+    server.disk(0, |disk| disk.set_capacity(Some(4 * VOLUME_BYTES)));
+    let mut session = session_with_data(&server, 0, znodes);
+    let value = vec![7; 1000 + (znodes - 1) * 1000];
+    while server.files(0, "snapshot.").len() < RETAINED {
+        session.set("/v", &value, ANY_VERSION).expect("it serves");
+        server.run_for(100 * MILLI);
+    }
+    server.run_for(SECOND);
+    (server, session)
+}
+
+/// Regression: the server removed all snapshots but the newest, although no write needed the space.
+#[test]
+fn a_volume_that_is_full_for_a_while_costs_no_snapshot() {
+    for znodes in [1, 8] {
+        for_seeds(2, |seed| {
+            let (server, mut session) = start_with_snapshots(seed, znodes);
+            let snapshots = server.files(0, "snapshot.");
+
+            for free_segments in [4, 2, 0] {
+                leave_free(&server, 0, free_segments * SEGMENT_BYTES);
+                server.run_for(5 * SECOND);
+                session.exists("/v", NO_WATCH).expect("it serves");
+                assert_eq!(server.files(0, "snapshot."), snapshots);
+            }
+        });
+    }
+}
+
+#[test]
+fn retained_snapshots_go_with_a_warning_when_writes_need_their_space() {
+    for_seeds(2, |seed| {
+        let (server, mut session) = start_with_snapshots(seed, 8);
+        leave_free(&server, 0, 0);
+        server.run_for(2 * SECOND);
+        assert_eq!(server.metric(0, "zk_disk_space_low"), 0, "it can still free space");
+
+        assert_eq!(overwrite_until_refused(&mut session), WRITES);
+        server.assert_logged(0, WARNING);
+    });
+}
+
+/// Regression: the server trusted the newest snapshot because it had written it, and removed the only readable one.
+#[test]
+fn the_only_readable_snapshot_is_kept_on_a_full_volume() {
+    for_seeds(3, |seed| {
+        let mut server = start(seed, 1, &["snapCount=2"]);
+        let mut session = session_with_data(&server, 0, ZNODES);
+        server.run_for(SECOND);
+        let snapshots = server.files(0, "snapshot.");
+        let newest = snapshots.last().expect("there are snapshots");
+        server.damage(0, |disk| disk.corrupt(newest, |bytes| bytes[5000] ^= 1));
+
+        // Another program takes all space, also what the server frees.
+        for _ in 0..20 {
+            leave_free(&server, 0, 0);
+            session.send(opcode::SET_DATA, &request::set_data("/v", Some(&[7; VALUE_LEN])));
+            for _ in 0..100 {
+                server.run_for(MILLI);
+                assert_ne!(server.files(0, "snapshot."), [newest.as_path()]);
+            }
+        }
+
+        server.kill(&[0]);
+        server.disk(0, |disk| disk.set_capacity(Some(VOLUME_BYTES)));
+        server.restart(&[0]);
+        let names = server.session(0).children("/", NO_WATCH).expect("the root exists");
+        assert_eq!(names.len(), ZNODES + 1, "there is also /zookeeper");
+    });
+}
