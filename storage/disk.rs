@@ -201,6 +201,15 @@ pub trait Disk: Clone + 'static {
     fn free_async(&self, dir: &Path) -> impl Future<Output = Option<FreeSpace>> {
         async { self.free(dir) }
     }
+    /// Returns whether there are signs that a quota limits `dir`, which [`free`](Disk::free) does not reflect.
+    fn may_have_quota(&self, _dir: &Path) -> impl Future<Output = bool> {
+        async { false }
+    }
+    /// Returns how many of `wanted_bytes` can be allocated in `dir`, or `None` if that cannot be tested. The test takes
+    /// the space for a moment, so other allocations can fail meanwhile.
+    fn allocatable(&self, _dir: &Path, _wanted_bytes: u64) -> impl Future<Output = Option<u64>> {
+        async { None }
+    }
     /// Returns whether writing to allocated blocks below `dir` never needs free space. `dir` need not exist yet.
     fn overwrites_in_place(&self, _dir: &Path) -> bool {
         false

@@ -17,6 +17,7 @@
 //!   process, and a combined write and sync could not be retried.
 
 mod file;
+mod quota;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -120,6 +121,15 @@ impl Disk for OsDisk {
     async fn free_async(&self, dir: &Path) -> Option<FreeSpace> {
         let statistics = unblock_at(dir, |dir| Ok(statfs(dir)?)).await.ok()?;
         self.space.free(&statistics)
+    }
+
+    async fn may_have_quota(&self, dir: &Path) -> bool {
+        unblock_at(dir, quota::may_apply).await.unwrap_or(false)
+    }
+
+    async fn allocatable(&self, dir: &Path, wanted_bytes: u64) -> Option<u64> {
+        let dir = dir.to_owned();
+        unblock(move || quota::allocatable(&dir, wanted_bytes)).await.ok()
     }
 
     fn overwrites_in_place(&self, dir: &Path) -> bool {

@@ -285,11 +285,6 @@ impl<D: Disk> Log<D> {
         successors.take_while(|next| next.prev_seq < seq).count()
     }
 
-    /// Returns the highest seq of the oldest segment, unless that is the active one. Only a purge above it frees space.
-    pub fn oldest_segment_end(&self) -> Option<u64> {
-        self.state.borrow().segments.get(1).map(|second| second.prev_seq)
-    }
-
     /// Returns the oldest segment if all its records are below `seq`.
     fn oldest_purgeable(&self, seq: u64) -> Option<u64> {
         let state = self.state.borrow();

@@ -2,8 +2,8 @@
 //!
 //! These requests have channels of their own, because the log does not read its mailbox while an entry waits for space.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, PoisonError};
 
 use runtime::request_channel::RequestChannel;
@@ -23,6 +23,8 @@ pub struct DiskSpace {
     ample_bytes: AtomicU64,
     /// The free space that the log needs in addition to its segments.
     log_floor_bytes: AtomicU64,
+    /// Whether the log has run out of space since the task that frees space last looked.
+    has_log_failed: AtomicBool,
     obstacle: Mutex<Option<WriteRefusal>>,
     free_bytes: Mutex<FreeBytes>,
 }
@@ -72,7 +74,23 @@ pub enum RestOfLog {
 impl DiskSpace {
     /// Returns whether the log may take space without waiting, if `left_bytes` then remain free.
     pub fn is_ample(&self, left_bytes: u64) -> bool {
-        left_bytes > self.ample_bytes.load(Relaxed)
+        left_bytes > self.ample_bytes.load(Relaxed) && !self.has_log_failed.load(Relaxed)
+    }
+
+    /// Records that the log has run out of space, whatever the file system reports.
+    pub fn report_log_failure(&self) {
+        self.has_log_failed.store(true, Relaxed);
+    }
+
+    /// Returns whether the log has run out of space since the last call. If so, no space counts as ample until the next
+    /// [`set_ample_bytes`](DiskSpace::set_ample_bytes).
+    pub fn take_log_failure(&self) -> bool {
+        let has_failed = self.has_log_failed.load(Relaxed);
+        if has_failed {
+            self.set_ample_bytes(u64::MAX);
+            self.has_log_failed.store(false, Relaxed);
+        }
+        has_failed
     }
 
     /// Sets the bound of [`is_ample`](DiskSpace::is_ample).

@@ -38,6 +38,7 @@ pub use file::MemFile;
 use image::Durable;
 pub use image::{Image, SECTOR};
 pub use map::MemMap;
+pub use space::Quota;
 
 /// Identifies a file independently of its name, like an inode number.
 type FileId = usize;
@@ -148,6 +149,8 @@ struct Inner {
     free: Option<u64>,
     /// The limit on the total length of the files.
     capacity: Option<u64>,
+    /// The kind of quota that sets `capacity`, or `None` if the size of the volume does.
+    quota: Option<Quota>,
     /// Whether overwriting also needs free space (copy-on-write).
     is_copy_on_write: bool,
     /// How many more syncs complete before syncs are held, or `None` if none are held.
@@ -341,23 +344,6 @@ impl MemDisk {
         self.inner.borrow_mut().record(op);
     }
 
-    /// Extends a file, if there is enough free space.
-    fn grow(&self, file: FileId, len: u64) -> io::Result<()> {
-        let inner = &mut *self.inner.borrow_mut();
-        let added_len = len.saturating_sub(inner.files[file].len() as u64);
-        if added_len > 0 && inner.unused_capacity().is_some_and(|unused| unused < added_len) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        if let Some(free) = &mut inner.free {
-            *free = free.checked_sub(added_len).ok_or(io::ErrorKind::StorageFull)?;
-        }
-        let len = usize::try_from(len).expect("a test's file fits into memory");
-        if added_len > 0 {
-            inner.files[file].resize(len, 0);
-        }
-        Ok(())
-    }
-
     /// Waits while syncs are [held](MemDisk::hold_syncs).
     async fn wait_if_held(&self) {
         poll_fn(|context| {
@@ -514,6 +500,14 @@ impl Disk for MemDisk {
 
     fn free(&self, _dir: &Path) -> Option<FreeSpace> {
         self.free_space()
+    }
+
+    async fn may_have_quota(&self, _dir: &Path) -> bool {
+        self.quota() == Some(Quota::Listed)
+    }
+
+    async fn allocatable(&self, _dir: &Path, wanted_bytes: u64) -> Option<u64> {
+        self.measure(wanted_bytes)
     }
 
     /// Returns immediately, because nothing else uses this disk.

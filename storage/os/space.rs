@@ -105,6 +105,11 @@ pub(super) fn never_shares_blocks(dir: &Path) -> bool {
     nearest.is_some_and(|statistics| magic(&statistics) == EXT4)
 }
 
+/// Returns whether `path` is on btrfs.
+pub(super) fn is_btrfs(path: &Path) -> bool {
+    statfs(path).is_ok_and(|statistics| magic(&statistics) == BTRFS)
+}
+
 fn copies_on_write(statistics: &StatFs) -> bool {
     COPY_ON_WRITE_MAGICS.contains(&magic(statistics))
 }
@@ -116,7 +121,7 @@ fn magic(statistics: &StatFs) -> u64 {
 
 /// On btrfs, disables copy-on-write for a file, which must be empty. If that fails, writes to the file need free space.
 pub(super) fn overwrite_in_place(path: &Path) {
-    if !statfs(path).is_ok_and(|statistics| magic(&statistics) == BTRFS) {
+    if !is_btrfs(path) {
         return;
     }
     let marked = File::open(path).and_then(|file| {

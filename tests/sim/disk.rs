@@ -180,6 +180,7 @@ impl SimDisk {
     /// Gives the disk other contents, and cancels all operations. The injected faults stay active.
     pub(crate) fn replace(&mut self, mem: MemDisk) {
         mem.set_capacity(self.mem.capacity());
+        mem.set_quota(self.mem.quota());
         self.mem = mem;
         self.order.take();
         let queue = &mut *self.queue.borrow_mut();
@@ -405,6 +406,14 @@ impl Disk for SimDisk {
 
     fn free(&self, dir: &Path) -> Option<FreeSpace> {
         self.mem.free(dir)
+    }
+
+    async fn may_have_quota(&self, dir: &Path) -> bool {
+        self.mem.may_have_quota(dir).await
+    }
+
+    async fn allocatable(&self, dir: &Path, wanted_bytes: u64) -> Option<u64> {
+        self.mem.allocatable(dir, wanted_bytes).await
     }
 
     async fn rest(&self, time: Duration) {

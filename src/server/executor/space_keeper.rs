@@ -15,11 +15,12 @@
 //! while purging is off, or if no snapshot would free any space.
 
 mod outlook;
+mod quota;
 mod survey;
+mod surveyor;
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,31 +28,28 @@ use std::time::Duration;
 
 use config::{Config, Purge};
 use data_dir::host::Host;
-use data_dir::recovery::data_paths::DataPaths;
 use futures_lite::future;
 use process::reload::Reloads;
 use runtime::request_channel::QueuedRequest;
 use runtime::sleep;
 use shared::Shared;
-use shared::disk_space::{FreeBytes, PurgeRequest, RestOfLog};
+use shared::disk_space::{PurgeRequest, RestOfLog};
 use status::refusal::WriteRefusal;
 use storage::Disk as _;
-use storage::disk::BLOCK;
 use tree::tree::Tree;
 
 use super::ExecutorContext;
 use crate::log::scrub::retention::{is_purge_safe, list};
 use crate::replica::Replica;
-use crate::replica::snapshots::{self, RETRY_DELAY, SnapshotControl, TrimGuard};
+use crate::replica::snapshots::{RETRY_DELAY, SnapshotControl, TrimGuard};
 use outlook::{Demand, Outlook};
 use survey::{Removable, Survey};
+use surveyor::Surveyor;
 
 /// The interval between checks, because other processes also fill and free the disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between checks while the log waits for space.
 const WAIT_INTERVAL: Duration = Duration::from_millis(10);
-/// What a snapshot's file has besides its contents: a header, a trailer, and the padding of its last block.
-const FILE_OVERHEAD_BYTES: u64 = 3 * BLOCK as u64;
 
 /// The result of one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,7 +74,7 @@ pub struct SpaceKeeper<H> {
     /// has been a reload.
     config: Arc<Config>,
     reloads: Reloads,
-    paths: DataPaths,
+    surveyor: Surveyor<H>,
     tree: Rc<RefCell<Tree>>,
     control: Rc<SnapshotControl>,
     shared: Arc<Shared>,
@@ -90,7 +88,6 @@ pub struct SpaceKeeper<H> {
     /// Whether there was space for a snapshot when one was last needed. If there was not, and there is now, the next
     /// attempt begins without the usual delay after a failure.
     last_snapshot_fitted: Cell<bool>,
-    host: PhantomData<H>,
 }
 
 impl<H: Host> SpaceKeeper<H> {
@@ -99,7 +96,7 @@ impl<H: Host> SpaceKeeper<H> {
         let keeper = SpaceKeeper::<H> {
             config: Arc::new(context.config.clone()),
             reloads: context.reloads.clone(),
-            paths: DataPaths::new(&context.config),
+            surveyor: Surveyor::new(replica, context),
             tree: Rc::clone(replica.tree()),
             control: Rc::clone(replica.snapshots()),
             shared: Arc::clone(&context.shared),
@@ -107,7 +104,6 @@ impl<H: Host> SpaceKeeper<H> {
             newest_unreadable: Cell::new(None),
             waits_for_transfer: Cell::new(false),
             last_snapshot_fitted: Cell::new(true),
-            host: PhantomData,
         };
         runtime::spawn(keeper.run()).detach();
     }
@@ -130,11 +126,14 @@ impl<H: Host> SpaceKeeper<H> {
     /// and is approved as soon as there is room. Returns the answer for a request that is still open: whether the log
     /// may create the segment even if that uses the reserve.
     async fn make_room(&self, request: &mut Option<QueuedRequest<u64, bool>>) -> bool {
+        let space = &self.control.space;
+        if request.is_some() || space.is_check_due() || self.shared.disk_space.obstacle().is_some() {
+            self.surveyor.expire_quotas();
+        }
         loop {
-            let space = &self.control.space;
             let segment_bytes = request.as_ref().map(|request| request.body);
             let is_check_due = space.is_check_due();
-            let Some(survey) = self.survey(segment_bytes).await else {
+            let Some(survey) = self.surveyor.survey(segment_bytes).await else {
                 space.end_check();
                 return true;
             };
@@ -158,7 +157,7 @@ impl<H: Host> SpaceKeeper<H> {
             // Measure again before reporting an obstacle, because the purge that follows a snapshot may have freed
             // space since the survey.
             if is_obstacle
-                && let Some(latest) = self.survey(segment_bytes).await
+                && let Some(latest) = self.surveyor.survey(segment_bytes).await
                 && latest.has_more_than(&survey)
             {
                 continue;
@@ -166,6 +165,7 @@ impl<H: Host> SpaceKeeper<H> {
 
             if step == Step::Freed {
                 space.failed_at.set(None);
+                self.surveyor.expire_quotas();
             } else if is_check_due {
                 space.end_check();
             }
@@ -177,7 +177,7 @@ impl<H: Host> SpaceKeeper<H> {
                 // No space can be freed now, but a later snapshot could free some. Refuse the segment if it would use
                 // the space that this snapshot needs.
                 Step::Blocked | Step::NeedsOperator(WriteRefusal::HeldByBackup) => {
-                    return !survey.would_displace_snapshot();
+                    return !survey.would_displace_snapshot() || self.surveyor.is_guessing();
                 }
                 Step::Idle | Step::Covered | Step::Waiting | Step::NeedsOperator(_) => return true,
             }
@@ -187,49 +187,15 @@ impl<H: Host> SpaceKeeper<H> {
     /// Shares the limits that follow from `survey` with the log and the snapshot writer.
     fn publish_survey(&self, survey: &Survey) {
         let space = &self.control.space;
-        self.shared.disk_space.set_ample_bytes(survey.ample_bytes());
+        // The log compares this with the reported free space, which means nothing under a quota.
+        let ample_bytes = if self.surveyor.suspects_quota() {
+            u64::MAX
+        } else {
+            survey.ample_bytes()
+        };
+        self.shared.disk_space.set_ample_bytes(ample_bytes);
         space.is_short.set(survey.is_tight());
         space.log_bytes_max.set(Some(survey.log_bytes_max()));
-    }
-
-    /// Measures the free space. Returns `None` if the space on the log's volume is unknown or unlimited.
-    async fn survey(&self, next_segment_bytes: Option<u64>) -> Option<Survey> {
-        let disk = H::disk();
-        let space = &self.control.space;
-        // Read the snapshot's progress before the free space. A stale value then only makes the reserve larger.
-        let written_bytes = space.written_bytes.get();
-        let log_volume = disk.free_async(&self.paths.log_base).await;
-        let snapshot_volume_bytes = self.free_on_snapshot_volume(&disk).await;
-        let log_bytes = log_volume.map(|free| free.bytes);
-        self.shared.disk_space.set_free_bytes(FreeBytes {
-            log: log_bytes,
-            snapshots: snapshot_volume_bytes.or(log_bytes).filter(|bytes| *bytes != u64::MAX),
-        });
-
-        let segment_bytes = u64::from(self.config.local.storage.segment_size_kib) * 1024;
-        let unwritten_bytes = self.snapshot_len().saturating_sub(written_bytes);
-        Some(Survey {
-            log_volume: log_volume?,
-            snapshot_volume_bytes,
-            snapshot_bytes: unwritten_bytes.max(space.incoming_bytes.get()),
-            segment_bytes,
-            next_segment_bytes: next_segment_bytes.unwrap_or(segment_bytes),
-            log_floor_bytes: self.shared.disk_space.log_floor_bytes(),
-        })
-    }
-
-    /// Returns the free space for snapshots, if their directory is on another volume than the log.
-    async fn free_on_snapshot_volume(&self, disk: &H::Disk) -> Option<u64> {
-        let device = async |dir: &Path| disk.metadata_async(dir).await.ok().map(|metadata| metadata.device);
-        let dir = self.control.dir();
-        if device(&dir).await? == device(&self.paths.log_base).await? {
-            return None;
-        }
-        Some(disk.free_async(&dir).await.map_or(u64::MAX, |free| free.bytes))
-    }
-
-    fn snapshot_len(&self) -> u64 {
-        snapshots::len_estimate(&self.tree.borrow()) + FILE_OVERHEAD_BYTES
     }
 
     /// Frees space once, if that is needed and allowed now.
@@ -403,7 +369,7 @@ impl<H: Host> SpaceKeeper<H> {
             tracing::warn!(
                 log_free_mib = survey.log_volume.bytes >> 20,
                 snapshots_free_mib = survey.free_for_snapshots() >> 20,
-                snapshot_mib = self.snapshot_len().div_ceil(1 << 20),
+                snapshot_mib = self.surveyor.snapshot_len().div_ceil(1 << 20),
                 "the server cannot free the space that it needs, and will refuse writes once {}",
                 obstacle.text()
             );

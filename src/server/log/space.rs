@@ -51,6 +51,9 @@ where
 
             let was_short = is_short;
             is_short = self.log.log().is_low_on_space();
+            if is_short {
+                self.shared.disk_space.report_log_failure();
+            }
             if is_short && !was_short {
                 tracing::error!(
                     "the log disk is nearly full: writes are rejected, reads continue; free some space, and \
@@ -77,9 +80,13 @@ where
     async fn prepare_segments(self) {
         let mut is_full = false;
         loop {
-            let Some(prepared) = self.prepare_segment().await else {
-                continue;
-            };
+            let mut prepared = self.prepare_segment().await;
+            // The space keeper now knows that the reported free space is wrong, and may make room at once.
+            if !is_full && matches!(prepared, Some(Err(NoSegment::Failed(PrepareError::NoSpace { .. })))) {
+                prepared = self.prepare_segment().await;
+            }
+            let Some(prepared) = prepared else { continue };
+
             let was_full = is_full;
             is_full = prepared.is_err();
             match prepared {
@@ -106,6 +113,9 @@ where
             return Some(Err(NoSegment::Reserved));
         }
         let prepared = self.log.prepare_next().await?;
+        if let Err(PrepareError::NoSpace { .. }) = prepared {
+            self.shared.disk_space.report_log_failure();
+        }
         Some(prepared.map_err(NoSegment::from))
     }
 

@@ -147,6 +147,8 @@ pub(crate) struct SpaceNeeds {
     pub awaits_log: Cell<bool>,
     /// When the last attempt failed to write its file, if it did.
     pub failed_at: Cell<Option<Instant>>,
+    /// Whether an attempt has run out of space since the task that frees space last looked.
+    pub has_run_out: Cell<bool>,
     /// The length of a leader's snapshot that this member has received but could not store. It is 0 if there is none,
     /// and is reset when the member serves again.
     pub incoming_bytes: Cell<u64>,
@@ -425,6 +427,9 @@ pub async fn write<D: Disk>(
     let result = write_body(disk, tree, dir, &head, guard).await;
     space.written_bytes.set(0);
     space.failed_at.set(result.is_err().then(runtime::now));
+    if let Err(WriteError::File(SnapshotError::NoSpace { .. })) = result {
+        space.has_run_out.set(true);
+    }
 
     if !matches!(result, Ok(Outcome::Complete(_))) {
         tree.borrow_mut().cancel_snapshot();

@@ -441,10 +441,11 @@ impl EnsembleTrial {
             setup.workload.eager_percent = 40;
         }
 
-        // A server sets damaged files and replaced directories aside. No operator removes them in a run, so they would
-        // fill a small volume.
-        let sets_files_aside = damage_style.is_some() || setup.divergence_percent > 0 || setup.operator.is_some();
-        let may_limit_volume = !sets_files_aside && self.profile != Profile::Lasting;
+        // A member that heals sets its whole state aside. No operator removes it in a run, so it would fill a small
+        // volume. With the other styles of damage, a server sets at most one snapshot aside.
+        let may_heal = damage_style == Some(DamageStyle::Mixed) || setup.divergence_percent > 0;
+        let sets_state_aside = may_heal || setup.operator.is_some();
+        let may_limit_volume = !sets_state_aside && self.profile != Profile::Lasting;
         if random.chance(SMALL_VOLUME_PERCENT) && may_limit_volume {
             features::limit_volume(random, &mut setup.deployment);
         }

@@ -1,5 +1,6 @@
 //! A small volume does not fill with files that a snapshot can replace, and one that is full frees itself.
 
+mod quota;
 mod retention;
 
 use std::path::{Path, PathBuf};

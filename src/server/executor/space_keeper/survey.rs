@@ -151,7 +151,7 @@ impl Survey {
     }
 
     /// Returns the space that is kept free for the next snapshot.
-    fn reserve(&self) -> u64 {
+    pub fn reserve(&self) -> u64 {
         self.snapshot_bytes + RESERVE_SEGMENTS * self.segment_bytes
     }
 
