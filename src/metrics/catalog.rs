@@ -98,6 +98,14 @@ pub const SERVER: &[Gauge] = &[
         "1 if the server cannot free the disk space that it needs, so that writes will be refused, otherwise 0.",
     ),
     number(
+        "log_free_bytes",
+        "The free space on the volume of the transaction log, or -1 if it is unknown or unlimited.",
+    ),
+    number(
+        "snapshot_free_bytes",
+        "The free space on the volume of the snapshots, or -1 if it is unknown or unlimited.",
+    ),
+    number(
         "writes_refused",
         "0 if writes are accepted, and otherwise the cause: 1 no leader, 2 a full disk, 3 a full disk with purging \
          off, 4 a full disk because of a backup, 5 the data's memory limit, 6 its share of the volume, 7 the session \

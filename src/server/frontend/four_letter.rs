@@ -350,11 +350,18 @@ impl<'a> Reporter<'a> {
             Some(limits) => limits.connection_bytes,
             None => self.context.settings.connection_memory_bytes as u64,
         };
+        let free_bytes = shared.disk_space.free_bytes();
         let drop_probabilities = query.frontends.iter().map(|part| part.drop_probability);
         let drop_probability = drop_probabilities.fold(0.0, f64::max);
 
         gauge(out, "log_has_room", i64::from(query.replica.has_room));
         gauge(out, "disk_space_low", i64::from(shared.disk_space.obstacle().is_some()));
+        gauge(out, "log_free_bytes", free_bytes.log.map_or(-1, |bytes| bytes as i64));
+        gauge(
+            out,
+            "snapshot_free_bytes",
+            free_bytes.snapshots.map_or(-1, |bytes| bytes as i64),
+        );
         gauge(out, "writes_refused", refusal_code);
         gauge(out, "outstanding_txns", query.replica.outstanding);
         gauge(out, "connection_memory_bytes", sum(query, |part| part.held_bytes));
