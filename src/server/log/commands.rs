@@ -42,7 +42,8 @@ where
             }
             ToLog::Reload => {
                 self.sync_and_report().await?;
-                let tree = Box::new(store.change_files(store.reload()).await?);
+                let reload = store.change_files(store.reload());
+                let tree = Box::new(self.shared.replica_progress.while_loading(reload).await?);
                 self.report(FromLog::Reloaded { tree });
             }
             ToLog::Damaged => store.mark_damaged(),
@@ -82,7 +83,8 @@ where
     /// Truncates the log after `last`. With `reload`, the report includes the tree at that zxid.
     async fn truncate(&self, last: Zxid, reload: bool) -> Result<(), MemberStoreError> {
         self.sync_and_report().await?;
-        let (kept, tree) = match self.store.change_files(self.store.truncate(last, reload)).await? {
+        let truncation = self.store.change_files(self.store.truncate(last, reload));
+        let (kept, tree) = match self.shared.replica_progress.while_loading(truncation).await? {
             Some(truncation) => (Some(truncation.kept), truncation.tree),
             None => (None, None),
         };
