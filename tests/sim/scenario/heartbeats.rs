@@ -290,3 +290,39 @@ fn a_frozen_leader_is_replaced_within_a_second() {
         assert!(took < SECOND, "it took {took} us");
     });
 }
+
+/// Checks what `srvr`, on which `ringkeeper status` relies, reports while the replica of `node` hangs and afterwards.
+fn assert_hang_is_reported(ensemble: &SimEnsemble, node: NodeId) {
+    let srvr_after = |time| {
+        ensemble.run_for(time);
+        ensemble.four_letter(node, "srvr")
+    };
+    assert!(srvr_after(SYNC_LIMIT + SECOND).contains("Mode: "));
+
+    let stall = ensemble.stall(node, "replica");
+    // Without the replica's part, this query takes more than a second.
+    assert!(srvr_after(SYNC_LIMIT - 3 * SECOND).contains("Mode: "));
+    let stalled = srvr_after(3 * SECOND);
+    assert!(stalled.contains("executor is stalled"), "{stalled}");
+    assert!(!stalled.contains("Mode: "), "{stalled}");
+    assert!(srvr_after(17 * SECOND).contains("executor is stalled"));
+    assert!(srvr_after(3 * SECOND).contains("executor hangs"));
+
+    ensemble.lift(stall);
+    assert!(srvr_after(SYNC_LIMIT).contains("Mode: "));
+}
+
+/// Regression: the frontend reported the server's mode for as long as the replica hung.
+#[test]
+fn a_hung_replica_is_reported_in_every_role() {
+    for_seeds(1, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, separate_frontend());
+        let [leader, follower, _] = ensemble.roles();
+        assert_hang_is_reported(&ensemble, follower);
+        assert_hang_is_reported(&ensemble, leader);
+    });
+    for_seeds(1, |seed| {
+        let standalone = SimEnsemble::start(seed, 1, separate_frontend());
+        assert_hang_is_reported(&standalone, 0);
+    });
+}

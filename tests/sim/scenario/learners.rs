@@ -1,5 +1,7 @@
 //! State transfers that stall or break, because the learner stops reading or the leader stops sending.
 
+mod spooling;
+
 use super::ensemble::{Settings, SimEnsemble};
 use super::request::{ANY_VERSION, PERSISTENT};
 use super::{Seed, for_seeds};
@@ -75,6 +77,26 @@ fn is_writing_snapshot(ensemble: &SimEnsemble, node: NodeId) -> bool {
     names.any(|name| name.starts_with("snapshot") && name.ends_with(".tmp"))
 }
 
+/// Writes until the leader has begun a snapshot.
+fn begin_snapshot(ensemble: &SimEnsemble, leader: NodeId) {
+    let mut session = ensemble.session(leader);
+    for writes in 1.. {
+        assert!(writes <= 2 * ZNODES, "no snapshot has become due");
+        session.set("/n0", &VALUE, ANY_VERSION).expect("it serves");
+        if is_writing_snapshot(ensemble, leader) {
+            break;
+        }
+    }
+}
+
+/// Asserts that `node` has a snapshot that covers `zxid`.
+fn assert_has_snapshot(ensemble: &SimEnsemble, node: NodeId, zxid: u64) {
+    let snapshots = ensemble.files(node, "snapshot");
+    let names = snapshots.iter().filter_map(|path| path.file_name()?.to_str());
+    let newest = names.filter_map(storage::snapshot::seq_of).max();
+    assert!(newest >= Some(zxid), "{snapshots:?}");
+}
+
 /// Regression: the leader stopped when a snapshot became due while it was sending the tree to a learner.
 #[test]
 fn a_learner_that_does_not_read_does_not_block_the_leader() {
@@ -139,15 +161,7 @@ fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
     for_seeds(2, |seed| {
         let (mut ensemble, leader) = start(seed.with_log());
         leave_behind(&mut ensemble, leader, OBSERVER);
-        let mut session = ensemble.session(leader);
-
-        for writes in 1.. {
-            assert!(writes <= 2 * ZNODES, "no snapshot has become due");
-            session.set("/n0", &VALUE, ANY_VERSION).expect("it serves");
-            if is_writing_snapshot(&ensemble, leader) {
-                break;
-            }
-        }
+        begin_snapshot(&ensemble, leader);
         // The snapshot has just begun. It must still be in progress when the observer asks for the state.
         let slow_disk = ensemble.inject(Fault::SlowDisk {
             node: leader,
@@ -161,9 +175,35 @@ fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
         ensemble.lift(slow_disk);
         ensemble.run_for(2 * SECOND);
 
-        let snapshots = ensemble.files(leader, "snapshot");
-        let names = snapshots.iter().filter_map(|path| path.file_name()?.to_str());
-        let newest = names.filter_map(storage::snapshot::seq_of).max();
-        assert!(newest >= Some(last_zxid), "{snapshots:?}");
+        assert_has_snapshot(&ensemble, leader, last_zxid);
+    });
+}
+
+/// Regression: the transfer had ended before the leader had removed the abandoned file. The leader then assumed that
+/// its tree was being replaced, and waited until the next snapshot was due.
+#[test]
+fn a_leader_repeats_its_abandoned_snapshot_if_the_transfer_breaks_at_once() {
+    for_seeds(4, |seed| {
+        let (mut ensemble, leader) = start(seed.with_log());
+        leave_behind(&mut ensemble, leader, OBSERVER);
+        begin_snapshot(&ensemble, leader);
+        let slow_disk = ensemble.inject(Fault::SlowDisk {
+            node: leader,
+            times: 50_000,
+        });
+        let last_zxid = ensemble.tree(leader, |tree| tree.last_zxid().to_u64());
+
+        // With some seeds, the file disappears at the start of its removal, which then takes at least 200 ms more.
+        ensemble.spawn(&[OBSERVER]);
+        while is_writing_snapshot(&ensemble, leader) {
+            ensemble.run_for(MILLI);
+        }
+        ensemble.kill(&[OBSERVER]);
+        ensemble.run_for(100 * MILLI);
+        ensemble.lift(slow_disk);
+        ensemble.run_for(5 * SECOND);
+
+        assert_has_snapshot(&ensemble, leader, last_zxid);
+        ensemble.assert_logged(leader, "abandoned a snapshot to send one to a learner");
     });
 }

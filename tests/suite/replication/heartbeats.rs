@@ -9,12 +9,17 @@ use std::thread;
 use std::time::Duration;
 
 use support::ensemble::{self, Ensemble, Settings};
+use support::http::get;
 use support::namespace::first_line;
 use support::needs;
 use support::peers;
 use support::server::Kind;
+use support::wait::until;
 use support::wire::ANY_VERSION;
 
+use crate::command_line::assertions::assert_exit;
+use crate::command_line::commands::ringkeeper;
+use crate::command_line::exit_code;
 use crate::security::tls;
 use crate::under_test;
 
@@ -160,6 +165,29 @@ fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
         "{}",
         ensemble.logs()
     );
+}
+
+/// Regression: `/ready` and `status` succeeded for as long as the replica hung.
+#[test]
+fn a_follower_whose_replica_is_stalled_for_sync_limit_is_live_but_not_ready() {
+    let cpu = tuning::Machine::read().cpus()[0].id;
+    let layout = format!("replica+link+log={cpu}/serve={cpu}");
+    let ensemble = start(3, Settings::new().admin_port().property("ringkeeper.layout", layout));
+    let follower = (ensemble.wait_for_agreement() + 1) % 3;
+    let admin = ensemble.admin_address(follower);
+    let server = ensemble.member(follower).connect_string();
+
+    let stopped = StoppedThread::of(&ensemble, follower, "replica");
+    until("/ready names the stall", || {
+        let (status, reason) = get(admin, "/ready");
+        status == 503 && reason.contains("the replica executor is stalled")
+    });
+    let status = ringkeeper(&["status", "--server", &server], None);
+    assert_exit(&status, exit_code::FAILURE, "the replica executor is stalled");
+    assert_eq!(get(admin, "/live").0, 200);
+
+    drop(stopped);
+    until("the member is ready again", || get(admin, "/ready").0 == 200);
 }
 
 /// Copying such a value, or computing its checksum, stalls an executor for one long turn. That must not cause an
