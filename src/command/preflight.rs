@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use config::Config;
 use data_dir::recovery;
 use data_dir::recovery::data_paths::DataPaths;
-use process::error::RunError;
+use process::error::{RunError, directory_error};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use tuning::Plan;
@@ -73,6 +73,23 @@ pub fn exit_for(findings: &[Finding]) -> Option<Exit> {
 /// The same errors as when the server starts.
 pub fn inspect(config: &Config) -> Result<(), RunError> {
     runtime::run_with_files(recovery::inspect(config))?
+}
+
+/// Checks that no temporary error hides the data directories, which the host's checks would report as missing or as
+/// not writable.
+///
+/// # Errors
+/// An error that is not permanent.
+pub fn check_directories_respond(config: &Config) -> Result<(), RunError> {
+    let paths = DataPaths::new(config);
+    for base in [&paths.base, &paths.log_base] {
+        let Err(source) = base.metadata() else { continue };
+        let error = directory_error(format!("access {}", base.display()), source);
+        if !error.is_permanent() {
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the server could open or create its audit log.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::{error, io, iter};
 
 use runtime::RuntimeError;
+use rustix::io::Errno;
 
 use crate::port;
 
@@ -48,7 +49,7 @@ impl RunError {
     pub fn is_permanent(&self) -> bool {
         use io::ErrorKind::{NotFound, PermissionDenied, ReadOnlyFilesystem};
         match self {
-            RunError::DataDirectory(_) => true,
+            RunError::DataDirectory(_) => !self.is_out_of_space() && !self.io_cause().is_some_and(is_temporary),
             // A system call can succeed later, but damaged data stays damaged.
             RunError::Recovery(_) => self.io_cause().is_none(),
             RunError::Listen { source, .. } | RunError::Audit { source, .. } => {
@@ -70,6 +71,25 @@ impl RunError {
         let mut causes = iter::successors(error::Error::source(self), |cause| cause.source());
         causes.find_map(|cause| cause.downcast_ref())
     }
+}
+
+/// A system call on a data directory has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {action}: {source}")]
+struct FailedCall {
+    action: String,
+    source: io::Error,
+}
+
+/// Returns the error for a failed `action` on a data directory. It keeps `source`, which decides whether the error is
+/// permanent.
+pub fn directory_error(action: String, source: io::Error) -> RunError {
+    RunError::DataDirectory(FailedCall { action, source }.into())
+}
+
+/// Returns whether the disk has failed or memory was short, either of which can pass without an operator.
+fn is_temporary(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::OutOfMemory || Errno::from_io_error(error) == Some(Errno::IO)
 }
 
 impl From<RuntimeError> for RunError {
@@ -100,6 +120,16 @@ mod tests {
             source: io::Error::from(io::ErrorKind::OutOfMemory),
         };
         assert!(!RunError::Recovery(failed_call.into()).is_permanent());
+    }
+
+    #[test]
+    fn a_data_directory_that_is_full_or_fails_can_work_at_the_next_start() {
+        let is_permanent = |errno: Errno| directory_error("list /data".to_owned(), errno.into()).is_permanent();
+        for errno in [Errno::NOSPC, Errno::DQUOT, Errno::IO, Errno::NOMEM] {
+            assert!(!is_permanent(errno), "{errno}");
+        }
+        assert!(is_permanent(Errno::ACCESS));
+        assert!(RunError::DataDirectory("it belongs to another member".into()).is_permanent());
     }
 
     #[test]

@@ -166,7 +166,7 @@ impl Reloader {
 
     /// Reopens the audit log, reloads the configuration, and logs the result.
     pub fn reload(&mut self) {
-        self.reopen_audit_log();
+        audit::reopen();
 
         let loaded = match (self.load)() {
             Ok(loaded) => loaded,
@@ -189,18 +189,6 @@ impl Reloader {
             }
         }
         self.reloads.publish(self.config.clone(), &self.effective);
-    }
-
-    fn reopen_audit_log(&self) {
-        let audit = self.config.local.audit.as_ref();
-        if let Some(file) = audit.and_then(|audit| audit.file.as_ref())
-            && let Err(error) = audit::open(file)
-        {
-            tracing::error!(
-                ?file,
-                "cannot reopen the audit log, still writing to the old file: {error}"
-            );
-        }
     }
 
     /// Logs the warnings of a reloaded configuration, and how it differs from the current one.

@@ -3,7 +3,7 @@
 //! ```text
 //! SIGTERM, SIGINT    graceful shutdown; a second signal exits immediately
 //! SIGHUP             reloads the configuration; without a file, or on a terminal, graceful shutdown;
-//!                    ignored under nohup
+//!                    under nohup, only reopens the audit log
 //! SIGQUIT            logs a thread dump
 //! SIGUSR1, SIGUSR2   logs a warning, so that a signal meant for another program does not kill the server
 //! ```
@@ -14,11 +14,12 @@
 //! except that a failure of the log or of an executor replaces a signal.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::{fs, io, thread};
 
 use runtime::task_limit::explain_thread;
+use security::audit;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::signal_name;
@@ -28,6 +29,14 @@ use crate::reload::Reloader;
 
 /// A shell reports the death of a process by a signal as this exit code plus the signal's number.
 const SIGNAL_EXIT_BASE: i32 = 128;
+
+/// Whether the process inherited SIGHUP as ignored. It is read before the first handler replaces that.
+static IS_UNDER_NOHUP: LazyLock<bool> = LazyLock::new(|| is_ignored(SIGHUP));
+
+/// Returns whether the process was started with SIGHUP ignored, as by nohup.
+pub fn is_under_nohup() -> bool {
+    *IS_UNDER_NOHUP
+}
 
 /// Why the server stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,10 +69,8 @@ impl Stop {
     /// The handlers cannot be installed, or their thread cannot be started.
     pub fn on_signals(dump: ThreadDump, mut reloader: Option<Reloader>) -> io::Result<Stop> {
         let stop = Stop::default();
-        let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2])?;
-        if !is_ignored(SIGHUP) {
-            signals.add_signal(SIGHUP)?;
-        }
+        LazyLock::force(&IS_UNDER_NOHUP);
+        let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2])?;
 
         let handler_stop = stop.clone();
         let handle = move || {
@@ -82,6 +89,11 @@ impl Stop {
         let name = signal_name(signal).unwrap_or("a signal");
         match (signal, reloader) {
             (SIGQUIT, _) => dump.log(name),
+            // The signal may come from a logout, which must neither stop the server nor apply an unfinished edit.
+            (SIGHUP, _) if is_under_nohup() => {
+                audit::reopen();
+                tracing::info!("under nohup, {name} only reopens the audit log: restart the server to apply settings");
+            }
             (SIGHUP, Some(reloader)) => reloader.reload(),
             (SIGUSR1 | SIGUSR2, _) => {
                 tracing::warn!("ignoring {name}: use SIGTERM to stop the server, or SIGQUIT to log a thread dump");

@@ -9,7 +9,7 @@
 use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
@@ -28,8 +28,8 @@ const LOGGER_SHORT: &str = "o.a.z.a.Slf4jAuditLogger";
 pub static OWN_USER: LazyLock<String> = LazyLock::new(|| host::user().name);
 /// Whether the server has started serving clients.
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);
-/// The audit file, if one is configured.
-static FILE: Mutex<Option<File>> = Mutex::new(None);
+/// The audit file and its path, if one is configured.
+static FILE: Mutex<Option<(File, PathBuf)>> = Mutex::new(None);
 
 /// The result of an audited operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -187,7 +187,7 @@ impl AuditBatch {
             return;
         }
         let mut file = FILE.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(file) = file.as_mut()
+        if let Some((file, _)) = file.as_mut()
             && let Err(error) = file.write_all(self.0.as_bytes())
         {
             let lines = self.0.matches('\n').count();
@@ -203,8 +203,23 @@ impl AuditBatch {
 /// The file cannot be opened. Lines then still go to the previous file.
 pub fn open(path: &Path) -> io::Result<()> {
     let new = OpenOptions::new().append(true).create(true).open(path)?;
-    *FILE.lock().unwrap_or_else(PoisonError::into_inner) = Some(new);
+    *FILE.lock().unwrap_or_else(PoisonError::into_inner) = Some((new, path.to_owned()));
     Ok(())
+}
+
+/// Opens the audit file again, if there is one, because it may have been rotated. A failure is logged.
+pub fn reopen() {
+    let current = FILE.lock().unwrap_or_else(PoisonError::into_inner);
+    let path = current.as_ref().map(|(_, path)| path.clone());
+    drop(current);
+    if let Some(file) = path
+        && let Err(error) = open(&file)
+    {
+        tracing::error!(
+            ?file,
+            "cannot reopen the audit log, still writing to the old file: {error}"
+        );
+    }
 }
 
 /// Records that the server has started serving clients.

@@ -3,6 +3,8 @@
 //!
 //! Invariant: no executor starts until the configuration is valid and the host has passed its checks.
 
+mod sys;
+
 use std::env;
 use std::io::{self, IsTerminal};
 use std::net::{IpAddr, SocketAddr};
@@ -17,6 +19,7 @@ use output::cause::with_cause;
 use output::logging;
 use process::error::RunError;
 use process::reload::Reloader;
+use process::signals;
 use server::start::{self, Ended};
 use tuning::claim::{self, Claims};
 use tuning::host::Severity;
@@ -40,7 +43,7 @@ pub struct Arguments {
     #[command(flatten)]
     defines: Defines,
     /// Exit code to use instead of 1 after an error that a restart cannot fix, such as a damaged log. A service manager
-    /// can then stop restarting the server.
+    /// can then stop restarting the server. With this option, a full or failing disk at startup exits with 1, not 3.
     #[arg(long, value_name = "CODE", env = "RINGKEEPER_PERMANENT_ERROR_CODE", value_parser = value_parser!(u8).range(1..))]
     permanent_error_code: Option<u8>,
     /// Configuration file, in ZooKeeper's format. By default, a standalone server runs with default settings.
@@ -69,6 +72,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     warn_of_contested_cpus(&claims);
     if let Some(warning) = owner::foreign_directory_warning(&loaded.config) {
         tracing::warn!("{warning}");
+    }
+    if let Err(error) = preflight::check_directories_respond(&loaded.config) {
+        return report_failure(&error, arguments.permanent_error_code);
     }
     if let Err(exit) = check_host(&loaded.config, &plan) {
         return exit.into();
@@ -103,6 +109,7 @@ fn report_failure(error: &RunError, permanent_error_code: Option<u8>) -> ExitCod
     log_failure!("{}", with_cause(error));
     match (preflight::exit_for_error(error), permanent_error_code) {
         (Exit::Unexpected, Some(code)) if error.is_permanent() => code.into(),
+        (Exit::DataDirectory, Some(_)) if !error.is_permanent() => Exit::Unexpected.into(),
         (exit, _) => exit.into(),
     }
 }
@@ -217,6 +224,10 @@ fn restart() -> ExitCode {
         .filter(|path| path.exists())
         .unwrap_or_else(|| "/proc/self/exe".into());
     logging::flush();
+    // `exec` resets a signal that has a handler, so the new server would no longer know that it runs under nohup.
+    if signals::is_under_nohup() {
+        sys::ignore_hangups();
+    }
     let error = Command::new(program).arg0(name).args(words).exec();
     log_failure!("cannot restart the server: {error}");
     Exit::Unexpected.into()

@@ -12,7 +12,7 @@ use std::{fs, io};
 
 use codec::java_dir::{ImportedState, UnreadableData};
 use config::Config;
-use process::error::RunError;
+use process::error::{RunError, directory_error};
 use storage::lock::LOCK_NAME;
 use tree::tree::TreeOptions;
 
@@ -46,7 +46,7 @@ pub(super) fn commit(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     let target = paths.restored_dir();
     replace_durably(&paths.import_dir(), &target)
-        .map_err(|error| cannot(&format!("rename to {}", target.display()), &error))
+        .map_err(|error| directory_error(format!("rename to {}", target.display()), error))
 }
 
 /// Replaces the old state with the restored one, if there is one.
@@ -79,7 +79,7 @@ pub fn finish(config: &Config) -> Result<(), RunError> {
     let _locks = lock(&paths, config)?;
     move_into_place(&restored_dir, &paths).map_err(|error| {
         let action = format!("move {} into place", restored_dir.display());
-        cannot(&action, &error)
+        directory_error(action, error)
     })
 }
 
@@ -89,7 +89,7 @@ pub(super) fn keep_replaced(paths: &DataPaths) -> Result<(), RunError> {
         let old = replaced_dir(base);
         if old.exists() {
             rename_durably(&old, &unused_sibling(&old))
-                .map_err(|error| cannot(&format!("rename {}", old.display()), &error))?;
+                .map_err(|error| directory_error(format!("rename {}", old.display()), error))?;
         }
     }
     Ok(())
@@ -132,8 +132,4 @@ fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     let parent = to.parent().expect("it is below the data directory");
     fs::File::open(parent)?.sync_all()
-}
-
-fn cannot(action: &str, error: &io::Error) -> RunError {
-    RunError::DataDirectory(format!("cannot {action}: {error}").into())
 }

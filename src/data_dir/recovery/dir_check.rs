@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 
 use config::Config;
 use ids::{Sid, Zxid};
-use process::error::RunError;
+use process::error::{RunError, directory_error};
 use storage::{Disk, LogPresence, LogSummary, OsDisk, inspect};
 
 use super::data_paths::{DataPaths, is_same_dir};
@@ -383,7 +383,7 @@ fn has_data(disk: &impl Disk, paths: &DataPaths) -> bool {
 
 async fn inspect_log(disk: &impl Disk, paths: &DataPaths) -> Result<LogPresence, RunError> {
     let dir = paths.log();
-    let fail = |error| RunError::DataDirectory(format!("cannot read the log in {}: {error}", dir.display()).into());
+    let fail = |error| directory_error(format!("read the log in {}", dir.display()), error);
     inspect::inspect(disk, &dir).await.map_err(fail)
 }
 
@@ -392,10 +392,7 @@ fn names_in(disk: &impl Disk, dir: &Path) -> Result<Vec<String>, RunError> {
     match disk.names(dir) {
         Err(_) if !disk.is_dir(dir) => Ok(Vec::new()),
         Ok(names) => Ok(names),
-        Err(error) => {
-            let text = format!("cannot list {}: {error}", dir.display());
-            Err(RunError::DataDirectory(text.into()))
-        }
+        Err(error) => Err(directory_error(format!("list {}", dir.display()), error)),
     }
 }
 

@@ -1,13 +1,14 @@
 //! Signals that do not stop the server: what it logs for them, and that it keeps serving.
 //!
-//! Like ZooKeeper's JVM, the server prints the state of its threads on SIGQUIT, and keeps ignoring a SIGHUP that was
+//! Like ZooKeeper's JVM, the server prints the state of its threads on SIGQUIT, and survives a SIGHUP that was
 //! ignored when it started. SIGTERM and SIGINT are tested in `commands`.
 
 use std::path::PathBuf;
 
 use support::client::Session;
 use support::four_letter::ask;
-use support::server::{Kind, Server, Settings};
+use support::http::{get_as, post};
+use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
 use support::wire::{code, opcode, record};
@@ -75,21 +76,36 @@ fn unused_signals_do_not_stop_the_server() {
         .expect("the server still serves");
 }
 
+/// Regression: the server ignored the signal, and kept writing to the rotated file.
 #[test]
-fn a_server_under_nohup_survives_a_hangup() {
+fn under_nohup_a_hangup_only_reopens_the_audit_log() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     // The wrapper makes the server inherit an ignored SIGHUP, as `nohup` does.
     let wrapper = install_wrapper(&folder, "trap '' HUP");
-    let mut server = Server::start(&Kind::Ringkeeper(wrapper), Settings::new());
-    server.send_signal("HUP");
+    let audit_file = folder.path().join("audit.log");
+    let admin = free_address();
+    let settings = Settings::new()
+        .admin_port(admin)
+        .line("audit.enable", true)
+        .line("ringkeeper.audit.file", audit_file.display());
+    let mut server = Server::start(&Kind::Ringkeeper(wrapper), settings);
 
-    // An ignored SIGHUP logs nothing, so wait for the line of a later signal instead.
-    server.send_signal("USR1");
-    until("the later signal is logged", || {
-        server.log().contains("ignoring SIGUSR1")
+    std::fs::rename(&audit_file, folder.path().join("audit.log.1")).expect("the test owns the directory");
+    server.send_signal("HUP");
+    until("the audit log is created again", || audit_file.exists());
+
+    // After a restore, the server executes itself again, and must still know that it runs under nohup.
+    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some("ip"));
+    assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
+    until("the server has restarted", || {
+        server.log().matches("serving clients").count() == 2
+    });
+    server.send_signal("HUP");
+    until("both signals are logged", || {
+        server.log().matches("under nohup").count() == 2
     });
     assert_eq!(server.ended(), None, "{}", server.log_tail(20));
-    assert!(!server.log().contains("stopping"), "{}", server.log_tail(20));
+    assert_lacks(&server.log(), "configuration reloaded");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use support::command::run;
 use support::ensemble::{self, Ensemble};
 use support::needs;
 use support::server::{Kind, Server, Settings};
-use support::wait::until;
+use support::wait::{self, until};
 
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::ringkeeper;
@@ -49,6 +49,22 @@ fn a_start_logs_the_version_the_configuration_and_readiness() {
 
     // This message would mean that the binary sets up its io_urings without the flag that the runtime lacks.
     assert_lacks(&log, "linked without");
+}
+
+/// Regression: the exit code was 3, after which systemd does not restart the server.
+#[test]
+fn a_first_start_on_a_full_disk_is_no_permanent_error() {
+    let exit_code_with = |settings: Settings| {
+        let mut server = Server::prepare(&ours(), settings.disk_mib(1));
+        server.disk().expect("it has a small disk").fill();
+        server.spawn().expect("the binary exists");
+        let status = wait::value("the server exits", || server.ended());
+        assert_contains(&server.log(), "No space left on device");
+        status.code()
+    };
+    let as_service = Settings::new().environment("RINGKEEPER_PERMANENT_ERROR_CODE", exit_code::DATA_DIRECTORY);
+    assert_eq!(exit_code_with(as_service), Some(exit_code::FAILURE));
+    assert_eq!(exit_code_with(Settings::new()), Some(exit_code::DATA_DIRECTORY));
 }
 
 /// A core dump would contain the server's private keys and passwords, and its clients' data.
