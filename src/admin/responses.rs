@@ -210,8 +210,10 @@ pub(super) fn last_snapshot(admin: &AdminState, _: &StatusReport) -> Fields {
     let Some((zxid, path)) = newest_snapshot(&DataPaths::new(&admin.config).base) else {
         return Ok(json!({ "zxid": "ffffffffffffffff", "timestamp": -1 }));
     };
+    // The server keeps the modification time recent, and a copied file has a later creation time.
     let written = fs::metadata(path)
-        .and_then(|file| file.modified())
+        .ok()
+        .and_then(|file| [file.created(), file.modified()].into_iter().flatten().min())
         .unwrap_or(time::UNIX_EPOCH);
     let seconds = written.duration_since(time::UNIX_EPOCH).unwrap_or_default().as_secs();
     Ok(json!({ "zxid": format!("{zxid:x}"), "timestamp": seconds }))
