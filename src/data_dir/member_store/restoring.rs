@@ -25,8 +25,9 @@ use storage::held::{COPY_NAME, RestoreError};
 use super::MemberStore;
 use super::needed::{Kind, NeededFile};
 
-/// The delay before a failed restoration is retried.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The delay before a failed restoration is retried. It is short, because a removal that is still in progress makes an
+/// attempt fail too.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Whether the needed files are in place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -36,7 +37,7 @@ pub enum FileStatus {
     InPlace,
     /// Files are being restored.
     Restoring,
-    /// An attempt to restore them has failed, and is being retried.
+    /// An attempt to restore them has failed, and the next has not begun.
     Failed,
 }
 
@@ -94,7 +95,7 @@ where
     pub async fn change_files<T>(&self, operation: impl Future<Output = T>) -> T {
         let _searching = self.restoration.searching.lock().await;
         Box::pin(self.restore_lost_files()).await;
-        let result = operation.await;
+        let result = Box::pin(operation).await;
         self.try_to_hold_files().await;
         result
     }
@@ -133,25 +134,33 @@ where
         let _pausing = self.restoration.pausing.lock().await;
         let _syncing = self.log.syncing.lock().await;
         let started = runtime::now();
-        let remaining = loop {
-            match self.restore_until_done().await {
-                Ok(remaining) => break remaining,
-                Err(error) => self.on_restoration_failed(&error),
-            }
-            self.disk.rest(RETRY_DELAY).await;
-        };
+        let remaining = self.restore_with_retries().await;
         self.restoration.status.set(FileStatus::InPlace);
         tracing::info!(took = ?runtime::since(started), "restored the files; writes are acknowledged again");
         Some(remaining)
     }
 
-    fn on_restoration_failed(&self, error: &RestoreError) {
-        if self.restoration.status.replace(FileStatus::Failed) != FileStatus::Failed {
-            tracing::error!(
-                "cannot restore the files: {}; retrying every second. Remove the cause, and do not stop the server, \
-                 because it may have the only copy of its data",
-                with_cause(error)
-            );
+    /// Retries until the files are restored. Exiting instead would destroy what may be the only copy of the data.
+    async fn restore_with_retries(&self) -> Vec<NeededFile<D>> {
+        let mut logged = None;
+        loop {
+            let error = match self.restore_until_done().await {
+                Ok(remaining) => return remaining,
+                Err(error) => error,
+            };
+            let cause = Some(error.source.kind());
+            if logged != cause {
+                logged = cause;
+                tracing::error!(
+                    "cannot restore the files: {}; retrying. Remove the cause, and do not stop the server, because it \
+                     may have the only copy of its data",
+                    with_cause(&error)
+                );
+            }
+
+            self.restoration.status.set(FileStatus::Failed);
+            self.disk.rest(RETRY_DELAY).await;
+            self.restoration.status.set(FileStatus::Restoring);
         }
     }
 

@@ -50,23 +50,19 @@ pub async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
     }
 }
 
-/// Restores any files that were lost since the last search. It waits at most `timeout` for the search, but as long as
-/// necessary for the copies, because the exit would destroy their originals.
+/// Restores any files that were lost since the last search. It waits at most `timeout` for the search and for
+/// retries, but as long as necessary for a copy in progress, because the exit would destroy its original.
 ///
 /// # Errors
 /// Needed files are missing.
 pub async fn check_before_exit<D: Disk>(store: &MemberStore<D>, timeout: Duration) -> Result<(), RunError> {
-    let deadline = runtime::now() + timeout;
     let restore = async { store.restore_files().await.is_none() };
     let give_up = async {
-        loop {
+        sleep(timeout).await;
+        while store.file_status() == FileStatus::Restoring {
             sleep(EXIT_POLL_INTERVAL).await;
-            match store.file_status() {
-                FileStatus::Failed => return false,
-                FileStatus::InPlace if runtime::now() >= deadline => return true,
-                FileStatus::InPlace | FileStatus::Restoring => {}
-            }
         }
+        store.file_status() == FileStatus::InPlace
     };
 
     let is_complete = future::or(restore, give_up).await;
