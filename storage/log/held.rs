@@ -129,3 +129,6 @@ impl<D: Disk> Log<D> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

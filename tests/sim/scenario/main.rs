@@ -31,6 +31,7 @@ mod modes;
 mod overload;
 mod priority;
 mod reaping;
+mod removed_files;
 mod scrubbing;
 mod sessions;
 mod slow_transfers;

@@ -78,7 +78,7 @@ fn a_server_restores_and_locks_its_removed_directory() {
     server.wait_for_log("restored the files");
     create(&server, "/after");
 
-    let refused = ringkeeper(&["repair"], Some(&server.config_path()));
+    let refused = ringkeeper(&["repair", "-Djute.maxbuffer=65536"], Some(&server.config_path()));
     assert!(refused.stderr.contains("is locked by process"), "{refused:?}");
     assert_survives_kill(&mut server, &["/before", "/unnoticed", "/after"]);
 }
