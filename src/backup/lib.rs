@@ -16,8 +16,9 @@
 //! ```
 //!
 //! Writing: `runner` decides what to fetch and from which `source` server. `timeline` writes the files, and `store`
-//! manages the directory. `repair` checks a backup before it is continued, `history` decides whether two timelines are
-//! related, `prune` removes old files, and `private` sets file modes.
+//! manages the directory. `repair` checks a backup before it is continued, and `continuity` checks a server's log
+//! against a snapshot. `history` decides whether two timelines are related, `prune` removes old files, and `private`
+//! sets file modes.
 //!
 //! Reading: `catalog` lists the files that should exist according to the `manifest`. `log_reader` and `replay` build a
 //! checked tree from them, or fail with an error from `damage`. `point_in_time` resolves a zxid or time to a state,
@@ -30,6 +31,7 @@ pub mod admin_request;
 mod aliases;
 pub mod browse;
 mod catalog;
+mod continuity;
 mod damage;
 mod history;
 mod log_reader;

@@ -19,19 +19,20 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant, SystemTime};
 
-use codec::java_dir::VERSION_DIR;
 use ids::Zxid;
 use jiff::Span;
 use tokio::time::sleep;
+use tuning::cgroup::memory_bytes;
 use zab::restored::EPOCH_GAP;
 
+use crate::continuity::continues_snapshot;
 use crate::damage::DamagedFile;
 use crate::point_in_time::time_ago;
 use crate::prune::is_full;
 use crate::repair::{self, BackupEnd};
 use crate::source::{LogChunk, LogResponse, SourceError, SourceServer};
 use crate::store::BackupStore;
-use crate::timeline::{Timeline, TimelineEntry, entries, snapshots};
+use crate::timeline::{Timeline, TimelineEntry, entries};
 
 /// The maximum number of times to poll again a server that lags behind the backup and cannot confirm that it is up to
 /// date.
@@ -430,7 +431,8 @@ fn previous(zxid: Zxid) -> Zxid {
     Zxid::from_u64(zxid.to_u64().saturating_sub(1))
 }
 
-/// Returns whether the server has the timeline's last transaction, byte for byte.
+/// Returns whether the server has the timeline's last transaction, byte for byte. If the timeline has none, returns
+/// whether the server's log continues the last snapshot.
 async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<bool, BackupRoundError> {
     let after = timeline.last().map_or(timeline.snapshot(), |last| previous(last.zxid));
     let chunk = log_when_caught_up(source, after, timeline.end()).await?;
@@ -444,11 +446,16 @@ async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<
 
     match (timeline.last(), first) {
         (Some(last), first) => Ok(first.as_ref() == Some(last) && chunk.last >= timeline.end()),
-        // The timeline has no transaction to compare, but the server has a later one. That is safe only if the snapshot
-        // is the empty tree, which every history that starts with transaction 1 continues.
-        (None, Some(first)) => Ok(after == Zxid::ZERO && first.zxid.to_u64() == 1),
+        // Every history that starts with transaction 1 continues the empty tree.
+        (None, Some(first)) if after == Zxid::ZERO && first.zxid.to_u64() == 1 => Ok(true),
+        (None, Some(_)) => {
+            let Some((_, path)) = timeline.snapshots()?.pop() else {
+                return Ok(false);
+            };
+            Ok(continues_snapshot(&path, after, &chunk.file, memory_bytes()))
+        }
         // There is no transaction to compare, so the server must be unchanged since the only snapshot.
-        (None, None) => Ok(chunk.last == after && snapshots(&timeline.root().join(VERSION_DIR))?.len() == 1),
+        (None, None) => Ok(chunk.last == after && timeline.snapshots()?.len() == 1),
     }
 }
 
@@ -475,11 +482,9 @@ async fn catch_up(
     timeline: &mut Timeline,
     store: &BackupStore,
 ) -> Result<u64, BackupRoundError> {
-    let after = timeline.last().map_or(previous(timeline.snapshot()), |last| last.zxid);
-    let response = match source.synced_log(after).await {
-        // The server has purged the snapshot's own transaction, but may still have the later ones.
-        Err(SourceError::Gone) if timeline.last().is_none() => source.synced_log(timeline.snapshot()).await?,
-        response => response?,
+    let response = match timeline.last() {
+        Some(last) => source.synced_log(last.zxid).await?,
+        None => log_from_first_snapshot(source, timeline).await?,
     };
     let LogResponse {
         mut chunk,
@@ -507,4 +512,20 @@ async fn catch_up(
         return Err(SourceError::Refused(format!("its log ends with {}, before {target}", timeline.end())).into());
     }
     Ok(txns)
+}
+
+/// Fetches the start of the log for a timeline that has no transaction yet, but may already have a second snapshot.
+async fn log_from_first_snapshot(
+    source: &mut SourceServer,
+    timeline: &Timeline,
+) -> Result<LogResponse, BackupRoundError> {
+    let first = match timeline.snapshots()?.first() {
+        Some((zxid, _)) => Zxid::from_u64(*zxid),
+        None => timeline.snapshot(),
+    };
+    match source.synced_log(previous(first)).await {
+        // The server lacks the snapshot's own transaction, but may have the later ones.
+        Err(SourceError::Gone) => Ok(source.synced_log(first).await?),
+        response => Ok(response?),
+    }
 }

@@ -238,6 +238,11 @@ impl Timeline {
         self.snapshot
     }
 
+    /// Lists the zxid and the path of each snapshot, oldest first.
+    pub(super) fn snapshots(&self) -> io::Result<Vec<(u64, PathBuf)>> {
+        snapshots(&self.dir)
+    }
+
     /// Returns when the last snapshot was written.
     ///
     /// # Errors

@@ -542,3 +542,56 @@ fn a_backup_of_an_empty_server_is_continued() {
     assert_eq!(backup(admin, &backups).expect_success("a backup").stderr, "");
     assert_eq!(cli_on_backup(&backups, "get /a").stdout, "1\n");
 }
+
+/// Starts a server that has imported the export in `exported`, and has no transaction of its own.
+fn start_imported(exported: &Path) -> (Server, SocketAddr) {
+    let (mut server, admin) = start(&under_test());
+    server.kill();
+    fs::remove_dir_all(server.data_dir().join("version-2")).expect("the test owns the directory");
+    let exported = exported.display().to_string();
+    ringkeeper(&["import", &exported], Some(&server.config_path())).expect_success("import");
+    server.restart();
+    (server, admin)
+}
+
+/// Exports a tree in which `/a` has `data`. All such exports have the same zxid.
+fn export_with(data: &[u8]) -> TempDir {
+    let (mut server, _) = start(&under_test());
+    let mut session = Session::open(server.address());
+    session.create("/a", data, PERSISTENT).expect("the server serves");
+    server.kill();
+    let exported = TempDir::new().expect("a temporary directory can be made");
+    let zoo_cfg = server.config_path().display().to_string();
+    ringkeeper(&["export", &zoo_cfg], Some(exported.path())).expect_success("export");
+    exported
+}
+
+/// The second run used to begin a new timeline, so that the states between the two runs could not be restored.
+#[test]
+fn a_first_backup_after_an_import_is_continued_only_by_the_same_data() {
+    const NEW_TIMELINE: &str = "new timeline";
+    let (server, admin) = start_imported(export_with(b"1").path());
+    let (other_server, other_admin) = start_imported(export_with(b"other").path());
+    assert_eq!(zxid(&server), zxid(&other_server));
+    let [plain, with_snapshot, foreign] = ["plain", "snapshot", "foreign"].map(|name| server.directory().join(name));
+    for backups in [&plain, &with_snapshot, &foreign] {
+        backup(admin, backups).expect_success("the first backup");
+    }
+
+    let mut session = Session::open(server.address());
+    session.set("/a", b"2", ANY_VERSION).expect("the server serves");
+    let between = zxid(&server);
+    session.set("/a", b"3", ANY_VERSION).expect("the server serves");
+
+    for (backups, interval) in [(&plain, "1h"), (&with_snapshot, "1ms")] {
+        let words = ["backup", "--server", &admin.to_string(), "--snapshot-every", interval];
+        let second = ringkeeper(&words, Some(backups)).expect_success("the second backup");
+        assert_lacks(&second.stderr, NEW_TIMELINE);
+        ringkeeper(&["verify"], Some(backups)).expect_success("verify");
+        assert_eq!(cli_on_backup(backups, &format!("get /a @{between}")).stdout, "2\n");
+    }
+
+    let _other_session = Session::open(other_server.address());
+    let second = backup(other_admin, &foreign).expect_success("the second backup");
+    assert_contains(&second.stderr, NEW_TIMELINE);
+}
