@@ -7,14 +7,17 @@
 //! client uses it at a time.
 //!
 //! A reader requests one offset after another. It does not list the children, because a topic may have very many;
-//! `offsets` describes the exception.
+//! `offsets` describes the exception. With each request it checks that the previous message is still the same
+//! (`bookmark`).
 
+mod bookmark;
 mod offsets;
 
 use client::core::{Failure, State};
 use client::error::ClientError;
 use client::handle::{Attempts, Client};
 use client::znodes::{CreateMode, OpOutcome, delete};
+use futures_lite::future;
 use ids::Millis;
 use tree::code::Code;
 
@@ -25,6 +28,7 @@ use crate::paths::{child, or_root};
 use crate::reads::{NO_WATCH, SET_WATCH};
 use crate::recovery::waiting;
 use crate::sequence::{catch_up, next_number};
+use bookmark::{Bookmark, SeenMessage};
 use offsets::{MESSAGE, Offsets, message_path};
 
 /// The default number of messages to retain.
@@ -71,6 +75,7 @@ pub struct Topic {
     once: ExactlyOnce,
     /// The number of messages that this handle has published.
     published_count: u64,
+    bookmark: Bookmark,
 }
 
 impl Topic {
@@ -83,6 +88,7 @@ impl Topic {
             retention,
             once,
             published_count: 0,
+            bookmark: Bookmark::default(),
         }
     }
 
@@ -237,29 +243,28 @@ impl Topic {
     /// `deadline` passes first.
     ///
     /// # Errors
-    /// If the server rejects a request, or the topic's offsets go back during the wait.
+    /// If the server rejects a request, or the topic was deleted or restored during the wait. A read that continues the
+    /// last read of this handle also fails, once, if that has happened since.
     pub async fn read(&self, offset: i64, deadline: Option<Millis>) -> Result<Option<Message>, ClientError> {
         let topic = Topic::new(&waiting(&self.client, deadline), &self.path, self.retention);
-        Box::pin(topic.wait_for_message(offset, deadline)).await
+        Box::pin(topic.wait_for_message(offset, deadline, &self.bookmark)).await
     }
 
     async fn wait_for_message(
         &self,
-        mut offset: i64,
+        requested: i64,
         deadline: Option<Millis>,
+        bookmark: &Bookmark,
     ) -> Result<Option<Message>, ClientError> {
-        // The end of the topic, as of the previous iteration.
-        let mut known_end = 0;
+        let mut offset = requested;
+        let mut seen = bookmark.before(requested);
+        // The end of the topic, as of the previous iteration or read.
+        let mut known_end = seen.map_or(0, |seen| seen.offset + 1);
         let mut is_last_try = false;
         loop {
             let changes = self.client.change_count();
-            let path = self.message_path(offset);
-            if let Some(node) = self.client.get(&path, NO_WATCH).await? {
-                return Ok(Some(Message {
-                    offset,
-                    data: node.data,
-                    time_ms: node.stat.ctime,
-                }));
+            if let Some(message) = self.get_message(offset, seen, bookmark).await? {
+                return Ok(Some(message));
             }
 
             // A missing message was deleted only if its offset was already below the end before the read. Otherwise it
@@ -269,13 +274,24 @@ impl Topic {
             }
             let offsets = self.offsets().await?;
             if offsets.next < known_end {
-                return Err(self.went_back_error(known_end, offsets.next));
+                let symptom = format!("the topic has gone back from offset {known_end} to {}", offsets.next);
+                return Err(self.replaced_error(&symptom, bookmark));
             }
 
             known_end = offsets.next;
             if offset < known_end {
                 offset = offsets.first_from(offset).unwrap_or(known_end);
                 continue;
+            }
+
+            // A reader that has not received a message yet depends on the topic's last one.
+            if seen.is_none() && known_end > 0 {
+                let last = known_end - 1;
+                if let Some(stat) = self.client.exists(&self.message_path(last), NO_WATCH).await? {
+                    let message = SeenMessage::new(last, &stat);
+                    bookmark.set(requested, message);
+                    seen = Some(message);
+                }
             }
 
             // This sets the watch for the message's creation.
@@ -300,11 +316,44 @@ impl Topic {
         }
     }
 
-    /// Returns the error for a topic whose end has moved back from `old_end` to `new_end`.
-    fn went_back_error(&self, old_end: i64, new_end: i64) -> ClientError {
+    /// Returns the message at `offset` if it exists, and moves `bookmark` after it. Fails if `seen` has been replaced.
+    async fn get_message(
+        &self,
+        offset: i64,
+        seen: Option<SeenMessage>,
+        bookmark: &Bookmark,
+    ) -> Result<Option<Message>, ClientError> {
+        // The two reads are pipelined. The check is second, so that it cannot see an older state than the message's.
+        let path = self.message_path(offset);
+        let get = self.client.get(&path, NO_WATCH);
+        let (node, checked) = Box::pin(future::zip(get, self.check_unchanged(seen, bookmark))).await;
+        checked?;
+
+        let Some(node) = node? else { return Ok(None) };
+        bookmark.set(offset.saturating_add(1), SeenMessage::new(offset, &node.stat));
+        Ok(Some(Message {
+            offset,
+            data: node.data,
+            time_ms: node.stat.ctime,
+        }))
+    }
+
+    /// Fails if another message has the offset of `seen`. It may have no message, because old ones are deleted.
+    async fn check_unchanged(&self, seen: Option<SeenMessage>, bookmark: &Bookmark) -> Result<(), ClientError> {
+        let Some(seen) = seen else { return Ok(()) };
+        let stat = self.client.exists(&self.message_path(seen.offset), NO_WATCH).await?;
+        if stat.is_none_or(|stat| seen.matches(&stat)) {
+            return Ok(());
+        }
+        let symptom = format!("the topic's message at offset {} has been replaced", seen.offset);
+        Err(self.replaced_error(&symptom, bookmark))
+    }
+
+    /// Returns the error for a topic that does not continue what the reader has seen, and clears its `bookmark`.
+    fn replaced_error(&self, symptom: &str, bookmark: &Bookmark) -> ClientError {
+        bookmark.clear();
         let problem = format!(
-            "the topic has gone back from offset {old_end} to {new_end}, because it was deleted or its server was \
-             restored or set up again; read it from a new offset"
+            "{symptom}, because it was deleted or its server was restored or set up again; read it from a new offset"
         );
         ClientError::invalid_data(&self.path, problem)
     }

@@ -16,15 +16,16 @@ use recipe::topic::{Retention, Topic};
 use recipe::view::Depth;
 use recipe::{Cache, Election, Lock, Mode, Registration, Semaphore, group};
 use support::client::Session;
-use support::server::Settings;
+use support::server::{Server, Settings};
 use support::wait::{until, value};
 use support::wire::{code, frame};
 
 use super::{config, connect, wait_on};
+use crate::backups::backup;
 use crate::clients::watch_flag::NO_WATCH;
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::frames::read_frame;
-use crate::start;
+use crate::{start, under_test};
 
 /// The position of the error code in a reply, after the xid and the zxid.
 const ERROR_CODE_OFFSET: usize = 12;
@@ -149,6 +150,52 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
     until("both candidates know the leader", || {
         rival.leader().is_some() && election.leader() == rival.leader()
     });
+}
+
+/// Regression: the readers skipped the new messages before their offset, without an error.
+#[test]
+fn readers_notice_a_restored_topic_that_has_reached_their_offset_again() {
+    let (mut server, admin) = backup::start(&under_test());
+    let backups = server.directory().join("backups");
+    let topic = |client: &Client| Topic::new(client, "/topic", Retention::default());
+    let publish = |server: &Server, messages: &[&str]| {
+        let mut publisher = topic(&connect(server));
+        for message in messages {
+            wait_on(publisher.publish(message.as_bytes())).unwrap();
+        }
+    };
+    let read = |reader: &Topic, offset| wait_on(reader.read(offset, None)).map(|message| message.unwrap().data);
+
+    let client = connect(&server);
+    publish(&server, &["kept"]);
+    backup::backup(admin, &backups).expect_success("a backup");
+    publish(&server, &["lost 1", "lost 2"]);
+
+    let [unaffected, delivered, waiting, ahead] = [(); 4].map(|()| topic(&client));
+    assert_eq!(read(&unaffected, 0).unwrap(), b"kept");
+    assert_eq!(read(&delivered, 1).unwrap(), b"lost 1");
+    assert_eq!(read(&ahead, 2).unwrap(), b"lost 2");
+    assert_eq!(wait_on(waiting.read(3, Some(client.now()))), Ok(None));
+
+    backup::restore(&mut server, &backups, "newest");
+    let error = wait_on(ahead.read(3, Some(client.now().plus(1_000)))).unwrap_err();
+    assert_contains(&error.to_string(), "has gone back from offset 3 to 1");
+
+    publish(&server, &["new 1", "new 2", "new 3"]);
+    assert_eq!(read(&unaffected, 1).unwrap(), b"new 1");
+    assert_contains(
+        &read(&delivered, 2).unwrap_err().to_string(),
+        "offset 1 has been replaced",
+    );
+    assert_contains(
+        &read(&waiting, 3).unwrap_err().to_string(),
+        "offset 2 has been replaced",
+    );
+
+    // A reader can start again, and a message that retention has deleted is no sign of a restore.
+    assert_eq!(read(&delivered, 0).unwrap(), b"kept");
+    wait_on(client.remove("/topic/messages/msg-0000000000")).unwrap();
+    assert_eq!(read(&delivered, 1).unwrap(), b"new 1");
 }
 
 /// Regression: all these waits ended with `Unreachable`.

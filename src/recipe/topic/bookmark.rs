@@ -1,0 +1,64 @@
+//! Remembers which message precedes a reader's position, so that the reader notices if its topic is replaced.
+//!
+//! An offset alone does not show that: after a restore, new messages get the offsets of the lost ones.
+//!
+//! A bookmark is not stored with a subscription. A restore takes the subscription back together with its topic.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use proto::record::Stat;
+
+/// The last message before the offset that a reader asks for next.
+#[derive(Clone, Copy)]
+pub(super) struct SeenMessage {
+    pub offset: i64,
+    czxid: i64,
+    /// A server that was set up again repeats zxids, but not times.
+    ctime: i64,
+}
+
+impl SeenMessage {
+    /// Identifies the message at `offset` by the `stat` of its znode.
+    pub fn new(offset: i64, stat: &Stat) -> SeenMessage {
+        SeenMessage {
+            offset,
+            czxid: stat.czxid,
+            ctime: stat.ctime,
+        }
+    }
+
+    /// Returns whether `stat` belongs to the same message.
+    pub fn matches(self, stat: &Stat) -> bool {
+        stat.czxid == self.czxid && stat.ctime == self.ctime
+    }
+}
+
+/// Where the last read of a topic's handle has ended.
+#[derive(Default)]
+pub(super) struct Bookmark {
+    /// The offset of the read that would continue the last one, and the message before it.
+    position: Mutex<Option<(i64, SeenMessage)>>,
+}
+
+impl Bookmark {
+    /// Returns the message before `offset`, if a read of that offset continues the last read. Any other read is a new
+    /// start.
+    pub fn before(&self, offset: i64) -> Option<SeenMessage> {
+        let (next, seen) = (*self.lock())?;
+        (next == offset).then_some(seen)
+    }
+
+    /// Records that `seen` is the last message before the offset `next`.
+    pub fn set(&self, next: i64, seen: SeenMessage) {
+        *self.lock() = Some((next, seen));
+    }
+
+    /// Makes the next read a new start, whatever its offset.
+    pub fn clear(&self) {
+        *self.lock() = None;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<(i64, SeenMessage)>> {
+        self.position.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
