@@ -1,7 +1,7 @@
 //! Opens connections to members: DNS, TCP, the PROXY protocol header and TLS, in that order.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use runtime::blocking::ThreadPool;
 
 use crate::config::Config;
 use crate::core::Target;
+use crate::member_list::split_name;
 use crate::options::ProxyProtocol;
 
 /// How long a TCP connection may take before the next address, or the next member, is tried.
@@ -48,7 +49,7 @@ impl Dialer {
     /// timeout, so the caller must limit the rest.
     pub async fn dial(&self, config: &Config, target: &Target, header: &Header) -> io::Result<Connection> {
         let mode = config.options.proxy_protocol;
-        let mut address: Address = target.name.parse().map_err(io::Error::other)?;
+        let (mut address, pinned) = split_name(&target.name)?;
         let mut sends_header = mode == ProxyProtocol::Always;
         if mode == ProxyProtocol::Auto
             && let Some(port) = target.proxy_protocol_port
@@ -64,7 +65,7 @@ impl Dialer {
         } else {
             CONNECT_TIMEOUT
         };
-        let connection = self.connect(&address, last_timeout).await?;
+        let connection = self.connect(&address, pinned, last_timeout).await?;
         config.limit_socket_buffers(&connection);
 
         if sends_header {
@@ -79,10 +80,18 @@ impl Dialer {
         Ok(connection)
     }
 
-    /// Tries each IP address of `member` in turn. The last one gets `last_timeout`.
-    async fn connect(&self, member: &Address, last_timeout: Duration) -> io::Result<Connection> {
+    /// Tries each IP address of `member` in turn, or only the `pinned` one. The last one gets `last_timeout`.
+    async fn connect(
+        &self,
+        member: &Address,
+        pinned: Option<IpAddr>,
+        last_timeout: Duration,
+    ) -> io::Result<Connection> {
         let Address { host, port } = member;
-        let addresses = self.resolver.cached(host).await.map_err(io::Error::other)?;
+        let addresses = match pinned {
+            Some(address) => vec![address],
+            None => self.resolver.cached(host).await.map_err(io::Error::other)?,
+        };
         let mut last_error = io::Error::other("the host name has no address");
         for (index, &address) in addresses.iter().enumerate() {
             let is_last = index + 1 == addresses.len();
@@ -91,7 +100,9 @@ impl Dialer {
             let socket = SocketAddr::new(address, *port);
             match Connection::connect(socket, timeout, ConnectionOptions::default(), &self.buffers).await {
                 Ok(connection) => {
-                    self.resolver.prefer(host, address);
+                    if pinned.is_none() {
+                        self.resolver.prefer(host, address);
+                    }
                     return Ok(connection);
                 }
                 Err(error) => last_error = io::Error::new(error.kind(), format!("cannot connect to {socket}: {error}")),

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use client::connect_string::Address;
@@ -17,6 +17,7 @@ use crate::admission::{Admission, Permit};
 use crate::config::Config;
 use crate::core::Status;
 use crate::greeting;
+use crate::member_list::MemberList;
 use crate::members::{Hosts, Membership};
 use crate::metrics::{Rejection, Report};
 use crate::options::{ProxyProtocol, Server};
@@ -192,54 +193,38 @@ async fn check_health(worker: Rc<Worker>) {
     }
 }
 
-/// The addresses that the pool may use.
-#[derive(Default, PartialEq, Eq)]
-struct MemberList {
-    servers: Vec<Server>,
-    /// The index in `servers` of the first fallback. All later servers are fallbacks too.
-    first_fallback: usize,
-}
-
-impl MemberList {
-    /// Lists `members`. `in_step_at` is when one of them was last in step. If that was at least [`FALL_BACK_AFTER`]
-    /// ago, the other `configured` servers follow as fallbacks.
-    fn new(members: &[Server], configured: &[Server], in_step_at: Instant) -> MemberList {
-        let mut servers = members.to_vec();
-        for server in configured {
-            let is_missing = members.iter().all(|member| member.address != server.address);
-            if runtime::since(in_step_at) >= FALL_BACK_AFTER && is_missing {
-                servers.push(server.clone());
-            }
-        }
-        MemberList {
-            servers,
-            first_fallback: members.len(),
-        }
-    }
-}
-
-/// Keeps the pool's member list current. While no member is in step, the list also includes the configured servers,
-/// because the members may have moved to addresses that only those names lead to.
+/// Keeps the pool's member list current, and adds the fallbacks while no member is in step.
 async fn follow_members(worker: Rc<Worker>) {
     let mut current = MemberList::default();
+    let mut applied_config = Arc::clone(&worker.config());
     let mut in_step_at = runtime::now();
     loop {
         let config = Arc::clone(&worker.config());
         let members = derive_list(&worker, &config).await;
-        let configured = &config.options.server;
-        worker.pool.borrow_mut().set_configured_addresses(names_of(configured));
 
         let refresh_at = runtime::now() + LIST_REFRESH_INTERVAL;
         loop {
             if is_any_in_step(&worker, &members) {
                 in_step_at = runtime::now();
             }
+            let mut list = MemberList::new(&members);
+            let mut addresses = Vec::new();
+            if runtime::since(in_step_at) >= FALL_BACK_AFTER {
+                let configured = &config.options.server;
+                let names = configured.iter().map(|server| server.address.host.clone()).collect();
+                addresses = list.add_fallbacks(configured, &look_up(&worker, names).await);
+            }
 
-            let list = MemberList::new(&members, configured, in_step_at);
+            worker.pool.borrow_mut().set_configured_addresses(addresses);
             let is_new_choice = worker.pool.borrow_mut().set_choice(&config.ensemble);
             if is_new_choice || list != current {
                 set_members(&worker, &list);
                 current = list;
+            }
+            // Report a reload only now, so that the pool cannot follow an address which the reload has removed.
+            if !Arc::ptr_eq(&applied_config, &config) {
+                applied_config = Arc::clone(&config);
+                worker.pool.borrow_mut().on_reload(worker.now());
             }
 
             runtime::sleep(LIST_POLL_INTERVAL).await;
@@ -260,23 +245,26 @@ fn is_any_in_step(worker: &Worker, servers: &[Server]) -> bool {
         .any(|member| member.status == Status::InStep && is_listed(&member.name))
 }
 
-/// Returns the addresses of `servers`, as the pool names its members.
-fn names_of(servers: &[Server]) -> Vec<String> {
-    servers.iter().map(|server| server.address.to_string()).collect()
-}
-
 /// Replaces the pool's members.
 fn set_members(worker: &Rc<Worker>, list: &MemberList) {
-    let names = names_of(&list.servers);
-    let weights = list.servers.iter().map(|server| server.weight);
-    let weighted: Vec<(&str, u32)> = names.iter().map(String::as_str).zip(weights).collect();
-    let fallbacks = &names[list.first_fallback..];
-    let is_fallback = |name: &str| fallbacks.iter().any(|fallback| fallback == name);
+    let weighted = list.weighted();
+    let names: Vec<&str> = weighted.iter().map(|(name, _)| *name).collect();
 
     tracing::info!(members = names.join(","), "using a new member list");
     worker.pool.borrow_mut().set_members(&weighted, worker.now());
-    worker.pool.borrow_mut().mark_fallbacks(is_fallback);
+    worker.pool.borrow_mut().mark_fallbacks(|name| list.is_fallback(name));
     worker.perform_actions();
+}
+
+/// Returns the last known addresses of the host `names`.
+async fn look_up(worker: &Worker, names: Vec<Box<str>>) -> Hosts {
+    let mut hosts = Hosts::new();
+    for name in names {
+        if let Ok(addresses) = worker.dialer.resolver.cached(&name).await {
+            hosts.insert(name, addresses);
+        }
+    }
+    hosts
 }
 
 /// Returns the members to use, sorted by address. It resolves host names to recognize the configured servers.
@@ -286,12 +274,7 @@ async fn derive_list(worker: &Worker, config: &Config) -> Vec<Server> {
         return options.server.clone();
     }
     let names = worker.membership.borrow().hosts(&options.server);
-    let mut hosts = Hosts::new();
-    for name in names {
-        if let Ok(addresses) = worker.dialer.resolver.cached(&name).await {
-            hosts.insert(name, addresses);
-        }
-    }
+    let hosts = look_up(worker, names).await;
 
     let uses_other_ports = options.tls.is_some() || options.proxy_protocol == ProxyProtocol::Always;
     let mut list = worker

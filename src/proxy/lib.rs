@@ -9,7 +9,7 @@
 //! - A client's task starts in `greeting` and continues in `relay`, on its `sockets`.
 //! - `memory` bounds the buffers of all clients, and `long_frame` holds the largest of them.
 //! - `link` is a connection to a member, which `dialer` opens.
-//! - `members` derives the member list from the ensemble's configuration.
+//! - `members` derives the member list from the ensemble's configuration, and `member_list` adds the fallbacks.
 //! - `http` serves `metrics` and the probes.
 //! - `warnings` logs mistakes in the setup of members and clients.
 
@@ -22,6 +22,7 @@ mod greeting;
 mod http;
 mod link;
 mod long_frame;
+mod member_list;
 mod members;
 mod memory;
 mod metrics;

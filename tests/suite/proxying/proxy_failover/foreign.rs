@@ -6,7 +6,9 @@ use std::process::Command;
 
 use support::client::Session;
 use support::ensemble::{Ensemble, Settings};
+use support::namespace::{self, Namespace};
 use support::proxy::Proxy;
+use support::server::free_address;
 use support::wire::create_mode::PERSISTENT;
 
 use super::cluster::forward;
@@ -93,4 +95,46 @@ fn a_reload_changes_the_ensemble_only_if_it_replaces_all_servers() {
         proxy.samples("member_sessions").len() == 1
     });
     assert_sessions_find(&proxy, "/new");
+}
+
+/// Regression: both proxies served no client until they were restarted. They share a test because each waits for 10 s.
+#[test]
+fn a_new_ensemble_is_followed_through_one_name_for_all_members_or_after_sighup() {
+    let mut old = start_with("/old", 2);
+    let new = start_with("/new", 2);
+
+    // As with a headless service, one name has the address of each member, and they all use the same port.
+    let port = free_address().port();
+    for (last, member) in (2..).zip(old.addresses().into_iter().chain(new.addresses())) {
+        forward(([127, 0, 0, last], port).into(), member);
+    }
+    let hosts = new.member(0).directory().join("hosts");
+    fs::write(&hosts, "127.0.0.2 all\n127.0.0.3 all\n").unwrap();
+    let script = r#"mount --bind "$1" /etc/hosts"#;
+    let namespace = Namespace::hold(namespace::Kind::Mount, script, &[hosts.as_os_str()]);
+    let command = namespace.inside(Command::new(binary()).env("RESOLV_MULTI", "on"));
+    let by_name = Proxy::spawn(command, &["--threads=2", &format!("--server=all:{port}")]);
+
+    let mut nohup = Command::new("nohup");
+    nohup.arg(binary());
+    let servers = format!("--server={},{}", old.address(0), old.address(1));
+    let by_addresses = Proxy::spawn(nohup, &["--threads=2", &servers]);
+    for proxy in [&by_name, &by_addresses] {
+        proxy.wait_until_ready();
+        assert_sessions_find(proxy, "/old");
+    }
+
+    old.kill(0);
+    old.kill(1);
+    fs::write(&hosts, "127.0.0.4 all\n127.0.0.5 all\n").unwrap();
+    forward(old.address(0), new.address(0));
+
+    by_name.wait_for_log("most addresses in --server lead to the new one");
+    by_addresses.wait_for_log("send SIGHUP to the proxy");
+    by_addresses.send_signal("HUP");
+    by_addresses.wait_for_log("the proxy has received SIGHUP");
+    for proxy in [&by_name, &by_addresses] {
+        proxy.wait_until_ready();
+        assert_sessions_find(proxy, "/new");
+    }
 }

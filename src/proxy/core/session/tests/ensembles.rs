@@ -256,6 +256,12 @@ impl Threads {
         usable(&self.pools[0])
     }
 
+    fn reload(&mut self) {
+        for pool in &mut self.pools {
+            pool.on_reload(self.now);
+        }
+    }
+
     /// Runs one tick of the pool at `index`, and lets `servers` answer its health checks.
     fn tick(&mut self, index: usize, servers: &[Option<Server>; 3]) {
         let pool = &mut self.pools[index];
@@ -345,5 +351,43 @@ fn an_address_that_no_longer_answers_does_not_support_another_ensemble() {
 
         threads.vacant_address = vacant_address;
         assert_eq!(threads.run_seconds(&one_server, 60), NONE_USABLE, "{vacant_address:?}");
+    }
+}
+
+/// Regression: after a recovery to a single member, only a restart of the proxy helped.
+#[test]
+fn a_reload_lets_the_proxy_follow_a_single_server_once_its_ensemble_has_been_absent_for_some_time() {
+    let survivor = [up(B, 1), None, None];
+    for (seconds_before, seconds_after) in [(60, 3), (1, 12)] {
+        let mut threads = Threads::new(&NAMES);
+        assert_eq!(threads.run_seconds(&survivor, seconds_before), NONE_USABLE);
+        threads.reload();
+        assert_eq!(threads.run_seconds(&survivor, seconds_after), ONLY_FIRST);
+    }
+}
+
+#[test]
+fn a_reload_changes_the_ensemble_only_to_the_one_candidate_of_that_time() {
+    let single = [up(B, 1), None, None];
+    let with_own_member = [up(B, 1), None, up(A, 3)];
+    let two_candidates = [up(B, 1), up(C, 2), None];
+    // Each case has the addresses in --server, and the servers before the reload, in the 20 s after it, and later.
+    let cases: [(&[&str], [_; 3]); 5] = [
+        (&NAMES, [with_own_member, single, single]),
+        (&NAMES, [single, with_own_member, single]),
+        (&NAMES, [[None; 3], [None; 3], single]),
+        (&NAMES, [two_candidates; 3]),
+        (&NAMES[1..], [single; 3]),
+    ];
+    for (configured, phases @ [before, after, later]) in cases {
+        let mut threads = Threads::new(configured);
+        threads.run_seconds(&before, 3);
+        threads.reload();
+        threads.run_seconds(&after, 20);
+        assert_eq!(
+            threads.run_seconds(&later, 20),
+            NONE_USABLE,
+            "{configured:?} {phases:?}"
+        );
     }
 }
