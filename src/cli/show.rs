@@ -122,6 +122,7 @@ pub fn stat_json(stat: &Stat) -> Value {
         "czxid": stat.czxid, "ctime": stat.ctime, "mzxid": stat.mzxid, "mtime": stat.mtime, "pzxid": stat.pzxid,
         "cversion": stat.cversion, "dataVersion": stat.version, "aclVersion": stat.aversion,
         "ephemeralOwner": stat.ephemeral_owner, "dataLength": stat.data_length, "numChildren": stat.num_children,
+        "czxid_str": stat.czxid.to_string(), "mzxid_str": stat.mzxid.to_string(), "pzxid_str": stat.pzxid.to_string(),
     })
 }
 

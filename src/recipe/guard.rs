@@ -53,6 +53,7 @@ impl LockGuard {
                 tracing::warn!(
                     path = background.paths()[0],
                     token = background.token(),
+                    token_str = %background.token(),
                     "lost the lock"
                 );
             }

@@ -173,7 +173,8 @@ impl Lock {
             let is_held = outcome == WaitOutcome::First && znodes.confirm().await?;
             cleanup.disarm();
             if is_held {
-                tracing::debug!(path = self.dir, token = znodes.token(), "acquired the lock");
+                let token = znodes.token();
+                tracing::debug!(path = self.dir, token, token_str = %token, "acquired the lock");
                 return Ok(Some(znodes));
             }
 

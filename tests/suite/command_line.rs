@@ -10,6 +10,7 @@ mod dev;
 pub mod exit_code;
 pub mod frames;
 pub mod interceptor;
+mod json_zxids;
 mod load;
 mod load_access;
 mod load_report;

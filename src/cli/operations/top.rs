@@ -366,7 +366,7 @@ fn server_json(load: &ServerLoad<'_>) -> Value {
         "server": name, "responding": true, "mode": server.mode, "requests_per_s": rate,
         "latency_avg_ms": latency_avg_ms, "latency_max_ms": latency_max_ms, "outstanding": server.outstanding,
         "connections": server.connections, "nodes": server.nodes, "zxid": server.zxid, "member": id, "problem": problem,
-        "unlisted_clients": report.unlisted_count,
+        "unlisted_clients": report.unlisted_count, "zxid_str": server.zxid.to_string(),
     })
 }
 

@@ -45,7 +45,10 @@ pub(crate) fn event_text(cli: &Cli, event: &Event) -> String {
 /// Formats a watch event for `--json`.
 pub(crate) fn event_json(cli: &Cli, event: &Event) -> Value {
     let path = cli.strip_chroot(&event.path);
-    json!({ "time_ms": now_ms(), "event": name(event.change), "path": path, "zxid": event.zxid })
+    json!({
+        "time_ms": now_ms(), "event": name(event.change), "path": path, "zxid": event.zxid,
+        "zxid_str": event.zxid.to_string(),
+    })
 }
 
 /// Runs `addWatch`, which sets a persistent watch. It is recursive unless `-m` selects the other mode.

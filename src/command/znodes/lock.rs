@@ -186,6 +186,6 @@ fn as_json(participant: &Participant) -> Value {
     } = participant;
     json!({
         "holds": is_holder, "shared": is_shared, "owner": owner, "session": format!("{session:#x}"), "token": token,
-        "joined_ms": joined_ms,
+        "joined_ms": joined_ms, "token_str": token.to_string(),
     })
 }

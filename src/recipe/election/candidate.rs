@@ -213,12 +213,12 @@ async fn campaign(client: &Client, lock: &Lock, shared: &Shared<CandidateState>)
         let Some(znode) = client.get(path, NO_WATCH).await? else {
             continue;
         };
-        tracing::info!(path, token, "became the leader");
+        tracing::info!(path, token, token_str = %token, "became the leader");
         let own = Participant::exclusive_holder(&znode);
         shared.update(|state| state.term = Some((term.clone(), own)));
 
         term.lost().await;
-        tracing::warn!(path, token, "lost the leadership; rejoining the election");
+        tracing::warn!(path, token, token_str = %token, "lost the leadership; rejoining the election");
         // Wake the waiters, for which the leader has changed.
         shared.update(|_| {});
         let notice_ms = client.timeout_ms().unwrap_or_default() / NOTICE_DIVISOR;
