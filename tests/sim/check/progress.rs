@@ -17,6 +17,10 @@ use crate::schedule::{MILLI, Micros, SECOND};
 const SETTLING_TIME: Micros = 7500 * MILLI;
 /// The time for which the ensemble must then serve without a change of leader.
 const STEADY_TIME: Micros = 3 * SECOND;
+/// The time in which a healthy quorum must commit a proposal, although the leader's disk hangs.
+const COMMIT_TIME_MAX: Micros = 3 * SECOND;
+/// The time in which a leader that has stepped down must be replaced.
+const ELECTION_TIME: Micros = SECOND;
 /// The period of steady service in a run with lasting faults. The faults end with it.
 pub const STEADY: Range<Micros> = BEGUN_BY + SETTLING_TIME..BEGUN_BY + SETTLING_TIME + STEADY_TIME;
 
@@ -82,6 +86,8 @@ pub struct Progress {
     has_dependent_winner: bool,
     /// When the first transaction after [`BEGUN_BY`] was proposed, and by which leader.
     first_write: Option<(Micros, NodeId)>,
+    /// When the oldest proposal that no commit is known to cover was made, and by which leader.
+    uncommitted: Option<(Micros, NodeId)>,
     /// Whether the end of [`STEADY`] has been checked.
     has_checked_steady: bool,
 }
@@ -117,6 +123,7 @@ impl Progress {
     pub fn on_proposed(&mut self, now: Micros, leader: NodeId) {
         if now >= BEGUN_BY {
             self.first_write.get_or_insert((now, leader));
+            self.uncommitted.get_or_insert((now, leader));
         }
     }
 
@@ -142,7 +149,7 @@ impl Progress {
             self.candidate = (0..rules.servers).find(|member| can_lead(*member, facts, quorums));
             let mut winners = (0..rules.servers).filter(|member| contains(self.winners, *member));
             self.has_dependent_winner = winners.any(|winner| needs_faulty_voter(winner, rules, quorums));
-            return Ok(());
+            return self.check_commit(facts, quorums);
         }
 
         self.has_checked_steady = true;
@@ -176,23 +183,57 @@ impl Progress {
         Ok(())
     }
 
-    /// Returns the time from which the service must be steady. That is the start of [`STEADY`], unless a leader with a
-    /// hung disk has had nothing to write for long. Such a leader notices its fault only `syncLimit` after it writes.
+    /// Checks that a healthy quorum commits within [`COMMIT_TIME_MAX`], with or without a leader whose disk hangs.
+    fn check_commit(&mut self, facts: Facts<'_>, quorums: &Quorums) -> Result<(), String> {
+        let Facts {
+            now, rules, history, ..
+        } = facts;
+        let last_committed = history.entry(history.last());
+        self.uncommitted.take_if(|(at, _)| *at <= last_committed.proposal.at);
+        let Some((proposed_at, leader)) = self.uncommitted else {
+            return Ok(());
+        };
+        if now <= proposed_at + COMMIT_TIME_MAX || !has_hung_disk(leader, rules) {
+            return Ok(());
+        }
+
+        let is_healthy = |member: &NodeId| rules.plan.is_undisturbed(only(*member), 0, now);
+        let healthy = set_of((0..rules.servers).filter(is_healthy)) & with_data(rules, quorums);
+        if rules.members.has_quorum(healthy) && rules.plan.is_undisturbed(healthy, 0, now) {
+            return Err(format!(
+                "progress: a healthy quorum has not committed since {}, because the disk of n{leader} hangs",
+                ms(proposed_at)
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the time from which one leader must serve. That is the start of [`STEADY`], unless a leader with a hung
+    /// disk has had nothing to write for long. Such a leader notices its fault only after it writes, and is replaced.
     fn steady_start(&self, facts: Facts<'_>) -> Micros {
         let Some((written_at, leader)) = self.first_write else {
             return STEADY.start;
         };
-        let has_hung_disk = facts.rules.plan.has(|fault| match fault {
-            Fault::SlowDisk { node, .. } | Fault::Stall { node, role: "log" } => *node == leader,
-            _ => false,
-        });
         let has_led_since_faults = facts.roles.steady_epoch(leader, BEGUN_BY, written_at).is_some();
-        if has_hung_disk && has_led_since_faults {
-            STEADY.start.max(written_at + 2 * facts.rules.timing.sync_limit)
-        } else {
-            STEADY.start
+        if !has_hung_disk(leader, facts.rules) || !has_led_since_faults {
+            return STEADY.start;
         }
+
+        let mut changes = facts.roles.of(leader).iter().map(|(at, _)| *at);
+        let Some(stepped_down_at) = changes.find(|at| *at > written_at) else {
+            return STEADY.start;
+        };
+        let due_at = written_at + facts.rules.timing.sync_limit;
+        STEADY.start.max(stepped_down_at.min(due_at) + ELECTION_TIME)
     }
+}
+
+/// Returns whether the disk of `member`, or the thread that writes to it, hangs in a run with lasting faults.
+fn has_hung_disk(member: NodeId, rules: &Rules) -> bool {
+    rules.plan.has(|fault| match fault {
+        Fault::SlowDisk { node, .. } | Fault::Stall { node, role: "log" } => *node == member,
+        _ => false,
+    })
 }
 
 /// Checks that no member keeps serving for long after its leader has been replaced, unless it cannot run.

@@ -15,7 +15,7 @@ use super::Route;
 use crate::check::event::Change;
 use crate::check::history::{Entry, History, Proposal, epoch_of};
 use crate::check::{Facts, ms};
-use crate::faults::{Fault, PlannedFault};
+use crate::faults::Fault;
 use crate::model::Zxid;
 use crate::network::{NodeId, only};
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -399,20 +399,13 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
         return true;
     }
 
-    // A stall of the leader's replica or link does not excuse an early expiry. After a long stall, the leader waits for
-    // the reports of its learners before it expires a session. A short stall only delays those reports, and so does the
-    // beginning of a long one.
+    // A stall of the leader's replica or link does not excuse an early expiry, because the leader waits for the reports
+    // of its learners afterwards.
     let is_harmless = |fault: &Fault| {
         member != leader && matches!(fault, Fault::Stall { node, role: "replica" | "link" } if *node == leader)
     };
-    let delays_report = |planned: &PlannedFault| {
-        let duration_so_far = planned.end.min(at).saturating_sub(planned.begin);
-        let is_short = duration_so_far < rules.timing.suspect_after + TURN_TIME;
-        is_harmless(&planned.fault) && is_short && planned.begin <= to && at < planned.end + report_time(facts)
-    };
-    let is_delayed = rules.plan.faults.iter().any(delays_report);
     let stays_in_term = roles.steady_epoch(member, from, at).is_some();
-    stays_in_term && !is_delayed && rules.plan.is_undisturbed_but(is_harmless, members, from, at)
+    stays_in_term && rules.plan.is_undisturbed_but(is_harmless, members, from, at)
 }
 
 /// Returns whether the member that has answered a contact may have been paused shortly before.
