@@ -77,12 +77,17 @@ pub struct QuorumConnection {
     unacknowledged_bytes: usize,
     /// The budget for decoding packets in this turn. `None` until the turn's first packet.
     work_slice: Option<Slice>,
-    /// Whether buffered packets wait for a later turn.
-    is_deferred: bool,
-    /// The link's report that the connection has closed, if it arrived while packets were deferred.
-    deferred_close: Option<FromLink>,
+    /// Set while buffered packets wait for a later turn.
+    deferral: Option<Deferral>,
     /// The packets to send at the end of this turn.
     send_queue: SendQueue,
+}
+
+/// The state of a connection whose packets wait for a later turn.
+#[derive(Debug, Default)]
+struct Deferral {
+    /// The link's report that the connection has closed, if it arrived meanwhile.
+    close: Option<FromLink>,
 }
 
 /// An outgoing connection that has not been passed to the link role yet.
@@ -178,8 +183,7 @@ impl QuorumConnections {
             stalls: StallFilter::default(),
             unacknowledged_bytes: 0,
             work_slice: None,
-            is_deferred: false,
-            deferred_close: None,
+            deferral: None,
             postponed_close: None,
             send_queue: SendQueue::default(),
         };
@@ -201,8 +205,8 @@ impl QuorumConnections {
     /// Removes and returns a connection that has ended, unless its deferred packets must be handled first.
     pub fn on_closed(&mut self, socket: SocketId, reason: &LinkError) -> Option<QuorumConnection> {
         let connection = self.by_socket.get_mut(&socket)?;
-        if connection.is_deferred {
-            connection.deferred_close = Some(FromLink::Closed {
+        if let Some(deferral) = &mut connection.deferral {
+            deferral.close = Some(FromLink::Closed {
                 socket,
                 reason: reason.clone(),
             });
@@ -214,19 +218,18 @@ impl QuorumConnections {
 
     /// Whether any connection has packets that wait for a later turn.
     pub fn has_deferred(&self) -> bool {
-        self.by_socket.values().any(|connection| connection.is_deferred)
+        self.by_socket.values().any(|connection| connection.deferral.is_some())
     }
 
     /// Adds the connections with deferred packets to `sockets`, and returns the reports of those that have ended.
     pub fn take_deferred(&mut self, sockets: &mut Vec<SocketId>) -> Vec<FromLink> {
         let mut ends = Vec::new();
         for (socket, connection) in &mut self.by_socket {
-            if !connection.is_deferred {
+            let Some(deferral) = connection.deferral.take() else {
                 continue;
-            }
-            connection.is_deferred = false;
+            };
             sockets.push(*socket);
-            if let Some(end) = connection.deferred_close.take() {
+            if let Some(end) = deferral.close {
                 ends.push(end);
             }
         }
@@ -240,7 +243,7 @@ impl QuorumConnections {
         let Some(connection) = self.by_socket.get_mut(&socket) else {
             return false;
         };
-        let deferred_bytes = if connection.is_deferred {
+        let deferred_bytes = if connection.deferral.is_some() {
             connection.buffered_len()
         } else {
             0
@@ -362,9 +365,9 @@ impl QuorumConnection {
     pub fn next_held(&mut self) -> Option<PeerPacket> {
         let slice = self.work_slice.get_or_insert_with(Slice::begin);
         if slice.is_used_up() {
-            self.is_deferred = true;
+            self.deferral.get_or_insert_default();
         }
-        if self.is_deferred {
+        if self.deferral.is_some() {
             return None;
         }
         work::charge(1);
@@ -378,9 +381,9 @@ impl QuorumConnection {
     pub fn next_packet(&mut self) -> Result<Option<PeerPacket>, InvalidPacket> {
         let slice = self.work_slice.get_or_insert_with(Slice::begin);
         if slice.is_used_up() && self.is_partial() {
-            self.is_deferred = true;
+            self.deferral.get_or_insert_default();
         }
-        if self.is_deferred {
+        if self.deferral.is_some() {
             return Ok(None);
         }
 
