@@ -5,7 +5,8 @@
 //! - [`replies`] compares each reply with the model's, and [`writes`] each transaction with the request that has caused
 //!   it.
 //! - [`watcher`] predicts the events of a connection, and [`restoration`] those of setWatches.
-//! - [`expiry`] checks when sessions end, and [`closures`] when servers close connections.
+//! - [`expiry`] checks when sessions end, and [`closures`] when servers close connections. [`rivals`] finds
+//!   those that a delayed handshake has closed.
 //! - [`terms`] checks what a member answers during and after an election.
 //! - [`overdue`] checks that servers answer handshakes, and close the connections that they must not keep.
 //!
@@ -20,6 +21,7 @@ pub mod handshake;
 pub mod overdue;
 pub mod replies;
 pub mod restoration;
+pub mod rivals;
 pub mod terms;
 pub mod watcher;
 pub mod writes;

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::overdue::LEADERLESS_TIMEOUT_DIVISOR;
+use super::rivals::{Rival, Takeovers};
 use super::{Route, SessionRecord};
 use crate::check::history::Entry;
 use crate::check::roles::Role;
 use crate::check::{Facts, ms};
 use crate::model::{Session, Zxid};
-use crate::network::{NodeId, NodeSet};
+use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 
 /// The most time between a member's change of role and the closes that it causes, apart from the network's latency.
@@ -33,9 +34,8 @@ pub struct Summary {
     pub lost_at: Option<Micros>,
     /// When the oldest request without a reply was sent.
     pub waiting_since: Option<Micros>,
-    /// When the client sent the newest handshake for this session that has no known outcome. A server may still execute
-    /// that handshake, which takes the session away from this connection.
-    pub contested_at: Option<Micros>,
+    /// The handshakes that may still take the session away from this connection.
+    pub rivals: Vec<Rival>,
 }
 
 /// Checks the connections that have ended.
@@ -43,6 +43,7 @@ pub struct Summary {
 /// # Errors
 /// If one was closed without a reason.
 pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, facts: Facts<'_>) -> Result<(), String> {
+    let mut takeovers = Takeovers::default();
     for summary in served {
         let Some(at) = summary.lost_at else { continue };
         let lifetime = &sessions[&summary.session].lifetime;
@@ -53,9 +54,10 @@ pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, fa
             Some(member) => summary.is_excused(member, at, lifetime.shortest_timeout(), facts),
             None => !facts.rules.is_seamless,
         };
-        let may_have_lost_session = summary.may_be_overtaken(at, facts) || lifetime.may_have_ended_at(at, facts);
+        let has_reason =
+            is_excused || lifetime.may_have_ended_at(at, facts) || summary.may_be_hit_by_late_write(at, facts);
 
-        if !is_excused && !may_have_lost_session && !summary.may_be_hit_by_late_write(at, facts) {
+        if !has_reason && !takeovers.assign(summary, at, facts) {
             let check = if server.is_some() {
                 "kept connections"
             } else {
@@ -72,20 +74,6 @@ pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, fa
 }
 
 impl Summary {
-    /// Returns whether an unanswered handshake for the same session may have reached the leader as late as the time
-    /// `at`, and so have closed this connection. In a healthy ensemble a handshake arrives promptly. A fault, an
-    /// election or a proxy can delay it for longer.
-    fn may_be_overtaken(&self, at: Micros, facts: Facts<'_>) -> bool {
-        let Facts { rules, roles, .. } = facts;
-        let Some(sent_at) = self.contested_at else {
-            return false;
-        };
-        let due = sent_at + CLOSE_TIME + rules.round_trips(2);
-        let is_steady = |member| roles.steady_epoch(member, sent_at, due).is_some();
-        let is_prompt = rules.plan.is_undisturbed(NodeSet::MAX, sent_at, due) && (0..rules.servers).all(is_steady);
-        at <= due || !is_prompt || self.route.server.is_none()
-    }
-
     /// Returns whether the leader refused a write from an earlier connection of the session, while this connection was
     /// open and had a request without a reply. The member cannot distinguish that refusal from the reply to a waiting
     /// request with the same xid, so the member may close the connection.
@@ -159,4 +147,94 @@ fn roles_around(changes: &[(Micros, Role)], from: Micros, to: Micros) -> Option<
     let at_end = changes.iter().rposition(|(since, _)| *since <= to)?;
     let until_serving = changes[at_end..].iter().position(|(_, role)| serves(role))?;
     Some(&changes[first..=at_end + until_serving])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::clients::expiry::Contact;
+    use crate::check::history::History;
+    use crate::check::roles::Roles;
+    use crate::check::rules::Rules;
+    use crate::faults::{Fault, FaultPlan, PlannedFault};
+    use crate::schedule::SECOND;
+    use crate::stream::StreamId;
+
+    const SERVERS: usize = 3;
+    const SESSION: Session = 1;
+    /// The member whose pause delays the handshakes.
+    const PAUSED: NodeId = 0;
+    const OTHER: NodeId = 1;
+    const LONG_AFTER_PAUSE: Micros = 5 * SECOND;
+
+    /// Returns an open session that is far from its timeout.
+    fn session() -> SessionRecord {
+        let mut record = SessionRecord::default();
+        record.lifetime.on_requested(100 * SECOND);
+        record.lifetime.on_contact(Contact {
+            sent_at: 0,
+            answered_at: 0,
+            server: Some(OTHER),
+            has_reached_leader: true,
+        });
+        record
+    }
+
+    fn closed_by(member: NodeId, rivals: &[Rival]) -> Summary {
+        let closed_at = LONG_AFTER_PAUSE + SECOND;
+        Summary {
+            route: Route {
+                conn: StreamId(0),
+                client: SERVERS,
+                server: Some(member),
+                dialed_at: LONG_AFTER_PAUSE,
+            },
+            session: SESSION,
+            served: LONG_AFTER_PAUSE..closed_at,
+            lost_at: Some(closed_at),
+            waiting_since: None,
+            rivals: rivals.to_vec(),
+        }
+    }
+
+    /// Returns whether this many delayed handshakes explain that each of `members` in turn has closed a connection.
+    fn explains(handshakes: Micros, members: &[NodeId]) -> bool {
+        let pause = PlannedFault::new(0, SECOND, Fault::Pause { node: PAUSED });
+        let rules = Rules {
+            servers: SERVERS,
+            plan: FaultPlan::new(vec![pause], SECOND),
+            ..Rules::default()
+        };
+        let mut roles = Roles::new(SERVERS);
+        for member in 0..SERVERS {
+            let leads = member == SERVERS - 1;
+            roles.set(0, member, Role::Serving { epoch: 1, leads }).unwrap();
+        }
+
+        let rival = |sent_at| Rival {
+            member: PAUSED,
+            sent_at,
+        };
+        let rivals: Vec<Rival> = (0..handshakes).map(rival).collect();
+        let served: Vec<Summary> = members.iter().map(|member| closed_by(*member, &rivals)).collect();
+        let sessions = BTreeMap::from([(SESSION, session())]);
+        let history = History::default();
+        let facts = Facts::new(2 * LONG_AFTER_PAUSE, &rules, &history, &roles);
+        check(&served, &sessions, facts).is_ok()
+    }
+
+    #[test]
+    fn a_delayed_handshake_explains_one_closed_connection() {
+        assert!(!explains(0, &[OTHER]));
+        assert!(explains(1, &[OTHER]));
+        assert!(!explains(1, &[OTHER, OTHER]));
+        assert!(!explains(1, &[PAUSED, PAUSED]));
+        assert!(explains(2, &[OTHER, OTHER]));
+    }
+
+    #[test]
+    fn a_handshake_reaches_its_own_member_before_the_leader() {
+        assert!(explains(1, &[PAUSED, OTHER]));
+        assert!(!explains(1, &[OTHER, PAUSED]));
+    }
 }

@@ -187,7 +187,7 @@ impl Connection {
             served: self.served.clone(),
             lost_at: if is_loss_expected { None } else { lost_at },
             waiting_since: self.pending.front().map(|pending| pending.sent_at),
-            contested_at: record.open_attempts.last().map(|attempt| attempt.sent_at),
+            rivals: record.rivals(rules),
         }
     }
 

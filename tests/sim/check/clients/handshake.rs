@@ -7,12 +7,15 @@ use proto::jute::decode;
 use proto::record::ConnectResponse;
 
 use super::connection::Connection;
+use super::rivals::Rival;
 use super::{Route, SessionRecord};
 use crate::check::history::Entry;
 use crate::check::roles::Role;
+use crate::check::rules::Rules;
 use crate::check::{Facts, fences};
 use crate::model::wire::encode::Handshake;
 use crate::model::{Session, Zxid};
+use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 
@@ -35,6 +38,8 @@ pub struct Attempt {
     pub committed: Zxid,
     /// Whether the server had yet to apply what the client had seen, at that time. It is `false` behind a proxy.
     pub was_server_behind: bool,
+    /// The server to which it was sent, or `None` for a proxy.
+    server: Option<NodeId>,
     /// The latest epoch that had a leader at that time.
     epoch: u32,
     /// Whether the server's tree had the session at that time. It is `false` behind a proxy.
@@ -52,6 +57,16 @@ impl SessionRecord {
         }
         self.conn.replace(route.conn)
     }
+
+    /// Returns the handshakes that a member may still execute. A proxy may have sent a copy to each member.
+    pub(super) fn rivals(&self, rules: &Rules) -> Vec<Rival> {
+        let mut rivals = Vec::new();
+        for &Attempt { server, sent_at, .. } in &self.open_attempts {
+            let receivers = (0..rules.servers).filter(|member| server.is_none_or(|server| server == *member));
+            rivals.extend(receivers.map(|member| Rival { member, sent_at }));
+        }
+        rivals
+    }
 }
 
 impl Attempt {
@@ -63,6 +78,7 @@ impl Attempt {
             sent_at: facts.now,
             committed: facts.history.last(),
             was_server_behind: route.server.is_some_and(is_behind),
+            server: route.server,
             epoch: facts.roles.newest_epoch(),
             was_in_tree: is_in_tree(handshake.session, route, facts),
         }
