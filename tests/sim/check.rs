@@ -12,7 +12,8 @@
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
 //! - [`fences`]: the log records each resume of a session, and no proxy takes a session back.
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
-//! - [`findings`]: a scrubber reports damage, and no intact file.
+//! - [`findings`]: a scrubber reports damage, and no intact file. [`damage`] knows which members have healed.
+//! - [`exits`]: a server exits after a failed sync.
 //! - [`contents`] and [`housekeeping`]: whole trees match the model, and servers delete and repair what is due.
 //!
 //! Invariant: events arrive in the order of the simulation's true time, whatever the nodes' clocks show. Most rules are
@@ -21,7 +22,9 @@
 pub mod alarms;
 pub mod clients;
 pub mod contents;
+pub mod damage;
 pub mod event;
+pub mod exits;
 pub mod fences;
 pub mod findings;
 pub mod history;
@@ -42,14 +45,16 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use crate::faults::{Crash, Fault};
-use crate::files::OnDisk;
+use crate::files::{OnDisk, Stored};
 use crate::model::Zxid;
 use crate::network::{NodeId, contains};
 use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 use crate::world::Traffic;
 use clients::Clients;
+use damage::{Condition, Damages};
 use event::{Adoption, CheckEvent, Chore, Position, Promise, Txn};
+use exits::Exits;
 use fences::Moves;
 use findings::Findings;
 use history::{History, Proposal};
@@ -77,6 +82,8 @@ pub struct Checks {
     progress: Progress,
     chores: Chores,
     findings: Findings,
+    damages: Damages,
+    exits: Exits,
     clients: Clients,
     moves: Moves,
     /// When the deadlines are checked next.
@@ -123,6 +130,8 @@ impl Checks {
             progress: Progress::default(),
             chores: Chores::default(),
             findings: Findings::default(),
+            damages: Damages::default(),
+            exits: Exits::default(),
             clients: Clients::default(),
             moves: Moves::default(),
             deadlines_at: 0,
@@ -146,9 +155,9 @@ impl Checks {
         self.quorums.stored(member).last
     }
 
-    /// Returns whether a server has yet to report or repair its damaged files.
-    pub fn awaits_scrubber(&self) -> bool {
-        self.chores.awaits_scrubber()
+    /// Returns whether a server has yet to report or repair its damaged files, or to exit.
+    pub fn awaits_server(&self) -> bool {
+        self.chores.awaits_scrubber() || self.exits.is_pending()
     }
 
     /// Handles the report of a server or a proxy.
@@ -206,8 +215,9 @@ impl Checks {
             CheckEvent::AdoptsEpoch(adoption) => self.on_adoption(now, node, &adoption)?,
             CheckEvent::Promised(promise) => self.on_promise(now, node, promise)?,
             // A member learns of damage only when it reads its files, so its vote may differ from its damaged disk.
-            CheckEvent::Votes { .. } if contains(self.rules.plan.damaged_disks(now), node) => {}
+            CheckEvent::Votes { .. } if self.condition(now, node) == Condition::Damaged => {}
             CheckEvent::Votes { last } => self.promises.on_vote(node, last)?,
+            CheckEvent::Wins => self.progress.on_win(now, node),
             CheckEvent::Acknowledged(zxid) => {
                 self.roles.on_confirmation(now, node);
                 self.promises.on_acknowledged(node, zxid)?;
@@ -218,13 +228,11 @@ impl Checks {
             }
             CheckEvent::UsesLists(versions) => list_versions::check(node, versions, self.facts(now))?,
             CheckEvent::Truncates(last) => self.on_truncation(node, last)?,
-            CheckEvent::Recovered(stored) => {
-                self.findings.on_start(node);
-                self.quorums.on_recovered(node);
-                self.promises.on_recovered(node, stored, &self.history)?;
-            }
+            CheckEvent::Starts => self.damages.on_start(node),
+            CheckEvent::Recovered(stored) => self.on_recovered(node, stored)?,
             CheckEvent::FoundDamage => self.on_damage(now, node)?,
-            CheckEvent::Healed { needs_repair } => self.chores.on_healed(node, needs_repair, &self.rules)?,
+            CheckEvent::Healed { needs_repair } => self.on_healed(node, needs_repair)?,
+            CheckEvent::SyncFailed => self.exits.on_failed_sync(now, node),
             CheckEvent::Needs { chore, is_needed } => self.on_inspection(now, node, chore, is_needed),
             CheckEvent::Wiped => self.on_wiped(node),
             CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,
@@ -264,6 +272,7 @@ impl Checks {
         self.roles.set(now, node, Role::Down).expect("any member may be down");
         self.history.on_crash(node);
         self.chores.on_crash(node);
+        self.exits.on_crash(node);
         self.findings.forget_reports(node);
         if how == Crash::Wiped {
             self.on_wiped(node);
@@ -281,6 +290,7 @@ impl Checks {
     /// Records that a fault has changed or deleted these files of a server.
     pub fn on_damaged(&mut self, member: NodeId, paths: &[PathBuf]) {
         self.findings.on_damaged(member, paths);
+        self.damages.on_damaged(member, paths);
     }
 
     /// Runs the checks that depend on what has happened later. Call it when the run is over.
@@ -308,6 +318,14 @@ impl Checks {
         Facts::new(now, &self.rules, &self.history, &self.roles)
     }
 
+    /// Returns the state of a member's files. Damage to redundant data is bypassed from the start.
+    fn condition(&self, now: Micros, member: NodeId) -> Condition {
+        match self.damages.condition(member) {
+            Condition::Damaged if !contains(self.rules.plan.damaged_disks(now), member) => Condition::Bypassed,
+            condition => condition,
+        }
+    }
+
     fn check_deadlines(&mut self, now: Micros) -> Result<(), String> {
         if now < self.deadlines_at || self.rules.is_scripted {
             return Ok(());
@@ -319,6 +337,7 @@ impl Checks {
         progress::check_deposed(facts)?;
         self.clients.check_deadlines(facts)?;
         self.chores.check(facts)?;
+        self.exits.check(facts)?;
         housekeeping::check_reaped(facts)
     }
 
@@ -373,21 +392,29 @@ impl Checks {
     }
 
     fn on_disk(&mut self, now: Micros, member: NodeId, disk: OnDisk) -> Result<(), String> {
-        housekeeping::check_snapshots(member, disk, &self.rules)?;
+        // The change that replaces the damaged files is still compared with them.
+        let condition = self.condition(now, member);
+        self.damages.on_generation(member, disk.durable.epochs.generation);
+
+        housekeeping::check_snapshots(member, disk, &self.damages, &self.rules)?;
         let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
         self.chores.on_disk(member, disk, facts);
-        self.log_ends.on_disk(member, disk, facts)?;
-        self.retention.on_disk(member, disk, facts)?;
+        self.log_ends.on_disk(member, disk, condition, facts)?;
+        self.retention.on_disk(member, disk, condition, facts)?;
 
         self.promises.on_disk(member, disk)?;
         self.promises.check_snapshot(member, &self.history)?;
-        self.promises.check_kept(member, &self.history, &self.rules)?;
+        // The checks do not learn when a script damages files.
+        if condition != Condition::Damaged && !self.rules.is_scripted {
+            self.promises.check_kept(member, &self.history)?;
+        }
         self.quorums.on_disk(member, disk, &self.history)
     }
 
     fn on_truncation(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
         self.chores.on_truncation(member);
         self.findings.on_truncation(member);
+        self.damages.on_truncation(member);
         self.log_ends.on_truncation(member, last);
         self.retention.on_truncation(member, last);
         self.promises.on_truncation(member, last)
@@ -416,6 +443,24 @@ impl Checks {
         }
         self.quorums.on_promise(member, promise);
         self.promises.on_promise(member, promise, &self.history)
+    }
+
+    fn on_recovered(&mut self, member: NodeId, stored: Stored) -> Result<(), String> {
+        // Damage that the server has bypassed can still mislead the checks' own reader.
+        if stored.last == self.last_stored(member) {
+            self.damages.on_recovered(member);
+        }
+        self.findings.on_start(member);
+        self.quorums.on_recovered(member);
+        self.promises.on_recovered(member, stored, &self.history)
+    }
+
+    fn on_healed(&mut self, member: NodeId, needs_repair: bool) -> Result<(), String> {
+        self.chores.on_healed(member, needs_repair, &self.rules)?;
+        if self.chores.has_healed(member) {
+            self.damages.on_repaired(member);
+        }
+        Ok(())
     }
 
     fn on_damage(&mut self, now: Micros, member: NodeId) -> Result<(), String> {

@@ -356,7 +356,8 @@ fn read_members_version(file: &[u8]) -> Option<Zxid> {
     Zxid::from_str_radix(version.trim(), 16).ok()
 }
 
-fn zxid_in_name(snapshot: &str) -> Option<Zxid> {
+/// Returns the zxid in the name of a complete snapshot, or `None` for any other name.
+pub fn zxid_in_name(snapshot: &str) -> Option<Zxid> {
     Zxid::from_str_radix(snapshot.strip_prefix("snapshot.")?, 16).ok()
 }
 

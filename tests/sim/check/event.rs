@@ -63,6 +63,8 @@ pub enum CheckEvent {
         /// The end of its history.
         last: Zxid,
     },
+    /// A member has won an election or received a handover. Its term may never begin.
+    Wins,
     /// A learner sends ACKEPOCH.
     Promised(Promise),
     /// A learner sends ACK. A zxid with the counter 0 acknowledges the epoch's initial history.
@@ -83,6 +85,8 @@ pub enum CheckEvent {
     UsesLists(ListVersions),
     /// The leader has told a member to truncate its log after this transaction.
     Truncates(Zxid),
+    /// A server's process starts.
+    Starts,
     /// A member has recovered this from its disk at its start.
     Recovered(Stored),
     /// A member has found at its start that its data is damaged.
@@ -92,6 +96,8 @@ pub enum CheckEvent {
         /// Whether a restart would in fact still read a damaged file.
         needs_repair: bool,
     },
+    /// A sync of a server's log or of one of its registers has failed.
+    SyncFailed,
     /// A server's files have been inspected for outstanding work.
     Needs {
         /// The kind of work.

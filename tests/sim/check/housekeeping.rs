@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::damage::Damages;
 use super::event::Chore;
 use super::roles::Role;
 use super::rules::Rules;
@@ -130,6 +131,11 @@ impl Chores {
         Ok(())
     }
 
+    /// Returns whether a server has repaired the only damaged file of the run.
+    pub fn has_healed(&self, member: NodeId) -> bool {
+        contains(self.healed, member)
+    }
+
     /// Records a truncation of a member's log. The truncation may remove the snapshot that repaired the member's files,
     /// so the member no longer counts as healed.
     pub fn on_truncation(&mut self, member: NodeId) {
@@ -141,7 +147,7 @@ impl Chores {
     /// # Errors
     /// If the server has logged earlier that it repaired the only damaged file.
     pub fn on_damage(&self, member: NodeId) -> Result<(), String> {
-        if contains(self.healed, member) {
+        if self.has_healed(member) {
             return Err(format!(
                 "scrubbing: n{member} finds damage at its start, although it has healed its files"
             ));
@@ -193,11 +199,11 @@ impl Chores {
 ///
 /// # Errors
 /// If one is not intact, although nothing has damaged it.
-pub fn check_snapshots(member: NodeId, disk: OnDisk, rules: &Rules) -> Result<(), String> {
+pub fn check_snapshots(member: NodeId, disk: OnDisk, damages: &Damages, rules: &Rules) -> Result<(), String> {
     let Some(zxid) = disk.broken_snapshot else {
         return Ok(());
     };
-    if rules.is_scripted || rules.damages_files_of(member) {
+    if rules.is_scripted || damages.has_hit_snapshot(member, zxid) {
         return Ok(());
     }
     Err(format!(

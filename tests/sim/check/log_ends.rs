@@ -10,10 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Facts;
+use super::damage::Condition;
 use super::roles::Role;
 use crate::files::{OnDisk, RecordedEnd};
 use crate::model::Zxid;
-use crate::network::{NodeId, contains};
+use crate::network::NodeId;
 
 /// The files of all servers, as far as they describe the ends of the logs.
 #[derive(Debug, Default)]
@@ -33,7 +34,13 @@ impl LogEnds {
     ///
     /// # Errors
     /// If a new snapshot or the record is ahead of the log, or if the record has fallen back without a truncation.
-    pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, facts: Facts<'_>) -> Result<(), String> {
+    pub fn on_disk(
+        &mut self,
+        member: NodeId,
+        disk: OnDisk,
+        condition: Condition,
+        facts: Facts<'_>,
+    ) -> Result<(), String> {
         let Some(before) = self.disks.insert(member, disk) else {
             return Ok(());
         };
@@ -44,7 +51,7 @@ impl LogEnds {
         if let (Some(old), Some(new)) = (before.recorded_end, disk.recorded_end) {
             self.check_lowered(member, old, new)?;
         }
-        if contains(facts.rules.plan.damaged_disks(facts.now), member) {
+        if condition == Condition::Damaged {
             return Ok(());
         }
         check_new_snapshot(member, before, disk)?;

@@ -18,11 +18,9 @@ use std::collections::BTreeMap;
 
 use super::event::{Adoption, Promise};
 use super::history::{History, epoch_of, start_of_epoch};
-use super::rules::Rules;
 use crate::files::{OnDisk, Stored};
 use crate::model::Zxid;
-use crate::network::{NodeId, contains};
-use crate::schedule::Micros;
+use crate::network::NodeId;
 
 /// The promises of all members.
 #[derive(Debug, Default)]
@@ -140,14 +138,13 @@ impl Promises {
     /// be committed when it connected.
     ///
     /// # Errors
-    /// If the disk has lost one of them, although no fault has damaged it.
-    pub fn check_kept(&self, member: NodeId, history: &History, rules: &Rules) -> Result<(), String> {
+    /// If the disk has lost one of them.
+    pub fn check_kept(&self, member: NodeId, history: &History) -> Result<(), String> {
         let promises = &self.members[&member];
         let kept = history.last_upto(promises.kept);
         // While the member switches to a leader's snapshot, either generation may have the transactions.
         let last = promises.disk.durable.last.max(promises.disk.registered.last);
-        let may_be_damaged = || rules.is_scripted || contains(rules.plan.damaged_disks(Micros::MAX), member);
-        if last < kept && !may_be_damaged() {
+        if last < kept {
             return Err(format!(
                 "promises: the disk of n{member} is back at {last:#x}, but it has acknowledged {kept:#x}"
             ));

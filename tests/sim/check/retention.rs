@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::Facts;
+use super::damage::Condition;
 use super::roles::Role;
 use crate::files::OnDisk;
 use crate::model::Zxid;
@@ -31,12 +32,18 @@ impl Retention {
     ///
     /// # Errors
     /// If it has removed a snapshot or a part of the log that it must keep.
-    pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, facts: Facts<'_>) -> Result<(), String> {
+    pub fn on_disk(
+        &mut self,
+        member: NodeId,
+        disk: OnDisk,
+        condition: Condition,
+        facts: Facts<'_>,
+    ) -> Result<(), String> {
         let Some(before) = self.disks.insert(member, disk) else {
             return Ok(());
         };
         let is_same_generation = disk.durable.epochs.generation == before.durable.epochs.generation;
-        if !is_same_generation || !must_retain(member, facts) {
+        if !is_same_generation || !must_retain(member, condition, facts) {
             return Ok(());
         }
 
@@ -78,9 +85,9 @@ fn check_log(member: NodeId, before: OnDisk, disk: OnDisk) -> Result<(), String>
 }
 
 /// Returns whether `member` is running, and has no reason to remove more than usual.
-fn must_retain(member: NodeId, facts: Facts<'_>) -> bool {
+fn must_retain(member: NodeId, condition: Condition, facts: Facts<'_>) -> bool {
     let Facts { now, rules, roles, .. } = facts;
     let has_failed = contains(rules.plan.failed_disks(now), member);
-    let has_sound_disk = !rules.may_fill_disk && !has_failed && !rules.damages_files_of(member);
+    let has_sound_disk = !rules.may_fill_disk && !has_failed && condition == Condition::Intact;
     has_sound_disk && !rules.is_scripted && roles.current(member) != Role::Down
 }

@@ -1,5 +1,7 @@
 //! Feeds the checks with small histories that break one rule each.
 
+mod faults;
+
 use std::rc::Rc;
 
 use super::event::{Adoption, Change, CheckEvent, ListVersions, Position, Promise, Txn};

@@ -46,8 +46,12 @@ impl SimFile {
         let result = operation.await;
         match &result {
             Ok(()) => self.disk.order.borrow_mut().on_synced(&self.path),
+            Err(error) if error.kind() == io::ErrorKind::Other => {
+                self.has_failed_sync.set(true);
+                self.disk.order.borrow_mut().on_failed_sync(&self.path);
+            }
             // A write that finds no space may be repeated.
-            Err(error) => self.has_failed_sync.set(error.kind() == io::ErrorKind::Other),
+            Err(_) => {}
         }
         result
     }

@@ -6,7 +6,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::FileKind;
+use super::{FileKind, SimDisk};
+
+/// The names of a server's registers.
+const REGISTERS: [&str; 2] = ["epochs", "identity"];
 
 /// The changes to one disk that have not been synced.
 #[derive(Default)]
@@ -17,6 +20,15 @@ pub struct SyncOrder {
     unsynced_names: BTreeSet<PathBuf>,
     /// The snapshots and segments that have just got their final name, until a sync of their directory starts.
     published: BTreeSet<PathBuf>,
+    /// Whether a sync of the log or of a register has failed since the last [`SimDisk::take_has_failed_fatally`].
+    has_failed_fatally: bool,
+}
+
+impl SimDisk {
+    /// Returns whether a sync has failed after which the process must exit, and clears that flag.
+    pub fn take_has_failed_fatally(&self) -> bool {
+        std::mem::take(&mut self.order.borrow_mut().has_failed_fatally)
+    }
 }
 
 impl SyncOrder {
@@ -43,6 +55,12 @@ impl SyncOrder {
     /// Records a successful sync of a file.
     pub fn on_synced(&mut self, path: &Path) {
         self.unsynced_files.remove(path);
+    }
+
+    /// Records a failed sync of a file.
+    pub fn on_failed_sync(&mut self, path: &Path) {
+        let is_register = REGISTERS.iter().any(|name| path.ends_with(name));
+        self.has_failed_fatally |= is_register || FileKind::of(path) == FileKind::Segment;
     }
 
     /// Records a successful rename.

@@ -7,6 +7,7 @@ use super::server::Server;
 use super::{Process, Report, Setup, convert};
 use crate::check::Checks;
 use crate::check::event::CheckEvent;
+use crate::check::history::History;
 use crate::check::rules::Rules;
 use crate::faults::damage::has_adopted_epoch;
 use crate::faults::{Crash, Fault, Profile, Remedy};
@@ -72,6 +73,11 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
             Err(failure) => return Err(failure),
         }
         self.checks.finish(world.now())
+    }
+
+    /// Returns the transactions so far.
+    pub fn history(&self) -> &History {
+        self.checks.history()
     }
 
     /// Returns whether the ensemble is right to wait for an operator, so that the run cannot finish.
@@ -193,7 +199,7 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
 
     fn is_done(&self) -> bool {
         let have_clients_finished = self.finished == self.clients && self.protocol_checker.is_done();
-        self.has_wipes || (have_clients_finished && self.are_members_in_sync() && !self.checks.awaits_scrubber())
+        self.has_wipes || (have_clients_finished && self.are_members_in_sync() && !self.checks.awaits_server())
     }
 
     fn missing(&self) -> String {

@@ -75,6 +75,8 @@ struct State {
     unanswered: BTreeSet<RequestKey>,
     is_serving: bool,
     is_looking: bool,
+    /// Whether the member has won its last election, and has not resigned.
+    is_elected: bool,
     /// Whether the member has joined its last leader as an observer.
     is_observer: bool,
     /// Whether the member has begun a truncation or the receipt of a snapshot, and has not served since.
@@ -307,6 +309,17 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports a member that has just won an election.
+    fn report_win(&self, state: &mut State, member: &Member) {
+        let peer = member.peer();
+        let awaits_learners = peer.is_synchronizing() && !peer.is_joining_leader();
+        let is_elected = awaits_learners || peer.leader() == Some(peer.me());
+        let was_elected = std::mem::replace(&mut state.is_elected, is_elected);
+        if is_elected && !was_elected {
+            self.report(CheckEvent::Wins);
+        }
+    }
+
     /// Reports the transactions that a learner regards as committed while it catches up. The learner applies them, but
     /// no client sees them yet.
     fn report_catching_up(&self, state: &mut State, member: &Member) {
@@ -352,6 +365,7 @@ impl ServerMonitor {
         if let Some(member) = replica.member() {
             self.report_log_commands(&mut state, member);
             self.report_vote(&mut state, member);
+            self.report_win(&mut state, member);
             self.report_catching_up(&mut state, member);
         }
         state.applied = state.position.zxid;

@@ -97,6 +97,8 @@ impl Server {
         }
         context.disk().set_base_slowness(setup.deployment.disk_slowness);
 
+        context.report(Report::Check(CheckEvent::Starts));
+
         let stop = Stop::default();
         let program = match context.take_remedy() {
             Some(remedy) => Program::new(setup, context, remedy::apply(remedy, config, setup.backup.clone())),
@@ -383,6 +385,9 @@ impl Tap for ServerTap {
             self.durability.check_applied(self.monitor.announced());
         }
         self.has_unusual_files = context.disk().take_has_failed();
+        if context.disk().take_has_failed_fatally() {
+            context.report(Report::Check(CheckEvent::SyncFailed));
+        }
         self.check_healed(context);
         self.inspect_files(context);
         self.count_files(context);
