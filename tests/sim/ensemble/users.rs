@@ -8,6 +8,7 @@
 
 mod cache;
 pub mod checker;
+mod claims;
 pub mod trial;
 pub mod user;
 pub mod workload;

@@ -4,7 +4,7 @@ use support::random::Random;
 use tree::tree::Tree;
 
 use super::checker::RecipeChecker;
-use super::{ClientBug, ROOT, Recipe, RecipeSetup};
+use super::{ClientBug, ROOT, Recipe, RecipeSetup, claims};
 use crate::ensemble::Process;
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
 use crate::faults::ranges::RandomRanges;
@@ -61,6 +61,7 @@ impl Trial for RecipeTrial {
         let protocol_checker = RecipeChecker::new(recipes, servers);
         let (mut world, mut checker) = params.start(self.profile, seed, plan, detail, protocol_checker);
         let result = checker.run(&mut world).and_then(|()| {
+            claims::check(checker.history())?;
             let state = newest_state(&world, servers).ok_or("no server has a tree at the end")?;
             checker.protocol_checker.finish(state.counter, state.queue_len)
         });
