@@ -6,9 +6,8 @@
 //!   original file again. The list in the data then applies.
 //! - The operator has edited the file, for example after a majority was lost. The file then applies, as in ZooKeeper.
 //!
-//! To tell the two cases apart, the server keeps two *records* in its data directory: a copy of the last configured
-//! list without a version, which an operator wrote, and a copy of the last list with a version, which the server saved
-//! itself. The configured list is an *edit* if its members differ from those in the record with the same version.
+//! To tell the two cases apart, the server keeps *records* of its lists in its data directory (`RecordFile`). The
+//! configured list is an *edit* if its members differ from those in the record with the same version.
 //!
 //! The data has up to two lists: the committed one (`member_store::members`), and the last one in the tree, which
 //! may only have been proposed. An edit replaces both.
@@ -17,9 +16,10 @@
 //! member reports in an election still wins, as in ZooKeeper. A reported list that is older than the replaced one does
 //! not win: its members may have been removed, and could elect a second leader. `replaced` has the exception.
 
+mod record;
 mod replaced;
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -35,6 +35,7 @@ use zab::config::EnsembleConfig;
 use crate::host::Host;
 use crate::recovery::data_paths::DataPaths;
 use crate::snapshot::{config_in_tree, erase_config_in_tree};
+use record::{Record, RecordFile};
 pub use replaced::ReplacedVersions;
 
 /// Records the configured list, and removes `committed` and the list in `tree` if an edit has replaced them. Returns
@@ -118,12 +119,12 @@ async fn record_configured(
     configured: EnsembleConfig,
     replaced_version: Option<u64>,
 ) -> Result<(), RunError> {
-    let path = record_path(paths, configured.version());
-    let Err(error) = record(disk, paths, configured, replaced_version).await else {
+    let files = RecordFile::all_for(configured.version());
+    let Err(error) = record(disk, paths, files, configured, replaced_version).await else {
         return Ok(());
     };
 
-    let problem = format!("cannot record the member list in {}: {error}", path.display());
+    let problem = format!("cannot record the member list in {}: {error}", paths.base.display());
     if replaced_version.is_some() {
         let text = format!("{problem}; make room in that directory, so that the edit can apply");
         return Err(RunError::Fatal(text));
@@ -177,7 +178,8 @@ pub async fn save<H: Host>(
 ) -> io::Result<PathBuf> {
     check_loadable(&list, voters_min(membership)).map_err(io::Error::other)?;
     let text = list.to_text();
-    if let Err(error) = record(&H::disk(), &DataPaths::new(config), list, None).await {
+    let files = [RecordFile::latest_for(list.version())];
+    if let Err(error) = record(&H::disk(), &DataPaths::new(config), &files, list, None).await {
         tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
     }
 
@@ -211,31 +213,40 @@ pub fn replaced_version(disk: &impl Disk, membership: &Membership, paths: &DataP
     Record::read(disk, membership, paths).map_or(0, |record| record.replaced_version)
 }
 
-/// Records `list`, and the version of the list in the data that it has replaced, if any.
+/// Records `list` in `files`, with the version of the list in the data that it has replaced, if any. The first of those
+/// files that has a list with the same version supplies the previous record.
 ///
 /// # Errors
-/// The record could not be read or written. It is then unchanged.
+/// A file could not be read or written. That file is then unchanged.
 async fn record(
     disk: &impl Disk,
     paths: &DataPaths,
+    files: &[RecordFile],
     list: EnsembleConfig,
     replaced_version: Option<u64>,
 ) -> io::Result<()> {
-    let read = disk.read_text_async(&record_path(paths, list.version())).await;
-    let previous = Record::from_read(read)?.filter(|previous| previous.list.version() == list.version());
-
-    let mut replaced_version = replaced_version.unwrap_or(0);
-    if let Some(previous) = previous {
-        if previous.list.is_same_membership(&list) {
-            return Ok(());
-        }
-        // Keep the highest version that any edit has replaced. The data may no longer contain that list, but the list
-        // must still lose if another member reports it in an election.
-        replaced_version = replaced_version.max(previous.replaced_version);
+    let mut stored = Vec::new();
+    for file in files {
+        let read = disk.read_text_async(&file.path(paths)).await;
+        stored.push(Record::from_read(read)?.filter(|record| record.list.version() == list.version()));
     }
 
+    let replaced_now = replaced_version.unwrap_or(0);
+    let replaced_version = match stored.iter().flatten().next() {
+        Some(previous) if previous.list.is_same_membership(&list) => previous.replaced_version,
+        // Keep the highest version that any edit has replaced. The data may no longer contain that list, but the list
+        // must still lose if another member reports it in an election.
+        Some(previous) => replaced_now.max(previous.replaced_version),
+        None => replaced_now,
+    };
+
     let record = Record { list, replaced_version };
-    record.write(disk, paths).await
+    for (file, previous) in files.iter().zip(stored) {
+        if !previous.is_some_and(|previous| previous.is_same(&record)) {
+            record.write(disk, paths, *file).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the configured membership if a reconfiguration may change it.
@@ -249,57 +260,6 @@ fn reconfigurable(config: &Config) -> Option<&Membership> {
 
 fn configured_list(membership: &Membership) -> EnsembleConfig {
     EnsembleConfig::parse(&membership.text()).expect("the server list was validated")
-}
-
-/// Returns the path of the record for a list with `version`. Version 0 stands for a list without a version, which an
-/// operator wrote. All other versions share one file.
-fn record_path(paths: &DataPaths, version: u64) -> PathBuf {
-    let extension = if version == 0 { "" } else { "saved" };
-    paths.member_list().with_extension(extension)
-}
-
-/// A recorded list. The file has `replaced_version` in hexadecimal on its first line, and then the list.
-struct Record {
-    list: EnsembleConfig,
-    /// The version of the list in the data that `list` replaced, or 0 if it replaced none.
-    replaced_version: u64,
-}
-
-impl Record {
-    /// Reads the record that has the configured list's version. An unreadable record counts as missing, so that no edit
-    /// is assumed without evidence.
-    fn read(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> Option<Record> {
-        let read = disk.read_text(&record_path(paths, membership.version));
-        let record = Record::from_read(read).ok().flatten()?;
-        (record.list.version() == membership.version).then_some(record)
-    }
-
-    /// Parses the result of reading the file. Returns `None` if the file is missing or damaged.
-    fn from_read(read: io::Result<Vec<u8>>) -> io::Result<Option<Record>> {
-        match read {
-            Ok(bytes) => Ok(Record::parse(&bytes)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn parse(bytes: &[u8]) -> Option<Record> {
-        let (version, list) = str::from_utf8(bytes).ok()?.split_once('\n')?;
-        Some(Record {
-            list: EnsembleConfig::parse(list).ok()?,
-            replaced_version: u64::from_str_radix(version, 16).ok()?,
-        })
-    }
-
-    /// Replaces the file, atomically and durably.
-    async fn write(&self, disk: &impl Disk, paths: &DataPaths) -> io::Result<()> {
-        let temporary = paths.member_list().with_extension("tmp");
-        let text = format!("{:x}\n{}\n", self.replaced_version, self.list.to_text());
-        disk.write_text(&temporary, &text).await?;
-        disk.rename(&temporary, &record_path(paths, self.list.version()))
-            .await?;
-        disk.sync_dir(&paths.base).await
-    }
 }
 
 #[cfg(test)]
@@ -385,6 +345,27 @@ mod tests {
             assert!(!starts_with_list(&dir, TWO_MEMBERS, version), "an unedited file");
             assert!(starts_with_list(&dir, ONE_MEMBER, version), "an edit");
             assert!(starts_with_list(&dir, ONE_MEMBER, version), "the start after an edit");
+        }
+    }
+
+    /// Records a later list, as `save` does before it fails to rewrite the configuration.
+    fn save_only_the_record(dir: &tempfile::TempDir) {
+        let (_, paths) = configure(dir, TWO_MEMBERS, SAVED_VERSION);
+        let list = Arc::unwrap_or_clone(versioned(THREE_MEMBERS, COMMITTED_VERSION));
+        let files = [RecordFile::latest_for(COMMITTED_VERSION)];
+        let disk = OsDisk::new();
+        let recording = record(&disk, &paths, &files, list, None);
+        Executor::new(None).unwrap().run(recording).unwrap();
+    }
+
+    #[test]
+    fn a_list_that_could_not_be_saved_hides_no_edit() {
+        let dir = tempfile::tempdir().unwrap();
+        for (list, applies) in [(TWO_MEMBERS, false), (ONE_MEMBER, true)] {
+            for _ in 0..2 {
+                assert_eq!(starts_with_list(&dir, list, SAVED_VERSION), applies, "{list}");
+                save_only_the_record(&dir);
+            }
         }
     }
 

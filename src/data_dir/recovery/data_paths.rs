@@ -4,7 +4,7 @@
 //! <base>/committed-members          the member list in effect; only with reconfigEnabled
 //! <base>/epochs                     register of epochs; exists once the server has been an ensemble member
 //! <base>/identity                   which member owns the data, and which log belongs to it
-//! <base>/member-list[.saved]        the configured member lists, to detect edits; only with reconfigEnabled
+//! <base>/member-list[.*]            the configured member lists, to detect edits; only with reconfigEnabled
 //! <base>/stamp                      detects whether the directory was copied since the last start
 //! <base>/within-data-limit          exists if the data has been under ringkeeper.dataMemoryMb=auto
 //! <log base>/owner                  location of the data, if the two bases differ
