@@ -9,6 +9,7 @@ use ids::Sid;
 use process::error::RunError;
 use tuning::shell::quoted;
 
+use super::copy::OtherMembers;
 use super::damage;
 use super::data_paths::{DataPaths, is_same_dir};
 use super::dir_check::{DirMismatch, ShortLog};
@@ -211,11 +212,19 @@ impl DirAdvice<'_> {
     }
 
     /// Returns the message for a member whose data lists `members`, none of which is in its configuration.
-    pub fn on_other_members(self, members: &str) -> String {
+    pub fn on_other_members(self, members: &OtherMembers) -> String {
+        let remedy = match members {
+            OtherMembers::Committed(list) => format!("If that list is right, write it into the configuration ({list})"),
+            OtherMembers::Unconfirmed { version } => format!(
+                "That list may never have been committed. If other members serve, write the list in their \
+                 /zookeeper/config into the configuration. Otherwise stop all members, and set dynamicConfigFile on \
+                 each to a file with the same list, whose name ends in .dynamic.{version:x}"
+            ),
+        };
         format!(
-            "the data in {} lists members at other addresses than the configuration ({members}), and with \
-             reconfigEnabled=true this server may connect to them. If that list is right, write it into the \
-             configuration. If the data is a copy for a new ensemble, run this on each new member: {}",
+            "the data in {} lists members at other addresses than the configuration, and with reconfigEnabled=true \
+             this server may connect to them. {remedy}. If the data is a copy for a new ensemble, run this on each new \
+             member: {}",
             self.config.local.data_dir.display(),
             self.command("detach")
         )

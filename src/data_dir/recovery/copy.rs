@@ -22,6 +22,17 @@ use crate::member_list;
 use crate::member_store::peek_members;
 use crate::snapshot::{config_in_tree, erase_config_in_tree};
 
+/// A member list in the data that has no address in common with the configuration.
+pub enum OtherMembers {
+    /// The committed list, as one line.
+    Committed(String),
+    /// The list with this version in the tree, which may only have been proposed. Data of 0.1.0 has no other list.
+    Unconfirmed {
+        /// The version of the list.
+        version: u64,
+    },
+}
+
 /// Returns the dataDir, other than `data_dir`, whose server used the log in `log_dir` at its last start.
 pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
     // The other server's dataDir is the one in the log's `owner` file, or else the log's own directory.
@@ -149,7 +160,7 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
 }
 
 /// Detects data from another ensemble: a member list that this member would adopt and connect to, although none of its
-/// addresses is configured. Returns that list as one line.
+/// addresses is configured.
 ///
 /// Two such lists are not reported:
 ///
@@ -157,15 +168,15 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
 /// - A list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
 ///
 /// The error message suggests that the operator write the returned list into the configuration, and a configured list
-/// is treated as committed. The list in the tree may only have been proposed. If a committed list is stored, this
-/// function therefore compares and returns the committed list instead.
-pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
+/// is treated as committed. The list in the tree may only have been proposed, so it is never returned. If a committed
+/// list is stored, this function compares and returns that one instead.
+pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<OtherMembers> {
     let membership = config.membership.as_ref()?;
     let committed = peek_members(disk, &DataPaths::new(config));
-    if let Some(in_tree) = members_in_tree_to_dial(disk, config, tree) {
+    if let Some(version) = version_in_tree_to_dial(disk, config, tree) {
         return match committed {
-            Some(committed) => text_if_disjoint(membership, &committed),
-            None => Some(in_tree),
+            Some(committed) => text_if_disjoint(membership, &committed).map(OtherMembers::Committed),
+            None => Some(OtherMembers::Unconfirmed { version }),
         };
     }
 
@@ -173,23 +184,20 @@ pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option
     let committed = member_list::unless_replaced(disk, config, committed)?;
     let is_listed = committed.member(membership.my_id).is_some();
     if is_listed {
-        text_if_disjoint(membership, &committed)
+        text_if_disjoint(membership, &committed).map(OtherMembers::Committed)
     } else {
         None
     }
 }
 
-/// Applies the rules of [`members_to_dial`] to the list in `tree`.
-fn members_in_tree_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
+/// Applies the rules of [`members_to_dial`] to the list in `tree`, and returns its version.
+fn version_in_tree_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<u64> {
     let membership = config.membership.as_ref()?;
     let stored = config_in_tree(tree)?;
     let is_adopted = config.ensemble.reconfig_enabled && stored.version() > membership.version;
     let paths = DataPaths::new(config);
     let is_replaced = member_list::replaces(disk, membership, &paths, stored.version()) && !is_copied(disk, &paths);
     let is_listed = stored.member(membership.my_id).is_some();
-    if is_adopted && !is_replaced && is_listed {
-        text_if_disjoint(membership, &stored)
-    } else {
-        None
-    }
+    let is_disjoint = text_if_disjoint(membership, &stored).is_some();
+    (is_adopted && !is_replaced && is_listed && is_disjoint).then_some(stored.version())
 }

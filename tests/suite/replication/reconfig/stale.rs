@@ -314,3 +314,74 @@ fn detach_and_a_start_without_reconfiguration_remove_the_stored_list() {
         (!stored_list_path(ensemble, 1).exists()).then_some(())
     });
 }
+
+/// Waits until a member's zoo.cfg names a file with the member list, and returns that file's path.
+fn wait_for_list_file(ensemble: &Ensemble, index: usize) -> PathBuf {
+    ensemble.wait_for("the saved member list", |ensemble| {
+        let text = fs::read_to_string(ensemble.member(index).config_path()).ok()?;
+        let path = text.lines().find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
+        Some(PathBuf::from(path))
+    })
+}
+
+/// Regression: the list that could not be saved replaced the record of the configured one, so the edit was ignored.
+#[test]
+fn an_edit_applies_after_a_reconfig_that_could_not_rewrite_the_configuration() {
+    let settings = reconfigurable().line("standaloneEnabled", false);
+    let mut ensemble = Ensemble::start(&vec![under_test(); 3], settings);
+    let list_file = wait_for_list_file(&ensemble, 0);
+    ensemble.kill(0);
+    fs::create_dir(ensemble.member(0).config_path().with_extension("cfg.tmp")).expect("it is ours");
+    ensemble.restart(0);
+
+    let mut session = ensemble.session(ensemble.wait_for_agreement());
+    let observer = "server.4=127.0.0.1:1:2:observer;127.0.0.1:3";
+    session
+        .call(opcode::RECONFIG, &add_request(observer))
+        .expect("all voters run");
+    ensemble.wait_for("the new list", |ensemble| {
+        let has_list = |name| count_in(storage_dir(ensemble, 0).join(name), "server.4=") > 0;
+        (has_list("member-list.saved") && has_list("committed-members")).then_some(())
+    });
+    kill_all(&mut ensemble);
+    assert_eq!(wait_for_list_file(&ensemble, 0), list_file);
+
+    fs::write(list_file, ensemble.line(0)).expect("it is ours");
+    ensemble.restart(0);
+    assert_eq!(served_list(&ensemble, 0).len(), 1);
+}
+
+/// Regression: the error suggested the last list in the log, which may only have been proposed.
+#[test]
+fn a_member_at_another_address_suggests_only_a_stored_list() {
+    let mut ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
+    let mut session = ensemble.session(ensemble.wait_for_agreement());
+    let observer = "server.4=127.0.0.1:1:2:observer;127.0.0.1:3";
+    session
+        .call(opcode::RECONFIG, &add_request(observer))
+        .expect("all voters run");
+    ensemble.wait_for("the new list", |ensemble| {
+        (count_in(stored_list_path(ensemble, 0), "server.4=") > 0).then_some(())
+    });
+    kill_all(&mut ensemble);
+
+    // Version 0.1.0 records no configured list.
+    let mut moved = Ensemble::prepare(&vec![under_test(); 3], reconfigurable());
+    fs::create_dir_all(storage_dir(&moved, 0)).expect("it is ours");
+    fs::rename(storage_dir(&ensemble, 0), storage_dir(&moved, 0)).expect("it is ours");
+    fs::remove_file(storage_dir(&moved, 0).join("member-list")).expect("it is ours");
+    let mut refusal = |expected: &str| {
+        let earlier_len = moved.member(0).log().len();
+        moved.spawn(0);
+        assert_eq!(moved.wait_for_exit(0), Some(EXIT_DATA_DIRECTORY));
+        let message = moved.member(0).log().split_off(earlier_len);
+        assert!(message.contains(expected), "{message}");
+        // The next start finds the data as 0.1.0 leaves it.
+        _ = fs::remove_file(stored_list_path(&moved, 0));
+        message
+    };
+
+    refusal("server.4=");
+    let message = refusal("may never have been committed");
+    assert!(!message.contains("server.4="), "{message}");
+}
