@@ -44,7 +44,7 @@ use ids::{Epoch, Millis, Sid, Zxid};
 
 use crate::config::EnsembleConfig;
 use crate::electorate::Electorate;
-use crate::origin::HeldData;
+use crate::origin::{EnsembleId, HeldData};
 use crate::outbox::Epochs;
 use crate::vote::{ABSTAINING, CountedVote, NOTIFICATION_VERSION, Notification, PeerState, Vote, sid_to_wire};
 
@@ -199,9 +199,9 @@ pub struct Election {
     epochs: Epochs,
     /// Voters with another ensemble's data. Votes by them and for them are ignored.
     foreign_voters: BTreeSet<Sid>,
-    /// The voters that last reported a recovery seed, each with that seed. Such a voter is a *survivor* on which
-    /// `ringkeeper recover` was run (`restored`). Only a server without data records them.
-    survivors: BTreeMap<Sid, HeldData>,
+    /// The voters for which this server may vote although it has no data, each with its recovery seed. They have the
+    /// history of a *survivor*, on which `ringkeeper recover` was run (`restored`).
+    survivors: BTreeMap<Sid, EnsembleId>,
     /// The version up to which configurations have been reported to the caller, or are too old for that.
     reported_config_version: u64,
     non_voter_replies: ReplyLimit,

@@ -309,6 +309,9 @@ pub enum ZabEvent {
         /// The other survivor.
         second: Sid,
     },
+    /// This empty member has promised an epoch to a recovered survivor, and has had no leader for a while. Repeated
+    /// periodically.
+    WaitsForSurvivor,
     /// This member is damaged, and has had no leader for a while. Repeated periodically.
     WaitsToHeal,
     /// This member has replaced its damaged state with the leader's.

@@ -12,7 +12,9 @@
 //!
 //! `ringkeeper recover` restores one survivor of a lost majority to its own state. Its seed is a *recovery seed*, which
 //! has a different mark. Empty members vote for the holder of such a seed and for no other member, and their promises
-//! to it count. That permission ends with the seed, when the survivor has begun its first term.
+//! to it count. The seed ends when the survivor begins its first term, which may fail before any other member has the
+//! data. An empty member therefore stores the seed with its promise. It has forgotten nothing since then, so it keeps
+//! voting and promising for the ensemble that comes from that seed. A wipe removes this permission.
 //!
 //! A seed needs no wire or disk format of its own. It is an ordinary id with this bit pattern:
 //!
@@ -20,7 +22,7 @@
 //! bits 63..48 MARK    bits 47..20 hash of the restored state    bits 19..0 zero in a seed, random afterwards
 //! ```
 
-use ids::{Epoch, Zxid};
+use ids::{Epoch, Sid, Zxid};
 
 use crate::election::Candidacy;
 use crate::origin::{DataOrigin, EnsembleId, HeldData};
@@ -47,6 +49,9 @@ const SURVIVOR_EPOCH_GAP: u32 = EPOCH_GAP / 2 + RECOVERY_EPOCH_GAP;
 const MARK: u64 = 0x5eed;
 /// The top bits of the id of a recovered ensemble.
 const RECOVERY_MARK: u64 = 0x5afe;
+/// The top bits of a recovery seed as an empty member stores it. Releases up to 0.3.0 take it for an ordinary tentative
+/// id. With the seed's own mark, an empty ensemble that they found could pass for the recovered one.
+const PROMISE_MARK: u64 = 0x5af0;
 const MARK_SHIFT: u32 = 48;
 const BELOW_MARK_MASK: u64 = (1 << MARK_SHIFT) - 1;
 /// The number of low bits that are zero in a seed.
@@ -94,6 +99,10 @@ impl EnsembleId {
         EnsembleId::new((mark << MARK_SHIFT) | hash_bits)
     }
 
+    fn with_mark(self, mark: u64) -> EnsembleId {
+        EnsembleId::new((mark << MARK_SHIFT) | (self.to_u64() & BELOW_MARK_MASK))
+    }
+
     /// Makes the id of one particular restore from its seed.
     pub(crate) fn with_random_bits(self, random: EnsembleId) -> EnsembleId {
         // With no bit set, the id would still be a seed.
@@ -134,6 +143,38 @@ impl Epochs {
             .filter(|id| id.is_seed() && predates_restore(self.current, self.accepted))
     }
 
+    /// Returns the origin that an empty member stores when it promises an epoch to the holder of the recovery `seed`.
+    pub(crate) fn origin_after_promise(seed: EnsembleId) -> DataOrigin {
+        DataOrigin::Tentative(seed.with_mark(PROMISE_MARK))
+    }
+
+    /// Returns the seed of the survivor to which this member has promised an epoch, until it has adopted a history.
+    pub(crate) fn promised_seed(&self) -> Option<EnsembleId> {
+        let id = self.origin.id()?;
+        let is_promise = self.are_blank() && id.to_u64() >> MARK_SHIFT == PROMISE_MARK;
+        is_promise.then(|| id.with_mark(RECOVERY_MARK))
+    }
+
+    /// Returns whether this empty member has promised an epoch to the survivor with which the ensemble `id` began.
+    pub(crate) fn is_promised_to(&self, id: EnsembleId) -> bool {
+        self.promised_seed().is_some_and(|seed| id.seed() == Some(seed))
+    }
+
+    /// Returns the seed of the recovery that `from` belongs to, if this member is empty and may vote for `from`.
+    pub(crate) fn electable_seed(&self, from: Sid, notification: &Notification) -> Option<EnsembleId> {
+        match notification.holds {
+            HeldData::DataOf(id) if id.is_recovery_seed() => self.are_blank().then_some(id),
+            HeldData::DataOf(id) if self.is_promised_to(id) => id.seed(),
+            // A member does not report its id while that is tentative, so only the epoch of its own history shows that
+            // it has begun a term since the recovery. Its id is compared before a promise counts.
+            HeldData::Data if notification.vote.is_for(from) => {
+                let epoch = Epoch::new(u32::try_from(notification.vote.epoch).ok()?);
+                self.promised_seed().filter(|_| !predates_restore(epoch, self.accepted))
+            }
+            HeldData::DataOf(_) | HeldData::Data | HeldData::Nothing => None,
+        }
+    }
+
     /// Returns whether this member was just restored, and the sender has or votes for data that does not come from that
     /// state.
     pub(crate) fn is_unrelated_to(&self, notification: &Notification) -> bool {
@@ -152,13 +193,6 @@ impl Epochs {
         // low epoch too, but does not come from old data.
         let has_history = vote.epoch > 0 || vote.zxid > CANDIDACY_ZXID.to_wire();
         is_old && has_history
-    }
-}
-
-impl HeldData {
-    /// Returns whether the member is a recovered survivor that has not led yet.
-    pub fn is_recovery_seed(self) -> bool {
-        matches!(self, HeldData::DataOf(id) if id.is_recovery_seed())
     }
 }
 

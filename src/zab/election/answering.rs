@@ -60,7 +60,7 @@ impl Election {
         if self.is_foreign(notification) && self.electorate.is_voter(from) {
             self.foreign_voters.insert(from);
         }
-        self.note_survivor(from, notification.holds, now, out);
+        self.note_survivor(from, notification, now, out);
 
         if let Some(config) = self.newer_config(notification) {
             self.reported_config_version = config.version();

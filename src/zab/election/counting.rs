@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use ids::{Millis, Sid};
 
 use super::{Election, ElectionAction, Outcome, PREMATURE_DECISIONS_MAX, RunningElection};
-use crate::origin::HeldData;
+use crate::origin::{EnsembleId, HeldData};
 use crate::vote::{CountedVote, Notification, PeerState, VERSION_WITHOUT_EPOCH, Vote};
 
 impl Election {
@@ -79,11 +79,12 @@ impl Election {
             self.add_result_waiter(from);
         }
 
-        // The abstainer may still vote for this server. An empty member does so if this server is a recovered survivor,
-        // and a member that yields does so if this server's history is not behind its own. The abstainer ignores votes
-        // from older rounds, so this server joins the abstainer's round.
+        // The abstainer may still vote for this server. An empty member may do so if this server has the history of a
+        // recovered survivor, and a member that yields does so if this server's history is not behind its own. The
+        // abstainer ignores votes from older rounds, so this server joins the abstainer's round.
         let may_yield = notification.holds != HeldData::Nothing && !self.foreign_voters.contains(&from);
-        let may_vote_for_us = self.holds.is_recovery_seed() || may_yield;
+        let is_recovered = self.epochs.origin.id().is_some_and(EnsembleId::is_recovered);
+        let may_vote_for_us = is_recovered || may_yield;
         if may_vote_for_us && notification.round > self.round {
             self.join_round(notification.round, initial, out);
         }

@@ -1,4 +1,5 @@
-//! Tracks the recovered survivors that an empty member has heard of (`restored`).
+//! Tracks the recovered survivors that an empty member has heard of (`restored`). A member that has adopted a
+//! survivor's history counts as that survivor, if the empty member has promised an epoch to the survivor.
 //!
 //! Invariant: an empty member votes for a survivor only while it knows of no survivor with a different seed. Their
 //! votes do not show which is further ahead, so an operator has to choose.
@@ -8,8 +9,7 @@ use alloc::vec::Vec;
 use ids::{Millis, Sid};
 
 use super::{Election, ElectionAction};
-use crate::origin::HeldData;
-use crate::vote::Vote;
+use crate::vote::{Notification, Vote};
 
 impl Election {
     /// Returns two voters that were recovered separately, if this member is empty and has heard both.
@@ -26,11 +26,19 @@ impl Election {
 
     /// Records whether `from` is a survivor. When a rivalry begins or ends, a running election restarts: that withdraws
     /// this member's vote, and makes the survivors repeat theirs.
-    pub(super) fn note_survivor(&mut self, from: Sid, holds: HeldData, now: Millis, out: &mut Vec<ElectionAction>) {
+    pub(super) fn note_survivor(
+        &mut self,
+        from: Sid,
+        notification: &Notification,
+        now: Millis,
+        out: &mut Vec<ElectionAction>,
+    ) {
         let had_rivals = self.rival_survivors().is_some();
         self.survivors.remove(&from);
-        if holds.is_recovery_seed() && self.epochs.are_blank() && self.electorate.is_voter(from) {
-            self.survivors.insert(from, holds);
+        if let Some(seed) = self.epochs.electable_seed(from, notification)
+            && self.electorate.is_voter(from)
+        {
+            self.survivors.insert(from, seed);
         }
         let has_rivals = self.rival_survivors().is_some();
         if has_rivals != had_rivals {

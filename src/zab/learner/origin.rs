@@ -26,6 +26,10 @@ impl Learner {
         if let Some(leader_id) = leader_origin.decided() {
             self.update_abstention(leader_id, epochs);
         }
+        if leader_origin.id().is_some_and(|id| epochs.is_promised_to(id)) {
+            // This member is empty, but has forgotten nothing since the recovery with which this ensemble began.
+            self.abstains = false;
+        }
 
         let is_just_restored = epochs.seed().is_some();
         if is_just_restored {
@@ -110,6 +114,14 @@ impl Learner {
                 ..epochs
             };
             out.push(Action::SaveEpochs { epochs, adopt: false });
+        }
+    }
+
+    /// Returns the origin to save with a promise. An empty member stores the seed of a leader that was just recovered.
+    pub(super) fn origin_to_promise_with(&self, own_origin: DataOrigin) -> DataOrigin {
+        match self.leader_origin {
+            Some(DataOrigin::Decided(id)) if self.is_new && id.is_recovery_seed() => Epochs::origin_after_promise(id),
+            _ => own_origin,
         }
     }
 

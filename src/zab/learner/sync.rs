@@ -33,6 +33,7 @@ impl Learner {
         self.stage = LearnerStage::Promising;
         let epochs = Epochs {
             accepted: epoch,
+            origin: self.origin_to_promise_with(epochs.origin),
             ..epochs
         };
         out.push(Action::SaveEpochs { epochs, adopt: false });

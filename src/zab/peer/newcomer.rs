@@ -19,6 +19,8 @@ pub(super) enum Abstention {
     Damaged,
     /// It has no data, and either knows of a member that has, or may not start empty.
     Empty { data_holder: Option<Sid> },
+    /// It has no data, and has promised an epoch to a recovered survivor, which has (`restored`).
+    AwaitsSurvivor,
 }
 
 /// The state that decides whether a member without data may vote.
@@ -50,6 +52,8 @@ impl Newcomer {
         let may_vote_empty = self.may_start_empty && data_holder.is_none();
         if local.is_damaged() {
             Some(Abstention::Damaged)
+        } else if local.epochs().promised_seed().is_some() {
+            Some(Abstention::AwaitsSurvivor)
         } else if local.is_new() && !may_vote_empty {
             Some(Abstention::Empty { data_holder })
         } else {

@@ -64,6 +64,7 @@ impl LeaderlessWarnings {
             let event = match (self.rivals, abstention) {
                 (Some((first, second)), _) => ZabEvent::RivalSurvivors { first, second },
                 (None, Abstention::Damaged) => ZabEvent::WaitsToHeal,
+                (None, Abstention::AwaitsSurvivor) => ZabEvent::WaitsForSurvivor,
                 (None, Abstention::Empty { data_holder }) => ZabEvent::Abstains { because: data_holder },
             };
             out.push(Action::LogEvent(event));

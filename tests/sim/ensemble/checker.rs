@@ -10,7 +10,7 @@ use crate::check::event::CheckEvent;
 use crate::check::history::History;
 use crate::check::rules::Rules;
 use crate::faults::damage::has_adopted_epoch;
-use crate::faults::{Crash, Fault, Profile, Remedy};
+use crate::faults::{Crash, Fault, Profile};
 use crate::network::{NodeId, set_of};
 use crate::run::check_of;
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -30,10 +30,6 @@ pub struct EnsembleChecker<C = NoProtocolChecker> {
     quiet_from: Micros,
     /// Whether a majority loses its disks. The ensemble may then wait for an operator.
     has_wipes: bool,
-    /// When the operator runs `recover`.
-    recovered_at: Option<Micros>,
-    /// When a member last adopted an epoch.
-    adopted_at: Micros,
     /// The clients that report when they have finished.
     clients: BTreeSet<NodeId>,
     /// The clients that have finished since their last crash.
@@ -46,14 +42,11 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
     /// Creates the checker of a run under `profile`.
     pub fn new(config: &WorldConfig<Setup>, profile: Profile, protocol_checker: C) -> EnsembleChecker<C> {
         let WorldConfig { setup, plan, .. } = config;
-        let recovery = plan.faults.iter().find(|planned| is_recovery(&planned.fault));
         EnsembleChecker {
             checks: Checks::new(rules(config, profile)),
             servers: setup.servers,
             quiet_from: plan.quiet_from,
             has_wipes: profile == Profile::Wipes && plan.has(Fault::is_wipe),
-            recovered_at: recovery.map(|planned| planned.begin),
-            adopted_at: 0,
             clients: random_clients(config),
             finished: BTreeSet::new(),
             protocol_checker,
@@ -111,8 +104,7 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         Ok(())
     }
 
-    /// Returns whether the intact members with data are no quorum, for one of two reasons: a member is damaged, or the
-    /// first term after `recover` has failed.
+    /// Returns whether the intact members with data are no quorum, because a member is damaged.
     ///
     /// The ensemble must then wait, because a member that has never joined looks like one whose disk was wiped.
     fn lacks_intact_quorum(&self, world: &mut World<Process>) -> bool {
@@ -128,9 +120,7 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
             }
         }
 
-        let has_adopted_since_recovery = self.recovered_at.is_some_and(|at| self.adopted_at > at);
-        let is_explained = damaged_count == 1 || has_adopted_since_recovery;
-        is_explained && !members.has_quorum(set_of(intact))
+        damaged_count == 1 && !members.has_quorum(set_of(intact))
     }
 
     /// Returns whether the ensemble waits for an operator to edit a member list. That is so in two cases:
@@ -167,9 +157,6 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
 impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
         self.protocol_checker.on_report(at, node, report.clone())?;
-        if let Report::Check(CheckEvent::AdoptsEpoch(_)) = report {
-            self.adopted_at = at;
-        }
         match report {
             Report::Check(event) => return self.checks.on_event(at, node, event),
             Report::Finished => _ = self.finished.insert(node),
@@ -230,16 +217,6 @@ impl Checker<Process> for NoProtocolChecker {
     fn missing(&self) -> String {
         unreachable!("it is always done")
     }
-}
-
-fn is_recovery(fault: &Fault) -> bool {
-    matches!(
-        fault,
-        Fault::Disaster {
-            remedy: Remedy::Recover { .. },
-            ..
-        }
-    )
 }
 
 /// Returns the clients that send random requests, and that a run waits for.

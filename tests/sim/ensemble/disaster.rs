@@ -13,7 +13,7 @@ use super::remedy::Backup;
 use super::trial::{EnsembleTrial, RunParams};
 use super::voters;
 use crate::faults::ranges::RandomRanges;
-use crate::faults::{Fault, FaultPlan, PlanLimits, PlannedFault, Profile, Remedy};
+use crate::faults::{Crash, Fault, FaultPlan, PlanLimits, PlannedFault, Profile, Remedy};
 use crate::network::{NetworkQuality, only};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -36,6 +36,12 @@ const SECOND_RESTORE_JUMP_MS: i64 = 600_000;
 const BACKUP_UPDATES: RangeInclusive<usize> = 1..=200;
 /// The percentage of disasters that end with `recover`. The others end with `restore`.
 const RECOVER_PERCENT: usize = 60;
+/// The percentage of recoveries in which the survivor loses power at about the time of its first term.
+const FIRST_TERM_CRASH_PERCENT: usize = 50;
+/// The time from the start of the empty members within which that happens.
+const FIRST_TERM_TIME: Micros = 100 * MILLI;
+/// The longest time for which the survivor is then down.
+const DOWNTIME_MAX: Micros = 500 * MILLI;
 /// The percentage of restores that a second disaster and restore follow.
 const SECOND_RESTORE_PERCENT: usize = 50;
 
@@ -96,6 +102,7 @@ impl Trial for DisasterTrial {
             Remedy::Restore
         };
         plan.append(MILLI, disaster(servers, remedy));
+        let replaced_at = plan.quiet_from;
         plan.append(
             START_TIME,
             FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits),
@@ -103,6 +110,11 @@ impl Trial for DisasterTrial {
 
         if remedy == Remedy::Restore && random.chance(SECOND_RESTORE_PERCENT) {
             plan.append(START_TIME, second_restore(servers));
+        }
+        if remedy != Remedy::Restore && random.chance(FIRST_TERM_CRASH_PERCENT) {
+            let begin = replaced_at + random.micros_up_to(FIRST_TERM_TIME);
+            let end = begin + random.micros_up_to(DOWNTIME_MAX);
+            plan.add(begin, end, Fault::crash(survivor, Crash::Power));
         }
         plan
     }

@@ -1,4 +1,4 @@
-//! Members that start with empty data directories, and the `initialize` file with which an operator lets them vote.
+//! Members that start with empty data directories, and how an operator lets them vote: `initialize` and `recover`.
 
 use std::path::Path;
 
@@ -8,8 +8,10 @@ use storage::mem::block_on;
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use super::request::{ANY_VERSION, NO_WATCH};
 use super::{SEEDS, Seed, for_seeds};
+use sim::faults::damage::has_adopted_epoch;
+use sim::faults::{Fault, Remedy};
 use sim::network::NodeId;
-use sim::schedule::{Micros, SECOND};
+use sim::schedule::{MILLI, Micros, SECOND};
 
 const INITIALIZE_FILE: &str = "/data0/initialize";
 
@@ -148,5 +150,56 @@ fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost
             .expect("it serves")
             .mzxid;
         assert!(new_zxid > lost_zxid, "{new_zxid:#x} after {lost_zxid:#x}");
+    });
+}
+
+/// Recovers member 0, and lets `interrupt` end its first term before the empty members have received `/kept`. All
+/// members must then serve that znode.
+fn interrupt_first_term(seed: Seed, interrupt: impl FnOnce(&mut SimEnsemble)) {
+    let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+    ensemble.create(0, "/kept", b"");
+    ensemble.run_for(SECOND);
+    let remedy = Remedy::Recover { survivor: 0 };
+    let disaster = ensemble.inject(Fault::Disaster { servers: 3, remedy });
+    ensemble.run_for(12 * SECOND);
+
+    let before = ensemble.status();
+    ensemble.lift(disaster);
+    ensemble.wait_for("promise", |servers| {
+        (1..3).any(|node| servers[node].promises > before[node].promises)
+    });
+    let slow_links = [1, 2].map(|node| ensemble.slow_link(0, node, 5 * SECOND));
+    ensemble.run_for(300 * MILLI);
+    interrupt(&mut ensemble);
+    assert!((1..3).all(|node| !ensemble.disk(node, has_adopted_epoch)));
+    ensemble.lift_all(slow_links);
+
+    ensemble.wait_for_agreement();
+    for node in 0..3 {
+        assert!(ensemble.session(node).exists("/kept", NO_WATCH).is_ok());
+    }
+}
+
+/// Regression: the survivor gave up its seed before another member had the data, and the empty members then abstained.
+#[test]
+fn a_recovery_continues_after_a_restart_during_the_first_transfer() {
+    for nodes in [&[0][..], &[0, 1, 2]] {
+        for_seeds(2, |seed| {
+            interrupt_first_term(seed, |ensemble| {
+                ensemble.kill(nodes);
+                ensemble.spawn(nodes);
+            });
+        });
+    }
+}
+
+#[test]
+fn a_recovery_continues_after_a_partition_during_the_first_transfer() {
+    for_seeds(2, |seed| {
+        interrupt_first_term(seed, |ensemble| {
+            let partition = ensemble.isolate(0);
+            ensemble.run_for(INIT_LIMIT + 5 * SECOND);
+            ensemble.lift(partition);
+        });
     });
 }

@@ -55,6 +55,7 @@ pub(super) fn log_event(event: &ZabEvent) {
              `ringkeeper recover` reported the higher zxid. Stop the other, move version-2 out of its dataDir and \
              dataLogDir, and start it again"
         ),
+        ZabEvent::WaitsForSurvivor => log_wait_for_survivor(),
         ZabEvent::WaitsToHeal => tracing::error!(
             "this member's data is damaged, and the other members have not elected a leader from which it could fetch the \
              state. Start them. If too few of them have intact data, stop all members and run `ringkeeper recover` on the \
@@ -126,6 +127,14 @@ fn log_abstention(owner: Option<Sid>) {
              file called initialize in this member's dataDir and restart it"
         ),
     }
+}
+
+fn log_wait_for_survivor() {
+    tracing::warn!(
+        "this member began to join a recovered member, but has not received its data, and votes only for members with \
+         that data. Start the recovered member and the others. If that data is lost, move version-2 out of this \
+         member's dataDir and dataLogDir, and restart it"
+    );
 }
 
 fn log_left_leader(leader: Sid, reason: &str) {

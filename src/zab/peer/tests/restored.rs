@@ -234,3 +234,88 @@ fn empty_members_that_have_heard_a_recovered_survivor_elect_no_other_member() {
     world.run(20_000);
     assert!((2..=4).all(|sid| world.nodes[&sid].serving == ServingState::Idle));
 }
+
+/// Returns stopped members. The survivor has begun its first term, in which all others have promised but got no data.
+fn after_failed_first_term(count: u64) -> World {
+    let mut world = with_survivor(count);
+    for sid in 2..=count {
+        world.stall_disk(sid);
+    }
+    world.run(300);
+    for sid in 2..=count {
+        assert!(world.step_disk(sid), "it stores its promise");
+    }
+    world.settle();
+    assert_eq!(world.nodes[&1].peer.epochs().seed(), None);
+
+    for sid in 1..=count {
+        world.kill(sid);
+    }
+    world.last_notifications.clear();
+    assert!((2..=count).all(|sid| world.nodes[&sid].peer.epochs().are_blank()));
+    world
+}
+
+fn assert_none_serves(world: &mut World) {
+    world.run(20_000);
+    for sid in world.running() {
+        assert_eq!(world.nodes[&sid].serving, ServingState::Idle, "{sid}");
+    }
+}
+
+/// Regression: the survivor had given up its seed, so the empty members abstained for good.
+#[test]
+fn empty_members_that_have_promised_elect_the_survivor_again() {
+    for count in [3, 5] {
+        let mut world = after_failed_first_term(count);
+        for sid in 1..=count / 2 + 1 {
+            world.restart(sid);
+        }
+        world.run(3000);
+        assert_eq!(world.leader(), 1);
+        assert_eq!(world.nodes[&2].log.last(), Some(&BACKUP));
+    }
+}
+
+#[test]
+fn an_empty_member_that_has_promised_elects_another_member_of_the_recovered_ensemble() {
+    let mut world = after_failed_first_term(3);
+    world.restart(1);
+    world.restart(2);
+    world.run(3000);
+
+    world.kill(1);
+    world.restart(3);
+    world.run(3000);
+    assert_eq!(world.leader(), 2);
+}
+
+#[test]
+fn a_wipe_removes_the_permission_to_elect_the_survivor_again() {
+    let mut world = after_failed_first_term(3);
+    world.add_empty(2, config(3));
+    world.restart(1);
+    world.restart(2);
+    assert_none_serves(&mut world);
+}
+
+#[test]
+fn empty_members_that_have_promised_found_no_ensemble_without_the_survivor() {
+    let mut world = after_failed_first_term(3);
+    world.restart(2);
+    world.restart(3);
+    assert_none_serves(&mut world);
+    assert!(world.nodes[&2].events.contains(&ZabEvent::WaitsForSurvivor));
+}
+
+#[test]
+fn an_empty_member_that_has_promised_does_not_vote_for_old_data() {
+    for origin in old_origins() {
+        let mut world = after_failed_first_term(3);
+        let before = add_with_original_data(&mut world, 3, origin);
+        world.restart(2);
+        world.restart(3);
+        assert_none_serves(&mut world);
+        assert_eq!(world.nodes[&3].peer.epochs(), before, "{origin:?}");
+    }
+}
