@@ -88,8 +88,6 @@ pub struct Checks {
     moves: Moves,
     /// When the deadlines are checked next.
     deadlines_at: Micros,
-    /// Whether the checks have ended, because the members have returned to a history that the checks have forgotten.
-    has_ended: bool,
 }
 
 /// What is known about the servers at one moment.
@@ -135,7 +133,6 @@ impl Checks {
             clients: Clients::default(),
             moves: Moves::default(),
             deadlines_at: 0,
-            has_ended: false,
             rules,
         }
     }
@@ -165,11 +162,6 @@ impl Checks {
     /// # Errors
     /// If it reveals a violation.
     pub fn on_event(&mut self, now: Micros, node: NodeId, event: CheckEvent) -> Result<(), String> {
-        self.has_ended |= self.resumes_earlier_ensemble(node, &event);
-        if self.has_ended {
-            return Ok(());
-        }
-
         self.check_deadlines(now)?;
         // A foreign member holds the data of an ensemble that has been replaced, so its reports about that history are
         // ignored. Only a report that it serves is checked, because that is a violation.
@@ -218,6 +210,7 @@ impl Checks {
             CheckEvent::Votes { .. } if self.condition(now, node) == Condition::Damaged => {}
             CheckEvent::Votes { last } => self.promises.on_vote(node, last)?,
             CheckEvent::Wins => self.progress.on_win(now, node),
+            CheckEvent::SendsVote => self.quorums.check_vote(node, self.facts(now))?,
             CheckEvent::Acknowledged(zxid) => {
                 self.roles.on_confirmation(now, node);
                 self.promises.on_acknowledged(node, zxid)?;
@@ -252,10 +245,6 @@ impl Checks {
     /// # Errors
     /// If it reveals a violation.
     pub fn on_traffic(&mut self, now: Micros, client: NodeId, conn: StreamId, traffic: Traffic) -> Result<(), String> {
-        if self.has_ended {
-            return Ok(());
-        }
-
         self.check_deadlines(now)?;
         let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
         self.clients.on_traffic(client, conn, traffic, facts)
@@ -298,20 +287,7 @@ impl Checks {
     /// # Errors
     /// If one fails.
     pub fn finish(&self, now: Micros) -> Result<(), String> {
-        if self.has_ended {
-            return Ok(());
-        }
         self.clients.finish(self.facts(now))
-    }
-
-    /// Returns whether a member with the data of the earlier ensemble begins a term with that data, before the new
-    /// ensemble has ever served. The founders have then learned of that data in time, and have given up.
-    fn resumes_earlier_ensemble(&self, member: NodeId, event: &CheckEvent) -> bool {
-        let CheckEvent::AdoptsEpoch(adoption) = event else {
-            return false;
-        };
-        let has_new_ensemble_served = self.roles.newest_epoch() > 0;
-        self.quorums.is_foreign(member) && adoption.last != 0 && !has_new_ensemble_served
     }
 
     fn facts(&self, now: Micros) -> Facts<'_> {
@@ -381,6 +357,9 @@ impl Checks {
     }
 
     fn on_serving(&mut self, now: Micros, member: NodeId, at: Position, epoch: u32, leads: bool) -> Result<(), String> {
+        if self.quorums.is_founding() {
+            self.end_founding(now, epoch)?;
+        }
         self.quorums.check_lineage(member)?;
         self.history.on_loaded(member, at)?;
         let establishes_epoch = leads && !self.roles.has_had_leader(epoch);
@@ -423,15 +402,27 @@ impl Checks {
     fn on_adoption(&mut self, now: Micros, member: NodeId, adoption: &Adoption) -> Result<(), String> {
         if self.quorums.is_founding_again(member, adoption, &self.history) {
             self.quorums.check_founding(member, adoption.epoch, self.facts(now))?;
-            self.begin_new_ensemble(now)?;
+            self.quorums.begin_founding(&self.history);
+            self.promises.forget_epochs();
         }
         // The leader adopts its epoch before any other member does, so the first adoption of an epoch is the leader's.
         if !self.promises.has_begun(adoption.epoch) {
             self.progress.count(now, member, Activity::Promise, 1)?;
-            self.quorums.check_elected(member, adoption, &self.history)?;
+            self.check_new_epoch(now, member, adoption)?;
         }
         self.promises.on_adoption(member, adoption);
         Ok(())
+    }
+
+    /// Checks a leader that adopts its epoch.
+    fn check_new_epoch(&mut self, now: Micros, leader: NodeId, adoption: &Adoption) -> Result<(), String> {
+        if self.quorums.is_founding() {
+            if adoption.last == 0 {
+                return self.quorums.check_founders_epoch(leader, adoption);
+            }
+            self.return_to_survivor(now, adoption)?;
+        }
+        self.quorums.check_elected(leader, adoption, &self.history)
     }
 
     fn on_promise(&mut self, now: Micros, member: NodeId, promise: Promise) -> Result<(), String> {
@@ -501,13 +492,27 @@ impl Checks {
         Ok(())
     }
 
-    /// Continues with an empty history, whose epochs and zxids start again.
-    fn begin_new_ensemble(&mut self, now: Micros) -> Result<(), String> {
+    /// Continues with the history of a member that has kept its data, and for which the founders have given up. That
+    /// member may have missed transactions and epochs of the wiped majority.
+    fn return_to_survivor(&mut self, now: Micros, adoption: &Adoption) -> Result<(), String> {
         self.finish(now)?;
-        self.quorums.on_new_ensemble(&self.history);
+        self.history.rewind(adoption.last);
+        self.history.forget_after(history::start_of_epoch(adoption.epoch))?;
+        self.roles.forget_epochs_from(adoption.epoch);
+        self.clients.on_rewound();
+        Ok(())
+    }
+
+    /// Handles the first member that serves after wiped members have begun to found an ensemble. If `epoch` is theirs,
+    /// the checks continue with an empty history, whose epochs and zxids start again.
+    fn end_founding(&mut self, now: Micros, epoch: u32) -> Result<(), String> {
+        let is_new_ensemble = self.quorums.end_founding(epoch, &self.history);
+        if !is_new_ensemble {
+            return Ok(());
+        }
+        self.finish(now)?;
         self.history.clear();
-        self.roles.forget_epochs();
-        self.promises.forget_epochs();
+        self.roles.forget_epochs_from(0);
         self.clients.forget_sessions();
         Ok(())
     }

@@ -65,6 +65,8 @@ pub enum CheckEvent {
     },
     /// A member has won an election or received a handover. Its term may never begin.
     Wins,
+    /// A member sends a vote for a candidate, instead of abstaining.
+    SendsVote,
     /// A learner sends ACKEPOCH.
     Promised(Promise),
     /// A learner sends ACK. A zxid with the counter 0 acknowledges the epoch's initial history.

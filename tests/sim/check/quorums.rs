@@ -9,6 +9,8 @@
 //! A wiped or damaged disk still counts towards a quorum for the data that it had before, because a leader cannot know
 //! of that loss.
 
+mod founding;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -16,16 +18,11 @@ use super::event::{Adoption, Promise};
 use super::history::{History, MemberChange, epoch_of, start_of_epoch};
 use super::members::MemberList;
 use super::rules::Rules;
-use super::{Facts, ms};
 use crate::files::{OnDisk, Stored};
 use crate::model::Zxid;
 use crate::network::{NodeId, NodeSet, contains, only, set_of};
-use crate::schedule::{Micros, SECOND};
-
-/// The time within which two running members learn what data the other has.
-const INTRODUCTION_TIME: Micros = SECOND;
-/// Empty members wait this many times `ringkeeper.suspectAfterMs` for a voter that does not answer.
-const GRACE_FACTOR: Micros = 6;
+use crate::schedule::Micros;
+use founding::Founding;
 
 /// The disks of all members, and their promises.
 #[derive(Debug)]
@@ -41,6 +38,8 @@ pub struct Quorums {
     promises: BTreeMap<(u32, NodeId), Vec<Promiser>>,
     /// The members that hold committed transactions of an earlier ensemble.
     foreign: NodeSet,
+    /// The attempt of wiped members to found a new ensemble, until any member serves.
+    founding: Option<Founding>,
     /// The epochs that `recover` or `restore` has superseded.
     superseded: BTreeSet<u32>,
 }
@@ -94,6 +93,7 @@ impl Quorums {
             members: (0..rules.servers).map(disk).collect(),
             promises: BTreeMap::new(),
             foreign: 0,
+            founding: None,
             superseded: BTreeSet::new(),
         }
     }
@@ -351,86 +351,6 @@ impl Quorums {
     fn select(&self, is_selected: impl Fn(&MemberDisk) -> bool) -> NodeSet {
         let nodes = 0..self.members.len();
         set_of(nodes.filter(|node| is_selected(&self.members[*node])))
-    }
-}
-
-/// The checks for founding a new ensemble. A majority that has lost its disks may found one, but only if those members
-/// cannot learn of the old ensemble.
-impl Quorums {
-    /// Returns whether a member holds data of an earlier ensemble, so that its reports are about another history.
-    pub fn is_foreign(&self, member: NodeId) -> bool {
-        contains(self.foreign, member)
-    }
-
-    /// Returns whether an adoption begins a new ensemble after a wipe of the majority.
-    pub fn is_founding_again(&self, leader: NodeId, adoption: &Adoption, history: &History) -> bool {
-        let wiped = self.select(|member| member.has_lost_data && member.stored.epochs.current == 0);
-        let has_past = history.last() != 0 || self.members.iter().any(|member| member.lost.epochs.current != 0);
-        adoption.last == 0 && has_past && contains(wiped, leader) && self.initial_list.has_quorum(wiped)
-    }
-
-    /// Checks that the founders have waited for the other voters, and have met none that has data.
-    ///
-    /// # Errors
-    /// If the founders were too quick, or could have learned of the earlier ensemble.
-    pub fn check_founding(&self, leader: NodeId, epoch: u32, facts: Facts<'_>) -> Result<(), String> {
-        let Facts {
-            now,
-            rules,
-            history,
-            roles,
-        } = facts;
-        let survivors = self.select(|member| history.last_upto(member.stored.last) != 0);
-        let uptime = |member| roles.running_since(member).map_or(0, |since| now - since);
-        let longest_uptime = |nodes: NodeSet| {
-            let members = (0..rules.servers).filter(|member| contains(nodes, *member));
-            members.map(uptime).max().unwrap_or(0)
-        };
-
-        let time_together = longest_uptime(survivors).min(uptime(leader));
-        if time_together > INTRODUCTION_TIME + rules.round_trips(1) {
-            return Err(format!(
-                "lineage: n{leader} founds a new ensemble, although a member with data is running"
-            ));
-        }
-
-        let promised = set_of(self.promises_to(leader, epoch).iter().map(|promiser| promiser.member));
-        let founders = (promised & !survivors) | only(leader);
-        let waited = longest_uptime(founders);
-        // A clock can be fast by a tenth, so nine tenths of the grace period suffice.
-        let grace_min = GRACE_FACTOR * rules.timing.suspect_after * 9 / 10;
-        if survivors != 0 && waited < grace_min {
-            return Err(format!(
-                "lineage: n{leader} founds a new ensemble after only {}",
-                ms(waited)
-            ));
-        }
-        Ok(())
-    }
-
-    /// Records that a new ensemble replaces the one with this history.
-    pub fn on_new_ensemble(&mut self, history: &History) {
-        self.foreign = self.select(|member| history.last_upto(member.stored.last) != 0);
-        for (node, member) in self.members.iter_mut().enumerate() {
-            member.lost = Stored::default();
-            member.has_lost_data = contains(self.foreign, node);
-            if member.has_lost_data {
-                member.stored = Stored::default();
-            }
-        }
-    }
-
-    /// Checks a member that begins to serve.
-    ///
-    /// # Errors
-    /// If it has given up committed transactions of an earlier ensemble.
-    pub fn check_lineage(&self, member: NodeId) -> Result<(), String> {
-        if self.is_foreign(member) {
-            return Err(format!(
-                "lineage: n{member} had committed transactions, but has joined an ensemble without them"
-            ));
-        }
-        Ok(())
     }
 }
 

@@ -117,9 +117,9 @@ impl Roles {
         false
     }
 
-    /// Forgets the leaders, because a new ensemble uses the same epochs again.
-    pub fn forget_epochs(&mut self) {
-        self.leaders.clear();
+    /// Forgets the leaders of `first` and of later epochs, because those epochs are used again after a wipe.
+    pub fn forget_epochs_from(&mut self, first: u32) {
+        self.leaders.retain(|epoch, _| *epoch < first);
     }
 
     /// Returns whether a leader has served in an epoch.

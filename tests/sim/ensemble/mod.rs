@@ -24,6 +24,7 @@ pub mod deployment;
 pub mod directed;
 pub mod disaster;
 pub mod durability;
+pub mod election_tap;
 pub mod extra_faults;
 pub mod features;
 pub mod forger;

@@ -18,6 +18,7 @@ use tree::tree::Tree;
 use tuning::Plan;
 
 use super::durability::Durability;
+use super::election_tap::ElectionTap;
 use super::machine::SimHost;
 use super::monitor::ServerMonitor;
 use super::operator::Start;
@@ -59,6 +60,7 @@ pub struct Server {
 /// Follows the server's files, and its connections to its leaders.
 struct ServerTap {
     monitor: Rc<ServerMonitor>,
+    election: ElectionTap,
     quorum_taps: BTreeMap<StreamId, QuorumTap>,
     /// When bytes last arrived on one of those connections.
     leader_heard_at: Micros,
@@ -160,10 +162,11 @@ impl Server {
 
     /// Handles an event.
     pub fn on_event(&mut self, mut event: Event<()>, context: &mut Context<'_, Process>) {
-        if let Event::Accepted { conn, port, .. } = event
-            && is_quorum_port(port)
-        {
-            self.tap.durability.on_learner(conn);
+        if let Event::Accepted { conn, port, .. } = event {
+            self.tap.election.on_accepted(conn, port);
+            if is_quorum_port(port) {
+                self.tap.durability.on_learner(conn);
+            }
         }
 
         let mut joining_conn = None;
@@ -266,6 +269,7 @@ impl ServerTap {
     fn new(monitor: Rc<ServerMonitor>, data_dir: &Path, setup: &Setup) -> ServerTap {
         ServerTap {
             monitor,
+            election: ElectionTap::default(),
             quorum_taps: BTreeMap::new(),
             leader_heard_at: 0,
             silence_max: (!setup.is_scripted).then(|| silence_max(&setup.deployment.timing())),
@@ -394,6 +398,7 @@ impl Tap for ServerTap {
     }
 
     fn on_dial(&mut self, stream: StreamId, node: NodeId, port: u16) {
+        self.election.on_dial(stream, port);
         if is_quorum_port(port) {
             self.quorum_taps.insert(stream, QuorumTap::new(node));
         }
@@ -401,6 +406,9 @@ impl Tap for ServerTap {
 
     fn on_send(&mut self, stream: StreamId, mut bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
         self.durability.on_send(stream, &bytes);
+        if let Some(vote) = self.election.on_send(stream, &bytes) {
+            context.report(Report::Check(vote));
+        }
         if let Some(tap) = self.quorum_taps.get_mut(&stream) {
             if tap.awaits_hello() && context.random().chance(self.earlier_version_percent) {
                 bytes = quorum_tap::as_earlier_version(&bytes).unwrap_or(bytes);
@@ -429,6 +437,7 @@ impl Tap for ServerTap {
 
     fn on_close(&mut self, stream: StreamId) {
         self.quorum_taps.remove(&stream);
+        self.election.on_close(stream);
         self.durability.on_close(stream);
     }
 }

@@ -153,6 +153,32 @@ fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost
     });
 }
 
+/// The checks stay on: they follow the founders' attempt, and then the history of the member with data.
+#[test]
+fn founders_that_have_not_served_give_up_for_a_member_with_data() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        ensemble.create(0, "/kept", b"");
+        ensemble.run_for(SECOND);
+        ensemble.kill(&[0]);
+        ensemble.wipe(&[1, 2]);
+
+        // Member 2 wins, and begins its epoch. Member 1 does not learn of that.
+        let promises = ensemble.status()[1].promises;
+        ensemble.spawn(&[1, 2]);
+        ensemble.wait_for("promise", |servers| servers[1].promises > promises);
+        let slow_link = ensemble.slow_link(2, 1, 5 * SECOND);
+        ensemble.run_for(300 * MILLI);
+        ensemble.kill(&[1]);
+        ensemble.lift(slow_link);
+        assert!(ensemble.disk(2, has_adopted_epoch));
+
+        ensemble.restart(&[0, 1]);
+        assert_eq!(ensemble.wait_for_agreement(), 0);
+        assert!(ensemble.session(2).exists("/kept", NO_WATCH).is_ok());
+    });
+}
+
 /// Recovers member 0, and lets `interrupt` end its first term before the empty members have received `/kept`. All
 /// members must then serve that znode.
 fn interrupt_first_term(seed: Seed, interrupt: impl FnOnce(&mut SimEnsemble)) {
