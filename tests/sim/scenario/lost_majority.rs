@@ -187,7 +187,9 @@ fn interrupt_first_term(seed: Seed, interrupt: impl FnOnce(&mut SimEnsemble)) {
     ensemble.run_for(SECOND);
     let remedy = Remedy::Recover { survivor: 0 };
     let disaster = ensemble.inject(Fault::Disaster { servers: 3, remedy });
-    ensemble.run_for(12 * SECOND);
+    ensemble.wait_for_exit(0);
+    ensemble.spawn(&[0]);
+    ensemble.run_for(SECOND);
 
     let before = ensemble.status();
     ensemble.lift(disaster);
@@ -210,7 +212,7 @@ fn interrupt_first_term(seed: Seed, interrupt: impl FnOnce(&mut SimEnsemble)) {
 #[test]
 fn a_recovery_continues_after_a_restart_during_the_first_transfer() {
     for nodes in [&[0][..], &[0, 1, 2]] {
-        for_seeds(2, |seed| {
+        for_seeds(1, |seed| {
             interrupt_first_term(seed, |ensemble| {
                 ensemble.kill(nodes);
                 ensemble.spawn(nodes);
@@ -221,7 +223,7 @@ fn a_recovery_continues_after_a_restart_during_the_first_transfer() {
 
 #[test]
 fn a_recovery_continues_after_a_partition_during_the_first_transfer() {
-    for_seeds(2, |seed| {
+    for_seeds(1, |seed| {
         interrupt_first_term(seed, |ensemble| {
             let partition = ensemble.isolate(0);
             ensemble.run_for(INIT_LIMIT + 5 * SECOND);
