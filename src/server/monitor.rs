@@ -5,6 +5,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use ids::Sid;
 use tree::tree::Tree;
 use tree::txn::Txn;
 use zab::outbox::Epochs;
@@ -35,6 +36,8 @@ pub trait Monitor {
     fn on_broadcast(&self, message: &ToFrontend);
     /// The replica replaces its tree with `tree`.
     fn on_tree_replaced(&self, tree: &Tree);
+    /// The leader starts a handover to `successor`, for a transfer or for a priority.
+    fn on_successor_chosen(&self, successor: Sid);
 }
 
 thread_local! {

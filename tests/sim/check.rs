@@ -9,6 +9,7 @@
 //! - [`retention`]: a server keeps the snapshots and the log that a restart may fall back to.
 //! - [`list_versions`]: a serving member uses the member lists of its own history.
 //! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
+//! - [`succession`]: a full leader is replaced, and a successor is reachable. [`shortages`] has the times of full disks.
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
 //! - [`fences`]: the log records each resume of a session, and no proxy takes a session back.
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
@@ -38,6 +39,8 @@ pub mod quorums;
 pub mod retention;
 pub mod roles;
 pub mod rules;
+pub mod shortages;
+pub mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -197,6 +200,9 @@ impl Checks {
             CheckEvent::Contents(contents) => contents.check(node, &self.history)?,
             CheckEvent::Serving { position, epoch, leads } => self.on_serving(now, node, position, epoch, leads)?,
             CheckEvent::FollowsSilentLeader => progress::check_silent_leader(node, self.facts(now))?,
+            CheckEvent::LacksSpace => self.roles.shortages_mut().begin(node, now),
+            CheckEvent::HasSpace => self.roles.shortages_mut().end(node, now),
+            CheckEvent::ChoosesSuccessor(successor) => succession::check_successor(node, successor, self.facts(now))?,
             CheckEvent::Idle => {
                 progress::check_lost_leader(node, self.facts(now))?;
                 self.roles.set(now, node, Role::Idle)?;
@@ -259,6 +265,7 @@ impl Checks {
         }
 
         self.roles.set(now, node, Role::Down).expect("any member may be down");
+        self.roles.shortages_mut().end(node, now);
         self.history.on_crash(node);
         self.chores.on_crash(node);
         self.exits.on_crash(node);
@@ -311,6 +318,7 @@ impl Checks {
         let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
         self.progress.check_lasting_faults(facts, &self.quorums)?;
         progress::check_deposed(facts)?;
+        succession::check_full_leader(facts)?;
         self.clients.check_deadlines(facts)?;
         self.chores.check(facts)?;
         self.exits.check(facts)?;

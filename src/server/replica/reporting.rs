@@ -21,6 +21,11 @@ impl Replica {
         format!("{state}, {txns} transactions in flight, {held} messages waiting for room in the log, {progress}")
     }
 
+    /// Whether the log refuses writes for lack of space.
+    pub fn is_out_of_room(&self) -> bool {
+        self.db.log().is_out_of_room()
+    }
+
     /// Sends the replica's part of a status query to the frontend that started it, and asks every frontend for its own.
     pub(super) fn start_status_query(&mut self, query: StatusQueryId, command: FourLetterCommand, now: Now) {
         let ensemble = self.with_zab(now, |zab| zab.status(command));

@@ -50,6 +50,12 @@ pub enum CheckEvent {
     /// A learner stays in its term, although its leader has been silent for
     /// [`silence_max`](super::progress::silence_max).
     FollowsSilentLeader,
+    /// A server's log begins to refuse writes for lack of space.
+    LacksSpace,
+    /// It accepts writes again.
+    HasSpace,
+    /// A leader starts a handover to this member, for a transfer or for a priority.
+    ChoosesSuccessor(NodeId),
     /// A member stops serving clients.
     Idle,
     /// A standalone server has restarted with a log that ends at this zxid. It will use the later zxids again.

@@ -66,7 +66,8 @@ pub fn check_resume(session: Session, before: Zxid, facts: Facts<'_>) -> Result<
     // A leader that cannot prepare its next segment remembers a resume only in memory.
     let has_led = |member: &NodeId| roles.of(*member).iter().any(|(_, role)| role.leads());
     let leaders = set_of((0..rules.servers).filter(has_led));
-    let may_lack_room = rules.may_fill_disk || rules.plan.failed_disks(now) & leaders != 0;
+    let sent_after = history.entry(before).proposal.at;
+    let may_lack_room = roles.shortages().during(sent_after, now) & leaders != 0;
     if !was_global || rules.is_standalone || may_lack_room {
         return Ok(());
     }

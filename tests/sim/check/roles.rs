@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Facts;
+use super::shortages::Shortages;
 use crate::network::{NodeId, NodeSet, only, set_of};
 use crate::schedule::Micros;
 
@@ -32,6 +33,7 @@ pub struct Roles {
     leaders: BTreeMap<u32, NodeId>,
     /// When each learner last confirmed its leader.
     confirmed_at: BTreeMap<NodeId, Micros>,
+    shortages: Shortages,
 }
 
 impl Role {
@@ -57,6 +59,7 @@ impl Roles {
             changes: vec![vec![(0, Role::Down)]; servers],
             leaders: BTreeMap::new(),
             confirmed_at: BTreeMap::new(),
+            shortages: Shortages::default(),
         }
     }
 
@@ -76,6 +79,16 @@ impl Roles {
             ));
         }
         Ok(())
+    }
+
+    /// Returns when the members have lacked disk space.
+    pub fn shortages(&self) -> &Shortages {
+        &self.shortages
+    }
+
+    /// Like [`shortages`](Roles::shortages), for recording one.
+    pub fn shortages_mut(&mut self) -> &mut Shortages {
+        &mut self.shortages
     }
 
     /// Records that a learner acknowledges a proposal, or confirms its leader.
@@ -230,15 +243,16 @@ impl Roles {
 
 impl Facts<'_> {
     /// Returns since when all members have served in their current roles, and no fault has affected any node. Returns
-    /// `None` if a member does not serve, or if the run has full disks or overload.
+    /// `None` if a member does not serve or lacks space, or if the run has overload.
     pub fn healthy_since(self) -> Option<Micros> {
         let Facts { now, rules, roles, .. } = self;
         let do_all_serve = (0..rules.servers).all(|member| roles.current(member).epoch().is_some());
-        if !do_all_serve || rules.may_fill_disk || rules.is_overloaded {
+        if !do_all_serve || rules.is_overloaded {
             return None;
         }
 
         let disturbed_until = rules.plan.disturbed_until(NodeSet::MAX, now);
-        Some(roles.last_change().max(disturbed_until))
+        let short_until = roles.shortages().effects_end()?;
+        Some(roles.last_change().max(disturbed_until).max(short_until))
     }
 }

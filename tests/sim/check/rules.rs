@@ -30,7 +30,7 @@ pub struct Rules {
     pub is_seamless: bool,
     /// Whether the faults stay until the fault phase ends, and leave a quorum that must serve.
     pub has_lasting_faults: bool,
-    /// Whether a disk may be full, so that writes fail and sessions outlive their timeout.
+    /// Whether a disk may be short of space, so that a server removes its files early or fails to write a snapshot.
     pub may_fill_disk: bool,
     /// Whether the servers get more work than they can do in time.
     pub is_overloaded: bool,

@@ -110,6 +110,8 @@ struct State {
     may_trees_differ: bool,
     /// Whether the member has freed its tree, and has no other yet.
     is_tree_discarded: bool,
+    /// Whether the log refused writes for lack of space after the last turn.
+    is_out_of_room: bool,
 }
 
 /// A term that a server has led.
@@ -295,6 +297,16 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports that the log begins or ceases to refuse writes for lack of space.
+    fn report_room(&self, state: &mut State, replica: &Replica) {
+        let was_out_of_room = std::mem::replace(&mut state.is_out_of_room, replica.is_out_of_room());
+        match (was_out_of_room, state.is_out_of_room) {
+            (false, true) => self.report(CheckEvent::LacksSpace),
+            (true, false) => self.report(CheckEvent::HasSpace),
+            (false, false) | (true, true) => {}
+        }
+    }
+
     /// Reports the last zxid with which a member votes, at the start of each election.
     fn report_vote(&self, state: &mut State, member: &Member) {
         let peer = member.peer();
@@ -362,6 +374,7 @@ impl ServerMonitor {
             self.backup.offer(&replica.tree().borrow());
         }
 
+        self.report_room(&mut state, replica);
         if let Some(member) = replica.member() {
             self.report_log_commands(&mut state, member);
             self.report_vote(&mut state, member);

@@ -13,6 +13,7 @@ use zab::leader::Priority;
 
 use super::refusal::{Obstacle, Refusal, Unfit};
 use super::{leader_id, wire_id};
+use crate::monitor;
 use crate::replica::member::Member;
 use crate::replica::state::ReplicaState;
 
@@ -90,6 +91,7 @@ impl PendingTransfer {
 /// Starts the handover that [`PendingTransfer::decide`] has accepted.
 pub fn start(member: &mut Member, successor: Sid) {
     tracing::info!(successor = successor.to_u64(), "transferring leadership on request");
+    monitor::notify(|monitor| monitor.on_successor_chosen(successor));
     member.input(|peer, clock, out| peer.hand_over_to(successor, clock, out));
 }
 

@@ -12,6 +12,7 @@ use zab::leader::{Priority, StepAside};
 use zab::message::LinkId;
 
 use super::probes::Probes;
+use crate::monitor;
 use crate::replica::member::Member;
 
 /// How long a leader refuses writes before it steps aside, if it cannot free any space, in ms. Equal volumes fill
@@ -101,6 +102,7 @@ fn hand_over_if_outranked(member: &mut Member, probes: &mut Probes, metrics: &mu
             successor = successor.to_u64(),
             "handing over to a member with a higher ringkeeper.leaderPriority"
         );
+        monitor::notify(|monitor| monitor.on_successor_chosen(successor));
         metrics.count(Counter::PriorityHandovers, 1);
     }
 }

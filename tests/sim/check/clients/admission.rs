@@ -274,7 +274,7 @@ fn healthy_since(route: Route, at: Micros, facts: Facts<'_>) -> Option<Micros> {
     let from = route.dialed_at.saturating_sub(margin);
     let to = at + margin;
     let is_steady = (0..rules.servers).all(|member| roles.steady_epoch(member, from, to).is_some());
-    let is_undisturbed = rules.plan.is_undisturbed(NodeSet::MAX, from, to) && !rules.may_fill_disk;
+    let is_undisturbed = rules.plan.is_undisturbed(NodeSet::MAX, from, to) && roles.shortages().during(from, to) == 0;
     (to <= now && is_steady && is_undisturbed).then_some(from)
 }
 

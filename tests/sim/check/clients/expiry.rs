@@ -263,7 +263,7 @@ impl Lifetime {
         // A local session ends without a transaction. While the disk is full, a global session also ends before its
         // transaction is logged.
         let rules = facts.rules;
-        let may_end_unlogged = rules.service.has_local_sessions || rules.may_fill_disk || !self.was_opened();
+        let may_end_unlogged = rules.service.has_local_sessions || self.has_met_full_disk(facts) || !self.was_opened();
         may_end_unlogged && self.may_have_timed_out_at(at, facts)
     }
 
@@ -275,6 +275,11 @@ impl Lifetime {
         self.may_have_ended_at(now, facts) || may_await_close
     }
 
+    /// Returns whether a server has lacked space since the session was opened.
+    fn has_met_full_disk(&self, facts: Facts<'_>) -> bool {
+        facts.roles.shortages().during(self.opened_at.unwrap_or(0), facts.now) != 0
+    }
+
     /// Returns whether the session may end before its timeout.
     fn may_be_closed(&self) -> bool {
         self.may_end_early || self.close_request != CloseRequest::NotSent
@@ -283,7 +288,7 @@ impl Lifetime {
     /// Returns whether the leader has ordered the close in `entry` after it has let the client resume the session.
     fn is_close_late(&self, entry: &Entry, facts: Facts<'_>) -> bool {
         // With a full disk, the leader cannot log the resume.
-        let is_excused = self.may_end_early || self.is_proxied || facts.rules.may_fill_disk;
+        let is_excused = self.may_end_early || self.is_proxied || self.has_met_full_disk(facts);
         !is_excused && matches!(self.close_request, CloseRequest::Superseded(at) if at < entry.proposal.at)
     }
 

@@ -142,7 +142,7 @@ pub fn check_overtaken(
     let Some(member) = route.server else {
         return Ok(());
     };
-    if rules.may_fill_disk || rules.is_overloaded {
+    if roles.shortages().during(since, now) != 0 || rules.is_overloaded {
         return Ok(());
     }
 

@@ -14,6 +14,7 @@ use crate::model::limits::acl_bytes;
 use crate::model::request::{Action, Mode, Op, OpResult, Request};
 use crate::model::state::{Edit, State};
 use crate::model::{CONFIG, Session, Zxid};
+use crate::network::only;
 
 /// The error of a reconfig whose new list has no quorum that is connected and up to date.
 const NEW_CONFIG_NO_QUORUM: i32 = -13;
@@ -65,9 +66,7 @@ impl Reply<'_> {
 
         // These errors need no transaction.
         let is_refused = match self.results {
-            // A server rejects writes if it cannot prepare its next log segment, whether the disk is full or has
-            // failed.
-            [Err(SYSTEM_ERROR)] => facts.rules.may_fill_disk || facts.rules.plan.failed_disks(facts.now) != 0,
+            [Err(SYSTEM_ERROR)] => self.may_lack_space(facts),
             [Err(SESSION_EXPIRED)] => record.lifetime.may_have_expired(facts),
             _ => false,
         };
@@ -76,6 +75,13 @@ impl Reply<'_> {
             self.check_failure(entry, facts)?;
         }
         Ok(false)
+    }
+
+    /// Returns whether the log of the connection's server has refused writes since the request was sent. It does so if
+    /// it cannot prepare its next segment, whether the disk is full or has failed.
+    fn may_lack_space(self, facts: Facts<'_>) -> bool {
+        let servers = self.route.server.map_or(facts.rules.all_servers(), only);
+        facts.roles.shortages().during(self.pending.sent_at, facts.now) & servers != 0
     }
 
     /// Checks the reply of a read-only server, whose state may never be committed.

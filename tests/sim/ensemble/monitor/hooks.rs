@@ -202,6 +202,10 @@ impl Monitor for ServerMonitor {
         self.report(event);
     }
 
+    fn on_successor_chosen(&self, successor: ids::Sid) {
+        self.report(CheckEvent::ChoosesSuccessor(successor.to_u64() as usize - 1));
+    }
+
     fn on_tree_replaced(&self, tree: &Tree) {
         let position = convert::position(tree);
         let state = &mut *self.state.borrow_mut();
