@@ -6,7 +6,7 @@ use config::Config;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use metrics::prometheus;
-use shared::replica_progress::ReplicaHealth;
+use shared::replica_progress::{ReplicaHealth, ReplicaProgress};
 use status::command::FourLetterCommand;
 use status::identity::{INSTANCE, INSTANCE_HEADER};
 use status::roles::Mode;
@@ -192,11 +192,13 @@ async fn metrics(admin: &AdminState) -> AdminResponse {
 }
 
 async fn live(admin: &AdminState) -> AdminResponse {
-    liveness(admin).await.with_header(INSTANCE_HEADER, &*INSTANCE)
+    let responds = async { query_status(admin, FourLetterCommand::Ruok).await.is_some() };
+    let response = liveness(&admin.shared.replica_progress, responds).await;
+    response.with_header(INSTANCE_HEADER, &*INSTANCE)
 }
 
-async fn liveness(admin: &AdminState) -> AdminResponse {
-    let progress = &admin.shared.replica_progress;
+/// Returns the response of `/live`. `responds` checks whether a frontend answers a query.
+async fn liveness(progress: &ReplicaProgress, responds: impl Future<Output = bool>) -> AdminResponse {
     let health = progress.health();
     if health == ReplicaHealth::Hung
         && let Some(problem) = health.problem()
@@ -204,7 +206,7 @@ async fn liveness(admin: &AdminState) -> AdminResponse {
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, problem);
     }
     // An executor that loads data cannot answer, and a restart would only begin that work again.
-    if progress.is_loading() || query_status(admin, FourLetterCommand::Ruok).await.is_some() {
+    if progress.is_loading() || responds.await {
         AdminResponse::text(StatusCode::OK, "live")
     } else {
         not_responding()
@@ -246,5 +248,33 @@ fn no_route(request: &Request<Incoming>) -> AdminResponse {
     } else {
         AdminResponse::text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are allowed")
             .with_header("allow", "GET, HEAD")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::{self, block_on};
+
+    use super::*;
+
+    /// Regression: a frontend that responded was enough, so nothing restarted a server whose replica hung.
+    #[test]
+    fn live_fails_for_a_hung_replica_but_not_for_a_stalled_one() {
+        let progress = ReplicaProgress::default();
+        let status_with = |health| {
+            progress.set_health(health);
+            block_on(liveness(&progress, future::ready(true))).status
+        };
+        assert_eq!(status_with(ReplicaHealth::Stalled), StatusCode::OK);
+        assert_eq!(status_with(ReplicaHealth::Hung), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(status_with(ReplicaHealth::Running), StatusCode::OK);
+    }
+
+    #[test]
+    fn a_server_that_does_not_respond_is_live_only_while_it_loads_its_state() {
+        let progress = ReplicaProgress::default();
+        let probe = || liveness(&progress, future::ready(false));
+        assert_eq!(block_on(progress.while_loading(probe())).status, StatusCode::OK);
+        assert_eq!(block_on(probe()).status, StatusCode::SERVICE_UNAVAILABLE);
     }
 }
