@@ -75,6 +75,8 @@ struct Far<T: Send + 'static> {
     /// Whether the channel was full. The `send_backlog` task then does all sending, to preserve the order.
     is_blocked: Cell<bool>,
     blocked: Notify,
+    /// Whether the receiver has made room for a waiting batch since the last periodic report.
+    has_advanced: Cell<bool>,
     /// Notified when the channel has room again.
     mailbox_room: Rc<Notify>,
 }
@@ -127,6 +129,7 @@ impl<T: Send + Weigh + 'static> MailboxEnds<T> {
                     waiting_bytes: Cell::new(0),
                     is_blocked: Cell::new(false),
                     blocked: Notify::default(),
+                    has_advanced: Cell::new(false),
                     mailbox_room: Rc::clone(mailbox_room),
                 });
                 runtime::spawn(Rc::clone(&far).send_backlog()).detach();
@@ -154,6 +157,18 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
                 far.waiting_bytes.set(far.waiting_bytes.get() + message.weight_bytes());
                 far.waiting.borrow_mut().push(message);
             }
+        }
+    }
+
+    /// Queues a report that is repeated at an interval, unless the mailbox is full and the receiver has taken nothing
+    /// since the last one. A busy receiver thus gets every report, and they do not pile up for one that hangs.
+    pub(crate) fn post_periodic(&self, report: T) {
+        let has_advanced = match &self.0 {
+            Sending::Near(_) => false,
+            Sending::Far(far) => far.has_advanced.take(),
+        };
+        if has_advanced || !self.is_full() {
+            self.post(report);
         }
     }
 
@@ -255,6 +270,7 @@ impl<T: Send + Weigh + 'static> Far<T> {
                     self.waiting.borrow_mut().clear();
                     self.waiting_bytes.set(0);
                 }
+                self.has_advanced.set(true);
             }
             self.is_blocked.set(false);
             self.mailbox_room.notify();

@@ -56,12 +56,10 @@ pub async fn check_connections(roles: Rc<Roles>) {
     }
 }
 
-/// Reports to the replica that this frontend runs, unless the replica has yet to read the earlier messages.
+/// Reports to the replica that this frontend runs.
 fn report_running(context: &Context) {
-    if !context.to_replica.is_full() {
-        let frontend = context.index;
-        context.to_replica.post(ToReplica::Running { frontend });
-    }
+    let frontend = context.index;
+    context.to_replica.post_periodic(ToReplica::Running { frontend });
 }
 
 /// Sends the replies that earlier turns have left over.

@@ -123,6 +123,36 @@ fn a_far_mailbox_is_full_at_its_bound_of_bytes_and_recovers() {
     assert_fills_and_recovers(BATCH_MAX_BYTES / 4, 4);
 }
 
+/// Regression: a frontend whose mailbox stayed full under load seemed stalled, so no session expired.
+#[test]
+fn a_full_mailbox_takes_a_periodic_report_only_if_its_receiver_advances() {
+    const SKIPPED: usize = 1;
+    const DELIVERED: usize = 2;
+    let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
+    Executor::new(Some(Driver::Epoll)).unwrap().run(async {
+        let outlet = connect_outlet(outlet, &Rc::default()).await;
+        let inlet = connect_inlet(inlet).await;
+        for _ in 0..2 * BATCHES_MAX {
+            outlet.post(weighed(0, BATCH_MAX_BYTES));
+        }
+        outlet.dispatch();
+        outlet.post_periodic(weighed(SKIPPED, 0));
+
+        inlet.receive().await.unwrap();
+        // Let the sending task fill the channel again.
+        runtime::yield_now().await;
+        assert!(outlet.is_full());
+        outlet.post_periodic(weighed(DELIVERED, 0));
+        outlet.post_periodic(weighed(SKIPPED, 0));
+        outlet.post(weighed(0, 0));
+
+        for _ in 1..2 * BATCHES_MAX {
+            inlet.receive().await.unwrap();
+        }
+        assert_eq!(inlet.receive().await.unwrap(), [weighed(DELIVERED, 0), weighed(0, 0)]);
+    });
+}
+
 #[test]
 fn one_turn_of_any_size_leaves_in_bounded_batches() {
     let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
