@@ -12,7 +12,7 @@
 //!
 //! The [reserve](survey) is the space that is kept for the next snapshot. Old snapshots that could be removed count
 //! towards it. The log may use that space only while a snapshot waits for the log, while the files are being replaced,
-//! while purging is off, or if no snapshot would free any space.
+//! or if no snapshot would free any space. While purging is off, the log leaves only what the snapshot itself needs.
 
 mod outlook;
 mod quota;
@@ -179,9 +179,26 @@ impl<H: Host> SpaceKeeper<H> {
                 Step::Blocked | Step::NeedsOperator(WriteRefusal::HeldByBackup) => {
                     return !survey.would_displace_snapshot() || self.surveyor.is_guessing();
                 }
+                Step::NeedsOperator(WriteRefusal::PurgingOff) if request.is_some() => {
+                    return !self.would_prevent_purging(&survey).await;
+                }
                 Step::Idle | Step::Covered | Step::Waiting | Step::NeedsOperator(_) => return true,
             }
         }
+    }
+
+    /// Whether the next segment would keep an operator from freeing the volume by enabling purging.
+    async fn would_prevent_purging(&self, survey: &Survey) -> bool {
+        let Some(_guard) = self.control.begin_trim() else {
+            return false;
+        };
+        let request = PurgeRequest {
+            purge_before: 0,
+            needed_snapshot: self.tree.borrow().last_zxid().to_u64(),
+            next_snapshot: 0,
+        };
+        let log = self.shared.disk_space.purges.request(request).await;
+        log.is_some_and(|log| survey.would_displace_useful_snapshot(log.removable_bytes))
     }
 
     /// Shares the limits that follow from `survey` with the log and the snapshot writer.

@@ -125,7 +125,7 @@ fn a_server_that_starts_on_a_full_volume_frees_it() {
 #[test]
 fn without_purging_nothing_is_deleted_and_enabling_it_frees_the_volume() {
     for_seeds(SEEDS, |seed| {
-        let mut server = start(seed.with_log(), 1, &["autopurge.purgeInterval=0", "snapCount=20"]);
+        let mut server = start(seed.with_log(), 1, &["autopurge.purgeInterval=0"]);
         let mut session = session_with_data(&server, 0, ZNODES);
         let segments: Vec<PathBuf> = server.files(0, "segment.");
 
@@ -146,15 +146,17 @@ fn without_purging_nothing_is_deleted_and_enabling_it_frees_the_volume() {
     });
 }
 
-/// Regression: the log left room for a snapshot and two segments, although no snapshot could free anything.
+/// Regression: the log also left room for two segments, which it could never use.
 #[test]
-fn without_purging_the_log_takes_the_whole_volume() {
+fn without_purging_the_log_leaves_room_only_for_a_snapshot() {
     for_seeds(2, |seed| {
         let server = start(seed, 1, &["autopurge.purgeInterval=0"]);
         let mut session = session_with_data(&server, 0, ZNODES);
         assert!(overwrite_until_refused(&mut session) < WRITES);
         let free_bytes = VOLUME_BYTES - server.disk(0, used_bytes);
-        assert!(free_bytes < SEGMENT_BYTES, "{free_bytes} bytes are free");
+        let data_bytes = (ZNODES * VALUE_LEN) as u64;
+        let expected = data_bytes..data_bytes + 2 * SEGMENT_BYTES;
+        assert!(expected.contains(&free_bytes), "{free_bytes} bytes are free");
     });
 }
 

@@ -16,6 +16,9 @@ const HEADROOM_DIVISOR: u64 = 16;
 const ESTIMATE_MARGIN_DIVISOR: u64 = 16;
 /// The largest snapshot, in percent of the volume, for which the volume can hold two snapshots and a short log.
 const DATA_PERCENT_MAX: u64 = 40;
+/// While purging is off, space is kept for a snapshot only if the log that it replaces is this many times as large.
+/// Otherwise the data takes more than a third of the space, and needs a larger volume in any case.
+const LOG_PER_SNAPSHOT_MIN: u64 = 2;
 
 /// The free space, and what the log and the snapshots need, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -129,6 +132,14 @@ impl Survey {
         self.shares_volume() && can_ever_fit && !self.has_room()
     }
 
+    /// Whether there is room for either the next segment or a snapshot, and that snapshot is much smaller than the
+    /// `log_bytes` that it would replace.
+    pub fn would_displace_useful_snapshot(&self, log_bytes: u64) -> bool {
+        let fits_either = self.fits_segment() && self.fits_snapshot();
+        let is_useful = log_bytes >= LOG_PER_SNAPSHOT_MIN * self.snapshot_bytes;
+        fits_either && !self.fits_segment_and_snapshot() && is_useful
+    }
+
     /// Whether the next segment does not fit at all.
     pub fn is_exhausted(&self) -> bool {
         self.log_volume.bytes < self.next_segment_bytes
@@ -218,6 +229,16 @@ mod tests {
             ..less_than_a_snapshot
         };
         assert!(!too_much_data.would_displace_snapshot());
+    }
+
+    #[test]
+    fn only_a_snapshot_that_fits_and_frees_much_log_is_worth_its_space() {
+        assert!(survey(509, None).would_displace_useful_snapshot(1000));
+
+        assert!(!survey(509, None).would_displace_useful_snapshot(999));
+        assert!(!survey(510, None).would_displace_useful_snapshot(1000));
+        assert!(!survey(499, None).would_displace_useful_snapshot(1000));
+        assert!(!survey(509, Some(509)).would_displace_useful_snapshot(1000));
     }
 
     #[test]
