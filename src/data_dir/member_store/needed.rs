@@ -87,6 +87,19 @@ where
         }
     }
 
+    /// Holds the newest snapshot instead of older ones, whose removal would free no space while they are open. It does
+    /// not wait for a restoration, which may need that space. The caller must keep truncations from running meanwhile.
+    pub async fn release_old_snapshots(&self) {
+        let (paths, log) = self.generations().swap_remove(0);
+        let dir = paths.snapshots();
+        if let Err(error) = self.hold_newest_snapshot(&dir, &log).await {
+            tracing::debug!("cannot open the newest snapshot: {error}");
+        }
+        let newest = self.held_snapshot(&dir).unwrap_or(0);
+        self.held
+            .retain(|path| seq_in(&dir, path).is_none_or(|seq| seq == newest));
+    }
+
     /// Returns the needed files that are missing or replaced, in the order in which to restore them.
     pub(super) async fn lost_files(&self) -> io::Result<Vec<NeededFile<D>>> {
         let needed = self.needed_files();
