@@ -115,7 +115,10 @@ where
             return Ok(lost);
         }
 
-        self.hold_needed_files().await?;
+        if self.hold_needed_files().await.is_err() {
+            // A newer snapshot may exist, for example if no descriptor is left to find it. Other losses are certain.
+            lost.retain(|file| !matches!(file.kind, Kind::Snapshot { .. }));
+        }
         let needed = self.needed_files();
         lost.retain(|file| needed.iter().any(|other| other.is_same(file)));
         Ok(lost)
