@@ -62,7 +62,7 @@ impl Outlook {
         }
         let is_segment_refused = self.rest != RestOfLog::Needed && self.after_removal.would_displace_snapshot();
         let gains_segment = self.gains(Survey::fits_segment) && !is_segment_refused;
-        self.after_removal.has_room() || gains_segment || self.gains(Survey::has_log_floor)
+        self.after_removal.fits_segment_and_snapshot() || gains_segment || self.gains(Survey::has_log_floor)
     }
 
     /// Whether a snapshot lacks space that the removal would provide.
@@ -70,7 +70,11 @@ impl Outlook {
         // The leader's snapshot needs a log of its own, and replaces all old snapshots anyway.
         let lacks_reserve = !self.now.has_room() || self.now.lacks_snapshot_reserve();
         let helps_incoming = self.demand.has_incoming_snapshot && lacks_reserve;
-        helps_incoming || (self.demand.is_snapshot_due && self.removal_makes_snapshot_fit())
+        // Such a snapshot is not due yet if the last attempt has just run out of space.
+        let log_needs_snapshot =
+            self.is_log_waiting() && self.rest == RestOfLog::Replaceable && !self.now.fits_segment_and_snapshot();
+        let is_wanted = self.demand.is_snapshot_due || log_needs_snapshot;
+        helps_incoming || (is_wanted && self.removal_makes_snapshot_fit())
     }
 
     fn removal_makes_snapshot_fit(&self) -> bool {
@@ -80,5 +84,52 @@ impl Outlook {
     /// Whether `condition` holds only after the removal.
     fn gains(&self, condition: fn(&Survey) -> bool) -> bool {
         !condition(&self.now) && condition(&self.after_removal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::disk::FreeSpace;
+
+    use super::*;
+
+    /// Returns the outlook when the log requests a segment of 64 bytes, and a snapshot takes 50.
+    fn at_request(free_bytes: u64, log_bytes: u64, rest: RestOfLog) -> Outlook {
+        let survey = Survey {
+            log_volume: FreeSpace {
+                bytes: free_bytes,
+                total_bytes: 400,
+                is_copy_on_write: false,
+            },
+            snapshot_volume_bytes: None,
+            snapshot_bytes: 50,
+            segment_bytes: 64,
+            next_segment_bytes: 64,
+            log_floor_bytes: 0,
+        };
+        let removable = Removable {
+            snapshot_bytes: 50,
+            log_bytes,
+        };
+        let demand = Demand {
+            has_segment_request: true,
+            is_snapshot_due: false,
+            has_incoming_snapshot: false,
+        };
+        Outlook::new(&survey, removable, rest, demand)
+    }
+
+    /// Regression: the segment took the space of the next snapshot, which then failed.
+    #[test]
+    fn an_old_snapshot_goes_before_a_segment_displaces_the_next_one() {
+        assert!(at_request(106, 64, RestOfLog::Needed).needs_removal());
+        assert!(!at_request(114, 64, RestOfLog::Needed).needs_removal());
+    }
+
+    #[test]
+    fn an_old_snapshot_goes_if_the_log_waits_for_one_that_does_not_fit() {
+        assert!(at_request(43, 0, RestOfLog::Replaceable).needs_removal());
+        // The snapshot fits, including its margin.
+        assert!(!at_request(53, 0, RestOfLog::Replaceable).needs_removal());
     }
 }
