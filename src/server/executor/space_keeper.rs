@@ -156,6 +156,9 @@ impl<H: Host> SpaceKeeper<H> {
             let is_obstacle = matches!(step, Step::Blocked | Step::NeedsOperator(_));
             // Measure again before reporting an obstacle, because the purge that follows a snapshot may have freed
             // space since the survey.
+            if is_obstacle && request.is_some() {
+                self.surveyor.expire_quotas();
+            }
             if is_obstacle
                 && let Some(latest) = self.surveyor.survey(segment_bytes).await
                 && latest.has_more_than(&survey)

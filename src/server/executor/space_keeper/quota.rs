@@ -1,8 +1,8 @@
 //! Tracks by how much a quota makes a volume's reported free space too high.
 //!
 //! A quota is suspected if the file system lists one, or if an allocation fails although space is reported. From then
-//! on, the space is measured by allocating it before each decision. Between two measurements, it is assumed to change
-//! as the reported space does.
+//! on, the space is measured by allocating it before each decision. Between two measurements, it is assumed to shrink
+//! as the reported space does, but not to grow: btrfs reports a measurement's own file as used for a while.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -57,18 +57,23 @@ impl Quota {
         finding.is_some_and(|finding| matches!(finding.kind, FindingKind::Guess(_)))
     }
 
-    /// Returns the part of the reported free space that is known to be unusable.
-    pub fn unusable_bytes(&self) -> u64 {
+    /// Returns the part of `reported_bytes` that is known to be unusable.
+    pub fn unusable_bytes(&self, reported_bytes: u64) -> u64 {
         match self.finding.get() {
             Some(finding) if finding.kind == FindingKind::LowerBound => 0,
-            _ => self.unconfirmed_bytes(),
+            _ => self.unconfirmed_bytes(reported_bytes),
         }
     }
 
-    /// Returns the part of the reported free space that may be unusable.
-    pub fn unconfirmed_bytes(&self) -> u64 {
-        let finding = self.finding.get();
-        finding.map_or(0, |finding| finding.reported_bytes - finding.allocatable_bytes)
+    /// Returns the part of `reported_bytes` that may be unusable.
+    pub fn unconfirmed_bytes(&self, reported_bytes: u64) -> u64 {
+        let Some(finding) = self.finding.get() else { return 0 };
+        let highest_report_bytes = match finding.kind {
+            // Without a measurement, only the reports can show that files were removed.
+            FindingKind::Guess(_) => finding.reported_bytes,
+            FindingKind::Exact | FindingKind::LowerBound => finding.reported_bytes.max(reported_bytes),
+        };
+        highest_report_bytes - finding.allocatable_bytes
     }
 
     /// Makes the next [`update`](Quota::update) measure again.
@@ -116,5 +121,25 @@ impl Quota {
         let is_recent =
             |finding: &Finding| matches!(finding.kind, FindingKind::Guess(at) if runtime::since(at) < GUESS_TTL);
         self.finding.set(self.finding.get().filter(is_recent));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: btrfs reported 266 MiB more a second after a measurement, and the log took space that was not there.
+    #[test]
+    fn the_measured_space_shrinks_with_the_reported_one_but_does_not_grow() {
+        let quota = Quota::default();
+        quota.finding.set(Some(Finding {
+            reported_bytes: 3000,
+            allocatable_bytes: 100,
+            kind: FindingKind::Exact,
+        }));
+        let usable = |reported_bytes: u64| reported_bytes - quota.unusable_bytes(reported_bytes);
+
+        assert_eq!(usable(2960), 60);
+        assert_eq!(usable(3266), 100);
     }
 }

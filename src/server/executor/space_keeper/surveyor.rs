@@ -164,13 +164,14 @@ impl<H: Host> Surveyor<H> {
     }
 
     /// Returns `reported` without the space that `excess` returns for the quota of each volume.
-    fn corrected(&self, reported: &Survey, excess: fn(&Quota) -> u64) -> Survey {
+    fn corrected(&self, reported: &Survey, excess: fn(&Quota, u64) -> u64) -> Survey {
         let mut survey = *reported;
         let log_volume = &mut survey.log_volume;
-        log_volume.bytes = log_volume.bytes.saturating_sub(excess(&self.log_quota));
-        log_volume.total_bytes = log_volume.total_bytes.saturating_sub(excess(&self.log_quota));
+        let excess_bytes = excess(&self.log_quota, log_volume.bytes);
+        log_volume.bytes = log_volume.bytes.saturating_sub(excess_bytes);
+        log_volume.total_bytes = log_volume.total_bytes.saturating_sub(excess_bytes);
         if let Some(bytes) = &mut survey.snapshot_volume_bytes {
-            *bytes = bytes.saturating_sub(excess(&self.snapshot_quota));
+            *bytes = bytes.saturating_sub(excess(&self.snapshot_quota, *bytes));
         }
         survey
     }
