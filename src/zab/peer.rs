@@ -246,6 +246,11 @@ impl Peer {
         self.fitness.priority()
     }
 
+    /// Returns whether this member has reported [`Priority::NO_SPACE`] for `grace_ms`.
+    pub fn has_lacked_space(&self, grace_ms: i64, now: Millis) -> bool {
+        self.fitness.has_lacked_space(grace_ms, now)
+    }
+
     /// Returns how this member can step aside now, if it leads and has been unfit for `grace_ms`.
     pub fn plan_step_aside(&self, grace_ms: i64, now: Millis) -> Option<StepAside> {
         if !self.fitness.is_due(grace_ms, now) {

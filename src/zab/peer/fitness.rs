@@ -72,6 +72,11 @@ impl Fitness {
         !self.priority.is_fit() && now >= self.since.plus(grace_ms) && has_paused
     }
 
+    /// Returns whether this member has lacked disk space for `grace_ms`.
+    pub fn has_lacked_space(&self, grace_ms: i64, now: Millis) -> bool {
+        self.priority == Priority::NO_SPACE && now >= self.since.plus(grace_ms)
+    }
+
     /// Records an attempt to step aside.
     pub fn on_attempt(&mut self, now: Millis) {
         let pause_ms = match self.attempt {

@@ -364,6 +364,14 @@ impl Peer {
         }
     }
 
+    /// Leaves the leader, if this member is a learner, and logs `reason`.
+    pub fn leave_leader(&mut self, reason: &'static str, now: Millis, out: &mut Outbox) {
+        if let PeerMode::Learning { learner, .. } = &self.mode {
+            let leader = learner.leader();
+            self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
+        }
+    }
+
     /// Resigns immediately. The learners notice when their connections close.
     pub fn resign(&mut self, now: Millis, out: &mut Outbox) {
         if self.mode.leader().is_some() {

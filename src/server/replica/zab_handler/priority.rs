@@ -15,10 +15,10 @@ use super::probes::Probes;
 use crate::monitor;
 use crate::replica::member::Member;
 
-/// How long a leader refuses writes before it steps aside, if it cannot free any space, in ms. Equal volumes fill
+/// How long a member lacks space before it gives up its role, if it cannot free any, in ms. Equal volumes fill
 /// together, and the followers report that in the meantime.
 const OBSTACLE_GRACE_MS: i64 = 500;
-/// The same time while the leader may still get space, in ms. The log checks for space once per second.
+/// The same time while the member may still get space, in ms. The log checks for space once per second.
 const SHORTAGE_GRACE_MS: i64 = 1_200;
 
 /// Keeps the leader informed of this member's priority.
@@ -60,13 +60,22 @@ pub(super) fn give_way_if_due(member: &mut Member, probes: &mut Probes, shared: 
     }
 }
 
-/// Writes are failing, so this relies on the last probes instead of waiting for new ones.
-fn step_aside_for_space(member: &mut Member, obstacle: Option<WriteRefusal>) {
-    let grace_ms = match obstacle {
+/// Returns whether this member has lacked disk space for so long that its clients are better served by another.
+pub(super) fn has_lasting_shortage(member: &Member, shared: &Shared) -> bool {
+    let grace_ms = space_grace_ms(shared.disk_space.obstacle());
+    member.peer().has_lacked_space(grace_ms, member.clock())
+}
+
+fn space_grace_ms(obstacle: Option<WriteRefusal>) -> i64 {
+    match obstacle {
         Some(_) => OBSTACLE_GRACE_MS,
         None => SHORTAGE_GRACE_MS,
-    };
-    if let Some(plan) = member.peer().plan_step_aside(grace_ms, member.clock()) {
+    }
+}
+
+/// Writes are failing, so this relies on the last probes instead of waiting for new ones.
+fn step_aside_for_space(member: &mut Member, obstacle: Option<WriteRefusal>) {
+    if let Some(plan) = member.peer().plan_step_aside(space_grace_ms(obstacle), member.clock()) {
         let cause = obstacle.unwrap_or(WriteRefusal::DiskFull).text();
         tracing::warn!(cause, "giving up leadership, because this member lacks disk space");
         member.input(|peer, clock, out| peer.step_aside(plan, clock, out));

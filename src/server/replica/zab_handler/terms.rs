@@ -102,6 +102,7 @@ impl ZabHandler<'_> {
             self.run_actions();
         }
         self.drop_held_clients_without_room();
+        self.leave_leader_without_room();
     }
 
     /// Starts or refuses the requested transfers of leadership for which the voters have probed the successor.
@@ -126,6 +127,17 @@ impl ZabHandler<'_> {
         if is_between_terms && self.state.is_paused() && self.db.log().is_out_of_room() {
             tracing::info!("closing the clients' connections: this member lacks the disk space to follow a leader");
             self.while_looking(|waiting| waiting.drop_clients());
+        }
+    }
+
+    /// Leaves the leader if requests wait for its packets, which a learner without space does not read. The leader would
+    /// drop this learner only after `syncLimit`. Without such requests it stays, because the quorum may need it.
+    fn leave_leader_without_room(&mut self) {
+        let is_learner = matches!(*self.state, ReplicaState::Learner(..));
+        let requests_wait = !self.clients.forwarded.is_empty() || !self.clients.syncs.is_empty();
+        if is_learner && requests_wait && priority::has_lasting_shortage(self.member, &self.zab.shared) {
+            let reason = "this member lacks disk space, so its clients must use another";
+            self.drive(|peer, clock, out| peer.leave_leader(reason, clock, out));
         }
     }
 
@@ -215,7 +227,8 @@ impl ZabHandler<'_> {
     /// Makes the clients wait for the next leader, if this member can then continue to serve them correctly.
     fn suspend_or_drop_clients(&mut self, ended: Option<ReplicaState>) {
         let leaves = self.zab.is_stopping || self.member.config().member(self.member.me()).is_none();
-        if leaves || self.member.peer().is_damaged() {
+        let lacks_space = priority::has_lasting_shortage(self.member, &self.zab.shared);
+        if leaves || lacks_space || self.member.peer().is_damaged() {
             return self.while_looking(|waiting| waiting.drop_clients());
         }
 

@@ -2,10 +2,10 @@
 
 use proto::jute::{decode, encode};
 use proto::record::{CONTROL_OP, ControlReply, ControlRequest, NO_MEMBER};
-use support::wire::code;
+use support::wire::{code, opcode};
 
 use crate::ensemble::{INIT_LIMIT, SHORT_TIMEOUT_MS, Session, Settings, SimEnsemble};
-use crate::request::{ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT};
+use crate::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT};
 use crate::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;
@@ -102,6 +102,31 @@ fn a_leader_with_a_full_volume_is_replaced_while_a_follower_forwards_writes() {
         ensemble.wait_for_leader_among(&[follower, other]);
         let took = ensemble.now() - started_at;
         assert!(took < TAKEOVER_MAX, "{took} µs");
+    });
+}
+
+/// Regression: the follower left its clients' writes unanswered until the leader dropped it after `syncLimit`.
+#[test]
+fn a_follower_with_a_full_disk_disconnects_its_clients_once_a_write_waits() {
+    for_seeds(3, |seed| {
+        let ensemble = start(seed);
+        let [leader, follower, _] = ensemble.roles();
+        let mut writer = ensemble.session(leader);
+        let mut waiting = ensemble.session(follower);
+
+        let full = ensemble.inject(Fault::FullDisk { node: follower });
+        for _ in 0..WRITES_MAX {
+            writer.set("/v", &VALUE, ANY_VERSION).expect("a quorum has space");
+        }
+        let sent_at = ensemble.now();
+        waiting.send(opcode::SET_DATA, &request::set_data("/v", None));
+        assert!(waiting.connection().closes(), "the client must try another member");
+        let took = ensemble.now() - sent_at;
+        assert!(took < TAKEOVER_MAX, "{took} µs");
+        writer.create("/w", b"", PERSISTENT).expect("the leader stays");
+
+        ensemble.lift(full);
+        ensemble.wait_until_serving(&[follower]);
     });
 }
 
