@@ -3,6 +3,11 @@
 
 use std::process::{Command, Output};
 
+use sim::ensemble::ServerBug;
+use sim::ensemble::trial::ServerBugTrial;
+use sim::faults::Profile;
+use sim::run::first_failure;
+
 /// Runs the simulator with arguments that are separated by spaces.
 fn run_sim(arguments: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
@@ -46,8 +51,16 @@ fn two_processes_have_the_same_runs() {
 /// Regression: the replay of a run that panicked printed only the end of its trace, and no result.
 #[test]
 fn the_suggested_command_prints_the_whole_trace_of_a_panic() {
-    // Shrinking replays a run for each of its faults, so the search starts at a seed that fails with only a few.
-    let report = failing_output("--bug TrustsStaleList --seed 110 --seeds 200 --jobs 1");
+    let trial = ServerBugTrial {
+        profile: Profile::Members,
+        bug: ServerBug::TrustsStaleList,
+    };
+    // In some runs, a check that does not panic finds the bug first.
+    let mut failures = (1..=200).filter_map(|seed| first_failure(&trial, [seed]));
+    let found = failures.find(|(_, message)| message.starts_with("panicked: member lists"));
+    let (seed, _) = found.expect("a member votes without the list in effect");
+
+    let report = failing_output(&format!("--bug TrustsStaleList --seed {seed} --seeds 1 --jobs 1"));
     let (_, suggested) = report.rsplit_once("run: sim ").expect("the report suggests a command");
 
     let trace = failing_output(suggested);
