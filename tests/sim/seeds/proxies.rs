@@ -59,7 +59,7 @@ fn a_seed_determines_the_run() {
 
 #[test]
 fn a_repeated_write_is_found() {
-    let known_seed = 1;
+    let known_seed = 2;
     let checks = ["session order", "exactly once"];
     assert_is_found(ProxyBug::RepeatsWrites, Profile::Rolling, known_seed, &checks);
 }
@@ -87,7 +87,7 @@ fn a_read_that_is_repeated_after_a_later_write_is_found() {
 
 #[test]
 fn the_lost_events_of_a_partly_delivered_transaction_are_found() {
-    let known_seed = 29;
+    let known_seed = 8;
     assert_is_found(ProxyBug::LosesEvents, Profile::Failovers, known_seed, &["lost event"]);
 }
 
@@ -106,7 +106,7 @@ fn a_move_that_loses_an_identity_is_found() {
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    let known_seed = 140;
+    let known_seed = 193;
     assert_is_found(
         ProxyBug::BackdatesAuth,
         Profile::Failovers,

@@ -42,11 +42,11 @@ fn injected_bugs_are_detected() {
         (Recipe::Election, wrong_watch, 3),
         (Recipe::Semaphore, blind_retry, 42),
         (Recipe::Counter, blind_retry, 3),
-        (Recipe::Queue, blind_retry, 6),
+        (Recipe::Queue, blind_retry, 8),
         (Recipe::Topic, blind_retry, 3),
         (Recipe::Topic, wrong_watch, 1),
         (Recipe::Barrier, wrong_watch, 1),
-        (Recipe::Cache, ClientBug::TornRead, 4),
+        (Recipe::Cache, ClientBug::TornRead, 9),
         (Recipe::Candidate, blind_retry, 3),
     ];
 
