@@ -23,6 +23,8 @@ pub struct Durability {
     to_learners: BTreeMap<StreamId, Packets>,
     /// The last transaction that any leader has sent as committed.
     committed: Zxid,
+    /// The last applied transaction at the previous check.
+    applied: Zxid,
 }
 
 impl Durability {
@@ -68,8 +70,13 @@ impl Durability {
         self.committed = self.committed.max(zxid);
     }
 
-    /// Checks the last transaction that a learner has applied.
-    pub fn check_applied(&self, zxid: Zxid) {
+    /// Checks the last transaction that a learner has applied, once. Another program may remove its file later.
+    pub fn check_applied(&mut self, zxid: Zxid) {
+        if zxid == self.applied {
+            return;
+        }
+        self.applied = zxid;
+
         let stored = self.disk.durable.last;
         assert!(
             zxid <= self.committed.max(stored),

@@ -139,6 +139,7 @@ fn members_that_all_lose_their_directories_keep_their_writes_and_their_promises(
             let old_epochs = read_epochs(&ensemble);
             ensemble.kill(&[leader]);
             ensemble.wait_for_leader_among(&ensemble.all_but(&[leader]));
+            ensemble.wait_for_agreement();
             assert!(read_epochs(&ensemble) != old_epochs);
 
             assert_survives_kill(&mut ensemble, &["/before", "/after"]);
