@@ -165,6 +165,7 @@ mod tests {
     /// The member whose pause delays the handshakes.
     const PAUSED: NodeId = 0;
     const OTHER: NodeId = 1;
+    const LEADER: NodeId = 2;
     const LONG_AFTER_PAUSE: Micros = 5 * SECOND;
 
     /// Returns an open session that is far from its timeout.
@@ -180,8 +181,7 @@ mod tests {
         record
     }
 
-    fn closed_by(member: NodeId, rivals: &[Rival]) -> Summary {
-        let closed_at = LONG_AFTER_PAUSE + SECOND;
+    fn closed_by(member: NodeId, closed_at: Micros, rivals: &[Rival]) -> Summary {
         Summary {
             route: Route {
                 conn: StreamId(0),
@@ -199,6 +199,11 @@ mod tests {
 
     /// Returns whether this many delayed handshakes explain that each of `members` in turn has closed a connection.
     fn explains(handshakes: Micros, members: &[NodeId]) -> bool {
+        explains_under(LEADER, MILLI, handshakes, members)
+    }
+
+    /// Like [`explains`], with this leader, and this time between two closed connections.
+    fn explains_under(leader: NodeId, interval: Micros, handshakes: Micros, members: &[NodeId]) -> bool {
         let pause = PlannedFault::new(0, SECOND, Fault::Pause { node: PAUSED });
         let rules = Rules {
             servers: SERVERS,
@@ -207,7 +212,7 @@ mod tests {
         };
         let mut roles = Roles::new(SERVERS);
         for member in 0..SERVERS {
-            let leads = member == SERVERS - 1;
+            let leads = member == leader;
             roles.set(0, member, Role::Serving { epoch: 1, leads }).unwrap();
         }
 
@@ -216,7 +221,10 @@ mod tests {
             sent_at,
         };
         let rivals: Vec<Rival> = (0..handshakes).map(rival).collect();
-        let served: Vec<Summary> = members.iter().map(|member| closed_by(*member, &rivals)).collect();
+        let close = |(number, member): (Micros, &NodeId)| {
+            closed_by(*member, LONG_AFTER_PAUSE + SECOND + number * interval, &rivals)
+        };
+        let served: Vec<Summary> = (0..).zip(members).map(close).collect();
         let sessions = BTreeMap::from([(SESSION, session())]);
         let history = History::default();
         let facts = Facts::new(2 * LONG_AFTER_PAUSE, &rules, &history, &roles);
@@ -236,5 +244,12 @@ mod tests {
     fn a_handshake_reaches_its_own_member_before_the_leader() {
         assert!(explains(1, &[PAUSED, OTHER]));
         assert!(!explains(1, &[OTHER, PAUSED]));
+    }
+
+    #[test]
+    fn a_handshake_closes_a_second_connection_only_on_its_way_from_a_learner_to_the_leader() {
+        assert!(!explains_under(LEADER, SECOND, 1, &[PAUSED, OTHER]));
+        assert!(!explains_under(PAUSED, MILLI, 1, &[PAUSED, OTHER]));
+        assert!(explains_under(PAUSED, SECOND, 2, &[PAUSED, OTHER]));
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A handshake takes effect in two steps. The member that receives it closes its own connection of the session, and
 //! the leader then has the session's connection on another member closed. Each step happens once, and so explains at
-//! most one closed connection.
+//! most one closed connection. The leader takes both steps at once for the handshakes that it receives itself, and a
+//! learner in a healthy ensemble passes a handshake on promptly.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,8 @@ enum Step {
 /// The handshakes that have explained a closed connection.
 #[derive(Debug, Default)]
 pub struct Takeovers {
-    last_steps: BTreeMap<(Session, Rival), Step>,
+    /// The last step of each, and when it closed a connection.
+    last_steps: BTreeMap<(Session, Rival), (Step, Micros)>,
 }
 
 impl Takeovers {
@@ -43,8 +45,16 @@ impl Takeovers {
             let is_local = summary.route.server == Some(rival.member);
             let step = if is_local { Step::AtMember } else { Step::AtLeader };
             let last_step = self.last_steps.get(&(summary.session, rival)).copied();
-            let deadline = rival.deadline(summary, facts);
-            if last_step < Some(step) && at <= deadline {
+            let deadline = match last_step {
+                None => deadline(rival.sent_at, summary, facts),
+                Some((Step::AtMember, taken_at))
+                    if step == Step::AtLeader && !rival.has_met_leader(taken_at, facts) =>
+                {
+                    deadline(taken_at, summary, facts).min(deadline(rival.sent_at, summary, facts))
+                }
+                Some(_) => continue,
+            };
+            if at <= deadline {
                 let is_unused = last_step.is_none();
                 choices.push((deadline, step, is_unused, rival));
             }
@@ -54,20 +64,27 @@ impl Takeovers {
         let Some((_, step, _, rival)) = choices.into_iter().min() else {
             return false;
         };
-        self.last_steps.insert((summary.session, rival), step);
+        self.last_steps.insert((summary.session, rival), (step, at));
         true
     }
 }
 
 impl Rival {
-    /// Returns the latest time at which the handshake can close a connection. In a healthy ensemble a handshake arrives
-    /// promptly. A fault, an election or a proxy can delay it for any time.
-    fn deadline(self, summary: &Summary, facts: Facts<'_>) -> Micros {
+    /// Returns whether the handshake's member was the leader when it closed a connection at the time `at`.
+    fn has_met_leader(self, at: Micros, facts: Facts<'_>) -> bool {
         let Facts { rules, roles, .. } = facts;
-        let due = self.sent_at + CLOSE_TIME + rules.round_trips(2);
-        let is_steady = |member| roles.steady_epoch(member, self.sent_at, due).is_some();
-        let is_undisturbed = rules.plan.is_undisturbed(NodeSet::MAX, self.sent_at, due);
-        let is_prompt = is_undisturbed && (0..rules.servers).all(is_steady) && summary.route.server.is_some();
-        if is_prompt { due } else { Micros::MAX }
+        let from = at.saturating_sub(CLOSE_TIME + rules.round_trips(1));
+        roles.steady_epoch(self.member, from, at).is_some() && roles.at(self.member, at).leads()
     }
+}
+
+/// Returns the latest time at which a handshake that was on its way at `since` can close a connection. In a healthy
+/// ensemble a handshake arrives promptly. A fault, an election or a proxy can delay it for any time.
+fn deadline(since: Micros, summary: &Summary, facts: Facts<'_>) -> Micros {
+    let Facts { rules, roles, .. } = facts;
+    let due = since + CLOSE_TIME + rules.round_trips(2);
+    let is_steady = |member| roles.steady_epoch(member, since, due).is_some();
+    let is_undisturbed = rules.plan.is_undisturbed(NodeSet::MAX, since, due);
+    let is_prompt = is_undisturbed && (0..rules.servers).all(is_steady) && summary.route.server.is_some();
+    if is_prompt { due } else { Micros::MAX }
 }
