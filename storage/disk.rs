@@ -114,6 +114,8 @@ pub struct HeldFile {
     pub(crate) len: u64,
     /// `None` on a disk in memory, which finds the file by its inode number.
     pub(crate) file: Option<Arc<fs::File>>,
+    /// On a disk in memory, lets that disk tell when the file is closed.
+    pub(crate) _token: Option<Arc<()>>,
 }
 
 /// The thread that closes held files. Closing a removed file frees its blocks, and so waits for the disk.

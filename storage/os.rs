@@ -276,6 +276,7 @@ fn hold(path: &Path) -> io::Result<HeldFile> {
         metadata: convert_metadata(&found),
         len: found.len(),
         file: Some(Arc::new(file)),
+        _token: None,
     })
 }
 

@@ -27,6 +27,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -145,6 +146,8 @@ struct Inner {
     faults: Vec<Fault>,
     /// The unreadable blocks, each as its file and its offset.
     lost: BTreeSet<(FileId, u64)>,
+    /// For each file that has been held, the token of which each [`HeldFile`] has a clone.
+    hold_tokens: BTreeMap<FileId, Arc<()>>,
     /// Bytes that may still be allocated, or `None` for no limit.
     free: Option<u64>,
     /// The limit on the total length of the files.
@@ -551,6 +554,7 @@ impl Disk for MemDisk {
     }
 
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.inject_fault(Call::List)?;
         self.metadata(dir)?;
         let inner = self.inner.borrow();
         let inside = inner.all_paths().filter(|path| path.parent() == Some(dir));

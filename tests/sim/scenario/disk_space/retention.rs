@@ -78,3 +78,34 @@ fn the_only_readable_snapshot_is_kept_on_a_full_volume() {
         assert_eq!(names.len(), ZNODES + 1, "there is also /zookeeper");
     });
 }
+
+/// Regression: the server kept the snapshot open, to restore it if another program removed it. Its own removal
+/// therefore freed no space, and it refused writes.
+#[test]
+fn a_held_snapshot_is_closed_before_it_is_removed_for_its_space() {
+    for_seeds(2, |seed| {
+        let server = start(seed, 1, &["snapCount=2"]);
+        server.disk(0, |disk| disk.set_capacity(Some(4 * VOLUME_BYTES)));
+        let mut session = session_with_data(&server, 0, ZNODES);
+        // The server looks for a newer snapshot to hold every five seconds.
+        server.run_for(6 * SECOND);
+        let newest = || server.files(0, "snapshot.").pop().expect("there are snapshots");
+        let path = newest();
+        let file = server.disk(0, |disk| disk.metadata(&path)).expect("it exists");
+        while newest() == path {
+            session.set("/v", &[7; VALUE_LEN], ANY_VERSION).expect("it serves");
+            server.run_for(10 * MILLI);
+        }
+        assert!(server.disk(0, |disk| disk.is_held(&file)));
+
+        // Another program takes all space, also what the server frees.
+        let is_removed = (0..200).any(|_| {
+            leave_free(&server, 0, 0);
+            session.send(opcode::SET_DATA, &request::set_data("/v", Some(&[7; VALUE_LEN])));
+            server.run_for(5 * MILLI);
+            !server.files(0, "snapshot.").contains(&path)
+        });
+        assert!(is_removed);
+        assert!(!server.disk(0, |disk| disk.is_held(&file)));
+    });
+}
