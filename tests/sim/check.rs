@@ -9,7 +9,8 @@
 //! - [`retention`]: a server keeps the snapshots and the log that a restart may fall back to.
 //! - [`list_versions`]: a serving member uses the member lists of its own history.
 //! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
-//! - [`succession`]: a full leader is replaced, and a successor is reachable. [`shortages`] has the times of full disks.
+//! - [`succession`]: a full leader is replaced, and a successor is reachable.
+//! - [`shortages`] has the times at which servers refuse writes, and [`volumes`] those at which their volumes are full.
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
 //! - [`fences`]: the log records each resume of a session, and no proxy takes a session back.
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
@@ -43,6 +44,7 @@ pub mod shortages;
 pub mod succession;
 #[cfg(test)]
 mod tests;
+pub mod volumes;
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -56,7 +58,7 @@ use crate::stream::StreamId;
 use crate::world::Traffic;
 use clients::Clients;
 use damage::{Condition, Damages};
-use event::{Adoption, CheckEvent, Chore, Position, Promise, Txn};
+use event::{Adoption, CheckEvent, Chore, Position, Promise, ProxyEvent, Txn};
 use exits::Exits;
 use fences::Moves;
 use findings::Findings;
@@ -69,6 +71,7 @@ use quorums::Quorums;
 use retention::Retention;
 use roles::{Role, Roles};
 use rules::Rules;
+use volumes::Volumes;
 
 /// The interval at which the checks look for things that should have happened.
 const DEADLINE_INTERVAL: Micros = 50 * MILLI;
@@ -86,6 +89,7 @@ pub struct Checks {
     chores: Chores,
     findings: Findings,
     damages: Damages,
+    volumes: Volumes,
     exits: Exits,
     clients: Clients,
     moves: Moves,
@@ -132,6 +136,7 @@ impl Checks {
             chores: Chores::default(),
             findings: Findings::default(),
             damages: Damages::default(),
+            volumes: Volumes::default(),
             exits: Exits::default(),
             clients: Clients::default(),
             moves: Moves::default(),
@@ -202,6 +207,7 @@ impl Checks {
             CheckEvent::FollowsSilentLeader => progress::check_silent_leader(node, self.facts(now))?,
             CheckEvent::LacksSpace => self.roles.shortages_mut().begin(node, now),
             CheckEvent::HasSpace => self.roles.shortages_mut().end(node, now),
+            CheckEvent::FreeSpace(bytes) => self.volumes.on_free_space(now, node, bytes),
             CheckEvent::ChoosesSuccessor(successor) => succession::check_successor(node, successor, self.facts(now))?,
             CheckEvent::Idle => {
                 progress::check_lost_leader(node, self.facts(now))?;
@@ -236,12 +242,9 @@ impl Checks {
             CheckEvent::Wiped => self.on_wiped(node),
             CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,
             CheckEvent::Logged(lines) => self.progress.count(now, node, Activity::LogLine, lines)?,
-            CheckEvent::LoggedError(text) => self.on_error(node, &text)?,
+            CheckEvent::LoggedError(text) => self.on_error(now, node, &text)?,
             CheckEvent::RequestsMove { session, seen } => self.moves.on_requested(session, seen),
-            CheckEvent::Proxied(conn, event) => {
-                let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
-                self.clients.on_proxy_event(node, conn, event, facts)?;
-            }
+            CheckEvent::Proxied(conn, event) => self.on_proxy_event(now, node, conn, event)?,
         }
         Ok(())
     }
@@ -320,7 +323,7 @@ impl Checks {
         progress::check_deposed(facts)?;
         succession::check_full_leader(facts)?;
         self.clients.check_deadlines(facts)?;
-        self.chores.check(facts)?;
+        self.chores.check(&self.volumes, facts)?;
         self.exits.check(facts)?;
         housekeeping::check_reaped(facts)
     }
@@ -350,6 +353,11 @@ impl Checks {
         self.moves.check(zxid, &self.history)
     }
 
+    fn on_proxy_event(&mut self, now: Micros, proxy: NodeId, conn: StreamId, event: ProxyEvent) -> Result<(), String> {
+        let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
+        self.clients.on_proxy_event(proxy, conn, event, facts)
+    }
+
     /// Records that `member` regards the history up to `zxid` as committed.
     fn commit(&mut self, now: Micros, member: NodeId, zxid: Zxid) -> Result<(), String> {
         self.promises.on_committed(member, zxid);
@@ -361,6 +369,7 @@ impl Checks {
             let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
             self.clients.on_committed(self.history.entry(zxid), facts)?;
         }
+        self.volumes.on_commit(self.history.committed_state().memory().bytes);
         Ok(())
     }
 
@@ -387,15 +396,20 @@ impl Checks {
         let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
         self.chores.on_disk(member, disk, facts);
         self.log_ends.on_disk(member, disk, condition, facts)?;
-        self.retention.on_disk(member, disk, condition, facts)?;
+        self.retention.on_disk(member, disk, condition, &self.volumes, facts)?;
 
         self.promises.on_disk(member, disk)?;
         self.promises.check_snapshot(member, &self.history)?;
         // The checks do not learn when a script damages files.
-        if condition != Condition::Damaged && !self.rules.is_scripted {
+        let files = if self.rules.is_scripted {
+            Condition::Damaged
+        } else {
+            condition
+        };
+        if files != Condition::Damaged {
             self.promises.check_kept(member, &self.history)?;
         }
-        self.quorums.on_disk(member, disk, &self.history)
+        self.quorums.on_disk(member, disk, files, &self.history)
     }
 
     fn on_truncation(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
@@ -463,7 +477,7 @@ impl Checks {
     }
 
     fn on_damage(&mut self, now: Micros, member: NodeId) -> Result<(), String> {
-        housekeeping::check_scrubbed(member, self.facts(now))?;
+        self.chores.check_scrubbed(member, &self.volumes, self.facts(now))?;
         self.chores.on_damage(member)?;
         self.findings.on_start(member);
         self.quorums.on_damage(member);
@@ -476,8 +490,11 @@ impl Checks {
         self.chores.set(member, chore, is_needed && is_owed, now, &self.rules);
     }
 
-    fn on_error(&mut self, node: NodeId, text: &str) -> Result<(), String> {
-        alarms::check(node, text, &self.rules)?;
+    fn on_error(&mut self, now: Micros, node: NodeId, text: &str) -> Result<(), String> {
+        alarms::check(node, text, &self.volumes, self.facts(now))?;
+        if text.contains(alarms::FAILED_SNAPSHOT) {
+            self.chores.on_failed_snapshot(node);
+        }
         // The checks do not learn which files a script damages.
         if text.contains(alarms::SCRUBBER_FINDING) && !self.rules.is_scripted {
             self.findings.on_finding(node, text)?;

@@ -3,7 +3,8 @@
 //!
 //! The ensemble recovers from many of its own mistakes so quickly that no other check would notice them.
 
-use super::rules::Rules;
+use super::Facts;
+use super::volumes::Volumes;
 use crate::network::{NodeId, contains};
 use crate::schedule::Micros;
 
@@ -26,16 +27,20 @@ const DAMAGE: [&str; 4] = [
     "was removed or replaced",
     "cannot be copied back",
 ];
+/// A part of the error that reports a failed snapshot.
+pub const FAILED_SNAPSHOT: &str = "cannot write a snapshot";
 /// Parts of the errors that report a failed operation of the disk.
 const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rejected"];
 
 /// Checks an error that `node` has logged.
 ///
 /// # Errors
-/// If the error reports a mistake of another member, or a disk problem that no injected fault explains.
-pub fn check(node: NodeId, text: &str, rules: &Rules) -> Result<(), String> {
+/// If the error reports a mistake of another member, or a disk problem that neither a fault nor a full volume
+/// explains.
+pub fn check(node: NodeId, text: &str, volumes: &Volumes, facts: Facts<'_>) -> Result<(), String> {
+    let Facts { now, rules, .. } = facts;
     let mentions = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
-    let may_disk_fail = rules.may_fill_disk || contains(rules.plan.failed_disks(Micros::MAX), node);
+    let may_disk_fail = volumes.is_full(now, node, rules) || contains(rules.plan.broken_disks(Micros::MAX), node);
     let is_unexplained_damage = mentions(&DAMAGE) && !rules.damages_files_of(node);
     let is_unexplained_failure = mentions(&DISK_FAILURES) && !may_disk_fail;
     let lacks_cause = is_unexplained_damage || is_unexplained_failure;
@@ -70,7 +75,12 @@ mod tests {
     fn the_product_has_every_message() {
         let mut sources = String::new();
         read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src"), &mut sources);
-        for part in MISTAKES.iter().chain(&DAMAGE).chain(&DISK_FAILURES).chain(&[HEALED]) {
+        for part in MISTAKES
+            .iter()
+            .chain(&DAMAGE)
+            .chain(&DISK_FAILURES)
+            .chain(&[HEALED, FAILED_SNAPSHOT])
+        {
             assert!(sources.contains(part), "{part}");
         }
     }

@@ -54,6 +54,8 @@ pub enum CheckEvent {
     LacksSpace,
     /// It accepts writes again.
     HasSpace,
+    /// The free bytes of a server's limited volume have changed.
+    FreeSpace(u64),
     /// A leader starts a handover to this member, for a transfer or for a priority.
     ChoosesSuccessor(NodeId),
     /// A member stops serving clients.

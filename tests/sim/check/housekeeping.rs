@@ -7,6 +7,7 @@ use super::damage::Damages;
 use super::event::Chore;
 use super::roles::Role;
 use super::rules::Rules;
+use super::volumes::Volumes;
 use super::{Facts, ms};
 use crate::faults::damage::Damage;
 use crate::faults::{Fault, PlannedFault};
@@ -47,14 +48,19 @@ pub struct Chores {
     /// The servers that have logged that they repaired their files, in a run that damages only one file. These servers
     /// must not find damage at a later start.
     healed: NodeSet,
+    /// The running servers whose last snapshot has failed.
+    awaiting_retry: NodeSet,
+    /// The servers whose last process has ended before it repeated a failed snapshot.
+    stopped_before_retry: NodeSet,
 }
 
 impl Chores {
     /// Records whether a server's files need some work.
     pub fn set(&mut self, member: NodeId, chore: Chore, is_needed: bool, now: Micros, rules: &Rules) {
         // A server retries failed work only after the next snapshot, or after a pause that is longer than a run. Work
-        // therefore has no deadline on a disk that may be full or has failed.
-        let may_have_to_wait = rules.may_fill_disk || contains(rules.plan.failed_disks(now), member);
+        // therefore has no deadline on a disk that has failed, or if it needs a snapshot and the last one has failed.
+        let awaits_retry = needs_space(chore) && contains(self.awaiting_retry, member);
+        let may_have_to_wait = awaits_retry || contains(rules.plan.broken_disks(now), member);
         // If a damaged snapshot is set aside or deleted, its log stays until the next purge.
         let may_keep_log = chore == Chore::PurgeLog && rules.damages_files_of(member);
         if is_needed && !may_have_to_wait && !may_keep_log {
@@ -62,6 +68,13 @@ impl Chores {
         } else {
             self.due.remove(&(member, chore));
         }
+    }
+
+    /// Records that a server could not write a snapshot.
+    pub fn on_failed_snapshot(&mut self, member: NodeId) {
+        self.awaiting_retry |= only(member);
+        self.due
+            .retain(|&(server, chore), _| server != member || !needs_space(chore));
     }
 
     /// Records a server's new snapshot, or the growth of its log.
@@ -97,6 +110,9 @@ impl Chores {
     fn log_end_at_snapshot(&mut self, member: NodeId, disk: OnDisk) -> Zxid {
         let recorded = self.at_snapshot.entry(member).or_insert(disk);
         let is_truncated = disk.durable.last < recorded.durable.last;
+        if recorded.snapshot() < disk.snapshot() {
+            self.awaiting_retry &= !only(member);
+        }
         if recorded.snapshot() != disk.snapshot() || is_truncated {
             *recorded = disk;
         }
@@ -155,9 +171,56 @@ impl Chores {
         Ok(())
     }
 
+    /// Checks that a member which finds damage at its start had no time to repair it before.
+    ///
+    /// # Errors
+    /// If the member had served without faults for as long as a repair takes.
+    pub fn check_scrubbed(&self, member: NodeId, volumes: &Volumes, facts: Facts<'_>) -> Result<(), String> {
+        let Facts { rules, roles, .. } = facts;
+        let Some(pause) = rules.timing.scrub_pause else {
+            return Ok(());
+        };
+        if rules.is_scripted {
+            return Ok(());
+        }
+        let Some(stopped_at) = roles.last_stop_of(member) else {
+            return Ok(());
+        };
+        // After a failed snapshot, the next attempt comes later than the end of the run.
+        if contains(self.stopped_before_retry | rules.plan.broken_disks(stopped_at), member) {
+            return Ok(());
+        }
+        // The scrubber cannot tell that a snapshot is missing.
+        if rules.plan.has(may_delete_snapshot) {
+            return Ok(());
+        }
+
+        let from = stopped_at.saturating_sub(repair_time(pause));
+        if volumes.affects_until(stopped_at, member, rules) >= Some(from) {
+            return Ok(());
+        }
+        let is_recent_damage =
+            |planned: &PlannedFault| matches!(planned.fault, Fault::Damage { .. }) && planned.begin >= from;
+        let is_damaged_since = rules.plan.faults.iter().any(is_recent_damage);
+        let was_serving = matches!(roles.at(member, from), Role::Serving { .. });
+        // The fault that stopped the member does not excuse the missing repair, so the period ends just before that fault.
+        let before_stop = stopped_at - 1;
+        if was_serving && !is_damaged_since && rules.plan.is_undisturbed(rules.all_servers(), from, before_stop) {
+            return Err(format!(
+                "scrubbing: n{member} has not repaired its files from {} to {}",
+                ms(from),
+                ms(stopped_at)
+            ));
+        }
+        Ok(())
+    }
+
     /// Forgets the work of a server that has stopped.
     pub fn on_crash(&mut self, member: NodeId) {
         self.due.retain(|(server, _), _| *server != member);
+        self.stopped_before_retry &= !only(member);
+        self.stopped_before_retry |= self.awaiting_retry & only(member);
+        self.awaiting_retry &= !only(member);
     }
 
     /// Returns whether a scrubber has work outstanding.
@@ -171,16 +234,19 @@ impl Chores {
     ///
     /// # Errors
     /// If a server has exceeded the time for a chore.
-    pub fn check(&self, facts: Facts<'_>) -> Result<(), String> {
+    pub fn check(&self, volumes: &Volumes, facts: Facts<'_>) -> Result<(), String> {
         let Some(healthy_since) = facts.healthy_since() else {
             return Ok(());
         };
-        let failed_disks = facts.rules.plan.failed_disks(facts.now);
+        let Facts { now, rules, .. } = facts;
+        let broken_disks = rules.plan.broken_disks(now);
         for (&(member, chore), since) in &self.due {
-            if contains(failed_disks, member) {
+            if contains(broken_disks, member) {
                 continue;
             }
-            if facts.now > healthy_since.max(*since) + time_allowed(chore, facts.rules) {
+            let full_until = volumes.affects_until(now, member, rules).filter(|_| needs_space(chore));
+            let possible_since = healthy_since.max(*since).max(full_until.unwrap_or(0));
+            if now > possible_since + time_allowed(chore, rules) {
                 let check = match chore {
                     Chore::Report | Chore::Repair => "scrubbing",
                     Chore::Purge | Chore::PurgeLog | Chore::Snapshot | Chore::RecordEnd => "housekeeping",
@@ -264,45 +330,9 @@ pub fn check_reaped(facts: Facts<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that a member which finds damage at its start had no time to repair it before.
-///
-/// # Errors
-/// If the member had served without faults for as long as a repair takes.
-pub fn check_scrubbed(member: NodeId, facts: Facts<'_>) -> Result<(), String> {
-    let Facts { rules, roles, .. } = facts;
-    let Some(pause) = rules.timing.scrub_pause else {
-        return Ok(());
-    };
-    if rules.is_scripted || rules.may_fill_disk {
-        return Ok(());
-    }
-    let Some(stopped_at) = roles.last_stop_of(member) else {
-        return Ok(());
-    };
-    // After a failed snapshot, the next attempt comes later than the end of the run.
-    if contains(rules.plan.failed_disks(stopped_at), member) {
-        return Ok(());
-    }
-    // The scrubber cannot tell that a snapshot is missing.
-    if rules.plan.has(may_delete_snapshot) {
-        return Ok(());
-    }
-
-    let from = stopped_at.saturating_sub(repair_time(pause));
-    let is_recent_damage =
-        |planned: &PlannedFault| matches!(planned.fault, Fault::Damage { .. }) && planned.begin >= from;
-    let is_damaged_since = rules.plan.faults.iter().any(is_recent_damage);
-    let was_serving = matches!(roles.at(member, from), Role::Serving { .. });
-    // The fault that stopped the member does not excuse the missing repair, so the period ends just before that fault.
-    let before_stop = stopped_at - 1;
-    if was_serving && !is_damaged_since && rules.plan.is_undisturbed(rules.all_servers(), from, before_stop) {
-        return Err(format!(
-            "scrubbing: n{member} has not repaired its files from {} to {}",
-            ms(from),
-            ms(stopped_at)
-        ));
-    }
-    Ok(())
+/// Returns whether a chore writes a snapshot.
+fn needs_space(chore: Chore) -> bool {
+    matches!(chore, Chore::Snapshot | Chore::Repair)
 }
 
 /// Returns the time within which a healthy server must finish a chore.

@@ -7,21 +7,21 @@
 //! | commits a transaction | that transaction on disk, and keeps it there |
 //!
 //! A wiped or damaged disk still counts towards a quorum for the data that it had before, because a leader cannot know
-//! of that loss.
+//! of that loss. That ends when the member has fetched the data again.
 
 mod founding;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use super::damage::Condition;
 use super::event::{Adoption, Promise};
 use super::history::{History, MemberChange, epoch_of, start_of_epoch};
 use super::members::MemberList;
 use super::rules::Rules;
 use crate::files::{OnDisk, Stored};
 use crate::model::Zxid;
-use crate::network::{NodeId, NodeSet, contains, only, set_of};
-use crate::schedule::Micros;
+use crate::network::{NodeId, NodeSet, only, set_of};
 use founding::Founding;
 
 /// The disks of all members, and their promises.
@@ -47,10 +47,10 @@ pub struct Quorums {
 #[derive(Clone, Copy, Debug, Default)]
 struct MemberDisk {
     stored: Stored,
-    /// What the disk had before it was last wiped or damaged. This data still counts towards quorums.
+    /// What the disk had before it was last wiped or damaged.
     lost: Stored,
-    /// Whether its files may be damaged at any time.
-    may_be_damaged: bool,
+    /// Whether `lost` still counts towards quorums.
+    counts_loss: bool,
     /// Whether it has lost data, and no leader has given it a new state yet.
     has_lost_data: bool,
 }
@@ -82,15 +82,10 @@ struct Support {
 impl Quorums {
     /// Creates the state of members with empty disks.
     pub fn new(rules: &Rules) -> Quorums {
-        let damaged = rules.plan.damaged_disks(Micros::MAX);
-        let disk = |member| MemberDisk {
-            may_be_damaged: rules.is_scripted || contains(damaged, member),
-            ..MemberDisk::default()
-        };
         Quorums {
             initial_list: Rc::clone(&rules.members),
             may_initial_list_change: rules.is_dynamic,
-            members: (0..rules.servers).map(disk).collect(),
+            members: vec![MemberDisk::default(); rules.servers],
             promises: BTreeMap::new(),
             foreign: 0,
             founding: None,
@@ -103,11 +98,17 @@ impl Quorums {
         self.members[member].stored
     }
 
-    /// Records a change of a member's durable files.
+    /// Records a change of a member's durable files, which were in this `condition` before.
     ///
     /// # Errors
     /// If a committed transaction is no longer on a quorum.
-    pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, history: &History) -> Result<(), String> {
+    pub fn on_disk(
+        &mut self,
+        member: NodeId,
+        disk: OnDisk,
+        condition: Condition,
+        history: &History,
+    ) -> Result<(), String> {
         let member_disk = &mut self.members[member];
         let before = std::mem::replace(&mut member_disk.stored, disk.durable);
         let old = before.epochs;
@@ -116,12 +117,17 @@ impl Quorums {
         if has_new_state {
             member_disk.has_lost_data = false;
         }
+        if member_disk.has_replaced_loss() && self.founding.is_none() {
+            member_disk.counts_loss = false;
+        }
         if disk.durable.last >= before.last {
             return Ok(());
         }
 
-        if member_disk.may_be_damaged && before.last > member_disk.lost.last {
+        let loses_more = !member_disk.counts_loss || before.last > member_disk.lost.last;
+        if condition == Condition::Damaged && loses_more {
             member_disk.lost = before;
+            member_disk.counts_loss = true;
         }
         self.check_commit(history.last(), history)
             .map_err(|problem| format!("{problem}, since n{member} has dropped it"))
@@ -132,6 +138,7 @@ impl Quorums {
         let member_disk = &mut self.members[member];
         if member_disk.stored != Stored::default() {
             member_disk.lost = std::mem::take(&mut member_disk.stored);
+            member_disk.counts_loss = true;
             member_disk.has_lost_data = true;
         }
     }
@@ -355,8 +362,16 @@ impl Quorums {
 }
 
 impl MemberDisk {
-    /// Returns whether the current state or the lost one `matches`.
+    /// Returns whether the member has everything again that a leader may have counted. In the same epoch, that includes
+    /// the transactions that were not committed when it rejoined. A later epoch begins with all that matter.
+    fn has_replaced_loss(&self) -> bool {
+        let MemberDisk { stored, lost, .. } = self;
+        let has_caught_up = stored.epochs.current >= lost.epochs.current && stored.last >= lost.last;
+        has_caught_up || stored.epochs.current > lost.epochs.accepted
+    }
+
+    /// Returns whether the current state `matches`, or a lost one that still counts.
     fn any_state(&self, matches: impl Fn(Stored) -> bool) -> bool {
-        matches(self.stored) || matches(self.lost)
+        matches(self.stored) || (self.counts_loss && matches(self.lost))
     }
 }

@@ -1,7 +1,7 @@
 //! Checks that a running server keeps its newest snapshots, and the log that continues each of them. A restart falls
 //! back to these if a newer snapshot is damaged.
 //!
-//! A server may give up more if its disk is full, has failed or has damaged files, so such servers are not checked.
+//! A server may give up more while its volume is full, and if its disk has failed or has damaged files.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use super::Facts;
 use super::damage::Condition;
 use super::roles::Role;
+use super::volumes::Volumes;
 use crate::files::OnDisk;
 use crate::model::Zxid;
 use crate::network::{NodeId, contains};
@@ -37,13 +38,14 @@ impl Retention {
         member: NodeId,
         disk: OnDisk,
         condition: Condition,
+        volumes: &Volumes,
         facts: Facts<'_>,
     ) -> Result<(), String> {
         let Some(before) = self.disks.insert(member, disk) else {
             return Ok(());
         };
         let is_same_generation = disk.durable.epochs.generation == before.durable.epochs.generation;
-        if !is_same_generation || !must_retain(member, condition, facts) {
+        if !is_same_generation || !must_retain(member, condition, volumes, facts) {
             return Ok(());
         }
 
@@ -85,9 +87,9 @@ fn check_log(member: NodeId, before: OnDisk, disk: OnDisk) -> Result<(), String>
 }
 
 /// Returns whether `member` is running, and has no reason to remove more than usual.
-fn must_retain(member: NodeId, condition: Condition, facts: Facts<'_>) -> bool {
+fn must_retain(member: NodeId, condition: Condition, volumes: &Volumes, facts: Facts<'_>) -> bool {
     let Facts { now, rules, roles, .. } = facts;
-    let has_failed = contains(rules.plan.failed_disks(now), member);
-    let has_sound_disk = !rules.may_fill_disk && !has_failed && condition == Condition::Intact;
+    let has_failed = contains(rules.plan.broken_disks(now), member);
+    let has_sound_disk = !volumes.is_full(now, member, rules) && !has_failed && condition == Condition::Intact;
     has_sound_disk && !rules.is_scripted && roles.current(member) != Role::Down
 }

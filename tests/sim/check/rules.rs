@@ -30,8 +30,6 @@ pub struct Rules {
     pub is_seamless: bool,
     /// Whether the faults stay until the fault phase ends, and leave a quorum that must serve.
     pub has_lasting_faults: bool,
-    /// Whether a disk may be short of space, so that a server removes its files early or fails to write a snapshot.
-    pub may_fill_disk: bool,
     /// Whether the servers get more work than they can do in time.
     pub is_overloaded: bool,
     /// Whether snapshots and other sliced work take long.
@@ -46,6 +44,8 @@ pub struct Rules {
     pub timing: Timing,
     /// `snapCount`.
     pub snap_count: usize,
+    /// The size of a log segment.
+    pub segment_bytes: u64,
 }
 
 /// The settings that clients can observe.

@@ -119,9 +119,8 @@ fn commit() -> CheckEvent {
     }
 }
 
-/// Lets [`LEADER`] and [`FOLLOWER`] establish the first epoch, and then passes `events` to the checks. Returns the name
-/// of the first check that fails.
-fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Option<String> {
+/// Returns the checks after [`LEADER`] and [`FOLLOWER`] have established the first epoch.
+fn in_first_epoch() -> Checks {
     let mut checks = Checks::new(Rules {
         servers: 5,
         members: members(&[1, 2, 3]),
@@ -144,7 +143,12 @@ fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Optio
     for (node, event) in election {
         checks.on_event(START, node, event).unwrap();
     }
+    checks
+}
 
+/// Passes `events` to the checks [in the first epoch](in_first_epoch). Returns the name of the first check that fails.
+fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Option<String> {
+    let mut checks = in_first_epoch();
     for (node, event) in events {
         if let Err(failure) = checks.on_event(START, node, event) {
             let (check, _) = failure.split_once(':').unwrap();

@@ -251,7 +251,6 @@ fn rules(config: &WorldConfig<Setup>, profile: Profile) -> Rules {
         is_seamless: matches!(profile, Profile::Calm | Profile::Rolling),
         is_calm: profile == Profile::Calm && plan.faults.is_empty() && !setup.is_scripted,
         has_lasting_faults: profile == Profile::Lasting,
-        may_fill_disk: deployment.volume_bytes.is_some() || plan.has(|fault| matches!(fault, Fault::FullDisk { .. })),
         is_overloaded: setup.burst.is_some(),
         has_slow_work: setup.has_slow_work,
         plan: plan.clone(),
@@ -259,5 +258,6 @@ fn rules(config: &WorldConfig<Setup>, profile: Profile) -> Rules {
         service: deployment.service(),
         timing: deployment.timing(),
         snap_count: deployment.snap_count(),
+        segment_bytes: u64::from(deployment.segment_kib) << 10,
     }
 }

@@ -12,7 +12,7 @@
 //!   [`operator`] manages member lists. [`disaster`] loses most members, and [`remedy`] brings the ensemble back.
 //!   [`keeper`] adds ClickHouse Keeper's extensions. [`directed`] leads some seeds to rare branches.
 //! - Checking: [`monitor`] and [`quorum_tap`] produce reports, and [`convert`] translates the server's types for them.
-//!   [`durability`] checks a single process.
+//!   [`durability`] checks a single process, and [`volume`] reports its free space.
 //!   [`checker`] passes them to the checks. [`forger`] injects a bug that the checks must find.
 //!
 //! Invariant: nothing here reimplements a part of the server. Only the machine below it is simulated.
@@ -43,6 +43,7 @@ pub mod server;
 pub mod trial;
 pub mod users;
 pub mod visitor;
+pub mod volume;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -112,6 +113,8 @@ pub struct Setup {
     pub checks_ack_order: bool,
     /// The servers whose files are damaged during the run.
     pub damaged: NodeSet,
+    /// Whether a script removes the files of running servers, which write to them until they have restored them.
+    pub may_lose_files: bool,
     /// Whether a script has given a server a wrong tree.
     pub may_trees_differ: bool,
     /// The servers that may exit with an error, because disks fail or lose their data.
@@ -161,6 +164,7 @@ impl Setup {
             earlier_version_percent: 0,
             checks_ack_order: false,
             damaged: 0,
+            may_lose_files: false,
             may_trees_differ: false,
             may_fail: NodeSet::MAX,
             burst: None,

@@ -24,6 +24,7 @@ use super::monitor::ServerMonitor;
 use super::operator::Start;
 use super::program::{Program, Tap};
 use super::quorum_tap::{self, QuorumTap};
+use super::volume::VolumeTap;
 use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, ServerBug, Setup, log_capture, remedy};
 use crate::check::event::{CheckEvent, Chore};
 use crate::check::progress::silence_max;
@@ -69,11 +70,16 @@ struct ServerTap {
     earlier_version_percent: usize,
     checks_ack_order: bool,
     durability: Durability,
+    /// Whether the log may have lost its name, so that `files` does not find what is durable.
+    may_lose_files: bool,
+    volume: VolumeTap,
     files: FileReader,
     /// The state of the files at the last reading.
     on_disk: Option<OnDisk>,
     /// The value of `SimDisk::steps` when the files were last read.
     read_at_step: Option<u64>,
+    /// Whether a script controls the files.
+    is_scripted: bool,
     /// Whether the scrubber runs, and must repair the files.
     is_scrubbed: bool,
     /// When the files are next searched for damage, while they may have some.
@@ -239,14 +245,10 @@ async fn check_exit(serving: impl Future<Output = Result<(), String>>, node: Nod
         return STOPPED.to_owned();
     };
 
-    let is_handled = match &setup.operator {
-        Some(operator) => operator.borrow_mut().on_exit(node, &error),
-        None => false,
-    };
     // Like ZooKeeper, a member gives up if it cannot resolve its own name for `electionPortBindRetry` seconds.
     let lacks_address = error.contains("cannot resolve the host name");
     let needs_restart_to_heal = contains(setup.damaged, node) && error.contains("cannot reload the state from disk");
-    let is_expected = contains(setup.may_fail, node) || is_handled || lacks_address || needs_restart_to_heal;
+    let is_expected = contains(setup.may_fail, node) || lacks_address || needs_restart_to_heal;
     assert!(is_expected, "exits: a server with a healthy disk failed: {error}");
     error
 }
@@ -276,9 +278,12 @@ impl ServerTap {
             earlier_version_percent: setup.earlier_version_percent,
             checks_ack_order: setup.checks_ack_order,
             durability: Durability::default(),
+            may_lose_files: setup.may_lose_files,
+            volume: VolumeTap::default(),
             files: FileReader::new(data_dir),
             on_disk: None,
             read_at_step: None,
+            is_scripted: setup.is_scripted,
             is_scrubbed: setup.deployment.timing().scrub_pause.is_some() && !setup.is_scripted,
             inspect_at: Some(0),
             count_at: 0,
@@ -358,6 +363,9 @@ impl ServerTap {
             return;
         }
         self.count_at = now + INSPECTION_INTERVAL;
+        if !self.is_scripted {
+            self.volume.delete_set_aside(context);
+        }
 
         let superfluous = self.files.first_superfluous(context.disk().mem(), self.generation());
         // With frequent snapshots, every count may find a file that is about to be removed. A purge is therefore due
@@ -385,7 +393,8 @@ impl Tap for ServerTap {
     fn after_threads(&mut self, context: &mut Context<'_, Process>) {
         context.disk().check_published();
         self.read_files(context);
-        if self.monitor.follows() {
+        self.volume.report_free_space(context);
+        if self.monitor.follows() && !self.may_lose_files {
             self.durability.check_applied(self.monitor.announced());
         }
         self.has_unusual_files = context.disk().take_has_failed();
@@ -405,7 +414,9 @@ impl Tap for ServerTap {
     }
 
     fn on_send(&mut self, stream: StreamId, mut bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
-        self.durability.on_send(stream, &bytes);
+        if !self.may_lose_files {
+            self.durability.on_send(stream, &bytes);
+        }
         if let Some(vote) = self.election.on_send(stream, &bytes) {
             context.report(Report::Check(vote));
         }

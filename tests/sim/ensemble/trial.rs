@@ -430,8 +430,7 @@ impl EnsembleTrial {
 
         features::draw(random, self.profile, params);
         let setup = &mut params.setup;
-        let damage_style = DamageStyle::of(self.profile, seed);
-        if let Some(style) = damage_style {
+        if let Some(style) = DamageStyle::of(self.profile, seed) {
             style.prepare(random, setup);
         }
 
@@ -441,11 +440,9 @@ impl EnsembleTrial {
             setup.workload.eager_percent = 40;
         }
 
-        // A member that heals sets its whole state aside. No operator removes it in a run, so it would fill a small
-        // volume. With the other styles of damage, a server sets at most one snapshot aside.
-        let may_heal = damage_style == Some(DamageStyle::Mixed) || setup.divergence_percent > 0;
-        let sets_state_aside = may_heal || setup.operator.is_some();
-        let may_limit_volume = !sets_state_aside && self.profile != Profile::Lasting;
+        // In `members`, a replaced server's old directory stays on its volume. In `rolling` and `lasting`, the members
+        // without a fault must never refuse a write.
+        let may_limit_volume = !matches!(self.profile, Profile::Members | Profile::Rolling | Profile::Lasting);
         if random.chance(SMALL_VOLUME_PERCENT) && may_limit_volume {
             features::limit_volume(random, &mut setup.deployment);
         }

@@ -53,6 +53,13 @@ impl FaultPlan {
             .fold(0, |nodes, planned| nodes | planned.fault.failing_disks())
     }
 
+    /// Returns the servers whose disks may have failed by `now`, for another reason than a lack of space.
+    pub fn broken_disks(&self, now: Micros) -> NodeSet {
+        let faults = self.begun_by(now).map(|planned| &planned.fault);
+        let failures = faults.filter(|fault| !matches!(fault, Fault::FullDisk { .. }));
+        failures.fold(0, |nodes, fault| nodes | fault.failing_disks())
+    }
+
     /// Returns whether any fault is of the kind that `matches` selects.
     pub fn has(&self, matches: impl Fn(&Fault) -> bool) -> bool {
         self.faults.iter().any(|planned| matches(&planned.fault))

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::*;
+use crate::check::event::Chore;
 use crate::check::exits::EXIT_TIME;
 use crate::check::progress::STEADY;
 use crate::faults::Crash;
@@ -27,21 +28,48 @@ fn checks_with(faults: Vec<PlannedFault>) -> Checks {
 }
 
 fn pass(checks: &mut Checks, events: impl IntoIterator<Item = CheckEvent>) -> Result<(), String> {
+    pass_from(FOLLOWER, START, checks, events)
+}
+
+fn pass_from(
+    server: NodeId,
+    now: Micros,
+    checks: &mut Checks,
+    events: impl IntoIterator<Item = CheckEvent>,
+) -> Result<(), String> {
     for event in events {
-        checks.on_event(START, FOLLOWER, event)?;
+        checks.on_event(now, server, event)?;
     }
     Ok(())
 }
 
 /// Returns the checks of a run that has damaged this file of [`FOLLOWER`].
 fn with_damaged(path: &str) -> Checks {
+    let mut checks = checks_with(Vec::new());
+    damage(&mut checks, path);
+    checks
+}
+
+/// Damages this file of [`FOLLOWER`].
+fn damage(checks: &mut Checks, path: &str) {
     let fault = Fault::Damage {
         node: FOLLOWER,
         damage: Damage::WrongEarlierByte { byte_choice: 0 },
     };
-    let mut checks = checks_with(vec![PlannedFault::new(START, START + 1, fault)]);
+    checks.rules.plan.add(START, START + 1, fault);
     checks.on_damaged(FOLLOWER, &[PathBuf::from(path)]);
-    checks
+}
+
+/// Returns the checks of a run in which the volume of [`FOLLOWER`] is full for a second, by its own files or by a fault.
+fn after_full_volume() -> [Checks; 2] {
+    let mut by_files = checks_with(Vec::new());
+    pass(&mut by_files, [CheckEvent::FreeSpace(0)]).unwrap();
+    by_files
+        .on_event(SECOND, FOLLOWER, CheckEvent::FreeSpace(1 << 20))
+        .unwrap();
+
+    let fault = PlannedFault::new(START, SECOND, Fault::FullDisk { node: FOLLOWER });
+    [by_files, checks_with(vec![fault])]
 }
 
 fn in_generation(generation: u64, snapshots: [Zxid; 3]) -> CheckEvent {
@@ -117,6 +145,74 @@ fn a_member_with_a_new_state_retains_its_snapshots() {
 }
 
 #[test]
+fn a_loss_counts_towards_a_quorum_only_until_the_member_has_healed() {
+    let healed_with = |last| {
+        let CheckEvent::OnDisk(mut disk) = logged_on_disk(last) else {
+            unreachable!("it reports a disk");
+        };
+        disk.durable.epochs.generation = 1;
+        CheckEvent::OnDisk(disk)
+    };
+    let checks = &mut in_first_epoch();
+    for (node, event) in commit_on(&[LEADER, FOLLOWER], Change::Nothing) {
+        checks.on_event(START, node, event).unwrap();
+    }
+
+    damage(checks, SEGMENT);
+    assert_eq!(pass(checks, [logged_on_disk(EMPTY), healed_with(FIRST_ZXID)]), Ok(()));
+    assert!(pass(checks, [healed_with(EMPTY)]).unwrap_err().starts_with("quorum"));
+}
+
+#[test]
+fn a_full_volume_explains_errors_and_removals_only_on_that_server_and_at_that_time() {
+    let failed_snapshot = || vec![CheckEvent::LoggedError("cannot write a snapshot".to_owned())];
+    let purge = || {
+        vec![
+            CheckEvent::Idle,
+            in_generation(0, [30, 20, 10]),
+            in_generation(0, [30, 0, 0]),
+        ]
+    };
+    let cases = [
+        (FOLLOWER, SECOND, true),
+        (LEADER, SECOND, false),
+        (FOLLOWER, 3 * SECOND, false),
+    ];
+    for (server, now, is_explained) in cases {
+        for events in [failed_snapshot(), purge()] {
+            for mut checks in after_full_volume() {
+                let result = pass_from(server, now, &mut checks, events.clone());
+                assert_eq!(result.is_ok(), is_explained, "n{server} at {now}: {result:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_full_volume_postpones_only_the_work_that_needs_space() {
+    let check_at = |now, chore, free_bytes| {
+        let mut checks = serving_with(Vec::new());
+        let need = CheckEvent::Needs { chore, is_needed: true };
+        pass(&mut checks, [CheckEvent::FreeSpace(0), need]).unwrap();
+        checks.on_event(SECOND, FOLLOWER, CheckEvent::FreeSpace(free_bytes))?;
+        checks.on_event(now, LEADER, CheckEvent::Dialed)
+    };
+
+    assert!(
+        check_at(2 * SECOND, Chore::Purge, 0)
+            .unwrap_err()
+            .starts_with("housekeeping")
+    );
+    assert_eq!(check_at(10 * SECOND, Chore::Repair, 0), Ok(()));
+    assert_eq!(check_at(5 * SECOND, Chore::Repair, 1 << 20), Ok(()));
+    assert!(
+        check_at(10 * SECOND, Chore::Repair, 1 << 20)
+            .unwrap_err()
+            .starts_with("scrubbing")
+    );
+}
+
+#[test]
 fn a_server_exits_after_a_failed_sync_as_soon_as_it_can_run() {
     let after_failed_sync = |faults| {
         let mut checks = checks_with(faults);
@@ -173,4 +269,53 @@ fn no_leader_is_excused_only_if_a_winner_needs_the_member_that_cannot_follow() {
     for wins in [[(START, one), (SECOND, hub)], [(BEGUN_BY, hung), (STEADY.start, hub)]] {
         assert!(without_leader_after(&wins).unwrap_err().starts_with("progress"));
     }
+}
+
+/// Returns the checks of five voters that have these faults, and serve under [`LEADER`] from the start.
+fn serving_with(faults: Vec<PlannedFault>) -> Checks {
+    let mut checks = checks_with(faults);
+    for member in 0..checks.rules.servers {
+        let leads = member == LEADER;
+        checks
+            .roles
+            .set(START, member, Role::Serving { epoch: 1, leads })
+            .unwrap();
+    }
+    checks
+}
+
+#[test]
+fn a_leader_without_space_may_stay_only_if_the_members_with_space_are_no_quorum() {
+    let check_at = |now, full: &[NodeId]| {
+        let mut checks = serving_with(Vec::new());
+        for &member in full {
+            checks.on_event(SECOND, member, CheckEvent::LacksSpace)?;
+        }
+        checks.on_event(now, LEADER, CheckEvent::Dialed)
+    };
+
+    assert_eq!(check_at(2 * SECOND, &[LEADER]), Ok(()));
+    assert!(
+        check_at(4 * SECOND, &[LEADER, FOLLOWER])
+            .unwrap_err()
+            .starts_with("succession")
+    );
+    assert_eq!(check_at(4 * SECOND, &[LEADER, FOLLOWER, CANDIDATE]), Ok(()));
+}
+
+#[test]
+fn a_successor_must_be_reachable_unless_the_link_has_only_just_failed() {
+    let now = 5 * SECOND;
+    let hand_over = |cut_at, successor| {
+        let cut = Fault::Partition {
+            one: only(FOLLOWER),
+            other: only(CANDIDATE),
+        };
+        let mut checks = serving_with(vec![PlannedFault::new(cut_at, 2 * now, cut)]);
+        checks.on_event(now, LEADER, CheckEvent::ChoosesSuccessor(successor))
+    };
+
+    assert!(hand_over(now - SECOND, FOLLOWER).unwrap_err().starts_with("succession"));
+    assert_eq!(hand_over(now - SECOND, OUTSIDER), Ok(()));
+    assert_eq!(hand_over(now - SECOND / 2, FOLLOWER), Ok(()));
 }
