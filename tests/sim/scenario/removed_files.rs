@@ -35,7 +35,9 @@ fn fill(session: &mut Session, prefix: &str) {
 }
 
 fn start_filled(seed: Seed, voters: usize, lines: &[&str]) -> (SimEnsemble, Session) {
-    let ensemble = SimEnsemble::start(seed.with_log(), voters, Settings::with(lines));
+    let mut ensemble = SimEnsemble::prepare(seed.with_log(), voters, Settings::with(lines));
+    ensemble.change_setup(|setup| setup.may_lose_files = true);
+    ensemble.restart(&ensemble.all());
     let mut session = ensemble.session(0);
     fill(&mut session, "/before");
     ensemble.run_for(SECOND);
@@ -126,7 +128,12 @@ fn members_that_all_lose_their_directories_keep_their_writes_and_their_promises(
             for node in ensemble.all() {
                 remove_version_2(&ensemble, node);
             }
-            // A write before the restoration would fail the checks of durability, which find files by name.
+            session.create("/unnoticed", b"", PERSISTENT).expect("it serves");
+            let is_unnoticed = |node| !ensemble.has_logged(node, LOSS_FOUND);
+            assert!(
+                ensemble.all().into_iter().any(is_unnoticed),
+                "the write must precede a restoration"
+            );
             ensemble.run_for(SECOND);
             fill(&mut session, "/after");
 
@@ -143,6 +150,9 @@ fn members_that_all_lose_their_directories_keep_their_writes_and_their_promises(
             assert!(read_epochs(&ensemble) != old_epochs);
 
             assert_survives_kill(&mut ensemble, &["/before", "/after"]);
+            for node in ensemble.all() {
+                assert!(ensemble.session(node).exists("/unnoticed", NO_WATCH).is_ok());
+            }
         });
     }
 }
@@ -177,13 +187,25 @@ fn a_member_restores_the_generation_that_it_has_adopted_without_a_leader() {
 
 #[test]
 fn nothing_is_acknowledged_until_the_files_are_restored() {
+    assert_waits_for_restoration(&[Call::Open]);
+}
+
+/// Regression: the search for lost files failed without a message, and the server kept acknowledging writes.
+#[test]
+fn removed_files_are_noticed_without_a_free_descriptor() {
+    assert_waits_for_restoration(&[Call::Open, Call::List]);
+}
+
+/// Removes the log of a server whose `failing` calls fail, and asserts that a write waits until they succeed again.
+fn assert_waits_for_restoration(failing: &[Call]) {
     for_seeds(SEEDS, |seed| {
         let (mut server, mut session) = start_filled(seed, 1, &[FEW_SNAPSHOTS]);
         remove(&server, 0, &server.files(0, "segment."));
         server.disk(0, |disk| {
             let successes_before = 0;
-            let error = ErrorKind::PermissionDenied;
-            disk.fail(Call::Open, successes_before, usize::MAX, error);
+            for &call in failing {
+                disk.fail(call, successes_before, usize::MAX, ErrorKind::PermissionDenied);
+            }
         });
         server.run_for(SECOND);
         server.assert_logged(0, "cannot restore the files");
