@@ -178,10 +178,10 @@ pub async fn save<H: Host>(
 ) -> io::Result<PathBuf> {
     check_loadable(&list, voters_min(membership)).map_err(io::Error::other)?;
     let text = list.to_text();
-    let files = [RecordFile::latest_for(list.version())];
-    if let Err(error) = record(&H::disk(), &DataPaths::new(config), &files, list, None).await {
-        tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
-    }
+    let disk = H::disk();
+    let paths = DataPaths::new(config);
+    // The list that the configuration still has keeps its record until the rewrite has succeeded.
+    record_saved(&disk, &paths, &[RecordFile::latest_for(list.version())], &list).await;
 
     let client = if lists_client_port {
         ClientPort::Listed
@@ -191,10 +191,23 @@ pub async fn save<H: Host>(
     };
     let file = file.to_owned();
     let rewrite = move || H::rewrite_config(&file, &text, client);
-    ThreadPool::serial("members")
-        .run(rewrite)
-        .await
-        .map_err(io::Error::other)?
+    let rewritten = ThreadPool::serial("members").run(rewrite).await;
+    let list_path = rewritten.map_err(io::Error::other)??;
+
+    record_saved(&disk, &paths, RecordFile::all_for(list.version()), &list).await;
+    Ok(list_path)
+}
+
+/// Records a list that a running member saves. A failure is only logged.
+async fn record_saved(disk: &impl Disk, paths: &DataPaths, files: &[RecordFile], list: &EnsembleConfig) {
+    if let Err(error) = record(disk, paths, files, list.clone(), None).await {
+        tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
+    }
+}
+
+/// Returns whether the data has a record of the configured list, as it was before any edit.
+pub(crate) fn is_recorded(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> bool {
+    Record::read(disk, membership, paths).is_some()
 }
 
 /// Returns whether the configured list is an edit that replaces the list with `data_version` in the data.
@@ -272,6 +285,7 @@ mod tests {
     use storage::OsDisk;
 
     use super::*;
+    use crate::recovery::copy::members_to_dial;
 
     const ONE_MEMBER: &str = "server.1=a:1:2;3";
     const TWO_MEMBERS: &str = "server.1=a:1:2;3\nserver.2=b:1:2;3";
@@ -346,6 +360,24 @@ mod tests {
             assert!(starts_with_list(&dir, ONE_MEMBER, version), "an edit");
             assert!(starts_with_list(&dir, ONE_MEMBER, version), "the start after an edit");
         }
+    }
+
+    /// Regression: a volume snapshot started with the first configuration, and then served as its original.
+    #[test]
+    fn a_stale_configuration_starts_only_on_the_host_that_the_data_lists() {
+        let dir = tempfile::tempdir().unwrap();
+        let (config, paths) = configure(&dir, TWO_MEMBERS, UNVERSIONED);
+        let starts_on = |host: &str| {
+            let mut tree = empty_tree();
+            let text = format!("server.1={host}:4:5;3\nserver.2=y:4:5;3\nversion={TREE_VERSION:x}");
+            tree.set_config(&text, Zxid::from_u64(TREE_VERSION), 0);
+            members_to_dial(&OsDisk::new(), &config, &tree).is_none()
+        };
+        assert!(!starts_on("a"), "the data has never run with this configuration");
+
+        apply(&config, &paths, &mut empty_tree(), &mut None);
+        assert!(starts_on("a"));
+        assert!(!starts_on("x"));
     }
 
     /// Records a later list, as `save` does before it fails to rewrite the configuration.

@@ -16,8 +16,9 @@ pub(super) enum RecordFile {
     Unversioned,
     /// Has the last list with a version that the member has saved or started with.
     Saved,
-    /// Has the last list with a version that the member has started with. The configuration still has that list if a
-    /// later one could not be saved there. Releases up to 0.3.0 do not update this file.
+    /// Has the last list with a version that the member has started with, or will start with because it has rewritten
+    /// its configuration. The configuration still has that list if a later one could not be saved there. Releases up to
+    /// 0.3.0 do not update this file.
     Started,
 }
 

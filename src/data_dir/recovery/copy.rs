@@ -137,7 +137,6 @@ pub fn other_members(config: &Config, tree: &Tree) -> Option<String> {
 
 /// Returns `stored` as one line, if it has members and none of their addresses is configured.
 fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<String> {
-    let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
     // Every member may list itself as 0.0.0.0, so ignore wildcards as long as there are other addresses to compare.
     let has_names = membership.members.iter().any(|member| !is_wildcard(&member.host));
     let configured: Vec<_> = membership
@@ -162,17 +161,26 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
 /// Detects data from another ensemble: a member list that this member would adopt and connect to, although none of its
 /// addresses is configured.
 ///
-/// Two such lists are not reported:
+/// Three such lists are not reported:
 ///
 /// - A list without this member. A reconfiguration that replaced all members looks like that, and must take effect.
 /// - A list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
+/// - A list that has this member on its configured host, if the data has run with this configuration and is no copy.
+///   The configuration is then only stale. With another host, the data may be a volume snapshot of the member there.
 ///
 /// The error message suggests that the operator write the returned list into the configuration, and a configured list
 /// is treated as committed. The list in the tree may only have been proposed, so it is never returned. If a committed
 /// list is stored, this function compares and returns that one instead.
 pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<OtherMembers> {
     let membership = config.membership.as_ref()?;
-    let committed = peek_members(disk, &DataPaths::new(config));
+    let paths = DataPaths::new(config);
+    let committed = peek_members(disk, &paths);
+    let stored = committed.clone().or_else(|| config_in_tree(tree));
+    let has_kept_host = stored.is_some_and(|list| has_configured_host(membership, &list));
+    if has_kept_host && member_list::is_recorded(disk, membership, &paths) && !is_copied(disk, &paths) {
+        return None;
+    }
+
     if let Some(version) = version_in_tree_to_dial(disk, config, tree) {
         return match committed {
             Some(committed) => text_if_disjoint(membership, &committed).map(OtherMembers::Committed),
@@ -188,6 +196,20 @@ pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option
     } else {
         None
     }
+}
+
+/// Returns whether `list` has this member on the host that its configuration names. A wildcard names no host.
+fn has_configured_host(membership: &Membership, list: &EnsembleConfig) -> bool {
+    let host = &membership.me().host;
+    let Some(listed) = list.member(membership.my_id) else {
+        return false;
+    };
+    let mut addresses = listed.addresses.iter();
+    !is_wildcard(host) && addresses.all(|address| address.host.eq_ignore_ascii_case(host))
+}
+
+fn is_wildcard(host: &str) -> bool {
+    host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
 }
 
 /// Applies the rules of [`members_to_dial`] to the list in `tree`, and returns its version.

@@ -8,6 +8,7 @@ use support::wire::{Writer, code, opcode};
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, NO_WATCH};
 use super::{SEEDS, Seed, for_seeds};
+use sim::disk::{Calls, FileKind};
 use sim::ensemble::{PORT_SHIFT, QUORUM_PORT, line, shifted_line};
 use sim::faults::Fault;
 use sim::faults::damage::Damage;
@@ -40,14 +41,17 @@ fn reconfig(joining: Option<&str>, leaving: Option<&str>) -> Vec<u8> {
         .done()
 }
 
-/// Returns the number of members in the list that a server gives to its clients.
-fn served_members(ensemble: &SimEnsemble, node: NodeId) -> usize {
+/// Returns the list that a server gives to its clients.
+fn served_list(ensemble: &SimEnsemble, node: NodeId) -> String {
     let mut session = ensemble.session(node);
     let (data, _) = session
         .get("/zookeeper/config", NO_WATCH)
         .expect("it is world-readable");
-    let text = String::from_utf8(data.expect("it has data")).expect("it is text");
-    text.matches("server.").count()
+    String::from_utf8(data.expect("it has data")).expect("it is text")
+}
+
+fn served_members(ensemble: &SimEnsemble, node: NodeId) -> usize {
+    served_list(ensemble, node).matches("server.").count()
 }
 
 fn role_changes(ensemble: &SimEnsemble) -> usize {
@@ -211,6 +215,32 @@ fn a_proposal_to_move_all_members_does_not_prevent_a_start() {
     });
 }
 
+/// Regression: the members took their own data for that of another ensemble and exited, because their first zoo.cfg
+/// had none of its addresses.
+#[test]
+fn members_that_have_all_moved_start_with_stale_files() {
+    const MEMBERS: [NodeId; 3] = [0, 1, 2];
+    for_seeds(2, |seed| {
+        let settings = Settings {
+            joiners: 1,
+            ..Settings::with(&DYNAMIC)
+        };
+        let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
+        ensemble.restart(&MEMBERS);
+        for node in MEMBERS {
+            let moved = add_members(&[shifted_line(node, "participant", PORT_SHIFT)]);
+            let leader = ensemble.wait_for_agreement();
+            ensemble.session(leader).send(opcode::RECONFIG, &moved);
+            ensemble.run_for(2 * SECOND);
+        }
+
+        ensemble.kill(&MEMBERS);
+        ensemble.restart(&MEMBERS);
+        let new_port = format!(":{}:", QUORUM_PORT + PORT_SHIFT);
+        assert_eq!(served_list(&ensemble, 0).matches(&new_port).count(), MEMBERS.len());
+    });
+}
+
 /// Regression: an operator's edit replaced the member list that had removed this member. The member then adopted an
 /// older list from another member, which had missed the removal, and the two elected a second leader.
 #[test]
@@ -340,6 +370,25 @@ fn a_list_that_a_later_epoch_follows_is_committed() {
             ensemble.disk(node, |disk| disk.remove_unrecorded(&stored[0]));
         }
         ensemble.restart(&[2, 3, 4]);
+    });
+}
+
+#[test]
+fn a_member_exits_if_the_sync_of_its_stored_list_fails() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&DYNAMIC));
+        let [leader, follower, _] = ensemble.roles();
+        let mut operator = ensemble.session(leader);
+        // The follower records the end of its log meanwhile, so that its next such sync is that of the list.
+        ensemble.run_for(5 * SECOND);
+
+        ensemble.inject(Fault::FailingCall {
+            node: follower,
+            calls: Calls::Syncs(FileKind::Other),
+        });
+        operator.send(opcode::RECONFIG, &add_members(&[line(leader, "participant")]));
+        let exit = ensemble.wait_for_exit(follower);
+        assert!(exit.contains(STORED_LIST_FILE), "{exit}");
     });
 }
 

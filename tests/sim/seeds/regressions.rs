@@ -309,3 +309,9 @@ fn a_member_may_vote_with_a_list_that_was_replaced_while_its_snapshot_arrived() 
 fn a_member_that_has_left_for_shutdown_follows_no_leader() {
     assert_passes(&ProxyTrial::new(Profile::Chaos, None), [92_209]);
 }
+
+#[test]
+fn a_member_that_has_moved_starts_with_its_first_configuration() {
+    assert_passes(&ensemble(Profile::Members), [9_308_355]);
+    assert_passes(&ProxyTrial::new(Profile::Members, None), [9_304_381]);
+}

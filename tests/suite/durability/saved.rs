@@ -37,17 +37,24 @@ fn version_dir(version: &str) -> PathBuf {
         .join(version)
 }
 
-fn versions() -> Vec<String> {
+/// Returns the versions that have an archive with this name.
+///
+/// # Panics
+/// If there are none.
+pub fn versions_with(name: &str) -> Vec<String> {
     let saved = fs::read_dir(version_dir(""))
         .expect("there are saved directories")
         .flatten();
-    saved
+    let versions: Vec<_> = saved
+        .filter(|entry| entry.path().join(format!("{name}.tar.gz")).exists())
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
-        .collect()
+        .collect();
+    assert!(!versions.is_empty(), "no version has saved {name}");
+    versions
 }
 
 /// Returns the binary and name of the version to create archives for, if one is requested.
-fn version_to_save() -> Option<(Kind, String)> {
+pub fn version_to_save() -> Option<(Kind, String)> {
     let kind = Kind::Ringkeeper(PathBuf::from(env::var_os("RINGKEEPER_SAVE")?));
     let version = env::var("RINGKEEPER_SAVE_AS").expect("RINGKEEPER_SAVE_AS names the version");
     Some((kind, version))
@@ -72,7 +79,8 @@ fn tar(arguments: &[&str], directory: &Path, archive: &Path) {
     assert!(status.success(), "{command:?}: {status}");
 }
 
-fn pack(server: &Server, version: &str, name: &str) {
+/// Saves the data directory of a stopped server as the archive `name` of `version`.
+pub fn pack(server: &Server, version: &str, name: &str) {
     fs::create_dir_all(version_dir(version)).expect("the checkout is writable");
     tar(
         &["--create", "--gzip", "--sparse", "--file"],
@@ -81,7 +89,8 @@ fn pack(server: &Server, version: &str, name: &str) {
     );
 }
 
-fn unpack(server: &Server, version: &str, name: &str) {
+/// Extracts the archive `name` of `version` into a server's data directory.
+pub fn unpack(server: &Server, version: &str, name: &str) {
     fs::create_dir_all(server.data_dir()).expect("the server's directory is ours");
     tar(
         &["--extract", "--gzip", "--file"],
@@ -256,7 +265,7 @@ fn a_released_servers_directory_opens_without_loss() {
     if let Some((kind, version)) = version_to_save() {
         save_standalone(&kind, &version);
     }
-    for version in versions() {
+    for version in versions_with("one") {
         let mut server = Server::prepare(&under_test(), settings());
         unpack(&server, &version, "one");
         server.restart();
@@ -279,7 +288,7 @@ fn a_released_ensembles_directories_open_without_loss() {
     if let Some((kind, version)) = version_to_save() {
         save_ensemble(&kind, &version);
     }
-    for version in versions() {
+    for version in versions_with("three-1") {
         let mut ensemble = Ensemble::prepare(&vec![under_test(); MEMBERS], ensemble_settings());
         for index in 0..MEMBERS {
             unpack(ensemble.member(index), &version, &format!("three-{}", index + 1));

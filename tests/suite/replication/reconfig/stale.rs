@@ -8,12 +8,14 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use support::ensemble::Ensemble;
+use support::ensemble::{Ensemble, Settings};
+use support::server::Kind;
 use support::wire::create_mode::PERSISTENT;
 use support::wire::{ANY_VERSION, opcode};
 
 use super::{add_request, reconfigurable, remove_request, served_list};
 use crate::command_line::commands::ringkeeper;
+use crate::durability::saved;
 use crate::under_test;
 
 /// How long members without a quorum are watched. With the fault, they elected a leader within half a second.
@@ -45,6 +47,12 @@ fn count_in(path: PathBuf, text: &str) -> usize {
         .count()
 }
 
+/// Makes a member fail to rewrite its zoo.cfg, by a directory with the name of the temporary file. Permissions would
+/// not stop root.
+fn prevent_rewrite(ensemble: &Ensemble, index: usize) {
+    fs::create_dir(ensemble.member(index).config_path().with_extension("cfg.tmp")).expect("it is ours");
+}
+
 /// Returns the path of a member's only log segment.
 fn segment(ensemble: &Ensemble, index: usize) -> PathBuf {
     let paths = ["history-1", "log"].map(|dir| storage_dir(ensemble, index).join(dir).join("segment.0000000000000001"));
@@ -67,8 +75,7 @@ fn start_grown(stale: StaleConfig) -> Ensemble {
             ensemble.change_settings(index, |settings| settings.without(&format!("server.{}", other + 1)));
         }
         if stale == StaleConfig::ReadOnly {
-            // A directory with the name of the temporary file prevents a rewrite. Permissions would not stop root.
-            fs::create_dir(ensemble.member(index).config_path().with_extension("cfg.tmp")).expect("it is ours");
+            prevent_rewrite(&ensemble, index);
         }
     }
 
@@ -330,9 +337,7 @@ fn an_edit_applies_after_a_reconfig_that_could_not_rewrite_the_configuration() {
     let settings = reconfigurable().line("standaloneEnabled", false);
     let mut ensemble = Ensemble::start(&vec![under_test(); 3], settings);
     let list_file = wait_for_list_file(&ensemble, 0);
-    ensemble.kill(0);
-    fs::create_dir(ensemble.member(0).config_path().with_extension("cfg.tmp")).expect("it is ours");
-    ensemble.restart(0);
+    prevent_rewrite(&ensemble, 0);
 
     let mut session = ensemble.session(ensemble.wait_for_agreement());
     let observer = "server.4=127.0.0.1:1:2:observer;127.0.0.1:3";
@@ -349,6 +354,64 @@ fn an_edit_applies_after_a_reconfig_that_could_not_rewrite_the_configuration() {
     fs::write(list_file, ensemble.line(0)).expect("it is ours");
     ensemble.restart(0);
     assert_eq!(served_list(&ensemble, 0).len(), 1);
+}
+
+/// The name of a saved directory whose member could not rewrite its configuration after a reconfig. Only its
+/// `member-list.started` has the list of that configuration.
+const UNSAVED_LIST: &str = "unsaved-list";
+/// The name of the file with that list.
+const FIRST_LIST_FILE: &str = "zoo.cfg.dynamic.100000000";
+
+fn single_voter() -> Settings {
+    reconfigurable()
+        .line("standaloneEnabled", false)
+        .property("jute.maxbuffer", 8192)
+        .line("ringkeeper.log.segmentSizeKb", 1152)
+}
+
+/// Creates the archive [`UNSAVED_LIST`] with the binary `kind`.
+fn save_unsaved_list(kind: Kind, version: &str) {
+    let mut ensemble = Ensemble::start(&[kind], single_voter());
+    assert!(wait_for_list_file(&ensemble, 0).ends_with(FIRST_LIST_FILE));
+    ensemble.kill(0);
+    prevent_rewrite(&ensemble, 0);
+    ensemble.restart(0);
+
+    let mut session = ensemble.session(0);
+    session.create("/kept", b"", PERSISTENT).expect("it serves");
+    let change = add_request(&ensemble.line(0));
+    session.call(opcode::RECONFIG, &change).expect("it is a quorum");
+    ensemble.wait_for("the new list", |ensemble| {
+        let has_first_list = |name| count_in(storage_dir(ensemble, 0).join(name), "version=100000000") > 0;
+        (!has_first_list("member-list.saved") && !has_first_list("committed-members")).then_some(())
+    });
+    ensemble.kill(0);
+    saved::pack(ensemble.member(0), version, UNSAVED_LIST);
+}
+
+#[test]
+fn a_saved_directory_shows_that_its_configuration_was_edited() {
+    if let Some((kind, version)) = saved::version_to_save() {
+        save_unsaved_list(kind, &version);
+    }
+    for version in saved::versions_with(UNSAVED_LIST) {
+        let mut ensemble = Ensemble::prepare(&[under_test()], single_voter());
+        saved::unpack(ensemble.member(0), &version, UNSAVED_LIST);
+        // The stamp would reveal the unpacked data as a copy, which needs `detach`.
+        fs::remove_file(storage_dir(&ensemble, 0).join("stamp")).expect("it was saved");
+
+        // This run has other ports than the saved one.
+        let list_file = ensemble.member(0).config_path().with_file_name(FIRST_LIST_FILE);
+        fs::write(&list_file, ensemble.line(0)).expect("it is ours");
+        ensemble.change_settings(0, |settings| {
+            let settings = settings.without("server.1");
+            settings.line("dynamicConfigFile", list_file.display())
+        });
+        ensemble.restart(0);
+
+        assert!(ensemble.member(0).log().contains("member list was edited"));
+        ensemble.session(0).exists("/kept", false).expect("it was saved");
+    }
 }
 
 /// Regression: the error suggested the last list in the log, which may only have been proposed.
