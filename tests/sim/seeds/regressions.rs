@@ -315,3 +315,8 @@ fn a_member_that_has_moved_starts_with_its_first_configuration() {
     assert_passes(&ensemble(Profile::Members), [9_308_355]);
     assert_passes(&ProxyTrial::new(Profile::Members, None), [9_304_381]);
 }
+
+#[test]
+fn a_winner_that_does_not_notice_its_win_is_not_elected_forever() {
+    assert_passes(&ProxyTrial::new(Profile::Lasting, None), [9_310_466]);
+}
