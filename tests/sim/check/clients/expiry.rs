@@ -5,6 +5,9 @@
 //! session its full timeout when it begins to serve. The client's member reports any other contact to the leader within
 //! a heartbeat, unless a fault delays the report.
 //!
+//! A leader that has been replaced learns of no contact in a later epoch. Its last proposals are committed only if that
+//! epoch is lost, as when `recover` runs on that leader.
+//!
 //! A session must expire within one tick after its timeout has elapsed. For this upper bound, the timeout starts again
 //! after each fault and with each new leader.
 //!
@@ -310,7 +313,7 @@ impl Lifetime {
         let was_known = |contact: &Contact| contact.answered_at <= at && is_known(contact, entry, facts);
         let last_known = self.contacts.iter().rfind(|contact| was_known(contact));
         let known_at = last_known.map_or(0, |contact| contact.sent_at);
-        let reported_at = self.last_reported(at, facts).map_or(0, |contact| contact.sent_at);
+        let reported_at = self.last_reported(entry, facts).map_or(0, |contact| contact.sent_at);
         let last_contact_at = known_at.max(reported_at);
 
         // The timeout starts again with the leader's term, with the opening of the session, and with each contact.
@@ -329,15 +332,17 @@ impl Lifetime {
         Ok(())
     }
 
-    /// Returns the last contact that must have been reported to the leader by the time `at`, even if there were faults.
+    /// Returns the last contact that must have been reported before `entry` was proposed, even if there were faults.
     ///
     /// A member that cannot report contacts stops serving within [`UNREPORTED_MAX`]. If a member answers a request,
     /// that member must therefore have reported every contact that is at least [`UNREPORTED_MAX`] older than the
     /// request. The report is allowed about the same time again to reach the leader.
-    fn last_reported(&self, at: Micros, facts: Facts<'_>) -> Option<&Contact> {
+    fn last_reported(&self, entry: &Entry, facts: Facts<'_>) -> Option<&Contact> {
         let report_delay = UNREPORTED_MAX + self.longest_timeout() / 20;
-        let implies_report =
-            |contact: &&Contact| contact.answered_at + report_delay <= at && !follows_pause(contact, facts);
+        let implies_report = |contact: &&Contact| {
+            let is_old_enough = contact.answered_at + report_delay <= entry.proposal.at;
+            is_old_enough && !follows_pause(contact, facts) && !is_in_later_epoch(contact, entry, facts)
+        };
         let later_contact = self.contacts.iter().rfind(implies_report)?;
         self.contacts
             .iter()
@@ -379,7 +384,7 @@ impl Lifetime {
 /// Returns whether the leader that has proposed `entry` must have learned of a contact by then.
 fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
     if contact.has_reached_leader {
-        return true;
+        return !is_in_later_epoch(contact, entry, facts);
     }
 
     let Facts { rules, roles, .. } = facts;
@@ -413,6 +418,21 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
     stays_in_term && rules.plan.is_undisturbed_but(is_harmless, members, from, at)
 }
 
+/// Returns whether the member that has answered a contact had left the leader that proposed `entry` for a later one.
+fn is_in_later_epoch(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
+    let epoch = Some(epoch_of(entry.zxid()));
+    let period = entry.proposal.term_began + 1..=contact.answered_at;
+    let has_left = |member| {
+        let mut roles = facts.roles.of(member).iter();
+        roles.any(|(since, role)| period.contains(since) && role.epoch() > epoch)
+    };
+    match contact.server {
+        Some(member) => has_left(member),
+        // A proxy may have used any member.
+        None => (0..facts.rules.servers).any(has_left),
+    }
+}
+
 /// Returns whether the member that has answered a contact may have been paused shortly before.
 fn follows_pause(contact: &Contact, facts: Facts<'_>) -> bool {
     let rules = facts.rules;
@@ -435,9 +455,52 @@ fn report_time(facts: Facts<'_>) -> Micros {
 
 #[cfg(test)]
 mod tests {
+    use std::rc::Rc;
+
     use super::*;
-    use crate::check::roles::Roles;
+    use crate::check::event::Txn;
+    use crate::check::history::start_of_epoch;
+    use crate::check::roles::{Role, Roles};
     use crate::check::rules::Rules;
+
+    /// Checks an expiry that member 0 proposes in the first epoch, although member 1 has answered a request in `epoch`
+    /// every second.
+    fn check_expiry_despite_contacts(epoch: u32, has_reached_leader: bool) -> Result<(), String> {
+        let now = 5 * SECOND;
+        let mut lifetime = Lifetime::default();
+        lifetime.on_requested(4 * SECOND);
+        for at in (1..=5).map(|second| second * SECOND) {
+            lifetime.on_contact(Contact {
+                sent_at: at,
+                answered_at: at,
+                server: Some(1),
+                has_reached_leader,
+            });
+        }
+
+        let rules = Rules {
+            servers: 3,
+            ..Rules::default()
+        };
+        let mut roles = Roles::new(rules.servers);
+        roles.set(MILLI, 1, Role::Serving { epoch, leads: false })?;
+        let mut txn = Txn::default();
+        txn.stamp.zxid = start_of_epoch(1) + 1;
+        let mut entry = Entry::default();
+        entry.txn = Rc::new(txn);
+        entry.proposal.at = now;
+        lifetime.check_early(&entry, Facts::new(now, &rules, &History::default(), &roles))
+    }
+
+    /// Regression: `recover` kept the proposal of a leader that was cut off. The check required that leader to know the
+    /// contacts of its successor.
+    #[test]
+    fn a_leader_must_know_only_the_contacts_of_its_own_epoch() {
+        for has_reached_leader in [true, false] {
+            assert!(check_expiry_despite_contacts(1, has_reached_leader).is_err());
+            assert_eq!(check_expiry_despite_contacts(2, has_reached_leader), Ok(()));
+        }
+    }
 
     #[test]
     fn an_election_does_not_explain_the_expiry_of_an_active_session() {
