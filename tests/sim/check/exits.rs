@@ -1,6 +1,7 @@
-//! Checks that a server exits after a failed sync of its log or of a register.
+//! Checks that a server exits after a failed sync of its log, of a register or of its stored member list.
 //!
-//! It may go on after a failed sync of a snapshot or of an unused segment, because it can discard such a file.
+//! It may go on after a failed sync of a snapshot, of an unused segment or of their directories, because no
+//! acknowledged write depends on such a file yet.
 
 use std::collections::BTreeMap;
 

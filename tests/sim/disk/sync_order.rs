@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use super::{FileKind, SimDisk};
 
-/// The names of a server's registers.
-const REGISTERS: [&str; 2] = ["epochs", "identity"];
+/// The files besides the log whose failed sync ends a server: its registers, and the member list that it is storing.
+const STATE_FILES: [&str; 3] = ["epochs", "identity", "committed-members.tmp"];
 
 /// The changes to one disk that have not been synced.
 #[derive(Default)]
@@ -20,7 +20,8 @@ pub struct SyncOrder {
     unsynced_names: BTreeSet<PathBuf>,
     /// The snapshots and segments that have just got their final name, until a sync of their directory starts.
     published: BTreeSet<PathBuf>,
-    /// Whether a sync of the log or of a register has failed since the last [`SimDisk::take_has_failed_fatally`].
+    /// Whether a sync of the log or of one of [`STATE_FILES`] has failed since the last
+    /// [`SimDisk::take_has_failed_fatally`].
     has_failed_fatally: bool,
 }
 
@@ -59,8 +60,8 @@ impl SyncOrder {
 
     /// Records a failed sync of a file.
     pub fn on_failed_sync(&mut self, path: &Path) {
-        let is_register = REGISTERS.iter().any(|name| path.ends_with(name));
-        self.has_failed_fatally |= is_register || FileKind::of(path) == FileKind::Segment;
+        let is_state_file = STATE_FILES.iter().any(|name| path.ends_with(name));
+        self.has_failed_fatally |= is_state_file || FileKind::of(path) == FileKind::Segment;
     }
 
     /// Records a successful rename.

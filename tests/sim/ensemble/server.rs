@@ -230,7 +230,7 @@ impl Server {
         server::monitor::set(Some(Rc::clone(&self.tap.monitor) as _));
         server::executor::turn::inspector::set(Some(Rc::clone(&self.tap.monitor) as _));
         self.program.run(&mut self.tap, context);
-        if self.tap.has_unusual_files && context.random().chance(RESTART_PERCENT) {
+        if self.tap.has_unusual_files && !self.tap.is_scripted && context.random().chance(RESTART_PERCENT) {
             context.exit("killed, so that it recovers from these files");
         }
     }
