@@ -151,27 +151,6 @@ impl Operator {
         self.saved_configs.insert(node, edited.expect("the line is valid"));
     }
 
-    /// Handles the exit of a server with `error`. Returns whether the operator has fixed its cause.
-    ///
-    /// After a change of ports, a server's data and its configuration may have no member's address in common. The error
-    /// then quotes the list in the data, and the operator copies that list into the configuration.
-    pub fn on_exit(&mut self, node: NodeId, error: &str) -> bool {
-        if !self.has_moved {
-            return false;
-        }
-        let Some((_, after_phrase)) = error.split_once("at other addresses than the configuration (") else {
-            return false;
-        };
-        let Some((list, _)) = after_phrase.split_once(')') else {
-            return false;
-        };
-
-        let list = Arc::new(EnsembleConfig::parse(&list.replace(' ', "\n")).expect("the error has a valid list"));
-        self.initial_configs.insert(node, Arc::clone(&list));
-        self.saved_configs.insert(node, list);
-        true
-    }
-
     /// Returns whether the disk of a removed server can be replaced without breaking this module's invariant.
     fn may_replace(&self, node: NodeId, sid: Sid) -> bool {
         let includes_server = |config: &EnsembleConfig| config.member(sid).is_some();
