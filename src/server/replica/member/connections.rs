@@ -11,6 +11,7 @@
 
 mod held;
 mod outgoing;
+mod receipts;
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,7 @@ use crate::link::stalls::StallFilter;
 use crate::mailbox::Outlet;
 use held::HeldRequests;
 use outgoing::{SendQueue, SharedProposals};
+use receipts::Receipts;
 
 /// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
 /// connection is closed first.
@@ -73,8 +75,8 @@ pub struct QuorumConnection {
     incoming: BytesMut,
     /// The bytes being decoded. Complete packets are slices of this buffer.
     decoding: Bytes,
-    /// The number of received bytes that have not been acknowledged to the link.
-    unacknowledged_bytes: usize,
+    /// The received bytes that have not been reported to the link as handled.
+    receipts: Receipts,
     /// The budget for decoding packets in this turn. `None` until the turn's first packet.
     work_slice: Option<Slice>,
     /// Set while buffered packets wait for a later turn.
@@ -181,7 +183,7 @@ impl QuorumConnections {
             incoming: BytesMut::new(),
             decoding: Bytes::new(),
             stalls: StallFilter::default(),
-            unacknowledged_bytes: 0,
+            receipts: Receipts::default(),
             work_slice: None,
             deferral: None,
             postponed_close: None,
@@ -236,9 +238,9 @@ impl QuorumConnections {
         ends
     }
 
-    /// Acknowledges the handled bytes to the link role, which then reads more from the socket. Bytes of deferred
-    /// packets are not acknowledged yet. Returns true if bytes were acknowledged and the buffer still holds an
-    /// incomplete or deferred packet.
+    /// Acknowledges the handled bytes, so that the link role reads more from the socket. Bytes of deferred packets are
+    /// not acknowledged yet. Returns true if bytes were acknowledged and the buffer still holds an incomplete or
+    /// deferred packet.
     pub fn acknowledge(&mut self, socket: SocketId) -> bool {
         let Some(connection) = self.by_socket.get_mut(&socket) else {
             return false;
@@ -248,12 +250,11 @@ impl QuorumConnections {
         } else {
             0
         };
-        let len = connection.unacknowledged_bytes.saturating_sub(deferred_bytes);
-        if len > 0 {
-            connection.unacknowledged_bytes -= len;
+        let handled_bytes = connection.receipts.mark_handled_except(deferred_bytes);
+        if let Some(len) = connection.receipts.take_report() {
             self.link.post(ToLink::Taken { socket, len });
         }
-        len > 0 && connection.is_partial()
+        handled_bytes > 0 && connection.is_partial()
     }
 
     /// Returns the connection of a link, unless it is closed.
@@ -355,7 +356,7 @@ impl QuorumConnections {
 impl QuorumConnection {
     /// Adds received bytes.
     pub fn receive(&mut self, bytes: &Bytes) {
-        self.unacknowledged_bytes += bytes.len();
+        self.receipts.on_received(bytes.len());
         // Copy the bytes, because they are part of a block that all connections share. A log entry that is decoded from
         // them can be kept for a long time, and would keep that whole block allocated.
         self.incoming.extend_from_slice(bytes);
