@@ -27,6 +27,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tuning::probe;
 
 use benches::experiments::{Experiment, applications, counts, delay, pace};
+use benches::layout::Layout;
 use benches::report::Report;
 use benches::server::Program;
 use benches::trial::Trial;
@@ -113,6 +114,14 @@ enum ProgramName {
     Epoll,
     /// Ringkeeper with ringkeeper.runtime=glommio.
     Glommio,
+    /// Ringkeeper with one unpinned executor, as on a shared host.
+    Single,
+    /// Ringkeeper with an unpinned, sleeping executor for each role.
+    UnpinnedRoles,
+    /// Ringkeeper with a core for each role, polling on glommio. With fewer than 4 CPUs, only the replica polls.
+    DedicatedGlommio,
+    /// The same on the built-in event loop.
+    DedicatedUring,
     /// Ringkeeper with syncs that never block a thread.
     Buffered,
     /// Ringkeeper with syncs that always block the thread.
@@ -442,6 +451,10 @@ fn named_program(name: ProgramName, binary: &Path) -> Program {
         ProgramName::Uring => Program::Driver(binary, "uring"),
         ProgramName::Epoll => Program::Driver(binary, "epoll"),
         ProgramName::Glommio => Program::Driver(binary, "glommio"),
+        ProgramName::Single => Program::Layout(binary, Layout::Single),
+        ProgramName::UnpinnedRoles => Program::Layout(binary, Layout::UnpinnedRoles),
+        ProgramName::DedicatedGlommio => Program::Layout(binary, Layout::DedicatedGlommio),
+        ProgramName::DedicatedUring => Program::Layout(binary, Layout::DedicatedUring),
         ProgramName::Buffered => Program::Strategy(binary, "buffered"),
         ProgramName::Blocking => Program::Strategy(binary, "blocking"),
         ProgramName::KeeperOff => Program::Extensions(binary, "off"),

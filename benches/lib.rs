@@ -11,6 +11,7 @@ pub mod bars;
 pub mod echo;
 pub mod experiments;
 pub mod floor;
+pub mod layout;
 pub mod machine;
 pub mod process;
 pub mod relay;

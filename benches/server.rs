@@ -22,6 +22,7 @@ use support::peers;
 use support::server::free_address;
 use tempfile::TempDir;
 
+use crate::layout::Layout;
 use crate::{floor, process};
 
 /// ZooKeeper's heap size. Its documentation starts from this value, and the performance goals were set against it.
@@ -55,6 +56,8 @@ pub enum Program {
     Driver(PathBuf, &'static str),
     /// Ringkeeper with this `ringkeeper.keeperExtensions`.
     Extensions(PathBuf, &'static str),
+    /// Ringkeeper with this layout.
+    Layout(PathBuf, Layout),
     /// A Ringkeeper binary under Callgrind; see `experiments::instructions`.
     Callgrind(PathBuf),
     /// A Ringkeeper binary that sizes itself for a container with this many bytes of memory. It needs root.
@@ -78,6 +81,7 @@ impl Program {
             Self::Ringkeeper(_) => "ringkeeper",
             Self::Baseline(_) => "baseline",
             Self::Strategy(_, value) | Self::Driver(_, value) | Self::Extensions(_, value) => value,
+            Self::Layout(_, layout) => layout.name(),
             Self::Callgrind(_) => "ringkeeper under callgrind",
             Self::Contained(..) => "ringkeeper in a container",
             Self::ZooKeeper395 => "zookeeper 3.9.5",
@@ -191,6 +195,9 @@ impl Server {
     fn wait_until_answering(&mut self, begin: Instant) -> io::Result<Duration> {
         loop {
             if self.is_answering()? {
+                if let Program::Layout(_, layout) = self.program {
+                    layout.on_started(self.process_id())?;
+                }
                 return Ok(begin.elapsed());
             }
             let child = self.child.as_mut().expect("it was just started");
@@ -241,6 +248,11 @@ impl Server {
             Program::Driver(binary, name) => ringkeeper(binary, Some(format!("-Dringkeeper.runtime={name}"))),
             Program::Extensions(binary, name) => {
                 ringkeeper(binary, Some(format!("-Dringkeeper.keeperExtensions={name}")))
+            }
+            Program::Layout(binary, layout) => {
+                let mut command = ringkeeper(binary, None);
+                command.args(layout.arguments());
+                command
             }
             Program::Callgrind(binary) => {
                 let directory = self.directory.path().display();

@@ -116,6 +116,7 @@ impl Row {
             Program::Floor => "Floor".to_owned(),
             Program::Ringkeeper(_) => "Ringkeeper".to_owned(),
             Program::Driver(_, value) | Program::Strategy(_, value) => format!("Ringkeeper, `{value}`"),
+            Program::Layout(_, layout) => format!("Ringkeeper, `{}`", layout.name()),
             other => other.name().replace("zookeeper", "ZooKeeper"),
         }
     }
