@@ -9,7 +9,7 @@ use crate::topology::parse_cpu_list;
 /// The layout that the configuration asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum Layout {
-    /// `auto`: one executor on fewer than four CPUs, and otherwise one per role, on cores that no other server uses.
+    /// `auto`: one executor per role if there are four CPUs that no other server uses, and otherwise one executor.
     #[default]
     Auto,
     /// `single`: one executor runs every role, on any CPU.

@@ -364,8 +364,8 @@ fn roles(options: &PlanOptions) -> Vec<Role> {
         .collect()
 }
 
-/// Plans one unpinned executor, since it may share its few CPUs with other servers. By default it sleeps as soon as it
-/// is idle, because polling would take a core from clients on the same host.
+/// Plans one unpinned executor, since it may share its CPUs with other servers. By default it sleeps as soon as it is
+/// idle, because polling would take a core from clients on the same host.
 fn single(machine: &Machine, options: &PlanOptions, reason: String) -> Plan {
     let executor = Executor {
         roles: roles(options),

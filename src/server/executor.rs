@@ -97,7 +97,7 @@ pub struct ExecutorContext {
     pub certificates: Option<Certificates>,
     /// The number of frontends.
     pub frontend_count: usize,
-    /// The number of copies of the state in memory.
+    /// The copies of the state for which the automatic limits leave memory.
     pub copies: Copies,
     /// The settings of the link role. `None` on a standalone server.
     pub link: Option<LinkSettings>,

@@ -14,6 +14,7 @@ use admin::balance::Balancing;
 use admin::tls::AdminTls;
 use admin::{AdminState, PageHistory, RestoreGate};
 use client::transport;
+use config::auto_limits::Copies;
 use config::{AddedSettings, Config, EffectiveSetting, TlsStores, without_secrets};
 use data_dir::host::OsHost;
 use data_dir::offline::restored;
@@ -61,6 +62,21 @@ pub fn run(
     greeting: Option<String>,
     reloader: Option<Reloader>,
 ) -> Result<Ended, RunError> {
+    run_with_room_for(Copies::of(plan), config, settings, plan, greeting, reloader)
+}
+
+/// Like [`run`], but the automatic limits leave memory for `copies`, which may be more than `plan` has.
+///
+/// # Errors
+/// As for [`run`].
+pub fn run_with_room_for(
+    copies: Copies,
+    config: Config,
+    settings: Vec<EffectiveSetting>,
+    plan: &Plan,
+    greeting: Option<String>,
+    reloader: Option<Reloader>,
+) -> Result<Ended, RunError> {
     disable_core_dumps();
     let audit = config.local.audit.clone();
     if let Some(file) = audit.as_ref().and_then(|audit| audit.file.as_ref()) {
@@ -80,6 +96,7 @@ pub fn run(
         greeting,
         reloads,
         certificates,
+        copies,
         ..context
     };
 

@@ -3,12 +3,15 @@
 //! [`auto`] pins the executors only where it can tell that no other server uses the same cores. Two executors that poll
 //! on one core take each other's time, which is worse than sleeping on any core. [`configured`] always pins them.
 //!
-//! Invariant: the number of executors depends on the machine and the settings, but not on other servers. A server
-//! therefore needs the same memory whenever it starts.
+//! Where `auto` cannot pin, one executor runs every role, because each message between sleeping executors has to wake a
+//! thread. Only several serving cores keep the roles apart, so that the reads which saturate them do not delay writes.
+//!
+//! Invariant: other servers never change the number of serving executors, and never add a copy of the tree.
 
 use std::cmp::Reverse;
 
-use super::{DEDICATED_SPIN_US, Executor, NO_SPIN_US, Neighbors, Plan, PlanOptions, Role, pinned, roles, unpinned};
+use super::{DEDICATED_SPIN_US, Executor, NO_SPIN_US, Neighbors, Plan, PlanOptions, Role};
+use super::{pinned, roles, single, unpinned};
 use crate::layout::joined;
 use crate::topology::{Cpu, Machine};
 
@@ -19,6 +22,11 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, cpu_count_text: &st
     let Some(obstacle) = obstacle_to_pinning(machine, options, &free, serve_count) else {
         return place(machine, free, options, serve_count, cpu_count_text);
     };
+
+    let reason = format!("{cpu_count_text}; not pinned, because {obstacle}");
+    if serve_count == 1 {
+        return single(machine, options, reason);
+    }
 
     let roles = polling_roles(options)
         .into_iter()
@@ -31,7 +39,7 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, cpu_count_text: &st
 
     Plan {
         executors: roles.map(executor).collect(),
-        reason: format!("{cpu_count_text}; not pinned, because {obstacle}"),
+        reason,
     }
 }
 

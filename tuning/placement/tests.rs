@@ -418,11 +418,63 @@ fn dedicated_avoids_claimed_cores_if_it_can_and_is_always_pinned() {
 fn under_a_quota_the_default_is_unpinned() {
     let plan = auto(&large_with_quota(6));
     assert!(is_unpinned_and_sleeps(&plan), "{plan}");
-    assert_eq!(plan.executors.len(), 4, "{plan}");
     assert!(
         plan.reason.ends_with("not pinned, because a quota reserves no CPU"),
         "{plan}"
     );
+}
+
+/// Returns a host for each reason not to pin, and its options for a standalone server and for a member.
+fn shared_hosts(cpus: usize) -> Vec<(Machine, PlanOptions)> {
+    let all_claimed = Neighbors::Visible {
+        claimed_cores: (0..cpus).collect(),
+    };
+    let hosts = [
+        (large_with_quota(cpus), Neighbors::default()),
+        (Machine::uniform(cpus), Neighbors::Hidden { has_cpu_set: false }),
+        (Machine::uniform(cpus), all_claimed),
+    ];
+
+    let mut cases = Vec::new();
+    for (machine, neighbors) in hosts {
+        for has_peers in [false, true] {
+            let options = PlanOptions {
+                has_peers,
+                neighbors: neighbors.clone(),
+                ..PlanOptions::default()
+            };
+            cases.push((machine.clone(), options));
+        }
+    }
+    cases
+}
+
+#[test]
+fn where_auto_cannot_pin_one_executor_runs_every_role() {
+    for (machine, mut options) in [4, 5, 8, 32].into_iter().flat_map(shared_hosts) {
+        for serving_cores in [None, Some(1)] {
+            options.serving_cores = serving_cores;
+            let plan = plan(&machine, &options).unwrap();
+            assert_eq!(plan.executors, [sleeping(&roles(&options), Pin::Anywhere)], "{plan}");
+            assert!(plan.reason.contains("not pinned, because"), "{plan}");
+        }
+    }
+}
+
+#[test]
+fn where_auto_cannot_pin_several_serving_cores_get_an_executor_for_each_role() {
+    for (machine, mut options) in shared_hosts(8) {
+        let other_roles = roles(&options).len() - 1;
+        assert_eq!(serving_cores_max(&machine, &options), 8 - other_roles);
+
+        for count in 2..=8 - other_roles {
+            options.serving_cores = Some(count);
+            let plan = plan(&machine, &options).unwrap();
+            assert_eq!(plan.holders(Role::Serve).count(), count, "{plan}");
+            assert_eq!(plan.executors.len(), other_roles + count, "{plan}");
+            assert!(is_unpinned_and_sleeps(&plan), "{plan}");
+        }
+    }
 }
 
 #[test]

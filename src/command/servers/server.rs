@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::{Args, value_parser};
+use config::auto_limits::Copies;
 use config::{Config, ConfigDiagnostic, EffectiveSetting, LoadError, LoadedConfig, LocalSettings};
 use data_dir::offline::owner;
 use output::cause::with_cause;
@@ -51,6 +52,27 @@ pub struct Arguments {
     path: Option<PathBuf>,
 }
 
+/// A layout whose cores this server has claimed.
+struct Placement {
+    plan: Plan,
+    claims: Claims,
+    /// The copies that the server keeps if no other server has claimed a core. The automatic limits always leave memory
+    /// for these. Otherwise the data could grow so large that a restart on free cores runs out of memory.
+    copies_max: Copies,
+}
+
+impl Placement {
+    fn claim(machine: &Machine, options: &PlanOptions) -> Result<Placement, PlanError> {
+        let plan_if_alone = tuning::plan(machine, options)?;
+        let (plan, claims) = claim::plan_and_claim(machine, options)?;
+        Ok(Placement {
+            plan,
+            claims,
+            copies_max: Copies::of(&plan_if_alone),
+        })
+    }
+}
+
 /// Runs the server. The reason for any failure is logged.
 pub fn run(arguments: &Arguments) -> ExitCode {
     for warning in arguments.defines.warnings() {
@@ -58,7 +80,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
 
     // The claims are held until the server has stopped.
-    let (plan, claims, loaded) = match load_and_claim(arguments) {
+    let (placement, loaded) = match load_and_claim(arguments) {
         Ok(planned) => planned,
         Err(error) => {
             log_invalid(&error);
@@ -69,29 +91,29 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         tracing::warn!("{warning}");
     }
 
-    warn_of_contested_cpus(&claims);
+    warn_of_contested_cpus(&placement.claims);
     if let Some(warning) = owner::foreign_directory_warning(&loaded.config) {
         tracing::warn!("{warning}");
     }
     if let Err(error) = preflight::check_directories_respond(&loaded.config) {
         return report_failure(&error, arguments.permanent_error_code);
     }
-    if let Err(exit) = check_host(&loaded.config, &plan) {
+    if let Err(exit) = check_host(&loaded.config, &placement.plan) {
         return exit.into();
     }
 
     let reloader = create_reloader(arguments, &loaded);
-    match serve(loaded.config, loaded.effective, &plan, reloader) {
+    match serve(loaded.config, loaded.effective, &placement, reloader) {
         Ok(exit) => exit,
         Err(error) => report_failure(&error, arguments.permanent_error_code),
     }
 }
 
 /// Loads the configuration, plans its layout, and claims the cores of that layout.
-fn load_and_claim(arguments: &Arguments) -> Result<(Plan, Claims, LoadedConfig), LoadError> {
+fn load_and_claim(arguments: &Arguments) -> Result<(Placement, LoadedConfig), LoadError> {
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties())?;
-    let (plan, claims) = plan_with(&loaded, claim::plan_and_claim)?;
-    Ok((plan, claims, loaded))
+    let placement = plan_with(&loaded, Placement::claim)?;
+    Ok((placement, loaded))
 }
 
 /// Logs why a configuration is invalid, after its warnings.
@@ -199,15 +221,17 @@ pub fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
 fn serve(
     config: Config,
     settings: Vec<EffectiveSetting>,
-    plan: &Plan,
+    placement: &Placement,
     reloader: Option<Reloader>,
 ) -> Result<ExitCode, RunError> {
+    let plan = &placement.plan;
     log_startup(&config.local);
     for line in plan.to_string().lines() {
         tracing::info!("layout: {}", line.trim_start());
     }
     let greeting = config.local.file.is_none().then(|| greeting(&config, plan));
-    Ok(match start::run(config, settings, plan, greeting, reloader)? {
+    let ended = start::run_with_room_for(placement.copies_max, config, settings, plan, greeting, reloader)?;
+    Ok(match ended {
         Ended::Stopped => Exit::Success.into(),
         Ended::Restored => restart(),
     })
@@ -323,6 +347,26 @@ mod tests {
         let text = greeting(&config, &plan);
         assert!(text.contains("listens   127.0.0.1:2181, [::1]:2181\n"), "{text}");
         assert!(text.contains("nc 127.0.0.1 2181"), "{text}");
+    }
+
+    #[test]
+    fn a_server_that_finds_its_cores_claimed_keeps_one_tree_and_room_for_two() {
+        // No real server, and no other run of this test, claims cores with these numbers.
+        let first_core = 10_000 * std::process::id() as usize;
+        let cpus = (0..4).map(|id| tuning::Cpu {
+            id,
+            core: first_core + id,
+            cache: 0,
+            node: 0,
+        });
+        let machine = Machine::new(cpus.collect(), None);
+
+        let first = Placement::claim(&machine, &PlanOptions::default()).unwrap();
+        let second = Placement::claim(&machine, &PlanOptions::default()).unwrap();
+
+        assert_eq!(Copies::of(&first.plan).trees, 2);
+        assert_eq!(Copies::of(&second.plan).trees, 1);
+        assert_eq!(second.copies_max, Copies::of(&first.plan));
     }
 
     #[test]

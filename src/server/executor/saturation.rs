@@ -50,7 +50,8 @@ pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
         if detector.on_sample(take_sample(&frontend)) {
             tracing::warn!(
                 "reads have saturated a serving core for {} s; to use more cores, raise ringkeeper.servingCores from {} \
-                 to at most {max} and restart the server; each serving core keeps its own copy of the data in memory",
+                 to at most {max} and restart the server; the replica and each serving core then keep their own copy \
+                 of the data in memory",
                 SUSTAINED_MS / 1000,
                 frontend.context().count
             );

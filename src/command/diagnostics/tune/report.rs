@@ -106,6 +106,12 @@ impl TuneReport {
             f,
             "  each additional serving core adds a copy: about {ZNODE_BYTES} bytes per znode, plus its name and value"
         )?;
+        if self.copies.trees == 1 {
+            writeln!(
+                f,
+                "  with more than one serving core, the replica also needs a copy of its own"
+            )?;
+        }
         writeln!(
             f,
             "  a million znodes with values of 100 bytes take about {MILLION_ZNODES_MIB} MiB per copy"
@@ -265,6 +271,7 @@ mod tests {
             let counts = format!("cores: {serving_cores} (ringkeeper.servingCores)\n  copies of the data: {trees}\n");
             assert!(text.contains(&counts), "{text}");
             assert!(text.contains("adds a copy: about 100 bytes per znode"), "{text}");
+            assert_eq!(text.contains("the replica also needs a copy"), trees == 1, "{text}");
         }
     }
 
