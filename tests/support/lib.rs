@@ -39,5 +39,6 @@ pub mod sandbox;
 pub mod scenario;
 pub mod server;
 pub mod transcript;
+pub mod volume;
 pub mod wait;
 pub mod wire;

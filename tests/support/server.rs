@@ -28,6 +28,7 @@ use crate::disk::SmallDisk;
 use crate::driver::Driver;
 use crate::four_letter;
 pub use crate::kind::Kind;
+use crate::volume::Volume;
 
 /// The startup timeout. Only a hang reaches it; a cold JVM on a loaded machine needs about 10 s.
 const START_LIMIT: Duration = Duration::from_secs(120);
@@ -45,6 +46,8 @@ const PANIC_REPORT_LINES: usize = 40;
 pub struct Server {
     kind: Kind,
     settings: Settings,
+    /// This is dropped before the directory, which has its mount point.
+    volume: Option<Volume>,
     directory: TempDir,
     address: SocketAddr,
     proxy_protocol_address: OnceLock<SocketAddr>,
@@ -69,6 +72,10 @@ impl Server {
     pub fn prepare(kind: &Kind, settings: Settings) -> Self {
         let directory = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let disk = mount_disk(settings.disk, directory.path());
+        let volume = match settings.disk {
+            DiskKind::Volume(config) => Some(Volume::mount(config, &data_dir(directory.path()))),
+            _ => None,
+        };
         let address = match &settings.host {
             Some(host) => host.at(HOST_PORT),
             None => free_address(),
@@ -76,6 +83,7 @@ impl Server {
         Self {
             kind: kind.clone(),
             settings,
+            volume,
             directory,
             address,
             proxy_protocol_address: OnceLock::new(),
@@ -188,6 +196,9 @@ impl Server {
         }
         if let Some(disk) = &self.disk {
             command = disk.inside(&command);
+        }
+        if let Some(volume) = &self.volume {
+            command = volume.inside(&command);
         }
         if let Some(host) = &self.settings.host {
             command = host.inside(&command);
@@ -389,6 +400,20 @@ impl Server {
         self.disk.as_ref()
     }
 
+    /// Returns the server's volume.
+    ///
+    /// # Panics
+    /// If its settings have none.
+    pub fn volume(&self) -> &Volume {
+        self.volume.as_ref().expect("the server has a volume")
+    }
+
+    /// Mounts the volume again after a power cut. See [`Volume::reboot`].
+    pub fn reboot_volume(&mut self) {
+        assert!(self.child.is_none(), "cannot unmount the volume of a running server");
+        self.volume.as_mut().expect("the server has a volume").reboot();
+    }
+
     /// Returns the server's temporary directory, where a test may store other files.
     pub fn directory(&self) -> &Path {
         self.directory.path()
@@ -441,6 +466,10 @@ impl Drop for Server {
     /// Fails the test if the server has panicked. A test that kills members or expects a failure would not notice
     /// otherwise.
     fn drop(&mut self) {
+        // A process cannot exit while one of its threads waits for a write.
+        if let Some(volume) = &self.volume {
+            volume.release();
+        }
         self.kill();
         if !thread::panicking() {
             let log = self.log();
@@ -458,14 +487,15 @@ fn data_dir(directory: &Path) -> PathBuf {
     directory.join("data")
 }
 
-/// Mounts a private disk as the data directory below `directory`, unless the server uses the machine's disk.
+/// Mounts a private disk as the data directory below `directory`, unless the server uses the machine's disk or a
+/// volume.
 fn mount_disk(kind: DiskKind, directory: &Path) -> Option<SmallDisk> {
     let data_dir = data_dir(directory);
     if kind != DiskKind::Shared {
         fs::create_dir(&data_dir).expect("the directory is new");
     }
     match kind {
-        DiskKind::Shared => None,
+        DiskKind::Shared | DiskKind::Volume(_) => None,
         DiskKind::Memory { len_mib } => Some(SmallDisk::mount(&data_dir, len_mib)),
         DiskKind::File { system, len_mib } => {
             let image = directory.join("disk.image");

@@ -7,6 +7,7 @@ use crate::disk::FileSystem;
 use crate::driver::{self, Driver};
 use crate::network::Host;
 use crate::sandbox::Sandbox;
+use crate::volume::VolumeConfig;
 
 /// The size of a file-backed disk. It fits a few log segments and snapshots of small trees.
 const FILE_DISK_MIB: u64 = 512;
@@ -21,6 +22,8 @@ pub(super) enum DiskKind {
     Memory { len_mib: u64 },
     /// A file-backed file system, which can be frozen.
     File { system: FileSystem, len_mib: u64 },
+    /// A modelled cloud volume.
+    Volume(VolumeConfig),
 }
 
 /// The settings that a test adds to the default server configuration.
@@ -117,6 +120,13 @@ impl Settings {
     #[must_use]
     pub fn file_system(mut self, system: FileSystem, len_mib: u64) -> Self {
         self.disk = DiskKind::File { system, len_mib };
+        self
+    }
+
+    /// Puts the data on a modelled cloud volume.
+    #[must_use]
+    pub fn volume(mut self, config: VolumeConfig) -> Self {
+        self.disk = DiskKind::Volume(config);
         self
     }
 

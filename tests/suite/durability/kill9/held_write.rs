@@ -1,68 +1,29 @@
 //! The server is killed while the disk holds back one of its writes, and completes that write only after the restart.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::Path;
-use std::process::{Child, ChildStdout, Stdio};
+use std::time::Duration;
 
 use support::client::Session;
+use support::disk::FileSystem;
 use support::driver::Driver;
 use support::server::{Kind, Server, Settings};
+use support::volume::{Model, Volume, VolumeConfig};
 use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
 use support::wire::{ANY_VERSION, opcode, record};
-use support::{needs, peers};
 
 use crate::command_line::commands::binary;
 
 const WAITING: &str = "waiting for the disk to complete the previous process's writes";
 const SERVING: &str = "serving clients";
 
-/// The process that serves the disk. See `held_write.py`.
-struct HoldingDisk {
-    process: Child,
-    answers: BufReader<ChildStdout>,
-}
-
-impl HoldingDisk {
-    /// Mounts the disk over the private disk of `server`.
-    fn mount(server: &Server) -> HoldingDisk {
-        needs::programs(&["mkfs.ext4", "losetup"]);
-        let mut python = needs::program("python3");
-        python.arg(peers::sources().join("held_write.py")).arg("ext4");
-        python.arg(server.directory().join("disk.image")).arg(server.data_dir());
-        let mut command = server.disk().expect("it has its own").inside(&python);
-        let mut process = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("it is installed");
-        let answers = BufReader::new(process.stdout.take().expect("it is piped"));
-        let mut disk = HoldingDisk { process, answers };
-        disk.expect_answer("mounted");
-        disk
-    }
-
-    /// Sends a command, and waits for its answer.
-    fn command(&mut self, command: &str, answer: &str) {
-        writeln!(self.process.stdin.as_mut().expect("it is piped"), "{command}").expect("it runs");
-        self.expect_answer(answer);
-    }
-
-    fn expect_answer(&mut self, answer: &str) {
-        let mut line = String::new();
-        self.answers.read_line(&mut line).expect("it is text");
-        assert_eq!(line.trim_end(), answer);
-    }
-}
-
-impl Drop for HoldingDisk {
-    fn drop(&mut self) {
-        // `wait` closes the process's standard input, which makes it exit. An error is ignored, because the test may
-        // be panicking already.
-        let _ = self.process.wait();
-    }
-}
+const VOLUME: VolumeConfig = VolumeConfig {
+    system: FileSystem::Ext4,
+    model: Model {
+        delay: Duration::ZERO,
+        ..Model::CLOUD
+    },
+};
 
 /// Returns whether one of the server's file threads is in a call, which would keep the process from exiting.
 fn has_busy_file_thread(server: &Server) -> bool {
@@ -81,7 +42,8 @@ fn has_busy_file_thread(server: &Server) -> bool {
 }
 
 /// Makes the disk hold back a write that the server has submitted to io_uring.
-fn hold_a_write(server: &Server, disk: &mut HoldingDisk) {
+fn hold_a_write(server: &Server) {
+    let volume = server.volume();
     let mut session = Session::open(server.address());
     session.create("/before", b"", PERSISTENT).expect("it serves");
 
@@ -89,18 +51,18 @@ fn hold_a_write(server: &Server, disk: &mut HoldingDisk) {
     until("a write goes through io_uring", || {
         attempt += 1;
         let marker = format!("<marker-{attempt}>");
-        disk.command(&format!("hold {marker}"), "armed");
+        volume.hold(marker.as_bytes());
 
         let request = record::set_data("/before", marker.as_bytes(), ANY_VERSION);
         session.send(opcode::SET_DATA, &request);
-        disk.expect_answer("held");
+        until("the volume holds the write", || volume.is_holding());
 
         if !has_busy_file_thread(server) {
             return true;
         }
 
         // A file thread is busy with another file. Let it finish before the next attempt.
-        disk.command("release", "released");
+        volume.release();
         session.receive_reply().expect("it serves");
         false
     });
@@ -117,37 +79,27 @@ fn a_write_of_the_killed_process_cannot_overwrite_acknowledged_data() {
 /// new directory of the same name, which hides the killed process's lock from the next process.
 #[test]
 fn a_write_without_a_lock_cannot_overwrite_acknowledged_data() {
-    assert_acknowledged_write_survives(|log| {
-        let old = log.with_extension("old");
-        fs::rename(log, &old).expect("it has a log");
-        fs::create_dir(log).expect("the name is free");
-        for entry in fs::read_dir(&old).expect("it is readable") {
-            let entry = entry.expect("listed");
-            fs::rename(entry.path(), log.join(entry.file_name())).expect("it is on the same disk");
-        }
+    assert_acknowledged_write_survives(|volume| {
+        volume.run(r#"cd "$1/version-2/ringkeeper" && mv log log.old && mkdir log && mv log.old/* log"#);
     });
 }
 
 /// Kills a server while the disk holds one of its writes, and checks that the next process loses nothing to that write.
 ///
-/// `after_kill` runs between the two processes, and gets the log's directory.
-fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
-    needs::namespaces();
-    needs::fuse();
+/// `after_kill` runs between the two processes.
+fn assert_acknowledged_write_survives(after_kill: fn(&Volume)) {
     let settings = Settings::new()
         .driver(Driver::Uring)
-        .disk_mib(1)
+        .volume(VOLUME)
         .property("ringkeeper.layout", "single")
         .property("ringkeeper.log.segmentSizeKb", 2048)
         .property("ringkeeper.log.strategy", "direct-dsync")
         .property("jute.maxbuffer", 4096);
-    let mut server = Server::prepare(&Kind::Ringkeeper(binary()), settings);
-    let mut disk = HoldingDisk::mount(&server);
+    let mut server = Server::start(&Kind::Ringkeeper(binary()), settings);
 
-    server.restart();
-    hold_a_write(&server, &mut disk);
+    hold_a_write(&server);
     server.kill();
-    after_kill(&server.data_dir_from_here().join("version-2/ringkeeper/log"));
+    after_kill(server.volume());
 
     server.spawn().expect("it ran before");
     let is_waiting = |server: &Server| server.log().contains(WAITING);
@@ -159,7 +111,7 @@ fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
     });
     let has_waited = is_waiting(&server);
     if has_waited {
-        disk.command("release", "released");
+        server.volume().release();
     }
 
     server.wait_until_serving().expect("it starts");
@@ -169,7 +121,7 @@ fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
     server.kill();
     if !has_waited {
         // The server has wrongly started. Release the old write now, so that the failure shows the lost data.
-        disk.command("release", "released");
+        server.volume().release();
     }
 
     server.restart();
