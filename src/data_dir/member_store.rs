@@ -26,6 +26,7 @@ mod restoring;
 mod stage;
 #[cfg(test)]
 mod tests;
+mod texts;
 mod truncate;
 
 use std::cell::{Cell, RefCell};
@@ -53,6 +54,7 @@ use members::KnownLists;
 use reading::Readers;
 use restoring::Restoration;
 use stage::Staged;
+use texts::KeptTexts;
 
 pub(super) use members::peek_members;
 pub use reading::BACKUP_LINK;
@@ -94,6 +96,7 @@ pub struct MemberStore<D: Disk> {
     readers: Readers<D>,
     /// The needed files other than segments, which the logs hold themselves.
     held: HeldFiles,
+    texts: KeptTexts,
     bases: BaseDirs,
     restoration: Restoration,
 }
@@ -180,6 +183,7 @@ where
             removing: Mutex::default(),
             readers: Readers::default(),
             held: HeldFiles::default(),
+            texts: KeptTexts::default(),
             bases: BaseDirs::default(),
             restoration: Restoration::default(),
         };

@@ -65,6 +65,7 @@ where
         self.bases.add(&self.disk, &paths.base).await;
         self.bases.add(&self.disk, &paths.log_base).await;
         self.try_to_hold_files().await;
+        self.texts.refresh(&self.disk, &paths).await;
 
         for dir in [paths.snapshots(), paths.log(), paths.base, paths.log_base] {
             let copy = dir.join(COPY_NAME);
@@ -76,10 +77,11 @@ where
         }
     }
 
-    /// Holds the newest snapshot, and releases the files that it has made unnecessary.
+    /// Holds the newest snapshot, and releases the files that it has made unnecessary. Also reads the kept texts again.
     pub async fn update_held_files(&self) {
         let _searching = self.restoration.searching.lock().await;
         self.try_to_hold_files().await;
+        self.texts.refresh(&self.disk, &self.paths()).await;
     }
 
     /// Restores the needed files that are lost, and returns when they are in place. If some cannot be copied, returns
@@ -87,6 +89,7 @@ where
     pub async fn restore_files(&self) -> Option<Zxid> {
         let _searching = self.restoration.searching.lock().await;
         let remaining = self.restore_lost_files().await?;
+        self.texts.restore_missing(&self.disk, &self.bases).await;
         self.prepare_for_snapshot(&remaining).await
     }
 

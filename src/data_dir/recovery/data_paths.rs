@@ -121,6 +121,17 @@ impl DataPaths {
         self.base.join("member-list")
     }
 
+    /// Returns every file that can hold a record of the member list.
+    pub(crate) fn member_list_records(&self) -> [PathBuf; 3] {
+        ["", "saved", "started"].map(|extension| self.member_list().with_extension(extension))
+    }
+
+    /// Returns the file with the server's id, which is next to `version-2`.
+    pub(crate) fn my_id(&self) -> Option<PathBuf> {
+        let version_dir = self.base.parent().filter(|dir| dir.ends_with("version-2"))?;
+        Some(version_dir.with_file_name("myid"))
+    }
+
     /// Returns the file whose existence records that the data has been under the automatic limit.
     pub fn within_data_limit(&self) -> PathBuf {
         self.base.join("within-data-limit")

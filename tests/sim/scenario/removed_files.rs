@@ -221,6 +221,32 @@ fn assert_waits_for_restoration(failing: &[Call]) {
     });
 }
 
+/// Regression: they stayed missing, so that the member could not start again, or forgot its edited list.
+#[test]
+fn a_member_writes_myid_and_the_record_of_its_list_again_but_accepts_a_replacement() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["reconfigEnabled=true"]));
+        let record = ensemble.files(0, "member-list").remove(0);
+        let data_dir = record.ancestors().nth(3).expect("it is in version-2/ringkeeper");
+        let files = [data_dir.join("myid"), record.clone()];
+        let write_my_id = |text| ensemble.disk(0, |disk| block_on(disk.write_text(&files[0], text)));
+        let read_all = || ensemble.disk(0, |disk| files.each_ref().map(|path| disk.read_text(path).ok()));
+
+        // A simulated server gets its id without the file, and finds the file when it next looks for a snapshot.
+        write_my_id("1").expect("the disk has room");
+        ensemble.run_for(6 * SECOND);
+        let before = read_all();
+        remove(&ensemble, 0, &files);
+        ensemble.run_for(SECOND);
+        assert_eq!(read_all(), before);
+
+        remove(&ensemble, 0, &files[..1]);
+        write_my_id("1\n").expect("the disk has room");
+        ensemble.run_for(SECOND);
+        assert_eq!(read_all()[0].as_deref(), Some(&b"1\n"[..]));
+    });
+}
+
 #[test]
 fn a_server_that_is_stopped_at_once_restores_its_files_first() {
     for_seeds(SEEDS, |seed| {

@@ -1,0 +1,81 @@
+//! Keeps the small text files that a start needs in memory, and writes them again if another program removes them.
+//!
+//! They are `myid` and the records of the member list. None is written through a descriptor that stays open, so a loss
+//! does not endanger acknowledged writes, and syncing continues.
+//!
+//! Invariant: only a missing file is written. Operators and the server itself replace these files on purpose.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use output::cause::with_cause;
+use storage::Disk;
+use storage::held::{COPY_NAME, RestoreError, is_missing};
+
+use super::base_dirs::BaseDirs;
+use crate::recovery::data_paths::DataPaths;
+
+/// The last contents of each file.
+#[derive(Default)]
+pub(super) struct KeptTexts {
+    texts: RefCell<BTreeMap<PathBuf, String>>,
+    /// Whether a failure has been logged since the last success.
+    has_failed: Cell<bool>,
+}
+
+impl KeptTexts {
+    /// Reads the files that exist.
+    pub(super) async fn refresh(&self, disk: &impl Disk, paths: &DataPaths) {
+        for path in paths.my_id().into_iter().chain(paths.member_list_records()) {
+            // An empty file is being overwritten.
+            if let Ok(bytes) = disk.read_text_async(&path).await
+                && let Ok(text) = String::from_utf8(bytes)
+                && !text.is_empty()
+            {
+                self.texts.borrow_mut().insert(path, text);
+            }
+        }
+    }
+
+    /// Writes the files that are missing. The next call retries after a failure.
+    pub(super) async fn restore_missing(&self, disk: &impl Disk, bases: &BaseDirs) {
+        let texts = self.texts.borrow().clone();
+        for (path, text) in texts {
+            let found = disk.metadata_async(&path).await;
+            if !found.is_err_and(|error| is_missing(&error)) {
+                continue;
+            }
+
+            let result = restore(disk, bases, &path, &text).await;
+            let had_failed = self.has_failed.replace(result.is_err());
+            match result {
+                Ok(()) => tracing::error!(
+                    "{} was removed, but a restart needs it: wrote it again. Look for a cleanup job, and disable it",
+                    path.display()
+                ),
+                Err(error) if !had_failed => {
+                    tracing::error!(
+                        "{}, which was removed and a restart needs; retrying",
+                        with_cause(&error)
+                    );
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+async fn restore(disk: &impl Disk, bases: &BaseDirs, path: &Path, text: &str) -> Result<(), RestoreError> {
+    bases.check_volumes(disk).await?;
+    let written = write_atomically(disk, path, text).await;
+    written.map_err(RestoreError::io("write", path))
+}
+
+async fn write_atomically(disk: &impl Disk, path: &Path, text: &str) -> io::Result<()> {
+    let temporary = path.with_file_name(COPY_NAME);
+    disk.write_text(&temporary, text).await?;
+    disk.rename(&temporary, path).await?;
+    disk.sync_dir(path.parent().expect("a file is in a directory")).await
+}
