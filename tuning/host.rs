@@ -32,6 +32,9 @@ pub const CONNECTIONS_EXPECTED: u64 = 10_000;
 const DESCRIPTORS_PER_EXECUTOR: u64 = 16;
 /// File descriptors for the log, snapshots, listeners and standard streams, rounded up.
 const DESCRIPTORS_BASE: u64 = 64;
+/// File descriptors for the files that the server holds in order to restore them: up to 66 segments, a snapshot and the
+/// small files, rounded up. It also runs without them, so a limit that lacks only these is not reported.
+const DESCRIPTORS_HELD: u64 = 80;
 /// The server does not start if the descriptor limit allows fewer connections than this.
 const CONNECTIONS_MIN: u64 = 16;
 
@@ -189,24 +192,24 @@ fn descriptors_reserved(needs: &HostRequirements) -> u64 {
 
 /// Returns the number of file descriptors needed for the server and all expected connections.
 pub fn descriptors_wanted(needs: &HostRequirements) -> u64 {
-    needs.connections_max.map_or(CONNECTIONS_EXPECTED, u64::from) + descriptors_reserved(needs)
+    needs.connections_max.map_or(CONNECTIONS_EXPECTED, u64::from) + descriptors_reserved(needs) + DESCRIPTORS_HELD
 }
 
 fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Finding> {
     let allowed = host.descriptors?;
     let wanted = descriptors_wanted(needs);
-    if allowed >= wanted {
+    if allowed >= wanted - DESCRIPTORS_HELD {
         return None;
     }
 
     let reserved = descriptors_reserved(needs);
-    let connections = allowed.saturating_sub(reserved);
-    let severity = if connections < CONNECTIONS_MIN {
+    let connections = allowed.saturating_sub(reserved + DESCRIPTORS_HELD);
+    let severity = if allowed < reserved + CONNECTIONS_MIN {
         Severity::Fatal
     } else {
         Severity::Warning
     };
-    let expected = wanted - reserved;
+    let expected = wanted - reserved - DESCRIPTORS_HELD;
 
     Some(Finding {
         severity,

@@ -252,12 +252,19 @@ fn descriptors_are_compared_with_the_connections_allowed() {
     };
     let finding = only_finding(host, &needs());
 
-    // A server with one executor reserves 80 descriptors for itself.
+    // A server with one executor reserves 80 descriptors for itself, and 80 for the files that it holds.
     assert_eq!(finding.severity, Severity::Warning);
     assert_eq!(
         finding.problem,
-        "open files are limited to 1024, enough for 944 connections; 10080 are needed for 10000 connections"
+        "open files are limited to 1024, enough for 864 connections; 10160 are needed for 10000 connections"
     );
+
+    // The units that releases up to 0.3.0 have generated set this limit.
+    let host = HostFacts {
+        descriptors: Some(10_080),
+        ..suitable_host()
+    };
+    assert_eq!(evaluate(&host, &needs()), []);
 
     let few = HostRequirements {
         connections_max: Some(100),
