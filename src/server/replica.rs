@@ -34,6 +34,7 @@ mod requests;
 mod sessions;
 mod shutdown;
 pub mod snapshots;
+mod space_wait;
 mod state;
 mod zab_handler;
 

@@ -251,6 +251,12 @@ impl Peer {
         self.fitness.has_lacked_space(grace_ms, now)
     }
 
+    /// Returns whether this member leads, and nothing can commit until a member has disk space again.
+    pub fn quorum_lacks_space(&self) -> bool {
+        let own = self.fitness.priority();
+        self.mode.leader().is_some_and(|leader| leader.quorum_lacks_space(own))
+    }
+
     /// Returns how this member can step aside now, if it leads and has been unfit for `grace_ms`.
     pub fn plan_step_aside(&self, grace_ms: i64, now: Millis) -> Option<StepAside> {
         if !self.fitness.is_due(grace_ms, now) {

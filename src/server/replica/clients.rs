@@ -12,7 +12,7 @@ use status::roles::Mode;
 use super::frontends::Frontends;
 use super::sessions::Sessions;
 use super::sessions::local::LocalSessionSet;
-use crate::mailbox::messages::{ToFrontend, ToReplica};
+use crate::mailbox::messages::{ToFrontend, ToReplica, Write};
 use forwarded::Forwarded;
 use syncs::Syncs;
 
@@ -48,6 +48,33 @@ impl Clients {
         self.sessions.evict(session);
         for reply_to in self.forwarded.discard(session) {
             self.frontends.reject_former_owner(reply_to);
+        }
+    }
+
+    /// Closes the connections that wait for a forwarded request. The syncs stay, to be matched with their replies.
+    pub fn disconnect_waiting(&mut self) {
+        for session in self.forwarded.sessions() {
+            self.abandon(session);
+        }
+        for origin in self.syncs.waiting_connections() {
+            self.frontends.disconnect(origin);
+        }
+    }
+
+    /// Closes the connection of a write, a close or a sync instead of forwarding it. No later request of that connection
+    /// takes effect.
+    pub fn turn_away(&mut self, message: &ToReplica) {
+        match *message {
+            ToReplica::Write(Write { reply_to, session, .. })
+            | ToReplica::Close { reply_to, session, .. }
+            | ToReplica::Sync { reply_to, session, .. } => {
+                if self.sessions.is_owner(session, reply_to.origin) {
+                    self.sessions.evict(session);
+                }
+                self.frontends.reject_former_owner(reply_to);
+            }
+            ToReplica::Release { origin, session } => self.sessions.release(session, origin),
+            _ => unreachable!("{message:?} does not depend on the role"),
         }
     }
 

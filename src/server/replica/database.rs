@@ -21,6 +21,7 @@ use tree::tree::Tree;
 use super::ReplicaParts;
 use super::log_port::LogPort;
 use super::snapshots::SnapshotControl;
+use super::space_wait::SpaceWait;
 use crate::mailbox::messages::{Committed, ToLog};
 
 /// The capacity to which the empty queue of outstanding transactions shrinks, for example after catching up. It is a
@@ -52,6 +53,8 @@ pub struct Database {
     behind_bytes: u64,
     force_sync: bool,
     is_accepting: bool,
+    /// Set while no write can commit through this member for lack of disk space.
+    space_wait: Option<SpaceWait>,
     /// Whether the tree is empty until [`replace_tree`](Database::replace_tree).
     is_tree_discarded: bool,
     backlog: Rc<Notify>,
@@ -79,6 +82,7 @@ impl Database {
             behind_bytes: parts.behind_bytes,
             force_sync: parts.force_sync || parts.member.is_some(),
             is_accepting: true,
+            space_wait: None,
             is_tree_discarded: false,
             backlog: Rc::default(),
         }
@@ -177,10 +181,20 @@ impl Database {
         self.is_accepting = false;
     }
 
+    /// Returns the current wait for disk space, if there is one.
+    pub(super) fn space_wait(&self) -> Option<SpaceWait> {
+        self.space_wait
+    }
+
+    /// Begins or ends a wait for disk space.
+    pub(super) fn set_space_wait(&mut self, wait: Option<SpaceWait>) {
+        self.space_wait = wait;
+    }
+
     /// Whether the server accepts writes and the log has room now. Writes that the server issues itself, such as the
     /// close of an expired session, are postponed until this is true.
     pub fn has_room(&self) -> bool {
-        self.is_accepting && self.log.room() == LogRoom::Free
+        self.is_accepting && self.space_wait.is_none() && self.log.room() == LogRoom::Free
     }
 
     /// Whether the log is temporarily unable to take writes.
@@ -191,7 +205,7 @@ impl Database {
     /// Whether writes must be rejected. A log on another executor may have become temporarily full since `lacks_room`
     /// was checked; the write is then ordered anyway and waits at the log.
     pub fn refuses_writes(&self) -> bool {
-        !self.is_accepting || self.log.is_out_of_room()
+        !self.is_accepting || self.space_wait.is_some() || self.log.is_out_of_room()
     }
 
     /// Whether too many bytes wait for a sync. The bound is a quarter of the log's own, so that requests already

@@ -241,11 +241,18 @@ impl Requests<'_> {
     fn order_or_forward(&mut self, message: ToReplica) {
         if let Some(mut leading) = self.leading() {
             leading.handle(&message);
+        } else if self.is_learner_without_space() {
+            self.clients.turn_away(&message);
         } else if self.reaches_leader()
             && let Some(mut learning) = self.learning()
         {
             learning.handle(message);
         }
+    }
+
+    /// Whether this member is a learner that cannot read its leader's answers, so that its clients must use another.
+    fn is_learner_without_space(&self) -> bool {
+        self.db.space_wait().is_some() && !self.state.leads()
     }
 
     /// Whether a new request can reach the leader. A learner that is stopping forwards none.
@@ -272,6 +279,9 @@ impl Requests<'_> {
             return sessions.grant_after(awaited, session, reply_to.origin);
         }
 
+        if self.is_learner_without_space() {
+            return self.clients.frontends.disconnect(reply_to.origin);
+        }
         if let Some(leading) = self.leading()
             && leading.reject_if_unavailable(reply_to)
         {

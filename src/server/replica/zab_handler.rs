@@ -17,6 +17,7 @@ mod probes;
 mod receiving;
 mod redial;
 mod sending;
+mod space;
 mod state;
 mod stats;
 mod terms;
@@ -96,9 +97,9 @@ impl ZabHandler<'_> {
         self.zab.heartbeats.on_tick(self.member, &mut self.zab.election, now);
         self.run_actions();
         self.dial_leader_if_due();
-        if self.db.lacks_room() || self.db.is_behind() || self.db.log().is_full() {
-            self.member.input(|peer, clock, _| peer.on_writes_waiting(clock));
-        }
+        space::update_wait(self.member, self.state, self.clients, self.db, now);
+        space::report_log(self.member, self.db);
+        self.run_actions();
         self.drive(|peer, clock, out| peer.on_tick(clock, out));
 
         self.while_looking(|waiting| waiting.expire(now));

@@ -22,6 +22,7 @@ mod progress;
 mod promises;
 mod reconfig;
 mod rounds;
+mod space;
 mod stalled_disk;
 mod successor;
 mod sync_limit;

@@ -17,7 +17,7 @@
 //! unanswered round. The syncs that arrive meanwhile share its next one.
 //!
 //! Rounds write nothing to disk, and no clock decides their result. If none is confirmed for `syncLimit`, for example
-//! because a log is full, the followers that owe an answer are disconnected, and a leader without a quorum resigns.
+//! because a log is stalled, the followers that owe an answer are disconnected, and a leader without a quorum resigns.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! Decides when a leader steps aside because it is unfit to lead: it drains, or lacks disk space.
+//! Decides when a leader steps aside because it is unfit to lead: it drains, lacks disk space, or its log is blocked.
 //!
 //! Invariant: a member that stays unfit pauses for longer after each attempt. A successor that keeps failing therefore
 //! cannot cause constant elections.
@@ -25,6 +25,8 @@ pub(super) struct Fitness {
     attempt: Option<Attempt>,
     /// Whether such an attempt is ending the current term.
     is_stepping_aside: bool,
+    /// Since when the log has taken no entries in this term as the leader, although the disk has space.
+    log_blocked_since: Option<Millis>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,7 @@ impl Fitness {
             since: Millis::new(0),
             attempt: None,
             is_stepping_aside: false,
+            log_blocked_since: None,
         }
     }
 
@@ -52,7 +55,19 @@ impl Fitness {
 
     /// Records the end of a term as the leader. Returns whether this member has stepped aside.
     pub fn on_term_ended(&mut self) -> bool {
+        self.log_blocked_since = None;
         take(&mut self.is_stepping_aside)
+    }
+
+    /// Records that the log is blocked, and returns for how long it has been, in ms.
+    pub fn on_log_blocked(&mut self, now: Millis) -> i64 {
+        let since = *self.log_blocked_since.get_or_insert(now);
+        now.to_i64() - since.to_i64()
+    }
+
+    /// Records that the log is not blocked.
+    pub fn on_log_unblocked(&mut self) {
+        self.log_blocked_since = None;
     }
 
     /// Records the priority that this member reports.

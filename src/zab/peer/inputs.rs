@@ -364,20 +364,50 @@ impl Peer {
         }
     }
 
-    /// Leaves the leader, if this member is a learner, and logs `reason`.
-    pub fn leave_leader(&mut self, reason: &'static str, now: Millis, out: &mut Outbox) {
-        if let PeerMode::Learning { learner, .. } = &self.mode {
-            let leader = learner.leader();
-            self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
-        }
-    }
-
     /// Resigns immediately. The learners notice when their connections close.
     pub fn resign(&mut self, now: Millis, out: &mut Outbox) {
         if self.mode.leader().is_some() {
             self.end_term(None, out);
             self.after_input(now, out);
         }
+    }
+}
+
+/// Disks that take no more entries. These inputs affect only a leader.
+impl Peer {
+    /// Keeps the term from ending because of the disks that lack space. Call it before each tick for as long as the
+    /// [quorum lacks space](Peer::quorum_lacks_space), and the requests that wait are few enough to keep.
+    pub fn wait_for_space(&mut self, now: Millis) {
+        if let Some(leader) = self.mode.leader_mut() {
+            leader.wait_for_space(self.fitness.priority(), now);
+        }
+    }
+
+    /// Disconnects the learners that have fallen behind for lack of space, if the quorum has space.
+    pub fn drop_full_learners(&mut self, now: Millis, out: &mut Outbox) {
+        if let Some(leader) = self.mode.leader_mut() {
+            leader.drop_full_learners(self.fitness.priority(), now, out);
+        }
+    }
+
+    /// Records that the local log takes no entries, although its disk has space. Call it before each tick for as long as
+    /// that holds.
+    ///
+    /// A leader resigns after `syncLimit`, if the others can replace it. Its log may be durable to its end, so no
+    /// unfinished sync shows the fault, and it would win the election unless it yielded.
+    pub fn on_log_blocked(&mut self, now: Millis, out: &mut Outbox) {
+        let Some(leader) = self.mode.leader() else { return };
+        let blocked_ms = self.fitness.on_log_blocked(now);
+        if blocked_ms > self.member.limits().sync_ms && leader.is_replaceable(now) {
+            self.fitness.on_attempt(now);
+            let reason = "the local disk did not provide room for the log within syncLimit";
+            self.abandon_term(ZabEvent::Resigns { reason }, now, out);
+        }
+    }
+
+    /// Records that the local log is not [blocked](Peer::on_log_blocked).
+    pub fn on_log_unblocked(&mut self) {
+        self.fitness.on_log_unblocked();
     }
 }
 

@@ -9,7 +9,6 @@ use super::Facts;
 use super::event::Fence;
 use super::history::{Entry, History};
 use crate::model::{Session, Zxid};
-use crate::network::{NodeId, set_of};
 
 /// The moves that proxies have asked for.
 #[derive(Debug, Default)]
@@ -63,11 +62,9 @@ pub fn check_resume(session: Session, before: Zxid, facts: Facts<'_>) -> Result<
         roles,
     } = facts;
     let was_global = history.entry(before).state.session(session).is_some();
-    // A leader that cannot prepare its next segment remembers a resume only in memory.
-    let has_led = |member: &NodeId| roles.of(*member).iter().any(|(_, role)| role.leads());
-    let leaders = set_of((0..rules.servers).filter(has_led));
+    // A leader that refuses writes, because it or its quorum lacks space, remembers a resume only in memory.
     let sent_after = history.entry(before).proposal.at;
-    let may_lack_room = roles.shortages().during(sent_after, now) & leaders != 0;
+    let may_lack_room = roles.shortages().during(sent_after, now) != 0;
     if !was_global || rules.is_standalone || may_lack_room {
         return Ok(());
     }

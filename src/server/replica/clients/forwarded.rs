@@ -96,6 +96,13 @@ impl Forwarded {
             .flat_map(|(session, entries)| entries.into_iter().map(move |entry| (session, entry.op)))
     }
 
+    /// Returns the sessions that have unanswered requests.
+    pub fn sessions(&self) -> Vec<SessionId> {
+        let mut sessions: Vec<_> = self.by_session.keys().copied().collect();
+        sessions.sort_unstable_by_key(|session| session.to_i64());
+        sessions
+    }
+
     /// Returns the sessions whose handshake waits for their creation.
     pub fn opening(&self) -> Vec<SessionId> {
         let mut opening = Vec::new();

@@ -74,6 +74,15 @@ impl Syncs {
         self.len() == 0
     }
 
+    /// Returns the connections that wait for a learner's syncs.
+    pub fn waiting_connections(&self) -> impl Iterator<Item = ClientConn> {
+        let applying = self.applying.iter().map(|sync| &sync.waiter);
+        applying.chain(&self.forwarded).filter_map(|waiter| match waiter {
+            SyncWaiter::Client(ReplyTo { origin, .. }) | SyncWaiter::Refusal { origin, .. } => Some(*origin),
+            SyncWaiter::Backup(_) | SyncWaiter::Revalidation(_) | SyncWaiter::Revalidated { .. } => None,
+        })
+    }
+
     /// Removes the syncs that wait to refuse a handshake, and returns the connections of those handshakes. Called when
     /// a term ends.
     pub fn take_refusals(&mut self) -> Vec<ClientConn> {

@@ -123,6 +123,8 @@ impl Requests<'_> {
         let is_open_here = is_local && locals.renew(session, resumption.timeout_ms, self.now.monotonic);
         if is_open_here {
             self.clients.sessions.transfer(session, Owner::Here(origin));
+        } else if self.is_learner_without_space() {
+            return self.clients.frontends.disconnect(origin);
         } else if let ReplicaState::Learner(..) = self.state {
             return self.ask_leader(origin, self.vouch_for(resumption));
         } else {

@@ -225,8 +225,8 @@ impl Revalidations {
     }
 
     /// Closes the connections, because the leader will not answer. Their clients try again.
-    pub fn disconnect_all(self, frontends: &Frontends) {
-        let handshakes = self.waiting.into_values().flatten();
+    pub fn disconnect_all(&self, frontends: &Frontends) {
+        let handshakes = self.waiting.values().flatten();
         let mut origins: Vec<_> = handshakes.map(|handshake| handshake.origin).collect();
         // The order of the messages must not depend on the order of the hash map.
         origins.sort_unstable_by_key(|origin| (origin.frontend, origin.conn.slot));

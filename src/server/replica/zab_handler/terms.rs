@@ -102,7 +102,6 @@ impl ZabHandler<'_> {
             self.run_actions();
         }
         self.drop_held_clients_without_room();
-        self.leave_leader_without_room();
     }
 
     /// Starts or refuses the requested transfers of leadership for which the voters have probed the successor.
@@ -130,17 +129,6 @@ impl ZabHandler<'_> {
         }
     }
 
-    /// Leaves the leader if requests wait for its packets, which a learner without space does not read. The leader would
-    /// drop this learner only after `syncLimit`. Without such requests it stays, because the quorum may need it.
-    fn leave_leader_without_room(&mut self) {
-        let is_learner = matches!(*self.state, ReplicaState::Learner(..));
-        let requests_wait = !self.clients.forwarded.is_empty() || !self.clients.syncs.is_empty();
-        if is_learner && requests_wait && priority::has_lasting_shortage(self.member, &self.zab.shared) {
-            let reason = "this member lacks disk space, so its clients must use another";
-            self.drive(|peer, clock, out| peer.leave_leader(reason, clock, out));
-        }
-    }
-
     /// Starts holding client requests, because the leader is about to hand over.
     pub(super) fn pause(&mut self) {
         match self.state.term() {
@@ -157,6 +145,7 @@ impl ZabHandler<'_> {
         let before = self.member.replace_serving_state(serving_state);
         let ended = self.state.end_term();
         self.zab.shared.durable_report.clear();
+        self.db.set_space_wait(None);
         self.while_looking(|waiting| waiting.leave());
 
         // These handshakes were about to be refused, but the next leader may know their sessions. Close the connections

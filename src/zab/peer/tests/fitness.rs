@@ -68,3 +68,33 @@ fn an_unfit_leader_resigns_and_yields_if_the_next_quorum_needs_zookeeper() {
     world.run(900);
     assert_eq!(world.leader(), 2, "member 3 has the highest id, but must not win");
 }
+
+/// Reports for `ms` that the log of member 3 is blocked.
+fn block_log(world: &mut World, ms: i64) {
+    for _ in 0..ms / 100 {
+        world.act(3, Peer::on_log_blocked);
+        world.run(100);
+    }
+}
+
+/// Regression: only an unfinished sync ended the term, so a leader that got no next segment held all writes forever.
+#[test]
+fn a_leader_whose_log_stays_blocked_with_everything_synced_resigns_and_yields() {
+    let sync_ms = ZabLimits::default().sync_ms;
+    let mut world = settled();
+    block_log(&mut world, sync_ms - 500);
+    world.act(3, |peer, _, _| peer.on_log_unblocked());
+    block_log(&mut world, sync_ms - 500);
+    assert_eq!(world.leader(), 3);
+
+    block_log(&mut world, 1500);
+    assert_eq!(world.leader(), 2, "member 3 has the highest id, but must not win");
+}
+
+#[test]
+fn a_leader_whose_log_is_blocked_stays_if_the_others_cannot_replace_it() {
+    let mut world = settled();
+    world.report_priority(1, NO_SPACE.to_i32());
+    block_log(&mut world, 2 * ZabLimits::default().sync_ms);
+    assert_eq!(world.leader(), 3);
+}

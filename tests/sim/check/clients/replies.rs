@@ -78,9 +78,12 @@ impl Reply<'_> {
     }
 
     /// Returns whether the log of the connection's server has refused writes since the request was sent. It does so if
-    /// it cannot prepare its next segment, whether the disk is full or has failed.
+    /// it cannot prepare its next segment, whether the disk is full or has failed. A leader also refuses writes if its
+    /// quorum needs such a server.
     fn may_lack_space(self, facts: Facts<'_>) -> bool {
-        let servers = self.route.server.map_or(facts.rules.all_servers(), only);
+        let has_led = |server| facts.roles.of(server).iter().any(|(_, role)| role.leads());
+        let follower = self.route.server.filter(|server| !has_led(*server));
+        let servers = follower.map_or(facts.rules.all_servers(), only);
         facts.roles.shortages().during(self.pending.sent_at, facts.now) & servers != 0
     }
 

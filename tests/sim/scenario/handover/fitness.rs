@@ -4,7 +4,7 @@ use proto::jute::{decode, encode};
 use proto::record::{CONTROL_OP, ControlReply, ControlRequest, NO_MEMBER};
 use support::wire::{code, opcode};
 
-use crate::ensemble::{INIT_LIMIT, SHORT_TIMEOUT_MS, Session, Settings, SimEnsemble};
+use crate::ensemble::{INIT_LIMIT, SHORT_TIMEOUT_MS, SYNC_LIMIT, Session, Settings, SimEnsemble};
 use crate::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT};
 use crate::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
@@ -171,6 +171,116 @@ fn three_full_disks_cause_no_series_of_elections() {
             assert!(status.promises <= before.promises + 1, "{status:?}");
         }
         assert!(ensemble.status().iter().any(|status| status.leads));
+    });
+}
+
+/// Regression: the followers left the leader, or it dropped them as stuck, and no member served reads any more.
+#[test]
+fn all_members_serve_reads_while_the_followers_and_then_the_leader_lack_space() {
+    for_seeds(3, |seed| {
+        let ensemble = start(seed);
+        let [leader, follower, other] = ensemble.roles();
+        let mut readers = [leader, follower, other].map(|node| ensemble.session(node));
+        let mut writer = ensemble.session(follower);
+        let mut late_writer = ensemble.session(other);
+        let mut refused = ensemble.session(leader);
+        let before = ensemble.status();
+        let mut assert_reads_continue = || {
+            for _ in 0..3 {
+                ensemble.run_for(SYNC_LIMIT / 2);
+                for reader in &mut readers {
+                    reader.exists("/v", NO_WATCH).expect("it serves");
+                }
+            }
+            assert_eq!(ensemble.status(), before);
+        };
+
+        let mut faults = Vec::from([follower, other].map(|node| ensemble.inject(Fault::FullDisk { node })));
+        let write = request::set_data("/v", Some(&VALUE));
+        let is_disconnected = (0..WRITES_MAX).any(|_| writer.try_call(opcode::SET_DATA, &write).is_err());
+        assert!(is_disconnected, "the client must try another member");
+        ensemble.run_for(100 * MILLI);
+        assert_eq!(refused.set("/v", b"", ANY_VERSION).err(), Some(code::SYSTEM_ERROR));
+        assert_reads_continue();
+
+        assert!(late_writer.try_call(opcode::SET_DATA, &write).is_err());
+        faults.push(ensemble.inject(Fault::FullDisk { node: leader }));
+        assert_reads_continue();
+
+        ensemble.lift_all(faults);
+        ensemble.run_for(2 * SECOND);
+        readers[0].create("/w", b"", PERSISTENT).expect("they have space again");
+        assert_eq!(ensemble.status(), before);
+    });
+}
+
+#[test]
+fn a_session_keeps_its_timeout_while_a_quorum_lacks_space() {
+    for_seeds(3, |seed| {
+        let ensemble = start(seed);
+        let [leader, follower, other] = ensemble.roles();
+        let mut rival = ensemble.session(leader);
+        let mut writer = ensemble.session(follower);
+        let mut holder = ensemble.session_with_timeout(other, 2 * SHORT_TIMEOUT_MS);
+        holder.create("/lock", b"", EPHEMERAL).expect("it is free");
+        drop(holder);
+
+        let faults = [follower, other].map(|node| ensemble.inject(Fault::FullDisk { node }));
+        let write = request::set_data("/v", Some(&VALUE));
+        assert!((0..WRITES_MAX).any(|_| writer.try_call(opcode::SET_DATA, &write).is_err()));
+        ensemble.run_for(SYNC_LIMIT + 2 * SECOND);
+
+        // The client could not have resumed its session so far.
+        ensemble.lift_all(faults);
+        ensemble.run_for(4 * SECOND);
+        rival.exists("/lock", NO_WATCH).expect("the session has time left");
+        ensemble.run_for(SYNC_LIMIT);
+        rival.create("/lock", b"", EPHEMERAL).expect("the session has expired");
+    });
+}
+
+/// Regression: the leader resigned after `syncLimit`, although no other leader could have had a quorum.
+#[test]
+fn a_full_leader_keeps_a_forwarded_write_waiting_if_it_cannot_be_replaced() {
+    for_seeds(3, |seed| {
+        let mut ensemble = start(seed);
+        let [leader, follower, other] = ensemble.roles();
+        let mut local = ensemble.session(leader);
+        let mut remote = ensemble.session(follower);
+        ensemble.kill(&[other]);
+
+        let full = ensemble.inject(Fault::FullDisk { node: leader });
+        write_until_refused(&mut local);
+        let write = request::set_data("/v", Some(&VALUE));
+        for _ in 0..WRITES_MAX {
+            remote.send(opcode::SET_DATA, &write);
+        }
+        ensemble.run_for(SYNC_LIMIT + 2 * SECOND);
+        local.exists("/v", NO_WATCH).expect("it serves");
+
+        ensemble.lift(full);
+        for _ in 0..WRITES_MAX {
+            remote.receive_reply().expect("the write commits");
+        }
+    });
+}
+
+#[test]
+fn a_follower_with_a_full_disk_does_not_keep_its_readers_while_the_others_commit() {
+    for_seeds(3, |seed| {
+        let ensemble = start(seed);
+        let [leader, follower, _] = ensemble.roles();
+        let mut writer = ensemble.session(leader);
+        let mut reader = ensemble.session(follower);
+
+        ensemble.inject(Fault::FullDisk { node: follower });
+        for _ in 0..WRITES_MAX {
+            writer.set("/v", &VALUE, ANY_VERSION).expect("a quorum has space");
+        }
+        let written_at = ensemble.now();
+        assert!(reader.connection().closes(), "the client must try another member");
+        let took = ensemble.now() - written_at;
+        assert!(took < TAKEOVER_MAX, "{took} µs");
     });
 }
 
