@@ -18,6 +18,7 @@ mod file;
 mod held;
 mod image;
 mod map;
+mod metadata;
 mod space;
 
 use std::cell::RefCell;
@@ -148,6 +149,8 @@ struct Inner {
     lost: BTreeSet<(FileId, u64)>,
     /// For each file that has been held, the token of which each [`HeldFile`] has a clone.
     hold_tokens: BTreeMap<FileId, Arc<()>>,
+    /// The paths whose times have been set.
+    touched: BTreeSet<PathBuf>,
     /// Bytes that may still be allocated, or `None` for no limit.
     free: Option<u64>,
     /// The limit on the total length of the files.
@@ -530,19 +533,11 @@ impl Disk for MemDisk {
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        let inner = self.inner.borrow();
-        let file = inner.names.get(path);
-        if file.is_none() && !inner.dirs.contains(path) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
+        self.metadata_of(path)
+    }
 
-        // There is only one device, and directories have no inode numbers.
-        Ok(Metadata {
-            is_dir: file.is_none(),
-            device: 0,
-            inode: file.map_or(0, |&file| file as u64),
-            created: None,
-        })
+    async fn touch(&self, path: &Path) -> io::Result<()> {
+        self.touch_path(path)
     }
 
     async fn hold(&self, path: &Path) -> io::Result<HeldFile> {

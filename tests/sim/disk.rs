@@ -428,6 +428,10 @@ impl Disk for SimDisk {
         self.mem.metadata(path)
     }
 
+    async fn touch(&self, path: &Path) -> io::Result<()> {
+        self.mem.touch(path).await
+    }
+
     async fn hold(&self, path: &Path) -> io::Result<HeldFile> {
         self.mem.hold(path).await
     }

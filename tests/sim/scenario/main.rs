@@ -20,6 +20,7 @@ mod disk_space;
 mod durability;
 mod early_commit;
 mod elections;
+mod file_times;
 mod handover;
 mod healing;
 mod heartbeats;
