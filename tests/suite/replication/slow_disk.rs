@@ -9,6 +9,7 @@ use std::time::Duration;
 use support::disk::FileSystem;
 use support::driver::Driver;
 use support::ensemble::{Ensemble, Settings};
+use support::four_letter::ask;
 use support::needs;
 use support::server::Kind;
 use support::wire::ANY_VERSION;
@@ -78,7 +79,8 @@ fn the_replica_does_not_wait_for_a_slow_disk_during_a_snapshot_and_a_purge() {
     let settings = Settings::new()
         .line("snapCount", 10)
         .line("syncLimit", 120)
-        .line("ringkeeper.suspectAfterMs", 20_000);
+        .line("ringkeeper.suspectAfterMs", 20_000)
+        .property("ringkeeper.layout", "single");
     let kinds = vec![Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()); 3];
     let ensemble = Ensemble::start(&kinds, settings.drivers(&[Driver::Epoll; 3]));
     let leader = ensemble.wait_for_leader();
@@ -94,6 +96,11 @@ fn the_replica_does_not_wait_for_a_slow_disk_during_a_snapshot_and_a_purge() {
         session.set("/node", &[0; 1000], ANY_VERSION).expect("it serves");
         (count_lines(ensemble, leader, "snapshot written") >= 2).then_some(())
     });
+
+    // These commands list the directories, and the same thread serves them.
+    for command in ["conf", "dirs"] {
+        ask(ensemble.address(leader), command).expect("it answers");
+    }
 
     let calls = fs::read_to_string(&trace).expect("strace has written it");
     assert!(calls.contains("DELAYED"), "no purge was traced:\n{calls}");
