@@ -14,6 +14,9 @@
 //! A client may request another timeout when it resumes its session. A leader knows the new timeout once it has learned
 //! of a contact after the resume.
 
+#[cfg(test)]
+mod tests;
+
 use super::Route;
 use crate::check::event::Change;
 use crate::check::history::{Entry, History, Proposal, epoch_of};
@@ -266,7 +269,8 @@ impl Lifetime {
         // A local session ends without a transaction. While the disk is full, a global session also ends before its
         // transaction is logged.
         let rules = facts.rules;
-        let may_end_unlogged = rules.service.has_local_sessions || self.has_met_full_disk(facts) || !self.was_opened();
+        let lacks_space = facts.roles.shortages().during(at, at + PROCESSING_TIME) != 0;
+        let may_end_unlogged = rules.service.has_local_sessions || lacks_space || !self.was_opened();
         may_end_unlogged && self.may_have_timed_out_at(at, facts)
     }
 
@@ -278,11 +282,6 @@ impl Lifetime {
         self.may_have_ended_at(now, facts) || may_await_close
     }
 
-    /// Returns whether a server has lacked space since the session was opened.
-    fn has_met_full_disk(&self, facts: Facts<'_>) -> bool {
-        facts.roles.shortages().during(self.opened_at.unwrap_or(0), facts.now) != 0
-    }
-
     /// Returns whether the session may end before its timeout.
     fn may_be_closed(&self) -> bool {
         self.may_end_early || self.close_request != CloseRequest::NotSent
@@ -290,9 +289,14 @@ impl Lifetime {
 
     /// Returns whether the leader has ordered the close in `entry` after it has let the client resume the session.
     fn is_close_late(&self, entry: &Entry, facts: Facts<'_>) -> bool {
+        let CloseRequest::Superseded(resumed_at) = self.close_request else {
+            return false;
+        };
         // With a full disk, the leader cannot log the resume.
-        let is_excused = self.may_end_early || self.is_proxied || self.has_met_full_disk(facts);
-        !is_excused && matches!(self.close_request, CloseRequest::Superseded(at) if at < entry.proposal.at)
+        let resume_sent_at = self.granted_at.min(resumed_at);
+        let lacks_space = facts.roles.shortages().during(resume_sent_at, entry.proposal.at) != 0;
+        let is_excused = self.may_end_early || self.is_proxied || lacks_space;
+        !is_excused && resumed_at < entry.proposal.at
     }
 
     /// Returns whether a server may have had no contact for a whole timeout at the time `at`.
@@ -451,81 +455,4 @@ fn follows_pause(contact: &Contact, facts: Facts<'_>) -> bool {
 fn report_time(facts: Facts<'_>) -> Micros {
     let rules = facts.rules;
     rules.timing.heartbeat + PROCESSING_TIME + rules.round_trips(1)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::rc::Rc;
-
-    use super::*;
-    use crate::check::event::Txn;
-    use crate::check::history::start_of_epoch;
-    use crate::check::roles::{Role, Roles};
-    use crate::check::rules::Rules;
-
-    /// Checks an expiry that member 0 proposes in the first epoch, although member 1 has answered a request in `epoch`
-    /// every second.
-    fn check_expiry_despite_contacts(epoch: u32, has_reached_leader: bool) -> Result<(), String> {
-        let now = 5 * SECOND;
-        let mut lifetime = Lifetime::default();
-        lifetime.on_requested(4 * SECOND);
-        for at in (1..=5).map(|second| second * SECOND) {
-            lifetime.on_contact(Contact {
-                sent_at: at,
-                answered_at: at,
-                server: Some(1),
-                has_reached_leader,
-            });
-        }
-
-        let rules = Rules {
-            servers: 3,
-            ..Rules::default()
-        };
-        let mut roles = Roles::new(rules.servers);
-        roles.set(MILLI, 1, Role::Serving { epoch, leads: false })?;
-        let mut txn = Txn::default();
-        txn.stamp.zxid = start_of_epoch(1) + 1;
-        let mut entry = Entry::default();
-        entry.txn = Rc::new(txn);
-        entry.proposal.at = now;
-        lifetime.check_early(&entry, Facts::new(now, &rules, &History::default(), &roles))
-    }
-
-    /// Regression: `recover` kept the proposal of a leader that was cut off. The check required that leader to know the
-    /// contacts of its successor.
-    #[test]
-    fn a_leader_must_know_only_the_contacts_of_its_own_epoch() {
-        for has_reached_leader in [true, false] {
-            assert!(check_expiry_despite_contacts(1, has_reached_leader).is_err());
-            assert_eq!(check_expiry_despite_contacts(2, has_reached_leader), Ok(()));
-        }
-    }
-
-    #[test]
-    fn an_election_does_not_explain_the_expiry_of_an_active_session() {
-        let timeout = 2 * SECOND;
-        let active_at = 5 * timeout;
-        let mut lifetime = Lifetime {
-            opened_at: Some(0),
-            ..Lifetime::default()
-        };
-        lifetime.on_requested(timeout);
-        lifetime.on_contact(Contact {
-            sent_at: active_at,
-            answered_at: active_at,
-            server: Some(0),
-            has_reached_leader: true,
-        });
-
-        let rules = Rules {
-            servers: 3,
-            ..Rules::default()
-        };
-        let history = History::default();
-        let without_leader = Roles::new(rules.servers);
-        let at = |now| Facts::new(now, &rules, &history, &without_leader);
-        assert!(!lifetime.may_have_expired(at(active_at + timeout / 2)));
-        assert!(lifetime.may_have_expired(at(active_at + timeout)));
-    }
 }

@@ -319,3 +319,23 @@ fn a_successor_must_be_reachable_unless_the_link_has_only_just_failed() {
     assert_eq!(hand_over(now - SECOND, OUTSIDER), Ok(()));
     assert_eq!(hand_over(now - SECOND / 2, FOLLOWER), Ok(()));
 }
+
+#[test]
+fn a_healthy_quorum_must_commit_while_the_leaders_disk_hangs() {
+    let check_after = |wait| {
+        let hang = Fault::Stall {
+            node: LEADER,
+            role: "log",
+        };
+        let mut checks = serving_with(vec![PlannedFault::new(START, STEADY.end, hang)]);
+        checks.rules.has_lasting_faults = true;
+        for member in 0..checks.rules.servers {
+            checks.on_event(START, member, logged_on_disk(FIRST_ZXID))?;
+        }
+        checks.on_event(BEGUN_BY, LEADER, proposal(Change::Nothing))?;
+        checks.on_event(BEGUN_BY + wait, FOLLOWER, CheckEvent::Dialed)
+    };
+
+    assert_eq!(check_after(3 * SECOND), Ok(()));
+    assert!(check_after(4 * SECOND).unwrap_err().contains("has not committed"));
+}
