@@ -3,6 +3,11 @@
 //! The SVG is written directly, so that it has no background and is readable on light and dark pages. Every panel has
 //! its own linear scale, which starts at zero.
 
+use std::path::PathBuf;
+
+use crate::report::Report;
+use crate::server::Program;
+
 /// The colours of the programs, in the order of [`BarChart::programs`].
 pub const COLOURS: [&str; 3] = ["#2f81f7", "#c4701c", "#8b6cc9"];
 const TEXT_COLOUR: &str = "#747c87";
@@ -53,6 +58,17 @@ pub struct Group {
     pub label: String,
     /// The latency of each program.
     pub latencies_ms: Vec<f64>,
+}
+
+/// Returns those of Ringkeeper, ZooKeeper 3.9.5 and etcd that `report` has, and their names, unless it has none.
+pub fn compared_programs(report: &Report) -> Option<(Vec<Program>, Vec<&'static str>)> {
+    let mut programs = vec![
+        (Program::Ringkeeper(PathBuf::new()), "Ringkeeper"),
+        (Program::ZooKeeper395, "ZooKeeper 3.9.5"),
+        (Program::Etcd, "etcd 3.4"),
+    ];
+    programs.retain(|(program, _)| report.has(program));
+    (!programs.is_empty()).then(|| programs.into_iter().unzip())
 }
 
 impl BarChart<'_> {

@@ -1,7 +1,7 @@
 //! End-to-end benchmark: runs Ringkeeper and ZooKeeper under the same load, alternating within one run.
 //!
 //! In each round of each experiment, the programs run one after another. The result is a table of medians and,
-//! optionally, an HTML page. `pace`, `delay`, `applications` and `failover` run their own rounds.
+//! optionally, an HTML page. `pace`, `delay`, `volume`, `applications` and `failover` run their own rounds.
 //! Example: `benches/compare saturate latency --rounds 5`.
 //!
 //! Without `--bench` (as under `cargo test`), every experiment runs once, at a small size and without ZooKeeper or
@@ -26,7 +26,8 @@ use load::report::{Measurement, Report as LoadReport};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tuning::probe;
 
-use benches::experiments::{Experiment, applications, counts, delay, pace};
+use benches::experiments::volume::options::VolumeOptions;
+use benches::experiments::{Experiment, applications, counts, delay, pace, volume};
 use benches::layout::Layout;
 use benches::report::Report;
 use benches::server::Program;
@@ -60,7 +61,7 @@ struct Arguments {
     /// A new JVM is first saturated until its rate has stopped rising, but for at most about this many seconds.
     #[arg(long, default_value_t = WARM_UP_MAX_SECONDS)]
     warm_up_max: f64,
-    /// Delays between the members for `delay`, in ms each way.
+    /// Delays between the members for `delay`, in ms each way. `volume` uses the first.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 20])]
     delays: Vec<u64>,
     /// Number of sessions at saturation.
@@ -75,8 +76,8 @@ struct Arguments {
     /// Number of idle sessions, and of watchers on one znode.
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// Programs to measure, in this order. etcd takes part in saturate, latency and delay, and pace adds the floor
-    /// [default: ringkeeper,zookeeper,zookeeper38,etcd; for pace, uring,epoll,glommio,zookeeper]
+    /// Programs to measure, in this order. etcd takes part in saturate, latency, delay and volume, and pace adds the
+    /// floor [default: ringkeeper,zookeeper,zookeeper38,etcd; for pace, uring,epoll,glommio,zookeeper]
     #[arg(long, value_delimiter = ',')]
     programs: Vec<ProgramName>,
     /// Ringkeeper binary to measure; by default, the server compiled into this benchmark.
@@ -91,7 +92,8 @@ struct Arguments {
     /// Write an HTML page with the curves and timelines of the median rounds.
     #[arg(long)]
     html: Option<PathBuf>,
-    /// Write the charts of `growth`, `pace` and `delay` as SVG files into this directory. Use an absolute path.
+    /// Write the charts of `growth`, `pace`, `delay` and `volume` as SVG files into this directory. Use an absolute
+    /// path.
     #[arg(long)]
     charts: Option<PathBuf>,
     /// Keep the Callgrind profiles of `instructions` in this directory. Use an absolute path.
@@ -103,6 +105,8 @@ struct Arguments {
     /// Passed by nextest, after the name of an experiment.
     #[arg(long, hide = true, alias = "nocapture", action = ArgAction::Count)]
     exact: u8,
+    #[command(flatten)]
+    volume: VolumeOptions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -122,6 +126,8 @@ enum ProgramName {
     DedicatedGlommio,
     /// The same on the built-in event loop.
     DedicatedUring,
+    /// Ringkeeper with ringkeeper.log.overlap=off.
+    OverlapOff,
     /// Ringkeeper with syncs that never block a thread.
     Buffered,
     /// Ringkeeper with syncs that always block the thread.
@@ -250,10 +256,13 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
             println!("\n{heading}\n\n{report}");
             failures.extend(report.failure().map(str::to_owned));
             write_curves(arguments, &report)?;
-            if experiment == Experiment::Delay
-                && let Some(svg) = delay::chart::svg(&report, members, &setup.delays)
-            {
-                write_chart(arguments, delay::chart::FILE, &svg)?;
+            let chart = match experiment {
+                Experiment::Delay => Some(delay::chart::FILE).zip(delay::chart::svg(&report, members, &setup.delays)),
+                Experiment::Volume => Some(volume::chart::FILE).zip(volume::chart::svg(&report, members, &setup)),
+                _ => None,
+            };
+            if let Some((file, svg)) = chart {
+                write_chart(arguments, file, &svg)?;
             }
             for (page, program) in pages.iter_mut().zip(&programs) {
                 page.extend(page_measurements(&report, program, &heading));
@@ -358,6 +367,7 @@ fn compare(
     let rounds = match experiment {
         _ if programs.is_empty() => 0,
         Experiment::Delay => return delay::run(&programs, members, setup),
+        Experiment::Volume => return volume::run(&programs, members, setup),
         Experiment::Applications => return applications::run(&programs, members, setup),
         // Its one trial has all rounds.
         Experiment::Failover => 1,
@@ -409,6 +419,7 @@ fn setup(arguments: &Arguments, profile: Profile) -> Setup {
         idle: arguments.idle,
         scale: Scale::Full,
         delays: arguments.delays.iter().copied().map(Duration::from_millis).collect(),
+        volume: arguments.volume.config(),
         profiles: arguments.profiles.clone(),
     }
 }
@@ -455,6 +466,7 @@ fn named_program(name: ProgramName, binary: &Path) -> Program {
         ProgramName::UnpinnedRoles => Program::Layout(binary, Layout::UnpinnedRoles),
         ProgramName::DedicatedGlommio => Program::Layout(binary, Layout::DedicatedGlommio),
         ProgramName::DedicatedUring => Program::Layout(binary, Layout::DedicatedUring),
+        ProgramName::OverlapOff => Program::OverlapOff(binary),
         ProgramName::Buffered => Program::Strategy(binary, "buffered"),
         ProgramName::Blocking => Program::Strategy(binary, "blocking"),
         ProgramName::KeeperOff => Program::Extensions(binary, "off"),

@@ -25,6 +25,9 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use support::disk::FileSystem;
+use support::volume::{Model, VolumeConfig};
+
 /// Answers a test runner that asks for the tests of a benchmark, as nextest does. Returns whether it has asked.
 pub fn list_tests(names: impl IntoIterator<Item = impl Display>) -> bool {
     let has = |flag| env::args().any(|argument| argument == flag);
@@ -82,6 +85,8 @@ pub struct Setup {
     pub scale: Scale,
     /// The delays between members, in each direction.
     pub delays: Vec<Duration>,
+    /// The volume of each server in `volume`.
+    pub volume: VolumeConfig,
     /// The directory in which Callgrind's profiles are kept, if they are.
     pub profiles: Option<PathBuf>,
 }
@@ -102,6 +107,10 @@ impl Setup {
             idle: 50,
             scale: Scale::Small,
             delays: vec![Duration::from_millis(1)],
+            volume: VolumeConfig {
+                system: FileSystem::Ext4,
+                model: Model::CLOUD,
+            },
             profiles: None,
         }
     }

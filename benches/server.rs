@@ -20,6 +20,7 @@ use futures_lite::future;
 use rustix::process::{Pid, Signal, kill_process};
 use support::peers;
 use support::server::free_address;
+use support::volume::{Volume, VolumeConfig};
 use tempfile::TempDir;
 
 use crate::layout::Layout;
@@ -56,6 +57,8 @@ pub enum Program {
     Driver(PathBuf, &'static str),
     /// Ringkeeper with this `ringkeeper.keeperExtensions`.
     Extensions(PathBuf, &'static str),
+    /// Ringkeeper with `ringkeeper.log.overlap=off`.
+    OverlapOff(PathBuf),
     /// Ringkeeper with this layout.
     Layout(PathBuf, Layout),
     /// A Ringkeeper binary under Callgrind; see `experiments::instructions`.
@@ -81,6 +84,7 @@ impl Program {
             Self::Ringkeeper(_) => "ringkeeper",
             Self::Baseline(_) => "baseline",
             Self::Strategy(_, value) | Self::Driver(_, value) | Self::Extensions(_, value) => value,
+            Self::OverlapOff(_) => "overlap off",
             Self::Layout(_, layout) => layout.name(),
             Self::Callgrind(_) => "ringkeeper under callgrind",
             Self::Contained(..) => "ringkeeper in a container",
@@ -120,6 +124,8 @@ impl Program {
 #[derive(Debug)]
 pub struct Server {
     program: Program,
+    /// This is dropped before the directory, which has its mount point.
+    volume: Option<Volume>,
     directory: TempDir,
     address: SocketAddr,
     /// The size of the server's ensemble.
@@ -142,14 +148,20 @@ impl Server {
                 lines.push_str(&format!("server.{sid}=127.0.0.1:{}:{}\n", port(), port()));
             }
         }
-        Self::start_each(program, base, &vec![lines; count])
+        Self::start_each(program, base, &vec![lines; count], None)
     }
 
-    /// Like `start_members`, but each member has its own `lines`, which include its list of the members.
+    /// Like `start_members`, but each member has its own `lines`, which include its list of the members. With
+    /// `volume`, each member has its data on a volume of its own, which only the server can see.
     ///
     /// # Errors
     /// The same as for `start_members`.
-    pub fn start_each(program: &Program, base: &Path, lines: &[String]) -> io::Result<Vec<Self>> {
+    pub fn start_each(
+        program: &Program,
+        base: &Path,
+        lines: &[String],
+        volume: Option<VolumeConfig>,
+    ) -> io::Result<Vec<Self>> {
         let count = lines.len();
         let processes = if *program == Program::Floor { 1 } else { count };
         let mut members = Vec::new();
@@ -158,6 +170,7 @@ impl Server {
             let directory = create_directory(base, sid, address, lines)?;
             let mut member = Self {
                 program: program.clone(),
+                volume: volume.map(|config| mount_volume(config, &directory, sid)),
                 directory,
                 address,
                 members: count,
@@ -187,6 +200,9 @@ impl Server {
         assert!(self.child.is_none(), "a running server is not started twice");
         let log = File::create(self.directory.path().join("server.log"))?;
         let mut command = self.command()?;
+        if let Some(volume) = &self.volume {
+            command = volume.inside(&command);
+        }
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         self.child = Some(command.spawn()?);
         Ok(())
@@ -249,6 +265,7 @@ impl Server {
             Program::Extensions(binary, name) => {
                 ringkeeper(binary, Some(format!("-Dringkeeper.keeperExtensions={name}")))
             }
+            Program::OverlapOff(binary) => ringkeeper(binary, Some("-Dringkeeper.log.overlap=off".to_owned())),
             Program::Layout(binary, layout) => {
                 let mut command = ringkeeper(binary, None);
                 command.args(layout.arguments());
@@ -275,7 +292,11 @@ impl Server {
                 command.arg("echo").arg(self.address.to_string());
                 return Ok(command);
             }
-            Program::Etcd => return Err(io::Error::other("etcd takes part in saturate, latency and delay only")),
+            Program::Etcd => {
+                return Err(io::Error::other(
+                    "etcd takes part in saturate, latency, delay and volume only",
+                ));
+            }
             Program::ZooKeeper395 => zookeeper_command("jars"),
             Program::ZooKeeper380 => zookeeper_command("jars-3.8.0"),
         };
@@ -338,6 +359,11 @@ impl Server {
         self.directory.path()
     }
 
+    /// Returns the volume that has the server's data, if it has one.
+    pub fn volume(&self) -> Option<&Volume> {
+        self.volume.as_ref()
+    }
+
     /// Returns the program that this server runs.
     pub fn program(&self) -> &Program {
         &self.program
@@ -387,6 +413,13 @@ fn create_directory(base: &Path, sid: usize, address: SocketAddr, lines: &str) -
     fs::write(data.join("myid"), format!("{sid}\n"))?;
     fs::write(directory.path().join("zoo.cfg"), config(&directory, address, lines))?;
     Ok(directory)
+}
+
+/// Mounts a volume over the data directory of the member `sid`, and writes its myid there.
+fn mount_volume(config: VolumeConfig, directory: &TempDir, sid: usize) -> Volume {
+    let volume = Volume::mount(config, &directory.path().join("data"));
+    volume.run(&format!(r#"echo {sid} >"$1/myid""#));
+    volume
 }
 
 /// Returns the command that runs Ringkeeper in a mount namespace, where the files of both cgroup versions report a

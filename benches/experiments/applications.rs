@@ -21,7 +21,8 @@ use self::link::Link;
 use self::loads::{Load, Route};
 use self::script::Script;
 use self::znodes::Znodes;
-use super::{delay, failover, pace};
+use super::members::member_lists;
+use super::{failover, pace};
 use crate::relay::Relays;
 use crate::report::{Report, mebibytes};
 use crate::server::{Program, Server};
@@ -111,7 +112,7 @@ impl Outcome {
 impl<'d> Deployment<'d> {
     fn start(program: &'d Program, count: usize, setup: &Setup, link: &'d Link) -> io::Result<Self> {
         let mut relays = Relays::default();
-        let mut lines = delay::member_lists(count, &mut relays)?;
+        let mut lines = member_lists(count, &mut relays)?;
         for member_lines in &mut lines {
             member_lines.push_str(LINES);
         }
@@ -119,7 +120,7 @@ impl<'d> Deployment<'d> {
             Some(binary) => Program::Contained(binary.to_owned(), MEMORY_BYTES),
             None => program.clone(),
         };
-        let servers = Server::start_each(&limited, &setup.base, &lines)?;
+        let servers = Server::start_each(&limited, &setup.base, &lines, None)?;
         Ok(Self {
             program,
             servers,

@@ -16,15 +16,15 @@ use std::{io, thread};
 
 use support::client::Session;
 use support::random::Random;
-use support::server::free_address;
 use support::wire::{ANY_VERSION, create_mode};
 
-use super::{etcd, failover, pace};
+use super::members::Members;
+use super::{etcd, pace};
+use crate::Setup;
 use crate::relay::Relays;
 use crate::report::{Report, Spread};
-use crate::server::{Program, Server};
+use crate::server::Program;
 use crate::trial::millis;
-use crate::{Setup, warm_up};
 
 /// A client pauses for a random time of up to this after each reply. Otherwise the clients would fall into step, and
 /// one whose `sync` needs no other member would keep a CPU busy.
@@ -91,12 +91,6 @@ struct Deployment<'d> {
     relays: Relays,
 }
 
-/// The running members, by their client protocol.
-enum Members {
-    ZooKeeper(Vec<Server>),
-    Etcd(etcd::Cluster),
-}
-
 /// The median latencies of one measurement.
 struct Medians {
     leader_ms: f64,
@@ -107,13 +101,7 @@ impl<'d> Deployment<'d> {
     /// Starts the members, and warms them up.
     fn start(program: &'d Program, count: usize, setup: &'d Setup) -> io::Result<Self> {
         let mut relays = Relays::default();
-        let members = if *program == Program::Etcd {
-            Members::Etcd(etcd::Cluster::start(setup, count, |address| relays.add(address))?)
-        } else {
-            let servers = Server::start_each(program, &setup.base, &member_lists(count, &mut relays)?)?;
-            warm_up::until_steady(program, setup, &warm_up::pass(&servers, setup))?;
-            Members::ZooKeeper(servers)
-        };
+        let members = Members::start(program, count, setup, &mut relays, None)?;
         let deployment = Self {
             program,
             setup,
@@ -149,43 +137,21 @@ impl<'d> Deployment<'d> {
     }
 
     fn measure(&self, request: Request, delay: Duration, time: Duration) -> io::Result<Medians> {
-        let leader = match &self.members {
-            Members::ZooKeeper(servers) => failover::find(servers, LEADER)?,
-            Members::Etcd(cluster) => cluster.wait_for_leader()?,
-        };
+        let addresses = self.members.addresses()?;
         self.relays.set_delay(delay);
         let mut medians_ms = match &self.members {
-            Members::ZooKeeper(servers) => {
-                let addresses: Vec<_> = servers.iter().map(Server::address).collect();
-                at_each(&addresses, |address| median_ms(address, request, time))?
-            }
-            Members::Etcd(cluster) => at_each(cluster.addresses(), |address| match request {
+            Members::ZooKeeper(_) => at_each(&addresses, |address| median_ms(address, request, time))?,
+            Members::Etcd(_) => at_each(&addresses, |address| match request {
                 Request::Write => etcd::median_ms(address, "set", PAUSE_MAX, time),
                 Request::Sync => etcd::median_ms(address, "sync", PAUSE_MAX, time),
             })?,
         };
         self.relays.set_delay(Duration::ZERO);
 
-        let leader_ms = medians_ms.swap_remove(leader);
+        let leader_ms = medians_ms.swap_remove(0);
         let follower_ms = Spread::of(&medians_ms).median;
         Ok(Medians { leader_ms, follower_ms })
     }
-}
-
-/// Returns the `server.N` lines of each member. Its own line has the port on which it listens, and the other lines have
-/// the relays to the others. Elections are not delayed.
-pub(super) fn member_lists(count: usize, relays: &mut Relays) -> io::Result<Vec<String>> {
-    let mut lists = vec![String::new(); count];
-    for listed in 0..count {
-        let direct = free_address();
-        let relayed = relays.add(direct)?;
-        let election_port = free_address().port();
-        for (reader, list) in lists.iter_mut().enumerate() {
-            let address = if reader == listed { direct } else { relayed };
-            list.push_str(&format!("server.{}={address}:{election_port}\n", listed + 1));
-        }
-    }
-    Ok(lists)
 }
 
 /// Runs `client` for all addresses at the same time, and returns its results in their order.

@@ -7,11 +7,14 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
-use std::{env, io, thread};
+use std::{env, fs, io, thread};
 
 use load::host::StealTimer;
+use load::plan::Load;
+use load::workload::Pace;
 use support::http;
 use support::server::free_address;
+use support::volume::{Volume, VolumeConfig};
 use tempfile::TempDir;
 
 use crate::Setup;
@@ -26,6 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A running etcd member and its directory. The process is killed on drop.
 struct Member {
     child: Child,
+    /// This is dropped before the directory, which has its mount point.
+    volume: Option<Volume>,
     _directory: TempDir,
 }
 
@@ -42,7 +47,7 @@ impl Drop for Member {
 /// # Errors
 /// Returns I/O errors, including when etcd or its load generator is missing.
 pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
-    let cluster = Cluster::start(trial.setup, trial.members, Ok)?;
+    let cluster = Cluster::start(trial.setup, trial.members, None, Ok)?;
     for operation in ["set", "get"] {
         let sessions = trial.setup.sessions;
         let outstanding = trial.setup.outstanding;
@@ -62,7 +67,7 @@ pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
 /// # Errors
 /// The same as for `saturate`.
 pub fn latency(trial: &mut Trial<'_>) -> io::Result<()> {
-    let cluster = Cluster::start(trial.setup, trial.members, Ok)?;
+    let cluster = Cluster::start(trial.setup, trial.members, None, Ok)?;
     for (name, clients) in [("one client", 1), ("16 clients", 16)] {
         for operation in ["set", "get"] {
             let steal = StealTimer::start();
@@ -88,9 +93,25 @@ pub(super) fn median_ms(address: SocketAddr, operation: &str, pause_max: Duratio
     Ok(p50)
 }
 
+/// Runs the sets of `load`, with its addresses, sessions, pace, number of keys and times.
+pub(super) fn sets(load: &Load) -> io::Result<Figures> {
+    let mut generator = generator(&load.servers, "set")?;
+    match load.pace {
+        Pace::Outstanding(count) => generator.args(["-outstanding", &count.to_string()]),
+        Pace::Even(rate) => generator.args(["-rate", &rate.to_string(), "-even"]),
+        Pace::Random(rate) => generator.args(["-rate", &rate.to_string()]),
+    };
+    generator
+        .args(["-connections", &load.sessions.to_string()])
+        .args(["-nodes", &load.nodes.to_string()])
+        .args(["-warm-up", &duration(load.warm_up)])
+        .args(["-time", &duration(load.time)]);
+    run(&mut generator)
+}
+
 /// Running etcd members.
 pub(super) struct Cluster {
-    _members: Vec<Member>,
+    members: Vec<Member>,
     addresses: Vec<SocketAddr>,
 }
 
@@ -105,10 +126,11 @@ struct Addresses {
 
 impl Cluster {
     /// Starts `count` members, and waits for a leader. Given the address on which a member listens for the others,
-    /// `route` returns the one to which they connect.
+    /// `route` returns the one to which they connect. With `volume`, each member gets a volume of its own.
     pub(super) fn start(
         setup: &Setup,
         count: usize,
+        volume: Option<VolumeConfig>,
         mut route: impl FnMut(SocketAddr) -> io::Result<SocketAddr>,
     ) -> io::Result<Self> {
         let mut all = Vec::new();
@@ -126,10 +148,10 @@ impl Cluster {
 
         let mut members = Vec::new();
         for (index, addresses) in all.iter().enumerate() {
-            members.push(spawn_member(setup, index, addresses, &list.join(","))?);
+            members.push(spawn_member(setup, index, addresses, &list.join(","), volume)?);
         }
         let cluster = Self {
-            _members: members,
+            members,
             addresses: all.iter().map(|addresses| addresses.clients).collect(),
         };
         cluster.wait_for_leader()?;
@@ -139,6 +161,14 @@ impl Cluster {
     /// Returns the members' client addresses.
     pub(super) fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// Returns the members' volumes, if they have any.
+    pub(super) fn volumes(&self) -> Vec<&Volume> {
+        self.members
+            .iter()
+            .filter_map(|member| member.volume.as_ref())
+            .collect()
     }
 
     /// Waits until a member leads, and returns its index.
@@ -163,33 +193,49 @@ fn is_leader(address: SocketAddr) -> bool {
 }
 
 /// Starts the member `index` in a new directory. `cluster` lists the names and peer URLs of all members.
-fn spawn_member(setup: &Setup, index: usize, addresses: &Addresses, cluster: &str) -> io::Result<Member> {
+fn spawn_member(
+    setup: &Setup,
+    index: usize,
+    addresses: &Addresses,
+    cluster: &str,
+    volume: Option<VolumeConfig>,
+) -> io::Result<Member> {
     let clients = &format!("http://{}", addresses.clients);
     let peers = &format!("http://{}", addresses.peers);
     let advertised = &format!("http://{}", addresses.advertised);
     let directory = TempDir::with_prefix_in("ringkeeper-bench-", &setup.base)?;
-    let child = Command::new("etcd")
+    let data = directory.path().join("data");
+    fs::create_dir(&data)?;
+    let volume = volume.map(|config| Volume::mount(config, &data));
+
+    let mut command = Command::new("etcd");
+    command
         .args(["--name", &format!("m{index}"), "--log-level", "error", "--data-dir"])
-        .arg(directory.path())
+        .arg(data.join("etcd"))
         .args(["--listen-client-urls", clients, "--advertise-client-urls", clients])
         .args(["--listen-peer-urls", peers, "--initial-advertise-peer-urls", advertised])
-        .args(["--initial-cluster", cluster])
+        .args(["--initial-cluster", cluster]);
+    if let Some(volume) = &volume {
+        command = volume.inside(&command);
+    }
+    let child = command
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
     Ok(Member {
         child,
+        volume,
         _directory: directory,
     })
 }
 
 /// The results of etcd's load generator.
-struct Figures {
+pub(super) struct Figures {
     /// Replies per second.
-    rate: f64,
+    pub(super) rate: f64,
     /// The latency at each quantile of [`ALL`].
-    latencies_ms: [f64; 4],
+    pub(super) latencies_ms: [f64; 4],
 }
 
 /// Runs a closed loop on all members.

@@ -13,6 +13,7 @@ pub mod idle;
 pub mod instructions;
 pub mod latency;
 pub mod layouts;
+mod members;
 pub mod million;
 pub mod pace;
 pub mod proxy;
@@ -25,6 +26,7 @@ pub mod soak;
 pub mod stall;
 pub mod tls;
 pub mod unpipelined;
+pub mod volume;
 
 use std::io;
 
@@ -44,6 +46,7 @@ pub enum Experiment {
     Latency,
     Pace,
     Delay,
+    Volume,
     Applications,
     Counts,
     Instructions,
@@ -71,6 +74,7 @@ impl Experiment {
             | Self::Unpipelined
             | Self::Latency
             | Self::Pace
+            | Self::Volume
             | Self::Million
             | Self::Scrub => true,
             Self::Layouts
@@ -94,7 +98,7 @@ impl Experiment {
         match program {
             _ if self == Self::Instructions => program.binary().is_some(),
             _ if self == Self::Applications => program.binary().is_some() || program.is_jvm(),
-            Program::Etcd => matches!(self, Self::Saturate | Self::Latency | Self::Delay),
+            Program::Etcd => matches!(self, Self::Saturate | Self::Latency | Self::Delay | Self::Volume),
             Program::Floor => matches!(self, Self::Saturate | Self::Unpipelined),
             Program::Echo => matches!(self, Self::Saturate | Self::Unpipelined | Self::Latency | Self::Pace),
             Program::Baseline(_) => self != Self::Scrub,
@@ -116,7 +120,9 @@ impl Experiment {
             Self::Busy => busy::run(trial),
             Self::Layouts => layouts::run(trial),
             Self::Latency => latency::run(trial),
-            Self::Pace | Self::Delay | Self::Applications => unreachable!("{self:?} measures all programs together"),
+            Self::Pace | Self::Delay | Self::Volume | Self::Applications => {
+                unreachable!("{self:?} measures all programs together")
+            }
             Self::Unpipelined => unpipelined::run(trial),
             Self::Instructions => instructions::run(trial),
             Self::Snapshot => snapshot::run(trial),

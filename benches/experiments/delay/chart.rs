@@ -1,10 +1,9 @@
-//! Draws the README's chart from the results of `delay`: one bar chart for each delay.
+//! Draws a chart from the results of `delay`: one bar chart for each delay.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{FOLLOWER, LEADER, REQUESTS, latency_row};
-use crate::bars::{BarChart, Group, Panel};
+use crate::bars::{BarChart, Group, Panel, compared_programs};
 use crate::report::Report;
 use crate::server::Program;
 use crate::trial::millis;
@@ -19,17 +18,7 @@ const FOOTER: [&str; 2] = [
 
 /// Returns the chart of Ringkeeper, ZooKeeper 3.9.5 and etcd, or `None` if none of them was measured.
 pub fn svg(report: &Report, members: usize, delays: &[Duration]) -> Option<String> {
-    let mut programs = vec![
-        (Program::Ringkeeper(PathBuf::new()), "Ringkeeper"),
-        (Program::ZooKeeper395, "ZooKeeper 3.9.5"),
-        (Program::Etcd, "etcd 3.4"),
-    ];
-    programs.retain(|(program, _)| report.has(program));
-    if programs.is_empty() {
-        return None;
-    }
-
-    let (programs, names): (Vec<_>, Vec<_>) = programs.into_iter().unzip();
+    let (programs, names) = compared_programs(report)?;
     let panels = delays.iter().map(|&delay| panel(report, &programs, delay));
     let chart = BarChart {
         title: &format!("Median latency with {members} members (lower is better)"),
