@@ -1,4 +1,4 @@
-//! Draws the README's chart from the results of `volume`: the median and p99 of sets that arrive at random times.
+//! Draws a chart from the results of `volume`: the median and p99 of sets that arrive at random times.
 
 use super::loads::Shape;
 use super::{options, row};
