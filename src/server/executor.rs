@@ -329,21 +329,33 @@ impl<H: Host> ExecutorState<H> {
         }
     }
 
+    /// Returns the configured strategy, or logs that this member uses `buffered` instead.
+    ///
+    /// A member never blocks its other roles, and never stores into a map. A store waits for a frozen file system, and
+    /// before Linux 6.6 it meanwhile keeps every other thread from allocating memory.
+    fn usable_strategy(&self, is_dedicated: bool) -> LogStrategy {
+        let configured = match self.context.config.local.storage.strategy {
+            LogStrategy::Mapped if self.context.has_peers => "mapped",
+            LogStrategy::Blocking if self.context.has_peers && !is_dedicated => "blocking",
+            usable => return usable,
+        };
+        tracing::info!(
+            "using the log strategy buffered instead of {configured}, so that a frozen disk cannot block this member"
+        );
+        LogStrategy::Buffered
+    }
+
     /// Chooses how the log is written.
     ///
     /// If a member's log shares its executor with other roles, `DirectDsync` is preferred, because it takes the least
     /// CPU time. A failed `DirectDsync` write cannot be retried. That strategy is therefore the default only on file
     /// systems that overwrite in place, where a full disk cannot make the write fail.
-    ///
-    /// A member never stores into a map. A store waits for a frozen file system, and before Linux 6.6 it meanwhile keeps
-    /// every other thread from allocating memory.
     fn write_strategy(&self, is_dedicated: bool) -> Strategy {
         let is_shared = self.context.has_peers && !is_dedicated;
-        match self.context.config.local.storage.strategy {
+        match self.usable_strategy(is_dedicated) {
             LogStrategy::Auto if is_shared && H::disk().overwrites_in_place(&self.paths.log_base) => {
                 Strategy::DirectDsync
             }
-            LogStrategy::Mapped if self.context.has_peers => Strategy::Buffered,
             configured => recovery::strategy(configured),
         }
     }

@@ -142,6 +142,9 @@ fn freeze_each_member(system: FileSystem, strategies: [&str; 3]) {
     ensemble.wait_until_all_serve();
 
     for (index, strategy) in strategies.into_iter().enumerate() {
+        let is_replaced = ensemble.member(index).log().contains("log strategy buffered instead");
+        assert_eq!(is_replaced, matches!(strategy, "mapped" | "blocking"), "{strategy}");
+
         let mut session = ensemble.session(index);
         session.connection().set_limit(Duration::from_secs(5));
         let mut write = || {
