@@ -332,12 +332,15 @@ impl<H: Host> SpaceKeeper<H> {
             after_removal, rest, ..
         } = outlook;
         let has_reserve = after_removal.has_room() && !after_removal.lacks_snapshot_reserve();
+        let has_obstacle = self.shared.disk_space.obstacle().is_some();
         let step = match rest {
             RestOfLog::HeldByBackup if !after_removal.lacks_snapshot_reserve() => {
                 Step::NeedsOperator(WriteRefusal::HeldByBackup)
             }
             _ if guard.is_snapshot_in_progress() => Step::Waiting,
             RestOfLog::Replaceable if after_removal.is_tight() => self.request_snapshot(outlook),
+            // A log that was refused a segment asks only once per second, so an obstacle stays in between.
+            RestOfLog::Needed if !has_obstacle && outlook.current_segment_covers_reserve() => Step::Covered,
             _ => Step::NeedsOperator(WriteRefusal::DiskFull),
         };
         // With the reserve intact, the log neither waits for a requested snapshot nor meets an obstacle.

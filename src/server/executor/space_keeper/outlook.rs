@@ -51,6 +51,16 @@ impl Outlook {
         !self.is_log_waiting() && self.removal_makes_snapshot_fit()
     }
 
+    /// Whether the reserve lacks at most the segment that is being written, and the log needs no other yet. By the time
+    /// that it does, a snapshot can replace that segment.
+    pub fn current_segment_covers_reserve(&self) -> bool {
+        let later = self.after_removal.without(Removable {
+            snapshot_bytes: 0,
+            log_bytes: self.now.segment_bytes,
+        });
+        !self.is_log_waiting() && later.has_room() && !later.lacks_snapshot_reserve()
+    }
+
     fn is_log_waiting(&self) -> bool {
         self.demand.has_segment_request || !self.now.has_log_floor()
     }
@@ -124,6 +134,23 @@ mod tests {
     fn an_old_snapshot_goes_before_a_segment_displaces_the_next_one() {
         assert!(at_request(106, 64, RestOfLog::Needed).needs_removal());
         assert!(!at_request(114, 64, RestOfLog::Needed).needs_removal());
+    }
+
+    /// Regression: under a small quota, the server warned once for each segment, although it refused no write.
+    #[test]
+    fn the_current_segment_counts_toward_the_reserve_until_the_log_needs_another() {
+        let between_requests = |free_bytes| {
+            let mut outlook = at_request(free_bytes, 0, RestOfLog::Needed);
+            outlook.demand.has_segment_request = false;
+            outlook
+        };
+        // The removal of the old snapshot provides 50 bytes.
+        let enough_bytes = between_requests(0).now.reserve() - 50;
+
+        assert!(!between_requests(enough_bytes).after_removal.has_room());
+        assert!(between_requests(enough_bytes).current_segment_covers_reserve());
+        assert!(!between_requests(enough_bytes - 1).current_segment_covers_reserve());
+        assert!(!at_request(enough_bytes, 0, RestOfLog::Needed).current_segment_covers_reserve());
     }
 
     #[test]
