@@ -216,6 +216,11 @@ pub trait Disk: Clone + 'static {
     fn overwrites_in_place(&self, _dir: &Path) -> bool {
         false
     }
+    /// Returns whether [overlapping writes](DiskFile::write_overlapping) below `dir` are independent of each other, and
+    /// each reports its own errors. `dir` need not exist yet.
+    fn supports_overlap(&self, _dir: &Path) -> bool {
+        false
+    }
     /// Sleeps, so that other tasks can use the disk.
     fn rest(&self, time: Duration) -> impl Future<Output = ()>;
     /// Maps a whole file for reading. This crate never truncates a mapped file; see [`DiskMap`] for what happens if
@@ -298,6 +303,13 @@ pub trait DiskFile: 'static {
         offset: u64,
         wait: Wait,
     ) -> impl Future<Output = io::Result<()>>;
+    /// Like [`write_durable`](DiskFile::write_durable), but makes only these bytes durable, and never blocks the thread.
+    ///
+    /// While [`can_overlap`](DiskFile::can_overlap) is true, several of these calls may be in progress, for different
+    /// blocks. No other write may be in progress meanwhile.
+    fn write_overlapping(&self, buffer: Self::Buffer, len: usize, offset: u64) -> impl Future<Output = io::Result<()>>;
+    /// Returns whether another [`write_overlapping`](DiskFile::write_overlapping) may start while one is in progress.
+    fn can_overlap(&self) -> bool;
     /// Allocates the first `len` bytes, extending the file if necessary. New bytes read as zero.
     fn allocate(&self, len: u64) -> impl Future<Output = io::Result<()>>;
     /// Like [`allocate`](DiskFile::allocate), but only if that is possible without writing. Returns false otherwise:

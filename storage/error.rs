@@ -73,7 +73,7 @@ pub enum OpenError {
         from_seq: u64,
     },
     /// The file has an unknown format version.
-    #[error("{path} has format version {version}, but this program supports only version 1: use a newer release")]
+    #[error("{path} has format version {version}, but this program supports only up to 2: use a newer release")]
     Version {
         /// The file.
         path: PathBuf,

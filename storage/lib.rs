@@ -1,6 +1,6 @@
 //! A durable log of records, keyed by an increasing sequence number (seq), and snapshots of the resulting state.
 //!
-//! - [`log`]: appends records in memory, syncs them in batches, reads them back and truncates them. It prepares its
+//! - [`log`]: appends records in memory, syncs them in batches that may overlap, reads them back and truncates them. It prepares its
 //!   segments ahead of use.
 //! - [`record`] and [`segment`]: the byte formats of batches, records and segment headers.
 //! - [`recover`]: decides at startup what a directory of segments contains.
@@ -53,7 +53,7 @@ pub use error::{
 pub use generation::{generation_dir, move_generation, prepare_generation, remove_generation};
 pub use inspect::{LogPresence, LogSummary};
 pub use lock::DirLock;
-pub use log::{Located, Log, LogCursor, LogOptions, Truncated};
+pub use log::{Located, Log, LogCursor, LogOptions, Truncated, Window, Written};
 pub use mem::MemDisk;
 pub use os::OsDisk;
 pub use recover::{LogReader, LogScan, Recovered, TornTail};

@@ -7,8 +7,8 @@
 //! Invariants:
 //!
 //! - durable <= appended, and seqs increase.
-//! - A chunk is written only when everything before it is durable, so a batch on disk proves that all earlier ones were
-//!   durable.
+//! - A sync writes a chunk only when everything before it is durable. Only a [`Window`] has several in flight. Each
+//!   batch records the position that was durable when it was written.
 //! - A failed sync is never retried. The failure is permanent.
 //!
 //! A record that does not fit into a segment of the usual length gets its own segment, which is created on demand.
@@ -27,6 +27,7 @@ mod state;
 #[cfg(test)]
 pub(crate) mod tests;
 mod truncate;
+mod window;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -37,14 +38,15 @@ use std::sync::Arc;
 use crate::disk::{BLOCK, Disk, DiskFile, FreeSpace, Strategy, Wait, block_up};
 use crate::error::{AppendError, OpenError, SyncError};
 use crate::held::HeldFiles;
-use crate::record::{self, BATCH_HEADER_LEN, Position, SegmentId};
-use crate::segment::{self, BATCHES_AT, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
+use crate::record::{self, BATCH_HEADER_LEN, SegmentId};
+use crate::segment::{self, BATCHES_AT, Format, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
 pub(crate) use chunk::Active;
 pub use held::NeededSegment;
 pub use read::{Located, LogCursor};
 use state::ChunkKind;
 pub(crate) use state::{Prepared, SegmentInfo, State};
 pub use truncate::Truncated;
+pub use window::{Window, Written};
 
 /// The options of a log.
 #[derive(Clone, Debug)]
@@ -60,6 +62,8 @@ pub struct LogOptions {
     pub pending_len_max: usize,
     /// How batches are written to disk.
     pub strategy: Strategy,
+    /// The format of new segments. Writes can overlap only in [`Format::Gapped`].
+    pub format: Format,
     /// A random number that is stored when the log is created, so that no client can craft a payload that looks like a
     /// batch.
     pub salt: u64,
@@ -77,6 +81,7 @@ impl LogOptions {
             record_len_max: 8 << 20,
             pending_len_max: 32 << 20,
             strategy: Strategy::default(),
+            format: Format::default(),
             salt,
             may_create_after_snapshot: false,
         }
@@ -142,6 +147,8 @@ pub struct Log<D: Disk> {
     pub(crate) truncating: Cell<bool>,
     /// Whether the next segment is needed so soon that its preparation must skip filling it with zeros.
     pub(crate) is_urgent: Cell<bool>,
+    /// Whether the last batch was written through a [`Window`].
+    pub(crate) is_overlapping: Cell<bool>,
     /// The length of the prepared next segment, in bytes. It is meaningful only while there is such a segment.
     pub(crate) next_len: Cell<u64>,
     /// The segment length, in bytes, that a waiting record needs because it does not fit into a segment of the usual
@@ -150,8 +157,8 @@ pub struct Log<D: Disk> {
     /// The free space, in bytes, that the log may need beyond its allocated segments, as computed by the last
     /// [`check_free_space`](Log::check_free_space).
     free_bytes_wanted: Cell<u64>,
-    /// Whether the disk had less than `free_bytes_wanted` at that check.
-    is_low_on_space: Cell<bool>,
+    /// The free bytes at that check, or `None` if they are unknown or unlimited.
+    free_bytes: Cell<Option<u64>>,
 }
 
 impl<D: Disk> Log<D> {
@@ -162,7 +169,7 @@ impl<D: Disk> Log<D> {
             next_len: Cell::new(options.segment_len),
             requested_segment_len: Cell::new(0),
             free_bytes_wanted: Cell::new(0),
-            is_low_on_space: Cell::new(false),
+            free_bytes: Cell::new(None),
             options,
             state: Rc::new(RefCell::new(state)),
             held: HeldFiles::default(),
@@ -171,6 +178,7 @@ impl<D: Disk> Log<D> {
             purging: Cell::new(false),
             truncating: Cell::new(false),
             is_urgent: Cell::new(false),
+            is_overlapping: Cell::new(false),
         }
     }
 
@@ -316,6 +324,7 @@ impl<D: Disk> Log<D> {
     pub async fn sync_by(&self, wait: Wait) -> Result<u64, SyncError> {
         assert!(!self.syncing.get(), "one sync at a time");
         self.syncing.set(true);
+        self.is_overlapping.set(false);
         let guard = SyncGuard { log: self };
 
         // Appends may seal more chunks during this loop. The loop still ends: it never writes the open chunk, so the
@@ -363,7 +372,7 @@ impl<D: Disk> Log<D> {
     ///
     /// A record longer than a quarter of a segment may still have to wait, because its space is allocated on demand.
     pub fn has_room(&self) -> bool {
-        !self.is_low_on_space.get() && self.has_room_for(self.options.preallocated_record_len_max())
+        !self.is_low_on_space() && self.has_room_for(self.options.preallocated_record_len_max())
     }
 
     /// Returns whether [`append`](Log::append) would accept a payload of this length now.
@@ -379,7 +388,12 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether the disk was low on free space at the last [check](Log::check_free_space).
     pub fn is_low_on_space(&self) -> bool {
-        self.is_low_on_space.get()
+        self.free_bytes().is_some_and(|free| free < self.free_bytes_wanted())
+    }
+
+    /// Returns the free bytes at the last [check](Log::check_free_space), or `None` if they are unknown or unlimited.
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.free_bytes.get()
     }
 
     /// Returns whether the log needs free space beyond its allocated segments. Each sync may then use some of it, so it
@@ -428,7 +442,7 @@ impl<D: Disk> Log<D> {
 
         self.free_bytes_wanted
             .set(dedicated_segment_bytes + copy_on_write_bytes);
-        self.is_low_on_space.set(free.bytes < self.free_bytes_wanted.get());
+        self.free_bytes.set(Some(free.bytes));
         true
     }
 
@@ -458,20 +472,14 @@ impl<D: Disk> Log<D> {
         };
         let Some((chunk, len)) = taken else { return Ok(()) };
 
-        let end = Position {
-            index: chunk.segment_id.index,
-            offset: chunk.end(),
-        };
-        let last_seq = chunk.last_seq;
-        let has_records = chunk.count > 0;
-
+        let extent = chunk.extent();
         let written = chunk
             .file
             .write_durable(chunk.buffer, len, chunk.file_offset, wait)
             .await;
         match written {
-            Ok(()) => self.state.borrow_mut().on_durable(end, last_seq, has_records),
-            Err(source) => return Err(self.fail("write and sync", end.index, source)),
+            Ok(()) => self.state.borrow_mut().on_durable(extent),
+            Err(source) => return Err(self.fail("write and sync", extent.end.index, source)),
         }
 
         if wait == Wait::Blocking && self.needs_free_space() {

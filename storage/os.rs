@@ -41,7 +41,7 @@ use crate::lock::segments::SegmentLock;
 use crate::scrub::ScrubTarget;
 use crate::sys::map::ReadMap;
 use file::is_direct;
-pub use file::{AlignedBuffer, OsBuffer, OsFile};
+pub use file::{OsBuffer, OsFile};
 use space::SpaceTracker;
 
 /// The space of a removed large file is freed in steps of this size, with the pause below: at most 420 MB/s.
@@ -134,6 +134,10 @@ impl Disk for OsDisk {
 
     fn overwrites_in_place(&self, dir: &Path) -> bool {
         space::never_shares_blocks(dir)
+    }
+
+    fn supports_overlap(&self, dir: &Path) -> bool {
+        space::has_independent_direct_writes(dir)
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

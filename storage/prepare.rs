@@ -257,7 +257,8 @@ impl<D: Disk> Log<D> {
     /// Filling is throttled, because every sync of the log also has to wait for the zeros that are in the disk's cache.
     /// `filled` is the number of bytes filled so far. The pause is short until `filled` is twice the used part of the
     /// active segment: at that pace the new segment is filled when the active one is half full. Beyond that, the pause
-    /// is long.
+    /// is long. While writes overlap, there is no short pause: their gaps fill the active segment quickly, and the disk
+    /// is so slow that its latency limits the pace.
     ///
     /// Filling stops when the new segment is needed soon: the active one is half full, `hurry` was called, or a record
     /// is waiting. The rest stays allocated and reads as zero; only the first write to each block is slower.
@@ -273,8 +274,11 @@ impl<D: Disk> Log<D> {
         }
 
         let is_ahead = filled > 2 * used;
-        let pause = if is_ahead { FILL_PAUSE_AHEAD } else { FILL_PAUSE };
-        self.disk.rest(pause).await;
+        if is_ahead {
+            self.disk.rest(FILL_PAUSE_AHEAD).await;
+        } else if !self.is_overlapping.get() {
+            self.disk.rest(FILL_PAUSE).await;
+        }
         true
     }
 

@@ -6,7 +6,8 @@
 //!        24 durable segment index u64     32 durable offset u64
 //!           (everything before that position was durable when this batch was written)
 //!        40 chain u32 (crc of the record before)    44 end chain u32 (crc of its last record)
-//!        48 len u32 (of its records)      52 count u32        56 flags u32        60 zero
+//!        48 len u32 (of its records)      52 count u32        56 flags u32
+//!        60 gap u32 (unused bytes between the previous batch and this one)
 //! record  0 len u32 (of the payload)  4 crc u32  8 seq u64  16 payload, padded with zeros to 8 bytes
 //! ```
 //!
@@ -19,6 +20,8 @@
 //! offset.
 //!
 //! Invariant: no length is trusted before it is checked against the available bytes.
+
+use crate::disk::block_up;
 
 /// `RKB1`, as a little-endian number.
 const MAGIC: u32 = u32::from_le_bytes(*b"RKB1");
@@ -67,9 +70,28 @@ pub struct Batch {
     pub chain: u32,
     /// Crc of its last record, or `chain` if it has none.
     pub end_chain: u32,
+    /// The number of unused bytes before this batch. It is 0 unless the batch was moved to the start of the next block,
+    /// because the previous one was still being written.
+    pub gap: u32,
 }
 
 impl Batch {
+    /// Finds the batch of a segment that follows the position `end`. `rest` holds the segment's bytes from there on.
+    ///
+    /// That batch starts at `end`, or at the next block if it records exactly that gap.
+    pub(crate) fn following(segment_id: SegmentId, end: u64, rest: &[u8]) -> Option<Batch> {
+        let after_gap = |gap: u64| {
+            let batch = Batch::decode(end + gap, rest.get(gap as usize..)?)?;
+            (batch.segment_id == segment_id && u64::from(batch.gap) == gap).then_some(batch)
+        };
+        after_gap(0).or_else(|| after_gap(block_up(end) - end))
+    }
+
+    /// Returns the offset of its records, if the previous batch ends at `previous_end`.
+    pub(crate) fn records_at(&self, previous_end: u64) -> u64 {
+        previous_end + u64::from(self.gap) + BATCH_HEADER_LEN as u64
+    }
+
     /// Returns whether this is the last batch of its segment.
     pub(crate) fn closes_segment(&self) -> bool {
         self.flags & FLAG_CLOSES != 0
@@ -88,7 +110,7 @@ impl Batch {
         out[48..52].copy_from_slice(&self.len.to_le_bytes());
         out[52..56].copy_from_slice(&self.count.to_le_bytes());
         out[56..60].copy_from_slice(&self.flags.to_le_bytes());
-        out[60..64].fill(0);
+        out[60..64].copy_from_slice(&self.gap.to_le_bytes());
         let crc = header_crc(offset, &out[8..BATCH_HEADER_LEN]);
         out[4..8].copy_from_slice(&crc.to_le_bytes());
     }
@@ -114,6 +136,7 @@ impl Batch {
             flags: u32_at(bytes, 56),
             chain: u32_at(bytes, 40),
             end_chain: u32_at(bytes, 44),
+            gap: u32_at(bytes, 60),
         })
     }
 }
@@ -317,6 +340,7 @@ pub fn fuzz_record(bytes: &[u8]) {
         flags: 0,
         chain: 0,
         end_chain,
+        gap: 0,
     };
 
     // Any result is acceptable for arbitrary bytes.

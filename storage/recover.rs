@@ -1,9 +1,9 @@
 //! Recovery: determines what a directory of segments contains, and where the log continues.
 //!
-//! Invariant: records that a sync acknowledged are never silently discarded. A batch is written only when everything
-//! before it is durable, and it records that position. A valid batch or segment header therefore proves that everything
-//! before it was durable. Damage followed by such a proof is data loss, and an error. Damage without one is a torn tail
-//! that no sync acknowledged, and is discarded.
+//! Invariant: records that a sync acknowledged are never silently discarded. Each batch proves that the log was durable
+//! up to the position that it records, and a segment's header proves that for all earlier segments. Damage that such a
+//! proof covers is data loss, and an error. Other damage is a torn tail that no sync acknowledged, and is discarded
+//! together with any later batches that were in flight.
 //!
 //! The first table selects the files, from the newest down to the first whose `prev_seq` the snapshot covers:
 //!
@@ -36,7 +36,8 @@
 //! a closing batch               no, no file        -                        Missing
 //! anything else                 yes                (its header is proof)    Corrupt
 //! no header / a broken batch    no                 yes                      Corrupt
-//! a broken batch                no                 no                       torn tail: wiped
+//! a broken batch                no                 no                       torn tail: wiped, with later batches
+//! no header, but later batches  no                 no                       torn tail: they are wiped
 //! no header                     no                 no                       end of the log
 //! any end                       ends below the snapshot's seq               Corrupt: the snapshot proves more
 //! ```
@@ -94,7 +95,7 @@ pub struct Recovered {
     pub cut: Option<TornTail>,
 }
 
-/// A torn tail: a partly written batch that no sync acknowledged.
+/// A torn tail: a missing or partly written batch that no sync acknowledged, and the batches after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// The segment.
@@ -151,14 +152,15 @@ pub(crate) struct End {
     pub header: Header,
     /// The position after its last valid batch.
     pub cursor: Cursor,
-    /// The bytes of the last batch, from the start of the first block that was written with it. Recovery writes them
-    /// again, because they may be in the page cache only.
+    /// The bytes around the end that may be in the page cache only. Recovery writes them again.
     pub last_write: Vec<u8>,
+    /// Their offset, a multiple of the block size.
+    pub last_write_at: u64,
     /// Whether the last batch closes the segment.
     pub closed: bool,
     /// Whether the last batch holds records, so that no later batch proves them durable yet.
     pub needs_proof: bool,
-    /// The end offset of the torn batch, if the log ends with one.
+    /// The end offset of the torn tail, if the log ends with one.
     pub torn_end: Option<u64>,
 }
 
@@ -442,7 +444,7 @@ fn check_end(dir: &Path, from_seq: u64, end: &End, unused: &[SegmentFile]) -> Re
     Ok(())
 }
 
-/// Describes the torn batch after `end`, if there is one.
+/// Describes the torn tail after `end`, if there is one.
 fn torn_tail(dir: &Path, end: &End) -> Option<TornTail> {
     let torn_end = end.torn_end?;
     Some(TornTail {

@@ -18,10 +18,10 @@ mod tests;
 use std::path::PathBuf;
 
 pub use crate::disk::ScrubTarget;
-use crate::disk::{BLOCK, Disk};
+use crate::disk::{BLOCK, Disk, block_up};
 use crate::log::Log;
 use crate::record::{BATCH_HEADER_LEN, Batch, SegmentId};
-use crate::segment::{self, Cursor, Header, HeaderStatus, Next};
+use crate::segment::{self, Cursor, Format, Header, HeaderStatus, Next};
 use crate::snapshot::{self, ChunkScan, DamageAt, TAIL_LEN_MAX};
 pub use error::VerifyError;
 use error::damaged;
@@ -37,6 +37,8 @@ pub struct DurableSegment {
     /// The highest seq up to its end. Once the segment is closed, recovery from a snapshot at this seq does not read
     /// it.
     pub last_seq: u64,
+    /// Its format.
+    pub format: Format,
     /// The offset at which the durable data ends, if this is the last durable segment. `None` for an earlier segment.
     open_end: Option<u64>,
     /// The offset at which the segment ends, if it was truncated.
@@ -62,6 +64,7 @@ impl<D: Disk> Log<D> {
                     ..state.active.segment_id
                 },
                 last_seq,
+                format: info.format,
                 open_end: is_open.then_some(state.durable.offset),
                 cut_at: info.cut_at,
             });
@@ -119,16 +122,18 @@ impl DurableSegment {
         Ok(cursor)
     }
 
-    /// Reads the batch at `offset`, but no bytes at or after `limit`. If the batch header is invalid, only the header's
-    /// bytes are returned.
+    /// Reads from `offset` to the end of the next batch, but no bytes at or after `limit`. Returns no bytes if there is
+    /// no valid batch header.
     fn read_batch<'f>(&self, file: &'f mut Reader<'_>, offset: u64, limit: u64) -> Result<&'f [u8], VerifyError> {
-        let records_at = offset + BATCH_HEADER_LEN as u64;
-        let header = file.read(offset..limit.min(records_at))?;
-        let records_len = match Batch::decode(offset, header) {
-            Some(batch) if batch.segment_id == self.id => u64::from(batch.len),
-            _ => 0,
-        };
-        file.read(offset..limit.min(records_at + records_len))
+        // The block after the last batch may be unreadable, so look there only if no batch starts at `offset`.
+        for header_at in [offset, block_up(offset)] {
+            let bytes = file.read(offset..limit.min(header_at + BATCH_HEADER_LEN as u64))?;
+            if let Some(batch) = Batch::following(self.id, offset, bytes) {
+                let end = batch.records_at(offset) + u64::from(batch.len);
+                return file.read(offset..limit.min(end));
+            }
+        }
+        Ok(&[])
     }
 
     fn verify_header(&self, file: &mut Reader<'_>, previous: Option<Cursor>) -> Result<Header, VerifyError> {

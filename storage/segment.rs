@@ -4,7 +4,7 @@
 //! ```text
 //! header, alone in block 0     0 magic "ringklog"    8 version u32    12 crc u32    16 index u64    24 segment_len u64
 //!                             32 salt u64    40 prev_seq u64    48 prev_end u64    56 link u32    60 cut u32
-//! batches from BATCHES_AT on, each after the previous one at the next multiple of 8
+//! batches from BATCHES_AT on, each after the previous one at the next multiple of 8, or in version 2 at the next block
 //! ```
 //!
 //! `link` is the CRC of the last record before this segment, `prev_seq` is its seq, and `prev_end` is the end of the
@@ -28,7 +28,6 @@ pub use crate::record::fuzz_record;
 use crate::record::{self, BATCH_HEADER_LEN, Batch, Position, SegmentId};
 
 const MAGIC: &[u8; 8] = b"ringklog";
-const VERSION: u32 = 1;
 const HEADER_LEN: usize = 64;
 const ZEROS: [u8; BLOCK] = [0; BLOCK];
 
@@ -38,10 +37,40 @@ pub const BATCHES_AT: u64 = BLOCK as u64;
 pub const SEGMENT_LEN_MIN: u64 = 64 * 1024;
 /// The maximum length of a segment, in bytes. A batch's length must fit into a `u32`.
 pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
+/// Every batch in flight starts less than this many bytes after the block that holds the durable end of the log. It is
+/// part of [`Format::Gapped`], because recovery relies on it.
+pub(crate) const WINDOW_LEN: usize = 256 * 1024;
+
+/// The format of a segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Format {
+    /// Version 1: each batch directly follows the previous one, and was written after that one was durable.
+    #[default]
+    Dense,
+    /// Version 2: a batch may start at the next block instead, and is then written together with earlier ones.
+    /// Ringkeeper 0.3.0 refuses it.
+    Gapped,
+}
+
+impl Format {
+    fn version(self) -> u32 {
+        match self {
+            Format::Dense => 1,
+            Format::Gapped => 2,
+        }
+    }
+
+    fn of_version(version: u32) -> Option<Format> {
+        let all = [Format::Dense, Format::Gapped];
+        all.into_iter().find(|format| format.version() == version)
+    }
+}
 
 /// A segment header, which describes the segment and the end of the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
+    /// Whether the segment may have gaps.
+    pub format: Format,
     /// The log's salt and this segment's index.
     pub segment_id: SegmentId,
     /// Length of the file, in bytes.
@@ -61,6 +90,7 @@ impl Header {
     /// Returns the header of a log's first segment, which has no predecessor.
     pub(crate) fn first(segment_id: SegmentId, segment_len: u64, prev_seq: u64) -> Header {
         Header {
+            format: Format::default(),
             segment_id,
             segment_len,
             prev_seq,
@@ -94,7 +124,7 @@ impl Header {
     pub fn encode(&self, block: &mut [u8]) {
         block[..BLOCK].fill(0);
         block[0..8].copy_from_slice(MAGIC);
-        block[8..12].copy_from_slice(&VERSION.to_le_bytes());
+        block[8..12].copy_from_slice(&self.format.version().to_le_bytes());
         block[16..24].copy_from_slice(&self.segment_id.index.to_le_bytes());
         block[24..32].copy_from_slice(&self.segment_len.to_le_bytes());
         block[32..40].copy_from_slice(&self.segment_id.salt.to_le_bytes());
@@ -151,8 +181,10 @@ pub fn header(bytes: &[u8]) -> HeaderStatus {
     if &block[0..8] != MAGIC || record::u32_at(block, 12) != header_crc(block) {
         return HeaderStatus::Damaged;
     }
-    match record::u32_at(block, 8) {
-        VERSION => HeaderStatus::Header(Header {
+    let version = record::u32_at(block, 8);
+    match Format::of_version(version) {
+        Some(format) => HeaderStatus::Header(Header {
+            format,
             segment_id: SegmentId {
                 salt: record::u64_at(block, 32),
                 index: record::u64_at(block, 16),
@@ -163,7 +195,7 @@ pub fn header(bytes: &[u8]) -> HeaderStatus {
             link: record::u32_at(block, 56),
             cut: record::u32_at(block, 60),
         }),
-        version => HeaderStatus::Version(version),
+        None => HeaderStatus::Version(version),
     }
 }
 
@@ -212,7 +244,7 @@ pub enum Next<'a> {
     },
 }
 
-/// Reads the batch at `cursor`. If the segment was truncated at `cut_at`, only the records before that offset are
+/// Reads the batch after `cursor`. If the segment was truncated at `cut_at`, only the records before that offset are
 /// checked and returned.
 pub fn next<'a>(segment_id: SegmentId, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
     let at = usize::try_from(cursor.offset).expect("offsets within a file that is mapped");
@@ -224,12 +256,12 @@ pub fn next<'a>(segment_id: SegmentId, bytes: &'a [u8], cursor: &Cursor, cut_at:
 
 /// Like [`next`], but `rest` holds only the bytes from `cursor` on.
 pub(crate) fn next_in<'a>(segment_id: SegmentId, rest: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
-    let Some(batch) = Batch::decode(cursor.offset, rest).filter(|batch| batch.segment_id == segment_id) else {
+    let Some(batch) = Batch::following(segment_id, cursor.offset, rest) else {
         return Next::Nothing;
     };
 
-    let body = &rest[BATCH_HEADER_LEN..];
-    let begin = cursor.offset + BATCH_HEADER_LEN as u64;
+    let begin = batch.records_at(cursor.offset);
+    let body = &rest[(begin - cursor.offset) as usize..];
     let whole_end = begin + u64::from(batch.len);
     // A truncation point inside the batch ends its records early.
     let end = match cut_at {
@@ -270,36 +302,60 @@ pub(crate) fn next_in<'a>(segment_id: SegmentId, rest: &'a [u8], cursor: &Cursor
     }
 }
 
-/// Searches after `damage` for a batch that proves that the damaged position was durable.
-///
-/// `salt` is the log's salt. If it is unknown, any salt matches. Every multiple of 8 is tried as an offset, because the
-/// damage may have hit the length that leads to the next batch.
-pub fn proof_of_loss(bytes: &[u8], salt: Option<u64>, damage: Position) -> Option<Position> {
-    let from = usize::try_from(damage.offset).expect("offsets within a file that is mapped");
-    let is_proof = |at: usize| {
-        let Some(batch) = Batch::decode(at as u64, &bytes[at..]) else {
-            return false;
-        };
-        let is_of_segment =
-            batch.segment_id.index == damage.index && salt.is_none_or(|salt| salt == batch.segment_id.salt);
-        is_of_segment && batch.durable > damage
-    };
+/// What a segment holds after the position at which its scan has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Beyond {
+    /// No batch with records, and no proof.
+    Nothing,
+    /// Batches with records that were in flight when the log ended. The last one ends at this offset.
+    Stale { end: u64 },
+    /// A batch at this position proves that the log was durable beyond the stop.
+    Proof(Position),
+}
 
-    for block_at in (from / BLOCK * BLOCK..bytes.len()).step_by(BLOCK) {
-        let block_end = bytes.len().min(block_at + BLOCK);
-        // Skip blocks of zeros: no header starts in one, and most of the range was never written.
-        if bytes[block_at..block_end] == ZEROS[..block_end - block_at] {
+/// Searches for batches at or after `stop`. `salt` is the log's salt. If it is unknown, any salt matches.
+pub(crate) fn beyond(bytes: &[u8], salt: Option<u64>, stop: Position) -> Beyond {
+    let mut found = Beyond::Nothing;
+    for (offset, batch) in headers_from(bytes, stop.offset) {
+        let is_of_segment =
+            batch.segment_id.index == stop.index && salt.is_none_or(|salt| salt == batch.segment_id.salt);
+        if !is_of_segment {
             continue;
         }
-        let mut offsets = (block_at..block_end).step_by(record::ALIGN);
-        if let Some(at) = offsets.find(|&at| at >= from && is_proof(at)) {
-            return Some(Position {
-                index: damage.index,
-                offset: at as u64,
-            });
+        if batch.durable > stop {
+            return Beyond::Proof(Position { offset, ..stop });
+        }
+        if batch.count > 0 {
+            let end = offset + BATCH_HEADER_LEN as u64 + u64::from(batch.len);
+            let end = end.min(bytes.len() as u64);
+            found = Beyond::Stale { end };
         }
     }
-    None
+    found
+}
+
+/// Searches after `damage` for a batch that proves that the damaged position was durable. `salt` is the log's salt. If
+/// it is unknown, any salt matches.
+pub fn proof_of_loss(bytes: &[u8], salt: Option<u64>, damage: Position) -> Option<Position> {
+    match beyond(bytes, salt, damage) {
+        Beyond::Proof(position) => Some(position),
+        Beyond::Nothing | Beyond::Stale { .. } => None,
+    }
+}
+
+/// Returns the valid batch headers at or after the offset `from`, with their offsets.
+///
+/// Every multiple of 8 is tried, because damage may have hit the length that leads to the next batch.
+fn headers_from(bytes: &[u8], from: u64) -> impl Iterator<Item = (u64, Batch)> {
+    let from = usize::try_from(from).expect("offsets within a file that is mapped");
+    (from / BLOCK * BLOCK..bytes.len())
+        .step_by(BLOCK)
+        .map(|block_at| block_at..bytes.len().min(block_at + BLOCK))
+        // No header starts in a block of zeros, and most of the range was never written.
+        .filter(|block| bytes[block.clone()] != ZEROS[..block.len()])
+        .flat_map(|block| block.step_by(record::ALIGN))
+        .filter(move |&at| at >= from)
+        .filter_map(|at| Batch::decode(at as u64, &bytes[at..]).map(|batch| (at as u64, batch)))
 }
 
 /// Returns the file name of the segment with this index.
@@ -349,7 +405,7 @@ pub fn fuzz_segment(bytes: &[u8]) {
     fuzz_walk(bytes);
 
     // Put the bytes after a valid segment header, and correct each batch's identity and CRCs, so that the scan gets
-    // beyond those checks. The fuzzer still chooses each batch's length, count, flags and durable position.
+    // beyond those checks. The fuzzer still chooses each batch's length, count, flags, gap and durable position.
     let segment_id = SegmentId { salt: 1, index: 1 };
     let mut image = vec![0; BLOCK];
     Header::first(segment_id, bytes.len() as u64, 0).encode(&mut image);
@@ -361,6 +417,7 @@ pub fn fuzz_segment(bytes: &[u8]) {
         let len = record::u32_at(fields, 48);
         let count = record::u32_at(fields, 52);
         let flags = record::u32_at(fields, 56);
+        let gap = record::u32_at(fields, 60);
         let durable = Position {
             index: record::u64_at(fields, 24),
             offset: record::u64_at(fields, 32),
@@ -377,9 +434,13 @@ pub fn fuzz_segment(bytes: &[u8]) {
             flags,
             chain,
             end_chain,
+            gap,
         };
         batch.encode(at as u64, &mut image[at..]);
         at = end.next_multiple_of(record::ALIGN);
+        if image.get(at) == Some(&0) {
+            at = at.next_multiple_of(BLOCK);
+        }
         chain = end_chain;
     }
     fuzz_walk(&image);
@@ -395,7 +456,7 @@ fn fuzz_walk(bytes: &[u8]) {
     let mut truncations = Vec::new();
     while let Next::Batch { batch, records, after } = next(head.segment_id, bytes, &cursor, None) {
         if let Some((_, first)) = record::records(records).next() {
-            let cut_at = cursor.offset + (BATCH_HEADER_LEN + record::record_len(first.len())) as u64;
+            let cut_at = batch.records_at(cursor.offset) + record::record_len(first.len()) as u64;
             truncations.push((cursor, cut_at));
         }
 

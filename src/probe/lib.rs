@@ -191,6 +191,12 @@ probes! {
     // Storage
     /// Recovery wipes a partly written batch at the end of the log.
     TornTailWiped,
+    /// The write of a batch starts while an earlier one is in flight.
+    BatchOverlaps,
+    /// A batch is durable before an earlier one.
+    LaterBatchCompletesFirst,
+    /// Recovery finds a batch that was in flight together with an earlier one that is missing or torn.
+    StaleBatchWiped,
     /// Recovery finds a corrupt batch in a segment that another one follows.
     DamageInOlderSegment,
     /// Recovery finds a corrupt batch in the last segment, and proof that it was durable.

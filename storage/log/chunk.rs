@@ -3,6 +3,8 @@
 //! Writes cover whole blocks, so the buffer starts at a block boundary of the file. The bytes that earlier batches
 //! wrote to that block are copied in front of this batch, and are written again with it. They are unchanged, so those
 //! batches are intact whether the old or the new write of the block survives a crash.
+//!
+//! Two writes in flight must not share a block. A batch that overlaps an earlier one therefore moves to the next block.
 
 use std::rc::Rc;
 
@@ -22,6 +24,8 @@ pub(super) struct Chunk<F: DiskFile> {
     pub file_offset: u64,
     /// The position of the batch header in the buffer. It is preceded by the earlier bytes of its first block.
     batch_at: usize,
+    /// The number of unused bytes between the previous batch and this one.
+    gap: u32,
     /// The length of the buffer's filled part.
     used: usize,
     /// The number of records.
@@ -36,6 +40,15 @@ pub(super) struct Chunk<F: DiskFile> {
     /// witness still proves that the preceding records were durable if the block that they share with this batch is
     /// lost.
     pub has_witness: bool,
+}
+
+/// How far a batch extends the log.
+#[derive(Clone, Copy)]
+pub(super) struct Extent {
+    pub end: Position,
+    /// The highest seq up to `end`.
+    pub last_seq: u64,
+    pub has_records: bool,
 }
 
 impl<F: DiskFile> Chunk<F> {
@@ -60,6 +73,7 @@ impl<F: DiskFile> Chunk<F> {
             buffer,
             file_offset,
             batch_at,
+            gap: 0,
             used: batch_at + BATCH_HEADER_LEN,
             count: 0,
             flags: 0,
@@ -97,6 +111,39 @@ impl<F: DiskFile> Chunk<F> {
         self.last_seq = seq;
     }
 
+    /// Returns the number of bytes between the start of the batch and the next block boundary.
+    pub fn distance_to_block(&self) -> u64 {
+        block_up(self.batch_at as u64) - self.batch_at as u64
+    }
+
+    /// Moves the batch to the next block boundary, so that its write covers no byte of an earlier batch.
+    pub fn move_to_block(&mut self) {
+        let gap = self.distance_to_block();
+        self.buffer.as_mut().copy_within(self.batch_at..self.used, 0);
+        self.file_offset += self.batch_at as u64 + gap;
+        self.used -= self.batch_at;
+        self.batch_at = 0;
+        self.gap = gap as u32;
+    }
+
+    /// Returns the number of unused bytes between the previous batch and this one.
+    pub fn gap(&self) -> u64 {
+        self.gap.into()
+    }
+
+    /// Returns what the log has to record once the batch is durable.
+    pub fn extent(&self) -> Extent {
+        let end = Position {
+            index: self.segment_id.index,
+            offset: self.end(),
+        };
+        Extent {
+            end,
+            last_seq: self.last_seq,
+            has_records: self.count > 0,
+        }
+    }
+
     /// Returns the file offset at which the batch ends.
     pub fn end(&self) -> u64 {
         self.file_offset + self.used as u64
@@ -112,6 +159,7 @@ impl<F: DiskFile> Chunk<F> {
             flags: self.flags,
             chain: self.chain_before,
             end_chain: self.chain,
+            gap: self.gap,
         };
 
         let witness_len = if self.has_witness { BLOCK } else { 0 };

@@ -32,7 +32,7 @@ use super::Log;
 use super::state::{SegmentInfo, State};
 use crate::disk::{Disk, DiskMap, UNREADABLE, Wait};
 use crate::error::ReadError;
-use crate::record::{self, BATCH_HEADER_LEN, Batch, SegmentId};
+use crate::record::{self, Batch, SegmentId};
 use crate::segment::{self, Cursor, Header, HeaderStatus};
 use background::run_blocking;
 
@@ -472,13 +472,12 @@ impl<M: DiskMap> Scan<M> {
     fn read_batch_header(&mut self) -> Result<(), ReadError> {
         let at = self.position.at;
         let bytes = &self.map[..self.limit as usize];
-        let continues_log = |batch: &Batch| batch.segment_id == self.header.segment_id && batch.chain == at.chain;
-        let decoded = Batch::decode(at.offset, &bytes[at.offset as usize..]);
-        let Some(batch) = decoded.filter(continues_log) else {
+        let following = Batch::following(self.header.segment_id, at.offset, &bytes[at.offset as usize..]);
+        let Some(batch) = following.filter(|batch| batch.chain == at.chain) else {
             return Err(self.damaged("corrupt batch"));
         };
 
-        let records_at = at.offset + BATCH_HEADER_LEN as u64;
+        let records_at = batch.records_at(at.offset);
         self.position.at.offset = records_at;
         self.update_batch(CurrentBatch {
             left: batch.count,

@@ -9,17 +9,19 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
-use super::chunk::{Active, Chunk};
+use super::chunk::{Active, Chunk, Extent};
 use crate::disk::{DiskFile, block_up};
 use crate::error::SyncError;
 use crate::record::{BATCH_HEADER_LEN, FLAG_CLOSES, Position, SegmentId};
-use crate::segment::{Cursor, Header};
+use crate::segment::{Cursor, Format, Header};
 
 /// The in-memory state of a log.
 pub(crate) struct State<F: DiskFile> {
     pub active: Active<F>,
     /// The prepared segment that follows the active one.
     pub next: Option<Prepared<F>>,
+    /// The format of the segments that follow the active one.
+    next_format: Format,
     /// Chunks of full segments, oldest first. They are written before the open one.
     sealed: VecDeque<Chunk<F>>,
     open: Option<Chunk<F>>,
@@ -52,6 +54,7 @@ pub(crate) struct State<F: DiskFile> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentInfo {
     pub index: u64,
+    pub format: Format,
     /// The highest seq before this segment.
     pub prev_seq: u64,
     /// The offset at which the segment ends, if it was truncated.
@@ -88,7 +91,7 @@ pub(super) enum ChunkKind {
 
 impl<F: DiskFile> State<F> {
     /// Creates the state of a log that is durable up to the cursor of `active`.
-    pub fn new(active: Active<F>, segments: VecDeque<SegmentInfo>, needs_proof: bool) -> State<F> {
+    pub fn new(active: Active<F>, segments: VecDeque<SegmentInfo>, needs_proof: bool, next_format: Format) -> State<F> {
         assert_eq!(
             segments.back().map(|last| last.index),
             Some(active.segment_id.index),
@@ -102,6 +105,7 @@ impl<F: DiskFile> State<F> {
             durable_seq: active.cursor.last_seq,
             active,
             next: None,
+            next_format,
             sealed: VecDeque::new(),
             open: None,
             pending_len: 0,
@@ -230,6 +234,7 @@ impl<F: DiskFile> State<F> {
     /// Returns the header of a new segment `index` that continues the log after `end`.
     fn next_header(&self, index: u64, segment_len: u64, end: Cursor) -> Header {
         Header {
+            format: self.next_format,
             segment_id: SegmentId {
                 salt: self.active.segment_id.salt,
                 index,
@@ -257,6 +262,7 @@ impl<F: DiskFile> State<F> {
 
         self.segments.push_back(SegmentInfo {
             index: header.segment_id.index,
+            format: header.format,
             prev_seq: header.prev_seq,
             cut_at: None,
             linked: true,
@@ -313,6 +319,31 @@ impl<F: DiskFile> State<F> {
         self.pins.iter().any(|pin| pin.index == index && pin.is_held())
     }
 
+    /// Returns the format of the active segment.
+    pub(super) fn active_format(&self) -> Format {
+        self.segments.back().expect("a log has a segment").format
+    }
+
+    /// Returns the open chunk if a [`Window`](super::Window) may write it. The batches that close and begin a segment
+    /// are written alone, because a segment's header proves that everything before it was durable.
+    pub(super) fn chunk_for_window(&self) -> Option<&Chunk<F>> {
+        let is_header_durable = self.durable.index == self.active.segment_id.index;
+        let is_allowed = is_header_durable && self.active_format() == Format::Gapped && self.failed.is_none();
+        self.open.as_ref().filter(|_| is_allowed)
+    }
+
+    /// Returns whether `chunk`, which is open, would still leave space for the closing batch after a gap.
+    pub(super) fn fits_after_gap(&self, chunk: &Chunk<F>) -> bool {
+        chunk.end() + chunk.distance_to_block() + BATCH_HEADER_LEN as u64 <= self.active.segment_len
+    }
+
+    /// Moves the open chunk to the next block boundary. It must [fit](State::fits_after_gap) there.
+    pub(super) fn insert_gap(&mut self) {
+        let chunk = self.open.as_mut().expect("a chunk is open");
+        chunk.move_to_block();
+        self.active.cursor.offset = chunk.end();
+    }
+
     /// Removes a chunk and completes it for writing. Returns it with the number of bytes to write.
     pub(super) fn take(&mut self, kind: ChunkKind) -> Option<(Chunk<F>, usize)> {
         let mut chunk = match kind {
@@ -333,8 +364,13 @@ impl<F: DiskFile> State<F> {
         Some((chunk, len))
     }
 
-    /// Records that a chunk is durable. It ends at `end`, and `last_seq` is the highest seq up to there.
-    pub(super) fn on_durable(&mut self, end: Position, last_seq: u64, has_records: bool) {
+    /// Records that a chunk and all earlier ones are durable.
+    pub(super) fn on_durable(&mut self, extent: Extent) {
+        let Extent {
+            end,
+            last_seq,
+            has_records,
+        } = extent;
         assert!(
             end > self.durable,
             "the durable position must advance: {end:?} after {:?}",

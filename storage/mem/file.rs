@@ -12,6 +12,22 @@ pub struct MemFile {
     pub(super) file: FileId,
 }
 
+impl MemFile {
+    /// Makes only the unsynced write at `offset` durable, as the end of an overlapping write does.
+    ///
+    /// # Errors
+    /// An injected fault of a sync. That write is then lost.
+    pub fn sync_write(&self, offset: u64) -> io::Result<()> {
+        let file = self.file;
+        if let Err(error) = self.disk.inject_fault(Call::Sync) {
+            self.disk.record(Op::LoseWrite { file, offset });
+            return Err(error);
+        }
+        self.disk.record(Op::SyncWrite { file, offset });
+        Ok(())
+    }
+}
+
 impl DiskFile for MemFile {
     type Buffer = Vec<u8>;
 
@@ -48,6 +64,17 @@ impl DiskFile for MemFile {
         self.disk.wait_for_copy_space(self.file, offset, len).await;
         self.write(buffer, len, offset).await?;
         self.sync().await
+    }
+
+    async fn write_overlapping(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
+        self.disk.wait_for_copy_space(self.file, offset, len).await;
+        self.write(buffer, len, offset).await?;
+        self.disk.wait_for_release(offset).await;
+        self.sync_write(offset)
+    }
+
+    fn can_overlap(&self) -> bool {
+        true
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {

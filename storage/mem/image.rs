@@ -82,6 +82,8 @@ impl Durable {
             Op::Sync { file } => self.make_durable(|op| file_of(op) == Some(*file)),
             Op::SyncDir { dir } => self.make_durable(|op| dir_of(op) == Some(dir.as_path())),
             Op::Lose { file } => self.unsynced.retain(|op| file_of(op) != Some(*file)),
+            Op::SyncWrite { file, offset } => self.make_durable(|op| is_write_at(op, *file, *offset)),
+            Op::LoseWrite { file, offset } => self.unsynced.retain(|op| !is_write_at(op, *file, *offset)),
             Op::Note(_) => {}
             op => self.unsynced.push(op.clone()),
         }
@@ -121,7 +123,13 @@ impl Durable {
                 self.names.retain(|path, _| !path.starts_with(dir));
                 self.dirs.remove(dir);
             }
-            Op::CreateDir { .. } | Op::Sync { .. } | Op::SyncDir { .. } | Op::Lose { .. } | Op::Note(_) => {
+            Op::CreateDir { .. }
+            | Op::Sync { .. }
+            | Op::SyncDir { .. }
+            | Op::Lose { .. }
+            | Op::SyncWrite { .. }
+            | Op::LoseWrite { .. }
+            | Op::Note(_) => {
                 unreachable!("never unsynced")
             }
         }
@@ -166,6 +174,11 @@ fn file_of(op: &Op) -> Option<FileId> {
         Op::Write { file, .. } | Op::Allocate { file, .. } => Some(*file),
         _ => None,
     }
+}
+
+/// Returns whether `op` is a write to `file` that starts at `offset`.
+fn is_write_at(op: &Op, file: FileId, offset: u64) -> bool {
+    matches!(op, Op::Write { file: written, offset: start, .. } if *written == file && *start == offset)
 }
 
 /// Returns the directory whose sync makes `op` durable, if there is one.

@@ -16,6 +16,7 @@
 mod drive;
 mod file;
 mod held;
+mod holds;
 mod image;
 mod map;
 mod metadata;
@@ -23,13 +24,12 @@ mod space;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::poll_fn;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::Waker;
 use std::time::Duration;
 
 use crate::disk::{Disk, DiskFile, Entry, FreeSpace, HeldFile, Metadata, OpenMode, Strategy, block_down, write_padded};
@@ -67,6 +67,16 @@ pub(crate) enum Op {
     /// The file's unsynced writes are lost for good.
     Lose {
         file: FileId,
+    },
+    /// Only the unsynced write at this offset becomes durable.
+    SyncWrite {
+        file: FileId,
+        offset: u64,
+    },
+    /// Only the unsynced write at this offset is lost for good.
+    LoseWrite {
+        file: FileId,
+        offset: u64,
     },
     Rename {
         file: FileId,
@@ -161,6 +171,8 @@ struct Inner {
     is_copy_on_write: bool,
     /// How many more syncs complete before syncs are held, or `None` if none are held.
     syncs_until_hold: Option<usize>,
+    /// The offsets of the overlapping writes that may complete although syncs are held.
+    released_writes: BTreeSet<u64>,
     /// The tasks that wait for a held sync or for free space.
     waiting: Vec<Waker>,
 }
@@ -200,25 +212,6 @@ impl MemDisk {
     pub fn set_free(&self, free: Option<u64>) {
         self.inner.borrow_mut().free = free;
         self.wake_writers();
-    }
-
-    /// Holds all syncs of files until [`release_syncs`](MemDisk::release_syncs) is called.
-    pub fn hold_syncs(&self) {
-        self.hold_syncs_after(0);
-    }
-
-    /// Like [`hold_syncs`](MemDisk::hold_syncs), but lets the next `count` syncs complete.
-    pub fn hold_syncs_after(&self, count: usize) {
-        self.inner.borrow_mut().syncs_until_hold = Some(count);
-    }
-
-    /// Releases the syncs held by [`hold_syncs`](MemDisk::hold_syncs).
-    pub fn release_syncs(&self) {
-        let inner = &mut *self.inner.borrow_mut();
-        inner.syncs_until_hold = None;
-        for waker in inner.waiting.drain(..) {
-            waker.wake();
-        }
     }
 
     /// Changes the bytes of a file directly, without recording an operation.
@@ -305,6 +298,14 @@ impl MemDisk {
         copy
     }
 
+    /// Like [`copy`](MemDisk::copy), but the copy records its operations in any case.
+    #[cfg(test)]
+    pub(crate) fn copy_with_history(&self) -> MemDisk {
+        let copy = self.copy();
+        copy.inner.borrow_mut().is_without_history = false;
+        copy
+    }
+
     fn from_durable(
         dirs: BTreeSet<PathBuf>,
         names: BTreeMap<PathBuf, FileId>,
@@ -348,23 +349,6 @@ impl MemDisk {
 
     fn record(&self, op: Op) {
         self.inner.borrow_mut().record(op);
-    }
-
-    /// Waits while syncs are [held](MemDisk::hold_syncs).
-    async fn wait_if_held(&self) {
-        poll_fn(|context| {
-            let inner = &mut *self.inner.borrow_mut();
-            match &mut inner.syncs_until_hold {
-                Some(0) => {
-                    inner.waiting.push(context.waker().clone());
-                    return Poll::Pending;
-                }
-                Some(left) => *left -= 1,
-                None => {}
-            }
-            Poll::Ready(())
-        })
-        .await;
     }
 }
 
@@ -514,6 +498,10 @@ impl Disk for MemDisk {
 
     async fn allocatable(&self, _dir: &Path, wanted_bytes: u64) -> Option<u64> {
         self.measure(wanted_bytes)
+    }
+
+    fn supports_overlap(&self, _dir: &Path) -> bool {
+        true
     }
 
     /// Returns immediately, because nothing else uses this disk.

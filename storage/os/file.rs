@@ -2,6 +2,9 @@
 //!
 //! Invariant: with [`Wait::Async`], the executor's thread neither writes nor syncs, and a durable write is one job for
 //! another thread. Only [`Strategy::Mapped`] stores on the executor's thread.
+//!
+//! Overlapping writes are direct under every strategy. Through the page cache, each sync would wait for the pages of the
+//! other writes, and could consume their errors.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -40,8 +43,7 @@ pub struct OsFile {
     file: File,
     path: PathBuf,
     strategy: Strategy,
-    /// Whether O_DIRECT is set.
-    has_direct_flag: Cell<bool>,
+    direct_flag: Cell<DirectFlag>,
     /// The map of [`Strategy::Mapped`]. It is created on the first write, when the file has its full length.
     map: RefCell<Option<WriteMap>>,
     /// The buffers of completed writes, kept for reuse.
@@ -49,18 +51,28 @@ pub struct OsFile {
     disk: OsDisk,
 }
 
-/// A buffer to write from.
-pub enum OsBuffer {
-    /// Ordinary heap memory.
-    Heap(Vec<u8>),
-    /// Aligned for O_DIRECT.
-    Direct(AlignedBuffer),
-}
-
-/// Heap memory whose address and length are multiples of [`BLOCK`].
-pub struct AlignedBuffer {
+/// A buffer to write from. Its address and length are multiples of [`BLOCK`], as O_DIRECT requires.
+pub struct OsBuffer {
     memory: Vec<u8>,
     aligned: Range<usize>,
+}
+
+/// The state of a file's O_DIRECT flag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DirectFlag {
+    Clear,
+    /// It is set, and no write has succeeded since.
+    Untried,
+    /// It is set, and the disk accepts direct writes.
+    Working,
+    /// It stays clear, because the file system or the disk has rejected it.
+    Rejected,
+}
+
+impl DirectFlag {
+    fn is_set(self) -> bool {
+        matches!(self, DirectFlag::Untried | DirectFlag::Working)
+    }
 }
 
 /// Whether a write must be followed by a separate sync.
@@ -87,12 +99,17 @@ impl OsFile {
         strategy: Strategy,
         disk: OsDisk,
     ) -> OsFile {
+        let direct_flag = if is_direct(strategy) {
+            DirectFlag::Untried
+        } else {
+            DirectFlag::Clear
+        };
         OsFile {
             lock: DroppedOnThread::new(lock),
             file: File::new(file),
             path: path.to_owned(),
             strategy,
-            has_direct_flag: Cell::new(is_direct(strategy)),
+            direct_flag: Cell::new(direct_flag),
             map: RefCell::default(),
             spare: RefCell::default(),
             disk,
@@ -123,7 +140,7 @@ impl OsFile {
         let mut was_short = false;
         let mut retries = 0;
         loop {
-            let was_direct = self.has_direct_flag.get();
+            let was_direct = self.direct_flag.get().is_set();
             let write = self.write_once(memory, range.clone(), offset, wait, then);
             let Attempt { written, synced } = match &*self.lock {
                 Some(lock) => lock.during(write).await,
@@ -139,7 +156,7 @@ impl OsFile {
                         retries += 1;
                         runtime::sleep(RETRY_DELAY).await;
                     }
-                    Some(Errno::INVAL) if was_direct => self.clear_direct_flag()?,
+                    Some(Errno::INVAL) if was_direct => self.give_up_direct_io()?,
                     _ => return Err(error),
                 },
             }
@@ -162,7 +179,8 @@ impl OsFile {
         let buffer = mem::take(memory);
         // A write through io_uring can outlive this process. Use the ring only if the file holds a segment lock, which
         // makes the next process wait for that write.
-        let uses_ring = self.strategy == Strategy::DirectDsync && self.has_direct_flag.get() && self.lock.is_some();
+        let uses_ring =
+            self.strategy == Strategy::DirectDsync && self.direct_flag.get().is_set() && self.lock.is_some();
         if uses_ring {
             let (buffer, written) = self.file.write_at(buffer, range, offset).await;
             *memory = buffer;
@@ -183,11 +201,53 @@ impl OsFile {
     }
 
     /// Switches to the page cache, for a disk that rejects direct writes of single blocks. O_DSYNC stays set.
-    fn clear_direct_flag(&self) -> io::Result<()> {
+    fn give_up_direct_io(&self) -> io::Result<()> {
         fcntl_setfl(self.file.as_std(), OFlags::empty())?;
-        self.has_direct_flag.set(false);
+        self.direct_flag.set(DirectFlag::Rejected);
         self.disk.warn_no_direct_io(&self.path);
         Ok(())
+    }
+
+    /// Sets O_DIRECT for overlapping writes, if the file system allows it.
+    fn set_direct_flag(&self) {
+        if self.direct_flag.get() != DirectFlag::Clear || self.strategy == Strategy::Mapped {
+            return;
+        }
+        let flag = match fcntl_setfl(self.file.as_std(), OFlags::DIRECT) {
+            Ok(()) => DirectFlag::Untried,
+            Err(_) => DirectFlag::Rejected,
+        };
+        self.direct_flag.set(flag);
+    }
+
+    /// Clears O_DIRECT if only overlapping writes have needed it.
+    fn restore_direct_flag(&self) -> io::Result<()> {
+        if self.direct_flag.get().is_set() && !is_direct(self.strategy) {
+            fcntl_setfl(self.file.as_std(), OFlags::empty())?;
+            self.direct_flag.set(DirectFlag::Clear);
+        }
+        Ok(())
+    }
+
+    /// Writes the first `len` bytes of `buffer` at `offset`, and makes them durable.
+    async fn write_and_sync(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait) -> io::Result<()> {
+        let (mut memory, range) = buffer.into_prefix(len);
+        let write_syncs = self.strategy == Strategy::DirectDsync;
+        let then = if write_syncs { Then::Return } else { Then::Sync };
+
+        let mut waiting = None;
+        let synced = loop {
+            let write = self.write_with_retries(&mut memory, range.clone(), offset, wait, then);
+            match write.await {
+                Ok(synced) => break synced,
+                // Wait for space and retry only if the write is separate from the sync. With O_DSYNC the error may come
+                // from the sync, and a failed sync must not be retried.
+                Err(error) if write_syncs || !is_no_space(&error) => return Err(error),
+                Err(error) => self.disk.space.wait(&mut waiting, &self.path, &error).await,
+            }
+        };
+        self.recycle(memory);
+        synced
     }
 
     /// Stores `bytes` into the file's map, creating the map on the first write.
@@ -240,21 +300,17 @@ impl DiskFile for OsFile {
     type Buffer = OsBuffer;
 
     fn buffer(&self, len: usize) -> OsBuffer {
-        // An extra block leaves room to move the start of a direct buffer to an aligned address.
-        let padding = if is_direct(self.strategy) { BLOCK } else { 0 };
-        let len = len.next_multiple_of(BLOCK) + padding;
+        // An extra block leaves room to move the start to an aligned address.
+        let len = len.next_multiple_of(BLOCK) + BLOCK;
         let spare = self.spare.borrow_mut().pop();
         let memory = spare
             .filter(|memory| memory.len() >= len)
             .unwrap_or_else(|| vec![0; len]);
-        if !is_direct(self.strategy) {
-            return OsBuffer::Heap(memory);
-        }
 
         let address = memory.as_ptr().addr();
         let start = address.next_multiple_of(BLOCK) - address;
-        let aligned = start..start + memory.len() - padding;
-        OsBuffer::Direct(AlignedBuffer { memory, aligned })
+        let aligned = start..start + memory.len() - BLOCK;
+        OsBuffer { memory, aligned }
     }
 
     async fn write(&self, buffer: OsBuffer, len: usize, offset: u64) -> io::Result<()> {
@@ -266,23 +322,21 @@ impl DiskFile for OsFile {
     }
 
     async fn write_durable(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait) -> io::Result<()> {
-        let (mut memory, range) = buffer.into_prefix(len);
-        let write_syncs = self.strategy == Strategy::DirectDsync;
-        let then = if write_syncs { Then::Return } else { Then::Sync };
+        self.restore_direct_flag()?;
+        self.write_and_sync(buffer, len, offset, wait).await
+    }
 
-        let mut waiting = None;
-        let synced = loop {
-            let write = self.write_with_retries(&mut memory, range.clone(), offset, wait, then);
-            match write.await {
-                Ok(synced) => break synced,
-                // Wait for space and retry only if the write is separate from the sync. With O_DSYNC the error may come
-                // from the sync, and a failed sync must not be retried.
-                Err(error) if write_syncs || !is_no_space(&error) => return Err(error),
-                Err(error) => self.disk.space.wait(&mut waiting, &self.path, &error).await,
-            }
-        };
-        self.recycle(memory);
-        synced
+    async fn write_overlapping(&self, buffer: OsBuffer, len: usize, offset: u64) -> io::Result<()> {
+        self.set_direct_flag();
+        self.write_and_sync(buffer, len, offset, Wait::Async).await?;
+        if self.direct_flag.get() == DirectFlag::Untried {
+            self.direct_flag.set(DirectFlag::Working);
+        }
+        Ok(())
+    }
+
+    fn can_overlap(&self) -> bool {
+        self.direct_flag.get() == DirectFlag::Working
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
@@ -319,28 +373,19 @@ impl DiskFile for OsFile {
 impl OsBuffer {
     /// Returns the buffer's memory, and the position of the buffer's first `len` bytes in it.
     fn into_prefix(self, len: usize) -> (Vec<u8>, Range<usize>) {
-        match self {
-            OsBuffer::Heap(memory) => (memory, 0..len),
-            OsBuffer::Direct(AlignedBuffer { memory, aligned }) => (memory, aligned.start..aligned.start + len),
-        }
+        (self.memory, self.aligned.start..self.aligned.start + len)
     }
 }
 
 impl AsRef<[u8]> for OsBuffer {
     fn as_ref(&self) -> &[u8] {
-        match self {
-            OsBuffer::Heap(memory) => memory,
-            OsBuffer::Direct(AlignedBuffer { memory, aligned }) => &memory[aligned.clone()],
-        }
+        &self.memory[self.aligned.clone()]
     }
 }
 
 impl AsMut<[u8]> for OsBuffer {
     fn as_mut(&mut self) -> &mut [u8] {
-        match self {
-            OsBuffer::Heap(memory) => memory,
-            OsBuffer::Direct(AlignedBuffer { memory, aligned }) => &mut memory[aligned.clone()],
-        }
+        &mut self.memory[self.aligned.clone()]
     }
 }
 

@@ -11,10 +11,12 @@
 use std::cell::Cell;
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{IFlags, StatFs, ioctl_getflags, ioctl_setflags, statfs};
+use rustix::fs::{
+    AtFlags, CWD, IFlags, StatFs, StatxAttributes, StatxFlags, ioctl_getflags, ioctl_setflags, statfs, statx,
+};
 
 use crate::disk::FreeSpace;
 
@@ -25,6 +27,7 @@ const ZFS: u64 = 0x2fc1_2fc1;
 const BCACHEFS: u64 = 0xca45_1a4e;
 /// ext2 and ext3 have the same number.
 const EXT4: u64 = 0xef53;
+const XFS: u64 = 0x5846_5342;
 
 /// The delay before retrying a write that ran out of space.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -99,10 +102,28 @@ pub(super) fn is_copy_on_write(path: &Path) -> bool {
 /// Returns whether `dir`, which need not exist yet, is on ext4, where files never share blocks. XFS does not qualify,
 /// because it can share the blocks of a file with its copies.
 pub(super) fn never_shares_blocks(dir: &Path) -> bool {
+    nearest_existing(dir).is_some_and(|(_, statistics)| magic(&statistics) == EXT4)
+}
+
+/// Returns whether direct writes below `dir`, which need not exist yet, run in parallel and each report their own errors.
+///
+/// That is known of ext4 and XFS. An encrypted directory silently uses the page cache, where a failed write-back is
+/// reported to only one of the writers, and not necessarily to the one whose data is lost.
+pub(super) fn has_independent_direct_writes(dir: &Path) -> bool {
+    let Some((dir, statistics)) = nearest_existing(dir) else {
+        return false;
+    };
+    let status = statx(CWD, &dir, AtFlags::empty(), StatxFlags::empty());
+    let is_encrypted = status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::ENCRYPTED));
+    [EXT4, XFS].contains(&magic(&statistics)) && !is_encrypted
+}
+
+/// Returns `dir` or its nearest ancestor that exists, with the statistics of its file system.
+fn nearest_existing(dir: &Path) -> Option<(PathBuf, StatFs)> {
     // The prefix gives a relative path an ancestor that exists.
     let dir = Path::new(".").join(dir);
-    let nearest = dir.ancestors().find_map(|dir| statfs(dir).ok());
-    nearest.is_some_and(|statistics| magic(&statistics) == EXT4)
+    dir.ancestors()
+        .find_map(|dir| Some((dir.to_owned(), statfs(dir).ok()?)))
 }
 
 /// Returns whether `path` is on btrfs.

@@ -20,6 +20,7 @@ fn sample_batch() -> Batch {
         flags: FLAG_CLOSES,
         chain: 5,
         end_chain: 6,
+        gap: 8,
     }
 }
 

@@ -30,7 +30,10 @@ pub(crate) async fn create<D: Disk>(
         salt: options.salt,
         index,
     };
-    let header = Header::first(segment_id, options.segment_len, prev_seq);
+    let header = Header {
+        format: options.format,
+        ..Header::first(segment_id, options.segment_len, prev_seq)
+    };
     let batch = Batch {
         segment_id,
         durable: Position {
@@ -42,6 +45,7 @@ pub(crate) async fn create<D: Disk>(
         flags: 0,
         chain: header.link,
         end_chain: header.link,
+        gap: 0,
     };
 
     let mut bytes = vec![0; 2 * BLOCK];
@@ -54,7 +58,7 @@ pub(crate) async fn create<D: Disk>(
     Ok(())
 }
 
-/// Prepares the log for appending: wipes the torn tail, makes the last batch durable, adopts the next segment if it
+/// Prepares the log for appending: wipes the torn tail, makes the last batches durable, adopts the next segment if it
 /// exists, and removes the leftovers of a crash.
 pub(super) async fn make_writable<D: Disk>(
     disk: &D,
@@ -84,19 +88,19 @@ pub(super) async fn make_writable<D: Disk>(
         closed: end.closed,
         tail,
     };
-    let mut state = State::new(active, segments, end.needs_proof);
+    let mut state = State::new(active, segments, end.needs_proof, options.format);
     state.next = next;
     state.spares = spares;
     Ok(state)
 }
 
-/// Rewrites the last batch, wipes the torn tail after it, and syncs the segment. Returns the bytes of the last, partial
+/// Rewrites the last batches, wipes the torn tail after them, and syncs the segment. Returns the bytes of the last, partial
 /// block, which the next batch shares.
 async fn make_end_durable<F: DiskFile>(file: &F, path: &Path, end: &End) -> Result<Vec<u8>, OpenError> {
-    let written_from = end.cursor.offset - end.last_write.len() as u64;
-    let tail_at = (block_down(end.cursor.offset) - written_from) as usize;
-    let tail = end.last_write[tail_at..].to_vec();
-    rewrite(file, &end.last_write, written_from)
+    let tail_at = (block_down(end.cursor.offset) - end.last_write_at) as usize;
+    let tail_end = (end.cursor.offset - end.last_write_at) as usize;
+    let tail = end.last_write[tail_at..tail_end].to_vec();
+    rewrite(file, &end.last_write, end.last_write_at)
         .await
         .map_err(OpenError::io("rewrite the last batch of", path))?;
 

@@ -10,7 +10,7 @@ use crate::disk::{Disk, UNREADABLE};
 use crate::error::OpenError;
 use crate::log::SegmentInfo;
 use crate::record::{Position, SegmentId};
-use crate::segment::{self, Header, HeaderStatus};
+use crate::segment::{self, Format, Header, HeaderStatus};
 
 const BAD_HEADER: &str = "the segment header is missing or corrupt";
 
@@ -138,6 +138,7 @@ pub(super) fn segment_table<M>(lower: &[SegmentFile], used: &[MappedSegment<M>])
         let cut_at = used.get(at + 1).and_then(|newer| newer.header.cut_at());
         table.push_back(SegmentInfo {
             index: file.index,
+            format: header.format,
             prev_seq: header.prev_seq,
             cut_at,
             linked: true,
@@ -174,6 +175,7 @@ fn prepend_lower_segments(table: &mut VecDeque<SegmentInfo>, lower: &[SegmentFil
         prev_seq = header.map_or(prev_seq, |header| header.prev_seq);
         table.push_front(SegmentInfo {
             index: file.index,
+            format: header.map_or(Format::default(), |header| header.format),
             prev_seq,
             cut_at,
             linked: true,

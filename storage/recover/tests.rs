@@ -307,14 +307,14 @@ fn header_lost_before_proven_batches_is_damage() {
 fn newer_format_is_left_alone() {
     let disk = written_log(3);
     disk.corrupt(&path(1), |bytes| {
-        bytes[8] = 2;
+        bytes[8] = 3;
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&bytes[8..12]);
         hasher.update(&bytes[16..64]);
         let crc = hasher.finalize();
         bytes[12..16].copy_from_slice(&crc.to_le_bytes());
     });
-    assert!(matches!(open_error(&disk), OpenError::Version { version: 2, .. }));
+    assert!(matches!(open_error(&disk), OpenError::Version { version: 3, .. }));
 }
 
 #[test]

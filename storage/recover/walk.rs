@@ -1,12 +1,14 @@
 //! Reads the segments in use, oldest first, and decides where each one ends, by the second table in [`recover`](super).
 
+use std::ops::Range;
+
 use probe::Probe;
 
 use super::{End, LogScanError, MappedSegment, SegmentFile};
 use crate::disk::{DiskMap, block_down};
 use crate::error::{OpenError, VisitError};
 use crate::record::{self, Position};
-use crate::segment::{self, BATCHES_AT, Cursor, Header, Next};
+use crate::segment::{self, BATCHES_AT, Beyond, Cursor, Format, Header, Next, WINDOW_LEN};
 
 /// Bytes read between two calls of the progress callback.
 const PROGRESS_STEP: u64 = 1 << 20;
@@ -24,14 +26,34 @@ pub(super) struct Walk<V, P> {
 struct Stop {
     /// The position after the last valid batch.
     cursor: Cursor,
-    /// The offset at which that batch starts.
-    last_batch_at: u64,
+    /// The offset up to which the segment was durable when that batch was written.
+    proven: u64,
     /// Whether that batch closes the segment.
     closed: bool,
     /// Whether that batch holds records.
     has_records: bool,
     /// The batch at `cursor`, if it has a valid header but invalid records.
     broken: Option<BrokenBatch>,
+}
+
+impl Stop {
+    /// Returns the part of the last segment for which the page cache may differ from the disk, after a failed sync.
+    ///
+    /// It has the last batches, of which the first is written with the segment's header. With gaps, it also has the window
+    /// after them, where an earlier recovery may have wiped a batch in the cache only.
+    fn unsettled(&self, header: &Header, file_len: u64) -> Range<u64> {
+        let start = if self.proven <= BATCHES_AT {
+            0
+        } else {
+            block_down(self.proven)
+        };
+        let end = if header.format == Format::Gapped && !self.closed {
+            block_down(file_len).min(block_down(self.cursor.offset) + WINDOW_LEN as u64)
+        } else {
+            0
+        };
+        start..end.max(self.cursor.offset)
+    }
 }
 
 /// A batch with a valid header and invalid records.
@@ -96,18 +118,19 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             index: file.index,
             offset: cursor.offset,
         };
-        let has_proof =
-            || newer.is_some() || segment::proof_of_loss(map, Some(header.segment_id.salt), position).is_some();
-        let is_loss = !ends_here && has_proof();
-
-        // Find where the write of the last batch began. The first batch is written together with the segment's header,
-        // from offset 0. Any other batch is written from the start of its block.
-        let written_from = if stop.last_batch_at == BATCHES_AT {
-            0
+        let beyond = if ends_here || newer.is_some() {
+            Beyond::Nothing
         } else {
-            block_down(stop.last_batch_at)
+            segment::beyond(map, Some(header.segment_id.salt), position)
         };
-        let last_write = map[written_from as usize..cursor.offset as usize].to_vec();
+        let is_loss = !ends_here && (newer.is_some() || matches!(beyond, Beyond::Proof(_)));
+
+        let unsettled = stop.unsettled(header, map.len() as u64);
+        let last_write_at = unsettled.start;
+        let last_write = match newer {
+            Some(_) => Vec::new(),
+            None => map[unsettled.start as usize..unsettled.end as usize].to_vec(),
+        };
 
         // Check after all reads above, because a lost page looks like the end of the log.
         file.check_readable(map, cursor.offset)?;
@@ -118,13 +141,22 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             return Err(file.corrupt(bad_offset, cursor.offset, "corrupt batch"));
         }
 
+        // A batch that was in flight with a missing one must go too. If the missing records are logged again, it would
+        // continue their chain.
+        let mut torn_end = stop.broken.map(|broken| broken.end);
+        if let Beyond::Stale { end } = beyond {
+            Probe::StaleBatchWiped.reach_if(torn_end < Some(end));
+            torn_end = torn_end.max(Some(end));
+        }
+
         Ok(End {
             header: *header,
             cursor,
             last_write,
+            last_write_at,
             closed: stop.closed,
             needs_proof: stop.has_records,
-            torn_end: stop.broken.map(|broken| broken.end),
+            torn_end,
         })
     }
 
@@ -133,7 +165,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         let start = Cursor::start(&segment.header);
         let mut stop = Stop {
             cursor: start,
-            last_batch_at: start.offset,
+            proven: start.offset,
             closed: false,
             has_records: false,
             broken: None,
@@ -144,7 +176,9 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
                 Next::Batch { batch, records, after } => {
                     self.visit_records(segment, stop.cursor.offset, records)?;
                     self.progress.advance_to(after.offset);
-                    stop.last_batch_at = stop.cursor.offset;
+                    let is_same_segment = batch.durable.index == segment.file.index;
+                    let durable = if is_same_segment { batch.durable.offset } else { 0 };
+                    stop.proven = durable.min(stop.cursor.offset);
                     stop.cursor = after;
                     stop.closed = batch.closes_segment();
                     stop.has_records = batch.count > 0;

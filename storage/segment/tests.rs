@@ -4,6 +4,7 @@ use super::*;
 
 fn sample_header() -> Header {
     Header {
+        format: Format::Gapped,
         segment_id: SegmentId { salt: 3, index: 0xAB },
         segment_len: 65536,
         prev_seq: 99,
@@ -89,6 +90,7 @@ fn image() -> (Vec<u8>, Vec<Cursor>) {
             flags: 0,
             chain,
             end_chain,
+            gap: 0,
         };
         batch.encode(offset, &mut bytes[offset as usize..]);
         cursors.push(Cursor {
@@ -172,6 +174,7 @@ fn proof_of_loss_is_found_at_any_offset_among_zeros() {
         flags: 0,
         chain: 0,
         end_chain: 0,
+        gap: 0,
     };
 
     for at in (0..3 * BLOCK).step_by(record::ALIGN) {

@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use futures_lite::future::block_on;
-use storage::record::{BATCH_HEADER_LEN, Batch, Position, SegmentId, encode_record, record_len};
-use storage::segment::{BATCHES_AT, Header};
+use storage::disk::BLOCK;
+use storage::record::{ALIGN, BATCH_HEADER_LEN, Batch, Position, SegmentId, encode_record, record_len};
+use storage::segment::{BATCHES_AT, Format, Header};
 use storage::snapshot::SnapshotWriter;
 use storage::{Disk, MemDisk, Register};
 
@@ -23,11 +24,13 @@ pub fn write_seeds() {
     );
 }
 
-/// Returns a segment of three batches with two records each. The target also accepts batches without a segment header.
+/// Returns a segment of three batches with two records each, the last after a gap. The target also accepts batches
+/// without a segment header.
 fn segment() -> Vec<u8> {
     let segment_id = SegmentId { salt: 3, index: 1 };
     let mut bytes = vec![0; BATCHES_AT as usize];
     let header = Header {
+        format: Format::Gapped,
         segment_id,
         segment_len: 65536,
         prev_seq: 0,
@@ -37,8 +40,9 @@ fn segment() -> Vec<u8> {
     };
     header.encode(&mut bytes);
     let mut chain = header.link;
-    for first_seq in [1, 3, 5] {
-        let at = bytes.len();
+    for (first_seq, alignment) in [(1, ALIGN), (3, ALIGN), (5, BLOCK)] {
+        let previous_end = bytes.len();
+        let at = previous_end.next_multiple_of(alignment);
         bytes.resize(at + BATCH_HEADER_LEN, 0);
         let end_chain = append_records(first_seq, chain, &mut bytes);
         let len = u32::try_from(bytes.len() - at - BATCH_HEADER_LEN).expect("a small batch");
@@ -54,6 +58,7 @@ fn segment() -> Vec<u8> {
             flags: 0,
             chain,
             end_chain,
+            gap: u32::try_from(at - previous_end).expect("less than a block"),
         };
         batch.encode(at as u64, &mut bytes[at..]);
         chain = end_chain;

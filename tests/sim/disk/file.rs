@@ -128,6 +128,14 @@ impl DiskFile for SimFile {
         self.observe_sync(write).await
     }
 
+    async fn write_overlapping(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
+        self.write_durable(buffer, len, offset, Wait::Async).await
+    }
+
+    fn can_overlap(&self) -> bool {
+        false
+    }
+
     async fn allocate(&self, len: u64) -> io::Result<()> {
         let file = Rc::clone(&self.file);
         let allocate = move |_: &MemDisk| block_on(file.allocate(len));
