@@ -21,6 +21,7 @@ pub struct AddedSettings {
     pub observer_master_port: Option<u16>,
     multi_read: MultiReadLimits,
     early_commit: EarlyCommit,
+    log_overlap: LogOverlap,
     pub(crate) limits: LimitSettings,
 }
 
@@ -32,6 +33,17 @@ pub enum EarlyCommit {
     /// Followers commit early whenever that is safe.
     On,
     /// Followers wait for the leader's commit.
+    Off,
+}
+
+/// The values of `ringkeeper.log.overlap`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogOverlap {
+    /// Writes overlap where that helps, unless the log is never purged.
+    Auto,
+    /// Writes overlap where that helps.
+    On,
+    /// One write is in flight at a time, and the log returns to format 1.
     Off,
 }
 
@@ -74,6 +86,7 @@ impl AddedSettings {
                 bytes: settings.int_over_zero("multiRead.maxResponseBytes"),
             },
             early_commit: read_early_commit(&settings),
+            log_overlap: read_log_overlap(&settings),
             limits: LimitSettings {
                 auto_connection_mib: auto_connection_mib(&settings),
                 watch_mib: settings.int_if_set("ringkeeper.watchMemoryMb"),
@@ -98,6 +111,20 @@ pub fn multi_read_limits(added: &AddedSettings) -> MultiReadLimits {
 /// Returns `ringkeeper.earlyCommit`. Like [`keeper_extensions`], it is not part of the stable API.
 pub fn early_commit(added: &AddedSettings) -> EarlyCommit {
     added.early_commit
+}
+
+/// Returns `ringkeeper.log.overlap`. Like [`keeper_extensions`], it is not part of the stable API.
+pub fn log_overlap(added: &AddedSettings) -> LogOverlap {
+    added.log_overlap
+}
+
+fn read_log_overlap(settings: &Settings) -> LogOverlap {
+    match &*settings.text("ringkeeper.log.overlap") {
+        "auto" => LogOverlap::Auto,
+        "on" => LogOverlap::On,
+        "off" => LogOverlap::Off,
+        other => unreachable!("{other} is not an allowed value of the key"),
+    }
 }
 
 fn read_early_commit(settings: &Settings) -> EarlyCommit {

@@ -37,7 +37,10 @@ mod storage;
 mod tls;
 mod value;
 
-pub use added::{AddedSettings, EarlyCommit, MultiReadLimits, early_commit, keeper_extensions, multi_read_limits};
+pub use added::{
+    AddedSettings, EarlyCommit, LogOverlap, MultiReadLimits, early_commit, keeper_extensions, log_overlap,
+    multi_read_limits,
+};
 pub use admin::{AdminSettings, AdminTlsSettings};
 pub use audit::Audit;
 pub use auth::{

@@ -62,6 +62,8 @@ pub struct FixedLimits {
     pub load_threads: LoadThreads,
     /// How many times the size of every slice of work is halved.
     pub slice_halvings: u32,
+    /// How many writes of the log may overlap, whatever the disk's speed. `None` adapts that to the disk.
+    pub overlap_depth: Option<usize>,
 }
 
 /// The operating system.
@@ -98,6 +100,7 @@ impl Host for OsHost {
             result_buffer_bytes_max: usize::MAX,
             load_threads: LoadThreads::Two,
             slice_halvings: 0,
+            overlap_depth: None,
         }
     }
 }

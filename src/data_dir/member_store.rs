@@ -36,6 +36,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use ids::Zxid;
 use output::cause::with_cause;
 use process::error::RunError;
 use runtime::mutex::{Mutex, MutexGuard};
@@ -308,6 +309,12 @@ where
                 ),
             }
         }
+    }
+
+    /// Returns the zxid of the newest snapshot, or zero if there is none or the directory cannot be listed.
+    pub async fn newest_snapshot(&self) -> Zxid {
+        let snapshots = self.snapshots().await.unwrap_or_default();
+        Zxid::from_u64(snapshots.first().map_or(0, |newest| newest.seq))
     }
 
     /// Returns the snapshots of the current generation, newest first.

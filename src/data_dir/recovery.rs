@@ -32,6 +32,7 @@ use std::path::Path;
 use config::{Config, LogStrategy};
 use ids::{SessionId, Xid, Zxid};
 use process::error::RunError;
+use storage::segment::Format;
 use storage::{DirLock, Disk, OpenError, OsDisk, Strategy};
 use tree::effects::Effects;
 use tree::tree::Tree;
@@ -116,6 +117,25 @@ pub(crate) async fn check_directories<D: Disk>(
     Ok(checked)
 }
 
+/// How the log is written after recovery.
+#[derive(Clone, Copy, Debug)]
+pub struct WriteMode {
+    /// How a batch reaches the disk.
+    pub strategy: Strategy,
+    /// The format of new segments.
+    pub format: Format,
+}
+
+impl WriteMode {
+    /// Returns the mode for a command that changes a stopped server's data. Its writes never overlap.
+    pub(crate) fn dense(strategy: Strategy) -> WriteMode {
+        WriteMode {
+            strategy,
+            format: Format::Dense,
+        }
+    }
+}
+
 /// The state recovered from disk.
 pub struct Recovery<D: Disk = OsDisk> {
     /// The tree, including every acknowledged transaction. It is empty if the store is damaged.
@@ -147,7 +167,7 @@ where
 /// # Errors
 /// If the directories do not belong together, no tree can be built from them, or the epochs cannot be read.
 pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> Result<Recovery, RunError> {
-    recover_with::<OsHost>(config, paths, strategy, OnDamage::Fail).await
+    recover_with::<OsHost>(config, paths, WriteMode::dense(strategy), OnDamage::Fail).await
 }
 
 /// Like [`recover`], but if a member's files are damaged and its ensemble can provide the state, returns an empty state
@@ -155,9 +175,9 @@ pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> 
 pub async fn recover_or_heal<H: Host>(
     config: &Config,
     paths: &DataPaths,
-    strategy: Strategy,
+    mode: WriteMode,
 ) -> Result<Recovery<H::Disk>, RunError> {
-    recover_with::<H>(config, paths, strategy, OnDamage::Heal).await
+    recover_with::<H>(config, paths, mode, OnDamage::Heal).await
 }
 
 /// What recovery does about damaged files.
@@ -171,7 +191,7 @@ enum OnDamage {
 async fn recover_with<H: Host>(
     config: &Config,
     paths: &DataPaths,
-    strategy: Strategy,
+    mode: WriteMode,
     on_damage: OnDamage,
 ) -> Result<Recovery<H::Disk>, RunError> {
     let disk = H::disk();
@@ -190,7 +210,7 @@ async fn recover_with<H: Host>(
             return Err(advice.refuse(&mismatch));
         }
         let damage = format!("{} has no log segment", paths.log().display());
-        return start_empty::<H>(advice, identity_file, strategy, &damage).await;
+        return start_empty::<H>(advice, identity_file, mode, &damage).await;
     }
 
     if is_new {
@@ -204,15 +224,15 @@ async fn recover_with<H: Host>(
             return Err(advice.refuse(&DirMismatch::OldLog(short_log)));
         }
         let damage = damage::describe_short_log(&paths, short_log);
-        return start_empty::<H>(advice, identity_file, strategy, &damage).await;
+        return start_empty::<H>(advice, identity_file, mode, &damage).await;
     }
 
     // Give the log its own disk handle. A handle reports no free space while one of its writes is waiting for space.
     // With a shared handle, the log would therefore reject writes while a write of the identity file waits.
-    let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut identity_file, strategy).await {
+    let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut identity_file, mode).await {
         Ok(opened) => opened,
         Err(error) => match damage::describe(&error) {
-            Some(damage) if may_heal => return start_empty::<H>(advice, identity_file, strategy, &damage).await,
+            Some(damage) if may_heal => return start_empty::<H>(advice, identity_file, mode, &damage).await,
             _ => return Err(with_repair_advice(error, advice)),
         },
     };
@@ -316,9 +336,9 @@ pub(crate) async fn open<H: Host>(
     disk: &H::Disk,
     advice: DirAdvice<'_>,
     identity_file: &mut IdentityFile<H::Disk>,
-    strategy: Strategy,
+    mode: WriteMode,
 ) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
-    let opened = open_unchanged::<H>(disk, advice, identity_file, strategy).await;
+    let opened = open_unchanged::<H>(disk, advice, identity_file, mode).await;
     let is_short_copy = opened.as_ref().is_err_and(ends_before_snapshot) && copy::is_copied(disk, advice.paths);
     if !is_short_copy {
         return opened;
@@ -342,14 +362,14 @@ pub(crate) async fn open<H: Host>(
         "the data is a file copy whose log ends before its newest snapshot: starting from that snapshot, without any \
          later transactions of the original"
     );
-    open_unchanged::<H>(disk, advice, identity_file, strategy).await
+    open_unchanged::<H>(disk, advice, identity_file, mode).await
 }
 
 /// Opens the store of a damaged member.
 async fn start_empty<H: Host>(
     advice: DirAdvice<'_>,
     identity_file: IdentityFile<H::Disk>,
-    strategy: Strategy,
+    mode: WriteMode,
     damage: &str,
 ) -> Result<Recovery<H::Disk>, RunError> {
     tracing::error!(
@@ -358,7 +378,7 @@ async fn start_empty<H: Host>(
     );
     // The store reads the actual generation from the register.
     let paths = advice.paths.with_generation(0);
-    let options = store_options::<H>(advice.config, strategy);
+    let options = store_options::<H>(advice.config, mode);
     let (store, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
     store.keep_identity(identity_file);
     Ok(Recovery::new(store, tree, cost))
@@ -369,9 +389,9 @@ pub(crate) async fn open_unchanged<H: Host>(
     disk: &H::Disk,
     advice: DirAdvice<'_>,
     identity_file: &IdentityFile<H::Disk>,
-    strategy: Strategy,
+    mode: WriteMode,
 ) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
-    let mut options = store_options::<H>(advice.config, strategy);
+    let mut options = store_options::<H>(advice.config, mode);
     // A missing log is normally an error if there is a snapshot. Allow a new log only if the identity records none,
     // which means that there never was one, or that an operator has accepted its loss.
     options.log.may_create_after_snapshot = identity_file
@@ -381,13 +401,15 @@ pub(crate) async fn open_unchanged<H: Host>(
     MemberStore::open(disk.clone(), advice.paths.with_generation(0), options).await
 }
 
-fn store_options<H: Host>(config: &Config, strategy: Strategy) -> StoreOptions {
+fn store_options<H: Host>(config: &Config, mode: WriteMode) -> StoreOptions {
     let limits = H::limits();
+    let mut options = StoreOptions::new(config, mode.strategy);
+    options.log.format = mode.format;
     StoreOptions {
         threads: limits.load_threads,
         part_max_bytes: limits.log_part_bytes,
         short_log_bytes: limits.short_log_bytes,
-        ..StoreOptions::new(config, strategy)
+        ..options
     }
 }
 

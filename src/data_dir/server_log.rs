@@ -13,7 +13,7 @@ use runtime::notify::Notify;
 use shared::LogRoom;
 use shared::disk_space::{PurgeRequest, RestOfLog, UrgentPurge};
 use storage::record::SegmentId;
-use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait};
+use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait, Written};
 
 /// The log, with counters of appended and synced entries. When the server adopts another state, the underlying log is
 /// replaced by that state's log.
@@ -40,7 +40,7 @@ pub struct ServerLog<D: Disk = OsDisk> {
     pub work: Notify,
     /// Notified when the task that prepares segments must stop working on its current log.
     cancel_prepare: Notify,
-    /// Held during every sync, and while the log is replaced or truncated.
+    /// Held during every sync, while a window is open, and while the log is replaced or truncated.
     pub syncing: Mutex,
     /// Held during a purge.
     pub purging: Mutex,
@@ -87,6 +87,19 @@ pub struct Synced {
     pub upto: Zxid,
     /// The entries and bytes made durable since startup.
     pub taken: AppendTotals,
+    /// The bytes that were left unused between overlapping writes since startup.
+    pub padding_bytes: u64,
+}
+
+impl AppendTotals {
+    /// Returns what was appended after the `earlier` totals.
+    #[must_use]
+    pub fn since(self, earlier: AppendTotals) -> AppendTotals {
+        AppendTotals {
+            entries: self.entries - earlier.entries,
+            bytes: self.bytes - earlier.bytes,
+        }
+    }
 }
 
 impl<D: Disk> ServerLog<D> {
@@ -237,7 +250,20 @@ impl<D: Disk> ServerLog<D> {
         } else {
             before
         };
-        self.synced.set(Synced { upto, taken });
+        self.synced.set(Synced {
+            upto,
+            taken,
+            ..self.synced.get()
+        });
+    }
+
+    /// Records a batch that a window of the log has written. `taken` holds the totals from when that batch was started.
+    pub fn note_written<T>(&self, written: &Written<T>, taken: AppendTotals, _guard: &MutexGuard<'_>) {
+        self.synced.set(Synced {
+            upto: Zxid::from_u64(written.durable_seq),
+            taken,
+            padding_bytes: self.synced.get().padding_bytes + written.gap_bytes,
+        });
     }
 
     /// Writes an empty batch that proves that the last batch was durable. See [`Log::mark`].

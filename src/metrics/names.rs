@@ -67,6 +67,8 @@ names! {
         SyncsBlocking = "syncs_blocking_count",
         /// Log syncs during which the thread kept running.
         SyncsAsync = "syncs_async_count",
+        /// Bytes of the log that were left unused, so that its writes could overlap.
+        LogPadding = "log_padding_bytes",
         /// Transactions that this leader has committed.
         Commits = "commit_count",
         /// Transactions committed at this member, under any leader.

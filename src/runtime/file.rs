@@ -22,7 +22,8 @@ use crate::blocking::ThreadPool;
 use crate::environment;
 use crate::event_loop::EventLoop;
 
-/// The most file threads of one executor. A server has about five tasks that use them.
+/// The most file threads of one executor. A server has about five tasks that use them, and up to eight writes of
+/// its log in flight.
 const THREADS_MAX: usize = 16;
 
 /// The most read threads of one executor. More reads at once would only compete with the log for the disk.

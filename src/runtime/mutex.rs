@@ -38,6 +38,11 @@ impl Mutex {
         })
         .await
     }
+
+    /// Returns whether a task has tried to lock the mutex while its present guard existed.
+    pub fn is_contended(&self) -> bool {
+        !self.waiting.borrow().is_empty()
+    }
 }
 
 impl Drop for MutexGuard<'_> {

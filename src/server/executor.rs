@@ -27,13 +27,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::auto_limits::Copies;
-use config::{AddedSettings, Config, LogStrategy};
+use config::{AddedSettings, Config, LogOverlap, LogStrategy, Purge};
 use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::member_store::MemberStore;
 use data_dir::recovery::data_paths::DataPaths;
 use data_dir::recovery::generation::RecoveryStats;
-use data_dir::recovery::{self, Recovery};
+use data_dir::recovery::{self, Recovery, WriteMode};
 use data_dir::server_log::ServerLog;
 use process::dump::DumpEntry;
 use process::error::RunError;
@@ -48,6 +48,7 @@ use shared::Shared;
 use shared::channels::{BackupChannels, NodeQuery, NodeView};
 use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
+use storage::segment::Format;
 use storage::{Disk, Strategy, Wait};
 use tree::code::Code;
 use tree::tree::Tree;
@@ -60,6 +61,8 @@ use crate::link::configure::server_link_settings;
 use crate::link::links::Links;
 use crate::link::messages::{HeartbeatEnds, LinkEnds};
 use crate::log::backup_source::serve_log_ranges;
+use crate::log::downgrade::leave_gapped_segments;
+use crate::log::pacer::Pacer;
 use crate::log::scrub::Scrubber;
 use crate::log::wait::{RecentLoad, WaitRule};
 use crate::log::{LogTasks, backup_retention};
@@ -209,8 +212,11 @@ impl<H: Host> ExecutorState<H> {
     async fn start_log(&mut self, ends: LogEnds, is_dedicated: bool) -> Result<(), RunError> {
         let config = &self.context.config;
         let disk = H::disk();
-        let strategy = self.write_strategy(is_dedicated);
-        let recovered = recovery::recover_or_heal::<H>(config, &self.paths, strategy).await?;
+        let mode = WriteMode {
+            strategy: self.write_strategy(is_dedicated),
+            format: self.log_format(),
+        };
+        let recovered = recovery::recover_or_heal::<H>(config, &self.paths, mode).await?;
         let Recovery {
             mut tree,
             epochs,
@@ -297,7 +303,10 @@ impl<H: Host> ExecutorState<H> {
         // space counts as ample, so the log asks before it creates a segment and cannot use up the space for a
         // snapshot.
         context.shared.disk_space.set_ample_bytes(u64::MAX);
-        tasks.spawn();
+        tasks.spawn(Pacer::new(H::limits().overlap_depth));
+        if config::log_overlap(&context.added) == LogOverlap::Off {
+            runtime::spawn(leave_gapped_segments(Rc::clone(&store), Arc::clone(&context.shared))).detach();
+        }
 
         runtime::spawn(serve_log_ranges(Rc::clone(&store), context.backups.log.clone())).detach();
         let positions = context.backups.positions.clone();
@@ -357,6 +366,27 @@ impl<H: Host> ExecutorState<H> {
                 Strategy::DirectDsync
             }
             configured => recovery::strategy(configured),
+        }
+    }
+
+    /// Chooses the format of new segments, and with it whether writes may overlap. Those writes are direct, so a strategy
+    /// that asks for the page cache excludes them.
+    fn log_format(&self) -> Format {
+        let storage = &self.context.config.local.storage;
+        let is_wanted = match config::log_overlap(&self.context.added) {
+            LogOverlap::On => true,
+            // A log that is never purged would fill its volume up to twenty times as fast.
+            LogOverlap::Auto => storage.retention.purge != Purge::Never,
+            LogOverlap::Off => false,
+        };
+        let allows_direct = matches!(
+            storage.strategy,
+            LogStrategy::Auto | LogStrategy::Direct | LogStrategy::DirectDsync
+        );
+        if is_wanted && allows_direct && H::disk().supports_overlap(&self.paths.log_base) {
+            Format::Gapped
+        } else {
+            Format::Dense
         }
     }
 

@@ -4,7 +4,7 @@
 //! Appending an entry wakes the sync task through `ServerLog::work`. After the sync, that task reports
 //! `FromLog::Durable`. Syncs use group commit: entries that arrive during one sync collect in the log's buffer, and the
 //! next sync writes them all. The next sync starts before the results of the previous one are applied, so that disk and
-//! CPU work in parallel.
+//! CPU work in parallel. On a slow disk, a batch does not wait for the previous one (`overlap`).
 //!
 //! Invariants:
 //!
@@ -15,7 +15,10 @@
 pub mod backup_retention;
 pub mod backup_source;
 mod commands;
+pub(crate) mod downgrade;
 pub(crate) mod file_watch;
+mod overlap;
+pub(crate) mod pacer;
 pub(crate) mod scrub;
 mod space;
 pub mod wait;
@@ -24,19 +27,20 @@ use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use data_dir::member_store::MemberStore;
-use data_dir::server_log::{AppendTotals, ServerLog, Synced};
+use data_dir::server_log::{ServerLog, Synced};
 use ids::Zxid;
 use output::cause::with_cause;
 use process::signals::Stop;
 use runtime::notify::Notify;
 use shared::{LogRoom, Shared};
-use storage::{AppendError, Disk, OsDisk, Wait};
+use storage::{AppendError, Disk, OsDisk, SyncError, Wait};
 
 use crate::mailbox::messages::{FromLog, ToLog};
 use crate::mailbox::{Inlet, Outlet};
+use pacer::Pacer;
 use wait::WaitRule;
 
 /// How long the log must be idle before `Log::mark` confirms its last batch by writing an empty one. Without the mark,
@@ -96,16 +100,16 @@ where
     D::Map: Send,
 {
     /// Starts the log's background tasks, which are needed on whichever executor it runs.
-    pub fn spawn(&self) {
+    pub(crate) fn spawn(&self, pacer: Pacer) {
         self.publish_room();
-        runtime::spawn(self.clone().sync()).detach();
+        runtime::spawn(self.clone().sync(pacer)).detach();
         runtime::spawn(self.clone().mark_when_idle()).detach();
         self.spawn_space_tasks();
         runtime::spawn(file_watch::watch(Rc::clone(&self.store), Arc::clone(&self.shared))).detach();
     }
 
     /// Syncs whenever entries are pending, until the disk fails.
-    async fn sync(self) {
+    async fn sync(self, mut pacer: Pacer) {
         loop {
             if self.log.log().pending() == 0 {
                 // A command or `mark` may have synced entries that are not reported yet.
@@ -115,40 +119,46 @@ where
             }
 
             self.store.wait_for_restoration().await;
-            let started = runtime::now();
-            let wait = self.choose_wait(started);
-            if let Err(error) = self.log.sync_by(wait).await {
+            let synced = if self.prepare_overlap(&pacer) {
+                self.write_overlapping(&mut pacer).await
+            } else {
+                self.sync_alone(&mut pacer).await
+            };
+            if let Err(error) = synced {
                 return self.stop_on_error(&error);
-            }
-
-            let took = runtime::since(started);
-            self.wait.borrow_mut().on_synced(took);
-            self.publish_room();
-            self.report_synced(took, wait);
-            if took > self.sync_warning {
-                tracing::warn!(
-                    ?took,
-                    "slow fsync of the log, which delays every write (see fsync.warningthresholdms)"
-                );
-            }
-
-            if wait == Wait::Async && self.log.log().needs_free_space() {
-                self.log.log().check_free_space_async().await;
-                self.publish_room();
             }
         }
     }
 
-    /// Decides whether the sync of the pending entries blocks the thread.
-    fn choose_wait(&self, now: Instant) -> Wait {
-        let taken = self.log.taken();
-        let synced = self.log.synced().taken;
-        let batch = AppendTotals {
-            entries: taken.entries - synced.entries,
-            bytes: taken.bytes - synced.bytes,
-        };
-        let non_writes = self.requests.get().saturating_sub(taken.entries);
-        self.wait.borrow_mut().choose(batch, non_writes, now)
+    /// Writes the pending entries while nothing else is in flight, and reports them.
+    async fn sync_alone(&self, pacer: &mut Pacer) -> Result<(), SyncError> {
+        let started = runtime::now();
+        let batch = self.log.taken().since(self.log.synced().taken);
+        let non_writes = self.requests.get().saturating_sub(self.log.taken().entries);
+        let wait = self.wait.borrow_mut().choose(batch, non_writes, started);
+        self.log.sync_by(wait).await?;
+
+        let took = runtime::since(started);
+        pacer.on_lone_write(batch, took, started + took);
+        self.on_synced(took, wait);
+        if wait == Wait::Async && self.log.log().needs_free_space() {
+            self.log.log().check_free_space_async().await;
+            self.publish_room();
+        }
+        Ok(())
+    }
+
+    /// Reports a batch that the sync task has made durable.
+    fn on_synced(&self, took: Duration, wait: Wait) {
+        self.wait.borrow_mut().on_synced(took);
+        self.publish_room();
+        self.report_synced(took, wait);
+        if took > self.sync_warning {
+            tracing::warn!(
+                ?took,
+                "slow fsync of the log, which delays every write (see fsync.warningthresholdms)"
+            );
+        }
     }
 
     /// Reports the entries that became durable since the last report, whichever task synced them.
@@ -160,6 +170,7 @@ where
             self.report(FromLog::Durable {
                 upto: synced.upto,
                 synced_bytes: synced.taken.bytes,
+                padding_bytes: synced.padding_bytes - before.padding_bytes,
                 took,
                 batch,
                 wait,

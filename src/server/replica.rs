@@ -241,8 +241,15 @@ impl Replica {
     /// Handles a message from the log role.
     pub fn on_log(&mut self, report: FromLog, now: Now) {
         self.announcer.on_log(&report, &mut self.metrics, now);
-        if let FromLog::Durable { upto, synced_bytes, .. } = report {
+        if let FromLog::Durable {
+            upto,
+            synced_bytes,
+            padding_bytes,
+            ..
+        } = report
+        {
             self.db.on_synced(synced_bytes);
+            self.db.on_padded(padding_bytes);
             if self.ensemble.is_none() {
                 self.db.commit_durable(upto);
             }

@@ -47,6 +47,10 @@ pub(super) const KEYS: &[Key] = &[
     ),
     key("ringkeeper.log.strategy", Own, word(STRATEGIES), "auto")
         .about("How appends to the transaction log are written and synced to disk."),
+    key("ringkeeper.log.overlap", Own, word(&["auto", "on", "off"]), "auto").about(
+        "Whether several writes of the log may be in flight on a slow disk. That shortens commits, and takes up to \
+         4 KiB more for each write. `auto` allows it unless purging is off.",
+    ),
     unset("ringkeeper.log.segmentSizeKb", Own, int(1024, SIZE_MAX_KIB, "KiB"))
         .about("The size of a log segment; if not set, 64 MiB, or 1/32 of a volume smaller than 2 GiB."),
     key(

@@ -22,7 +22,9 @@ use crate::recovery::advice::DirAdvice;
 use crate::recovery::data_paths::DataPaths;
 use crate::recovery::dir_check::{self, DirCheck, DirMismatch, ShortLog};
 use crate::recovery::identity::IdentityFile;
-use crate::recovery::{copy, ends_before_snapshot, epochs, lock, open_unchanged, repair, strategy, with_repair_advice};
+use crate::recovery::{
+    WriteMode, copy, ends_before_snapshot, epochs, lock, open_unchanged, repair, strategy, with_repair_advice,
+};
 
 /// The state that a detached server starts with.
 #[derive(Debug)]
@@ -118,7 +120,7 @@ async fn check_member_log(
 /// refuses to start if this command is interrupted.
 async fn load(disk: &OsDisk, advice: DirAdvice<'_>, identity_file: &IdentityFile<OsDisk>) -> Result<Tree, RunError> {
     let strategy = strategy(advice.config.local.storage.strategy);
-    let error = match open_unchanged::<OsHost>(disk, advice, identity_file, strategy).await {
+    let error = match open_unchanged::<OsHost>(disk, advice, identity_file, WriteMode::dense(strategy)).await {
         Ok((_, tree, _)) => return Ok(tree),
         Err(error) => error,
     };

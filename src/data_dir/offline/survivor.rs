@@ -19,7 +19,7 @@ use crate::recovery::advice::DirAdvice;
 use crate::recovery::data_paths::DataPaths;
 use crate::recovery::dir_check::{self, DirCheck, DirMismatch};
 use crate::recovery::identity::IdentityFile;
-use crate::recovery::{check_directories, copy, lock, open_unchanged, strategy, with_repair_advice};
+use crate::recovery::{WriteMode, check_directories, copy, lock, open_unchanged, strategy, with_repair_advice};
 use crate::snapshot::config_in_tree;
 
 /// The data of a stopped member. The member cannot start while this value exists.
@@ -79,7 +79,7 @@ impl<H: Host> Survivor<H> {
         }
 
         let strategy = strategy(config.local.storage.strategy);
-        let (store, tree, _) = open_unchanged::<H>(disk, advice, identity_file, strategy)
+        let (store, tree, _) = open_unchanged::<H>(disk, advice, identity_file, WriteMode::dense(strategy))
             .await
             .map_err(|error| with_repair_advice(error, advice))?;
 

@@ -65,7 +65,7 @@ impl Harness {
             requests: Rc::default(),
         };
 
-        tasks.spawn();
+        tasks.spawn(Pacer::new(None));
         runtime::spawn(tasks.take_entries(entries, Rc::default())).detach();
         Harness {
             commands,

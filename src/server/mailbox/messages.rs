@@ -522,6 +522,8 @@ pub enum FromLog {
         upto: Zxid,
         /// The total size of all entries synced since startup.
         synced_bytes: u64,
+        /// The bytes of the log that were left unused before these transactions.
+        padding_bytes: u64,
         /// The duration of the sync.
         took: Duration,
         /// The number of transactions in the sync.

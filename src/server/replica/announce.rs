@@ -51,6 +51,7 @@ impl Announcer {
         match *report {
             FromLog::Durable {
                 upto,
+                padding_bytes,
                 took,
                 batch,
                 wait,
@@ -65,6 +66,7 @@ impl Announcer {
                     Wait::Async => Counter::SyncsAsync,
                 };
                 metrics.count(syncs, 1);
+                metrics.count(Counter::LogPadding, padding_bytes);
                 self.syncs.record(upto, CompletedSync { at: now.instant, took });
             }
             FromLog::Failed => metrics.count(Counter::UnrecoverableErrors, 1),

@@ -246,6 +246,11 @@ impl Database {
         self.snapshots.count(1, entry_len as u64);
     }
 
+    /// Counts bytes that the log has left unused towards the next snapshot.
+    pub fn on_padded(&self, bytes: u64) {
+        self.snapshots.count(0, bytes);
+    }
+
     /// Records the total size of the entries that the log has synced.
     pub fn on_synced(&mut self, synced_bytes: u64) {
         assert!(

@@ -108,6 +108,7 @@ impl Deployment {
             priority_wait_ms: ZabLimits::default().priority_wait_ms,
             result_buffer_bytes_max: 0,
             load_threads: LoadThreads::One,
+            overlap_depth: None,
             // With the most halvings, a slice has only two units of work, or one child of a listing.
             slice_halvings: random.pick(&[0, 0, 5, 7, 9]),
         };

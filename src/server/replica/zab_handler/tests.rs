@@ -231,6 +231,7 @@ impl Harness {
                     FromLog::Durable {
                         upto: zxid,
                         synced_bytes: self.synced_bytes,
+                        padding_bytes: 0,
                         took: Duration::ZERO,
                         batch: 1,
                         wait: Wait::Async,

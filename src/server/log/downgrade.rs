@@ -1,0 +1,62 @@
+//! The way back to version 0.3.0, which refuses a log segment with gaps if it has to read one.
+//!
+//! With `ringkeeper.log.overlap=off`, new segments have no gaps. This task closes the last segment that may have some,
+//! and requests a snapshot that covers it. No stored byte changes.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use data_dir::member_store::MemberStore;
+use ids::Zxid;
+use shared::Shared;
+use storage::Disk;
+use storage::segment::Format;
+
+/// The pause between two steps. Closing a segment needs the next one, and a member's snapshot needs a leader.
+const STEP_DELAY: Duration = Duration::from_millis(200);
+
+/// The pause after a snapshot has failed.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Returns when recovery no longer reads a segment with gaps, and logs that.
+pub async fn leave_gapped_segments<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>)
+where
+    D::Map: Send,
+{
+    while let Some(delay) = take_step(&store, &shared).await {
+        runtime::sleep(delay).await;
+    }
+    tracing::info!("a restart needs only log format 1, so version 0.3.0 can open this data");
+}
+
+/// Takes the next step, and returns the pause after it. Returns `None` if nothing was left to do.
+async fn take_step<D: Disk>(store: &MemberStore<D>, shared: &Shared) -> Option<Duration>
+where
+    D::Map: Send,
+{
+    let log = store.log().log();
+    let is_replacing_state = store.is_damaged() || log.options().dir != store.paths().log();
+    if is_replacing_state {
+        return Some(STEP_DELAY);
+    }
+
+    let mut segments = log.durable_segments().into_iter();
+    let gapped = segments.rfind(|segment| segment.format == Format::Gapped)?;
+    drop(log);
+    if gapped.is_open() {
+        // If the sync fails, the log's own tasks get the same error and stop the server.
+        let _ = store.log().close_segment(gapped.id).await;
+        return Some(STEP_DELAY);
+    }
+
+    let covered = Zxid::from_u64(gapped.last_seq);
+    if store.newest_snapshot().await >= covered {
+        return None;
+    }
+    match shared.scrubbing.snapshots.request(covered).await {
+        Some(None) => Some(RETRY_DELAY),
+        // The request is dropped while the tree is behind the log.
+        Some(Some(_)) | None => Some(STEP_DELAY),
+    }
+}
