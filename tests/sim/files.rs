@@ -6,19 +6,21 @@
 pub mod integrity;
 mod layout;
 mod registers;
+mod segment;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use storage::MemDisk;
 use storage::disk::BLOCK;
 
 use crate::model::Zxid;
-use layout::{batch, mirror, record, segment, snapshot};
+use layout::{mirror, snapshot};
 use registers::read_epoch_slots;
 pub use registers::{Epochs, RecordedEnd, SLOT_VALUE_AT, read_epochs, read_recorded_end};
+pub use segment::Segment;
+use segment::{SegmentId, last_zxid_of_batch};
 
 /// `autopurge.snapRetainCount`.
 const RETAINED_SNAPSHOTS: usize = 3;
@@ -110,7 +112,7 @@ impl FileReader {
     }
 
     /// Makes the next read start at the beginning of the segment, because recovery may replace the segment's last
-    /// batch.
+    /// batches.
     pub fn rewind(&mut self) {
         self.cursor = None;
     }
@@ -237,7 +239,8 @@ impl FileReader {
         }
     }
 
-    /// Returns the last zxid in the intact batches of `segment`. It continues where the previous call stopped.
+    /// Returns the last zxid before the first torn or missing batch of `segment`. It continues where the previous call
+    /// stopped.
     fn last_zxid_in(&mut self, segment: Segment<'_>) -> Zxid {
         let mut cursor = match self.cursor {
             Some(cursor) if cursor.segment == segment.id() => cursor,
@@ -248,7 +251,7 @@ impl FileReader {
             },
         };
 
-        while let Some(batch) = segment.batch_at(cursor.offset)
+        while let Some(batch) = segment.batch_after(cursor.offset)
             && let Some(zxid) = last_zxid_of_batch(&segment.bytes[batch.clone()], cursor.last)
         {
             cursor.offset = batch.end;
@@ -256,95 +259,6 @@ impl FileReader {
         }
         self.cursor = Some(cursor);
         cursor.last
-    }
-}
-
-/// A log segment that is in use.
-#[derive(Clone, Copy)]
-pub struct Segment<'a> {
-    bytes: &'a [u8],
-}
-
-/// Identifies a segment among those of all logs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct SegmentId {
-    salt: u64,
-    index: u64,
-}
-
-impl<'a> Segment<'a> {
-    /// The offset of the checksum in a segment's header.
-    pub const CHECKSUM_AT: usize = segment::CRC;
-
-    /// Returns `None` unless `bytes` start with a segment's header.
-    pub fn open(bytes: &'a [u8]) -> Option<Segment<'a>> {
-        (bytes.len() >= BLOCK && bytes.starts_with(b"ringklog")).then_some(Segment { bytes })
-    }
-
-    /// Returns the position of each batch.
-    pub fn batches(self) -> impl Iterator<Item = Range<usize>> {
-        std::iter::successors(self.batch_at(BLOCK), move |batch| self.batch_at(batch.end))
-    }
-
-    /// Returns whether its header has the right checksum.
-    pub fn has_intact_header(self) -> bool {
-        let mut checksum = crc32fast::Hasher::new();
-        checksum.update(&self.bytes[segment::VERSION..segment::CRC]);
-        checksum.update(&self.bytes[segment::INDEX..segment::HEADER_LEN]);
-        checksum.finalize() == u32_at(self.bytes, segment::CRC)
-    }
-
-    /// Returns whether its last batch is intact, and says that the log continues in the next segment.
-    pub fn is_closed(self) -> bool {
-        let Some(position) = self.batches().last() else {
-            return false;
-        };
-        let mut checksum = crc32fast::Hasher::new();
-        checksum.update(&(position.start as u64).to_le_bytes());
-        let bytes = &self.bytes[position];
-        checksum.update(&bytes[batch::SALT..batch::HEADER_LEN]);
-
-        let is_intact = checksum.finalize() == u32_at(bytes, batch::CRC) && last_zxid_of_batch(bytes, 0).is_some();
-        is_intact && u32_at(bytes, batch::FLAGS) == batch::CLOSES_SEGMENT
-    }
-
-    /// Returns the offset of the batch with the transaction at `end`, if this segment has it.
-    pub fn offset_of(self, end: RecordedEnd) -> Option<usize> {
-        if self.id().salt != end.salt || self.previous_zxid() >= end.reached {
-            return None;
-        }
-        let reaches_end = |batch: &Range<usize>| last_zxid_of_batch(&self.bytes[batch.clone()], 0) >= Some(end.reached);
-        self.batches().find(reaches_end).map(|batch| batch.start)
-    }
-
-    fn id(self) -> SegmentId {
-        SegmentId {
-            salt: u64_at(self.bytes, segment::SALT),
-            index: u64_at(self.bytes, segment::INDEX),
-        }
-    }
-
-    fn planned_len(self) -> u64 {
-        u64_at(self.bytes, segment::FILE_LEN)
-    }
-
-    fn previous_zxid(self) -> Zxid {
-        u64_at(self.bytes, segment::PREVIOUS_ZXID)
-    }
-
-    /// Returns the position of the batch at `offset`, if one of this segment starts there.
-    fn batch_at(self, offset: usize) -> Option<Range<usize>> {
-        let header = self.bytes.get(offset..offset + batch::HEADER_LEN)?;
-        let owner = SegmentId {
-            salt: u64_at(header, batch::SALT),
-            index: u64_at(header, batch::SEGMENT_INDEX),
-        };
-        if !header.starts_with(b"RKB1") || owner != self.id() {
-            return None;
-        }
-
-        let end = offset + batch::HEADER_LEN + u32_at(header, batch::RECORDS_LEN) as usize;
-        (end <= self.bytes.len()).then_some(offset..end)
     }
 }
 
@@ -366,26 +280,6 @@ fn complete_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
     let zxid = zxid_in_name(name)?;
     let footer = bytes.last_chunk::<{ snapshot::FOOTER_LEN }>()?;
     footer.starts_with(b"ringfoot").then_some(zxid)
-}
-
-/// Returns the last zxid of a batch, or `before` if it is empty. Returns `None` if it is torn.
-fn last_zxid_of_batch(batch: &[u8], before: Zxid) -> Option<Zxid> {
-    let mut records = &batch[batch::HEADER_LEN..];
-    let mut chain = u32_at(batch, batch::PREVIOUS_CRC);
-    let mut last = before;
-    for _ in 0..u32_at(batch, batch::RECORD_COUNT) {
-        let header = records.get(..record::HEADER_LEN)?;
-        let len = u32_at(header, record::PAYLOAD_LEN) as usize;
-        last = u64_at(header, record::ZXID);
-
-        let mut checksum = crc32fast::Hasher::new_with_initial(chain);
-        checksum.update(&header[..record::CRC]);
-        checksum.update(records.get(record::ZXID..record::HEADER_LEN + len)?);
-        chain = checksum.finalize();
-
-        records = records.get(record::HEADER_LEN + len.next_multiple_of(record::ALIGNMENT)..)?;
-    }
-    (chain == u32_at(batch, batch::LAST_CRC)).then_some(last)
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {

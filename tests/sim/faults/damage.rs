@@ -2,12 +2,12 @@
 //!
 //! Invariant: a server can detect the damage, or does not need the damaged part. Damage to the last batches of a log
 //! looks like a write that a crash has interrupted, so these batches are lost only together with their file, with
-//! the end of that file, or with the transaction that `identity` records.
+//! the end of that file, or with the transaction that `identity` records. Single bytes change only in
+//! [settled](Segment::settled_batches) batches. Without overlapping writes, those are all but the last two.
 //!
 //! A member that has never joined an ensemble is not damaged. Its data may exist nowhere else, so it would exit and
 //! leave the repair to the operator.
 
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use storage::MemDisk;
@@ -17,10 +17,7 @@ use support::random::Random;
 use crate::choice::pick_weighted;
 use crate::files::{self, Segment};
 
-/// The number of batches at the end of a log that are spared. The last batch may be torn, and then does not prove
-/// that the batch before it was durable.
-const TAIL_BATCHES: usize = 2;
-/// [`Damage::WrongRecentByte`] hits one of this many batches before the spared ones.
+/// [`Damage::WrongRecentByte`] hits one of this many of the newest settled batches.
 const RECENT_BATCHES: usize = 20;
 /// The number of segments at the end of a log that may hold its last batch. The very last one can still be empty.
 const TAIL_SEGMENTS: usize = 2;
@@ -303,7 +300,7 @@ fn shorten(disk: &MemDisk, path: Option<PathBuf>, new_len: impl Fn(usize) -> usi
 }
 
 fn shorten_last_segment(disk: &MemDisk) -> Vec<PathBuf> {
-    let Some((path, batches)) = last_segment(disk) else {
+    let Some((path, batches)) = read_last_segment(disk, |segment| Vec::from_iter(segment.batches())) else {
         return Vec::new();
     };
     let Some(middle) = batches.get(batches.len() / 2) else {
@@ -341,16 +338,16 @@ fn old_file(disk: &MemDisk, choice: u16) -> Option<PathBuf> {
     Some(candidates[usize::from(choice) % candidates.len()].clone())
 }
 
-/// Selects the segment before the newest one in use. The newest one must have enough batches to prove that its
+/// Selects the segment before the newest one in use. The newest one must have a settled batch, which proves that its
 /// predecessor was durable.
 fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
     let with_batches = |path: PathBuf| {
-        let batches = Segment::open(&disk.bytes(&path)?)?.batches().count();
-        Some((path, batches))
+        let settled = Segment::open(&disk.bytes(&path)?)?.settled_batches();
+        Some((path, settled))
     };
     let mut in_use = files_named(disk, "segment").into_iter().rev().filter_map(with_batches);
-    let (_, newest_batches) = in_use.next()?;
-    if newest_batches <= TAIL_BATCHES {
+    let (_, newest_settled) = in_use.next()?;
+    if newest_settled.is_empty() {
         return None;
     }
 
@@ -360,7 +357,7 @@ fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
 
 /// Selects the newest segment in use, if the one before it ends with the flag that the log continues.
 fn successor_of_closed_segment(disk: &MemDisk) -> Option<PathBuf> {
-    let (newest, _) = last_segment(disk)?;
+    let (newest, ()) = read_last_segment(disk, |_| ())?;
     let is_earlier = |path: &PathBuf| path.parent() == newest.parent() && *path < newest;
     let previous = files_named(disk, "segment").into_iter().rfind(is_earlier)?;
     let bytes = disk.bytes(&previous)?;
@@ -376,14 +373,14 @@ fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
     }
 }
 
-/// Returns the newest segment that is in use, and the position of each of its batches.
+/// Returns the newest segment that is in use, and what `read` finds in it.
 ///
 /// It returns nothing if the header of that segment is damaged. The batches are then the only proof of that damage.
-fn last_segment(disk: &MemDisk) -> Option<(PathBuf, Vec<Range<usize>>)> {
+fn read_last_segment<T>(disk: &MemDisk, read: impl FnOnce(Segment<'_>) -> T) -> Option<(PathBuf, T)> {
     for path in files_named(disk, "segment").into_iter().rev() {
         let bytes = disk.bytes(&path).expect("the file was just listed");
         if let Some(segment) = Segment::open(&bytes) {
-            return segment.has_intact_header().then(|| (path, segment.batches().collect()));
+            return segment.has_intact_header().then(|| (path, read(segment)));
         }
     }
     None
@@ -391,8 +388,7 @@ fn last_segment(disk: &MemDisk) -> Option<(PathBuf, Vec<Range<usize>>)> {
 
 /// Selects a byte of a batch in the newest segment that is in use.
 fn recent_byte(disk: &MemDisk, batch_choice: u16, byte_choice: u32) -> Option<(PathBuf, usize)> {
-    let (path, batches) = last_segment(disk)?;
-    let candidates = &batches[..batches.len().saturating_sub(TAIL_BATCHES)];
+    let (path, candidates) = read_last_segment(disk, |segment| segment.settled_batches())?;
     if candidates.is_empty() {
         return None;
     }
@@ -408,16 +404,15 @@ fn recent_byte(disk: &MemDisk, batch_choice: u16, byte_choice: u32) -> Option<(P
 fn recorded_batch(disk: &MemDisk) -> Option<(PathBuf, usize)> {
     let identity = disk.bytes(&register_named(disk, "identity")?)?;
     let end = files::read_recorded_end(&identity)?;
-    let (path, _) = last_segment(disk)?;
-    let offset = Segment::open(&disk.bytes(&path)?)?.offset_of(end)?;
-    Some((path, offset))
+    let (path, offset) = read_last_segment(disk, |segment| segment.offset_of(end))?;
+    Some((path, offset?))
 }
 
-/// Selects the checksum in the header of the newest segment that is in use. That segment must have enough batches to
-/// prove that its header was durable.
+/// Selects the checksum in the header of the newest segment that is in use. That segment must have a settled batch,
+/// which proves that its header was durable.
 fn last_header_checksum(disk: &MemDisk) -> Option<(PathBuf, usize)> {
-    let (path, batches) = last_segment(disk)?;
-    (batches.len() > TAIL_BATCHES).then_some((path, Segment::CHECKSUM_AT))
+    let (path, settled) = read_last_segment(disk, |segment| segment.settled_batches())?;
+    (!settled.is_empty()).then_some((path, Segment::CHECKSUM_AT))
 }
 
 /// Selects a byte of the value in one slot of the epochs, if the other slot has the same value.

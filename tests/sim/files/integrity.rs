@@ -148,15 +148,12 @@ pub(super) fn intact_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
     None
 }
 
-/// Returns whether a segment has its full length and no torn batch. Its last batch is exempt, because it may still be
-/// on its way to the disk.
+/// Returns whether a segment has its full length and no torn batch. Its last batches are exempt, because a crash may
+/// have interrupted their writes.
 fn is_intact(segment: Segment<'_>) -> bool {
-    let mut batches: Vec<_> = segment.batches().collect();
-    batches.pop();
-
     let has_full_length = segment.bytes.len() as u64 >= segment.planned_len();
     let is_whole = |batch| last_zxid_of_batch(&segment.bytes[batch], 0).is_some();
-    has_full_length && batches.into_iter().all(is_whole)
+    has_full_length && segment.proven_batches().into_iter().all(is_whole)
 }
 
 /// Returns the last zxid in the batches of a segment, or `None` if one of them is torn.

@@ -9,6 +9,8 @@ pub(super) mod segment {
     pub const SALT: usize = 32;
     pub const PREVIOUS_ZXID: usize = 40;
     pub const HEADER_LEN: usize = 64;
+    /// The version in which a batch may start after a gap.
+    pub const VERSION_WITH_GAPS: u32 = 2;
 }
 
 /// The header of a batch of records.
@@ -16,6 +18,10 @@ pub(super) mod batch {
     pub const CRC: usize = 4;
     pub const SALT: usize = 8;
     pub const SEGMENT_INDEX: usize = 16;
+    /// The segment in which the durable log ended when the batch was written.
+    pub const DURABLE_INDEX: usize = 24;
+    /// The offset at which it ended there.
+    pub const DURABLE_OFFSET: usize = 32;
     /// The checksum of the last record before the batch.
     pub const PREVIOUS_CRC: usize = 40;
     /// The checksum of the last record in the batch.
@@ -23,6 +29,8 @@ pub(super) mod batch {
     pub const RECORDS_LEN: usize = 48;
     pub const RECORD_COUNT: usize = 52;
     pub const FLAGS: usize = 56;
+    /// The number of bytes between the end of the previous batch and this one.
+    pub const GAP: usize = 60;
     pub const HEADER_LEN: usize = 64;
     /// The value of the flags in the batch after which the log continues in the next segment.
     pub const CLOSES_SEGMENT: u32 = 1;
