@@ -10,6 +10,7 @@
 
 mod calls;
 mod file;
+mod log_writes;
 mod sync_order;
 
 use std::cell::{Cell, RefCell};
@@ -32,6 +33,7 @@ use crate::choice::RandomDuration;
 use crate::schedule::{Micros, SECOND};
 pub use calls::{Calls, FileChange, FileKind};
 pub use file::SimFile;
+use log_writes::LogWrites;
 use sync_order::SyncOrder;
 
 /// The normal latency of an operation that makes data durable.
@@ -60,6 +62,7 @@ pub struct SimDisk {
     /// Whether the targeted call has failed since the last [`SimDisk::take_has_failed`].
     has_failed: Rc<Cell<bool>>,
     order: Rc<RefCell<SyncOrder>>,
+    log_writes: Rc<RefCell<LogWrites>>,
 }
 
 /// The operations in flight on a disk, and the source of their latencies.
@@ -120,6 +123,7 @@ impl SimDisk {
             failing: Rc::default(),
             has_failed: Rc::default(),
             order: Rc::default(),
+            log_writes: Rc::default(),
         }
     }
 
@@ -183,6 +187,7 @@ impl SimDisk {
         mem.set_quota(self.mem.quota());
         self.mem = mem;
         self.order.take();
+        self.log_writes.take();
         let queue = &mut *self.queue.borrow_mut();
         queue.in_flight.clear();
         queue.waiter = None;
@@ -191,6 +196,7 @@ impl SimDisk {
     /// Cancels the operations of a process that has died, except for its writes to segments.
     pub(crate) fn on_process_death(&self) {
         self.order.borrow_mut().on_process_death();
+        self.log_writes.take();
         let queue = &mut *self.queue.borrow_mut();
         queue.waiter = None;
         for (id, operation) in std::mem::take(&mut queue.in_flight) {
@@ -414,6 +420,10 @@ impl Disk for SimDisk {
 
     async fn allocatable(&self, dir: &Path, wanted_bytes: u64) -> Option<u64> {
         self.mem.allocatable(dir, wanted_bytes).await
+    }
+
+    fn supports_overlap(&self, dir: &Path) -> bool {
+        self.mem.supports_overlap(dir)
     }
 
     async fn rest(&self, time: Duration) {

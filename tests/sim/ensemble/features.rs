@@ -8,7 +8,7 @@ use super::Setup;
 use super::client::workload::{ControlWeights, Focus, Workload};
 use super::deployment::Deployment;
 use super::trial::RunParams;
-use crate::choice::RandomDuration;
+use crate::choice::{RandomDuration, pick_weighted};
 use crate::faults::Profile;
 use crate::faults::ranges::RandomRanges;
 use crate::schedule::{MILLI, Micros};
@@ -55,6 +55,8 @@ const VISITOR_PERCENT: usize = 70;
 const LOCKSTEP_PERCENT: usize = 35;
 /// The percentage of runs that keep containers which never had a child, as the default settings do.
 const KEPT_CONTAINERS_PERCENT: usize = 50;
+/// The percentage of runs with overlapping writes in which servers sometimes start without them.
+const SWITCHED_OVERLAP_PERCENT: usize = 25;
 /// The percentage of runs with a lull.
 const LULL_PERCENT: usize = 25;
 /// The usual duration of a lull. It outlasts the longest wait that `progress` allows.
@@ -62,6 +64,39 @@ const LULL: RandomDuration = RandomDuration {
     min: 1300 * MILLI,
     spread: 700 * MILLI,
 };
+
+/// Whether the writes to a log overlap.
+#[derive(Clone, Copy)]
+enum Overlap {
+    Off,
+    /// They do if the disk is slow, as in a real server.
+    Adaptive,
+    /// They always do, up to a fixed number.
+    Fixed,
+}
+
+/// Draws whether the writes to the logs overlap. This applies to every protocol, and to directed runs.
+pub fn draw_overlap(seed: u64, setup: &mut Setup) {
+    // A separate generator keeps this choice independent of the seed's other choices.
+    let random = &mut Random::new(seed.rotate_left(40));
+    // No injected bug concerns the log, so a change to the pace of its writes should not alter the seeds that find one.
+    let overlap = if setup.has_injected_bug() {
+        Overlap::Off
+    } else {
+        pick_weighted(random, [(Overlap::Off, 3), (Overlap::Adaptive, 3), (Overlap::Fixed, 4)])
+    };
+
+    let deployment = &mut setup.deployment;
+    match overlap {
+        Overlap::Off => return deployment.set("ringkeeper.log.overlap=off"),
+        Overlap::Adaptive => deployment.set("ringkeeper.log.overlap=auto"),
+        Overlap::Fixed => {
+            deployment.set("ringkeeper.log.overlap=on");
+            deployment.limits.overlap_depth = Some(random.pick(&[2, 4, 8]));
+        }
+    }
+    setup.switches_overlap = random.chance(SWITCHED_OVERLAP_PERCENT);
+}
 
 /// Draws the limits and the pace of the servers, which apply with and without proxies.
 pub fn draw_limits(random: &mut Random, setup: &mut Setup) {

@@ -128,6 +128,8 @@ pub struct Setup {
     /// Whether snapshots, the synchronization of learners and all other sliced work take long, so that transactions are
     /// committed meanwhile.
     pub has_slow_work: bool,
+    /// Whether `ringkeeper.log.overlap` is `off` at about half of each server's starts.
+    pub switches_overlap: bool,
     /// The proxies through which clients connect, if any.
     pub proxies: Option<ProxySetup>,
 }
@@ -154,6 +156,7 @@ impl Setup {
             workload: Workload::default(),
             preemption_percent: 0,
             has_slow_work: false,
+            switches_overlap: false,
             backup: Backup::default(),
             visitor: None,
             is_scripted: false,
@@ -171,6 +174,13 @@ impl Setup {
             unit_cost: 1,
             proxies: None,
         }
+    }
+
+    /// Returns whether the servers, the proxies or the clients have an injected bug.
+    pub fn has_injected_bug(&self) -> bool {
+        let has_proxy_bug = self.proxies.as_ref().is_some_and(|proxies| proxies.bug.is_some());
+        let has_client_bug = self.recipes.is_some_and(|recipes| recipes.bug.is_some());
+        self.bug.is_some() || has_proxy_bug || has_client_bug
     }
 }
 

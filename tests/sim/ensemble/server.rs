@@ -43,6 +43,8 @@ pub const STOPPED: &str = "stopped";
 const RESTART_PERCENT: usize = 50;
 /// The percentage of a joining server's events at which [`Fault::StopWhileJoining`] stops it.
 const STOP_PERCENT: usize = 8;
+/// The percentage of starts without overlapping writes, in a run that switches that setting.
+const OVERLAP_OFF_PERCENT: usize = 50;
 /// How often the files are searched for superfluous ones, and for damage that is not repaired yet.
 const INSPECTION_INTERVAL: Micros = 200 * MILLI;
 
@@ -98,8 +100,12 @@ impl Server {
     /// Starts the server process. After a disaster, the operator's command runs first, as a process of its own.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Server {
         let start = Server::prepare(setup, context);
-        context.note(|| format!("has the settings {}", setup.deployment.settings.join(" ")));
-        let (config, added, plan) = setup.deployment.load(context.id(), &start.config, &start.data_dir);
+        let mut deployment = setup.deployment.clone();
+        if setup.switches_overlap && context.random().chance(OVERLAP_OFF_PERCENT) {
+            deployment.set("ringkeeper.log.overlap=off");
+        }
+        context.note(|| format!("has the settings {}", deployment.settings.join(" ")));
+        let (config, added, plan) = deployment.load(context.id(), &start.config, &start.data_dir);
         if setup.deployment.volume_bytes.is_some() {
             context.disk().mem().set_capacity(setup.deployment.volume_bytes);
         }

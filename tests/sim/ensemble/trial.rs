@@ -140,6 +140,7 @@ impl RunParams {
             quality,
             ..
         } = self;
+        features::draw_overlap(seed, &mut setup);
         // After a majority was wiped, the members that have data may refuse to join it.
         if profile != Profile::Wipes {
             setup.may_fail = plan.failed_disks(Micros::MAX);
