@@ -29,6 +29,7 @@ mod learners;
 mod lost_majority;
 mod member_lists;
 mod modes;
+mod overlap;
 mod overload;
 mod priority;
 mod reaping;

@@ -1,0 +1,170 @@
+//! The log keeps several writes in flight, and still behaves as if it wrote one batch after another.
+
+use storage::MemDisk;
+use support::wire::opcode;
+
+use super::ensemble::{Session, Settings, SimEnsemble};
+use super::request::{self, NO_WATCH, PERSISTENT};
+use super::{SEEDS, Seed, for_seeds};
+use sim::faults::{Crash, Fault};
+use sim::files::{Segment, zxid_in_name};
+use sim::network::NodeId;
+use sim::schedule::{MILLI, Micros, SECOND};
+
+/// A durable write takes 0.3 to 1.5 s on a disk that is slower by this factor.
+const SLOWNESS: u64 = 5000;
+/// The time in which a request becomes durable on a normal disk, even with a latency spike.
+const WRITE_TIME: Micros = 30 * MILLI;
+
+const EARLIER: &str = "/earlier";
+const LATER: &str = "/later";
+
+/// Starts servers that overlap their writes however fast their disks are.
+fn start_overlapping(seed: Seed, voters: usize) -> SimEnsemble {
+    let mut ensemble = SimEnsemble::prepare(seed, voters, Settings::with(&["ringkeeper.log.overlap=on"]));
+    ensemble.change_setup(|setup| setup.deployment.limits.overlap_depth = Some(4));
+    ensemble.restart(&ensemble.all());
+    ensemble
+}
+
+/// Opens a session at the leader, and waits until the logs are idle.
+fn idle_session(ensemble: &SimEnsemble) -> Session {
+    let session = ensemble.session(ensemble.wait_for_agreement());
+    ensemble.run_for(3 * SECOND);
+    session
+}
+
+/// Sends a create, and gives the servers time to log it.
+fn send_create(ensemble: &SimEnsemble, session: &mut Session, path: &str) {
+    session.send(opcode::CREATE, &request::create(path, None, PERSISTENT));
+    ensemble.run_for(WRITE_TIME);
+}
+
+/// Sends a create whose write stays in flight on `node`.
+fn send_slow_create(ensemble: &SimEnsemble, session: &mut Session, path: &str, node: NodeId) {
+    let slow_disk = ensemble.inject(Fault::SlowDisk { node, times: SLOWNESS });
+    send_create(ensemble, session, path);
+    ensemble.lift(slow_disk);
+}
+
+/// Returns whether a durable file of `node` contains `text`.
+fn is_durable(ensemble: &SimEnsemble, node: NodeId, text: &str) -> bool {
+    let durable = ensemble.disk(node, MemDisk::crash);
+    let mut files = durable.paths().into_iter().filter_map(|path| durable.bytes(&path));
+    files.any(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes()))
+}
+
+/// Creates two znodes, of which the second becomes durable first on `node`. Neither is committed before both are.
+fn create_out_of_order(ensemble: &SimEnsemble, node: NodeId, [earlier, later]: [&str; 2]) {
+    let mut session = idle_session(ensemble);
+    let applied = |server| ensemble.tree(server, |tree| tree.last_zxid());
+    let applied_before = applied(node);
+
+    send_slow_create(ensemble, &mut session, earlier, node);
+    send_create(ensemble, &mut session, later);
+    assert!(is_durable(ensemble, node, later), "the later write has not waited");
+    assert!(!is_durable(ensemble, node, earlier));
+    for server in ensemble.all() {
+        assert_eq!(applied(server), applied_before, "n{server} is ahead of the log");
+    }
+
+    for _ in [earlier, later] {
+        session.receive_reply().expect("it serves");
+    }
+    assert!(is_durable(ensemble, node, earlier));
+}
+
+/// Returns whether a restart of `node` reads a segment in the format that allows overlapping writes.
+fn needs_gapped_segment(ensemble: &SimEnsemble, node: NodeId) -> bool {
+    let snapshots = ensemble.files(node, "snapshot.");
+    let newest = snapshots.last().and_then(|path| path.file_name()?.to_str());
+    let snapshot = newest.and_then(zxid_in_name).unwrap_or(0);
+
+    for path in ensemble.files(node, "segment.").iter().rev() {
+        let bytes = ensemble.disk(node, |disk| disk.bytes(path)).expect("it exists");
+        let Some(segment) = Segment::open(&bytes) else { continue };
+        if segment.allows_overlap() {
+            return true;
+        }
+        if segment.previous_zxid() <= snapshot {
+            break;
+        }
+    }
+    false
+}
+
+fn cut_power(ensemble: &SimEnsemble, node: NodeId) {
+    let power_failure = ensemble.crash(node, Crash::Power);
+    ensemble.lift(power_failure);
+}
+
+#[test]
+fn a_slow_write_holds_back_the_acknowledgement_of_a_later_one() {
+    for_seeds(SEEDS, |seed| {
+        // The leader of two voters needs its follower's ACK.
+        for voters in [1, 2] {
+            let ensemble = start_overlapping(seed, voters);
+            let leader = ensemble.wait_for_agreement();
+            create_out_of_order(&ensemble, (leader + 1) % voters, [EARLIER, LATER]);
+        }
+    });
+}
+
+/// The next leader sends the lost batch again, so the batch after it would continue the chain of checksums.
+#[test]
+fn a_batch_after_a_lost_one_does_not_return_at_the_second_power_failure() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = start_overlapping(seed, 3);
+        let [leader, follower, successor] = ensemble.roles();
+        let mut session = idle_session(&ensemble);
+        send_slow_create(&ensemble, &mut session, EARLIER, follower);
+        ensemble.partition([leader], [successor]);
+        send_create(&ensemble, &mut session, LATER);
+        assert!(is_durable(&ensemble, follower, LATER));
+
+        let power_failure = ensemble.crash(follower, Crash::Power);
+        ensemble.kill(&[leader]);
+        // Tear the write that was in flight, unless the power failure has lost it.
+        if let Some((path, offset)) = ensemble.find_in_log(follower, EARLIER) {
+            ensemble.disk(follower, |disk| disk.corrupt(&path, |bytes| bytes[offset] = 0));
+        }
+        ensemble.lift(power_failure);
+        assert_eq!(ensemble.wait_for_agreement(), successor);
+        assert!(is_durable(&ensemble, follower, EARLIER));
+
+        cut_power(&ensemble, follower);
+        let mut session = ensemble.session(follower);
+        assert!(session.exists(EARLIER, NO_WATCH).is_ok());
+        assert!(session.exists(LATER, NO_WATCH).is_err());
+        assert_eq!(ensemble.find_in_log(follower, LATER), None);
+    });
+}
+
+#[test]
+fn overlap_can_be_switched_off_and_on_again() {
+    for_seeds(SEEDS, |seed| {
+        let mut server = start_overlapping(seed, 1);
+        create_out_of_order(&server, 0, [EARLIER, LATER]);
+        assert!(needs_gapped_segment(&server, 0));
+
+        server.terminate(0);
+        server.add_config_line("ringkeeper.log.overlap=off");
+        server.restart(&[0]);
+        server.create(0, "/without", b"");
+        server.run_for(3 * SECOND);
+        server.terminate(0);
+        assert!(!needs_gapped_segment(&server, 0));
+
+        server.add_config_line("ringkeeper.log.overlap=on");
+        server.restart(&[0]);
+        // The log leaves its old segment at a write, once the next segment is prepared.
+        server.run_for(3 * SECOND);
+        create_out_of_order(&server, 0, ["/third", "/fourth"]);
+
+        cut_power(&server, 0);
+        let mut session = server.session(0);
+        for path in [EARLIER, LATER, "/without", "/third", "/fourth"] {
+            assert!(session.exists(path, NO_WATCH).is_ok(), "{path} is lost");
+        }
+    });
+}
