@@ -10,6 +10,7 @@ use crate::generation::{generation_dir, prepare_generation, remove_generation};
 use crate::log::tests::open_without_replay;
 use crate::log::{Log, LogOptions};
 use crate::register::Register;
+use crate::segment::Format;
 use crate::snapshot::{SnapshotReader, SnapshotWriter, Snapshots};
 
 /// Runs a test on each driver, in a new directory.
@@ -70,6 +71,61 @@ async fn check_write_purge_reopen(dir: &Path, strategy: Strategy) {
         if round == PURGING_ROUND {
             assert!(log.purge_before(last - UNPURGED_RECORDS).await.expect("purge") > 0);
         }
+    }
+}
+
+/// Alternates between syncs and overlapping writes, while a cursor follows the log. Returns the total of the gaps.
+async fn check_overlapping_writes(dir: &Path, strategy: Strategy) -> u64 {
+    const IN_FLIGHT: usize = 4;
+    let options = LogOptions {
+        format: Format::Gapped,
+        ..options(dir, strategy)
+    };
+    let (log, _) = open_without_replay(OsDisk::new(), options.clone(), 0).await.unwrap();
+    let append = || {
+        let seq = log.last_seq() + 1;
+        log.append(seq, &long_payload(seq)).unwrap();
+    };
+
+    let mut cursor = log.read_after(0).unwrap();
+    let mut gap_bytes = 0;
+    for _ in 0..20 {
+        log.prepare_next().await.unwrap();
+        let mut window = log.window();
+        for _ in 0..2 * IN_FLIGHT {
+            append();
+            while window.in_flight() == IN_FLIGHT || (window.in_flight() > 0 && !window.can_start()) {
+                gap_bytes += window.next_written().await.unwrap().gap_bytes;
+            }
+            if window.can_start() {
+                window.start(());
+            }
+        }
+        while window.in_flight() > 0 {
+            gap_bytes += window.next_written().await.unwrap().gap_bytes;
+        }
+        drop(window);
+
+        append();
+        log.sync().await.unwrap();
+        while let Some((seq, payload)) = cursor.next().unwrap() {
+            assert_eq!(payload, long_payload(seq));
+        }
+        assert_eq!(cursor.after(), log.last_seq());
+    }
+
+    let (_, recovered) = open_without_replay(OsDisk::new(), options, 0).await.unwrap();
+    assert_eq!(recovered.records, log.last_seq());
+    gap_bytes
+}
+
+#[test]
+fn overlapping_writes_and_syncs_alternate_in_one_segment() {
+    for strategy in [Strategy::Buffered, Strategy::Direct, Strategy::DirectDsync] {
+        on_each_driver(async |dir| {
+            let gap_bytes = check_overlapping_writes(dir, strategy).await;
+            assert!(gap_bytes > 0 || !OsDisk::new().supports_overlap(dir), "{strategy:?}");
+        });
     }
 }
 
