@@ -29,6 +29,8 @@ const DAMAGE: [&str; 4] = [
 ];
 /// A part of the error that reports a failed snapshot.
 pub const FAILED_SNAPSHOT: &str = "cannot write a snapshot";
+/// A part of the error with which a leader reports the full volumes of other members.
+const FULL_QUORUM: &str = "the members with disk space are no quorum";
 /// Parts of the errors that report a failed operation of the disk.
 const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rejected"];
 
@@ -40,7 +42,13 @@ const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rej
 pub fn check(node: NodeId, text: &str, volumes: &Volumes, facts: Facts<'_>) -> Result<(), String> {
     let Facts { now, rules, .. } = facts;
     let mentions = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
-    let may_disk_fail = volumes.is_full(now, node, rules) || contains(rules.plan.broken_disks(Micros::MAX), node);
+    let broken_disks = rules.plan.broken_disks(Micros::MAX);
+    let may_fail = |server| volumes.is_full(now, server, rules) || contains(broken_disks, server);
+    let may_disk_fail = if text.contains(FULL_QUORUM) {
+        (0..rules.servers).any(may_fail)
+    } else {
+        may_fail(node)
+    };
     let is_unexplained_damage = mentions(&DAMAGE) && !rules.damages_files_of(node);
     let is_unexplained_failure = mentions(&DISK_FAILURES) && !may_disk_fail;
     let lacks_cause = is_unexplained_damage || is_unexplained_failure;
@@ -79,7 +87,7 @@ mod tests {
             .iter()
             .chain(&DAMAGE)
             .chain(&DISK_FAILURES)
-            .chain(&[HEALED, FAILED_SNAPSHOT])
+            .chain(&[HEALED, FAILED_SNAPSHOT, FULL_QUORUM])
         {
             assert!(sources.contains(part), "{part}");
         }
