@@ -35,18 +35,6 @@ impl Election {
         !vote.is_for(self.me) && (vote.epoch, vote.zxid) >= (own.epoch, own.zxid)
     }
 
-    /// Returns whether `notification` ends a round that this server has won without learning of it: a voter follows
-    /// this server, but too few of the votes have arrived here.
-    pub(crate) fn ends_unnoticed_win(&self, from: Sid, notification: &Notification) -> bool {
-        let Some(running) = &self.running else { return false };
-        let is_later_round = notification.state == PeerState::Looking && notification.round > self.round;
-        let follows_us = |counted: &CountedVote| counted.state == PeerState::Following && counted.vote.is_for(self.me);
-        let has_won = self.proposal.is_for(self.me) && running.received.values().any(follows_us);
-        // Before the first resend, the missing votes may still be on their way.
-        let lacks_votes = running.decide_at.is_none() && running.has_resent;
-        self.electorate.is_voter(from) && is_later_round && has_won && lacks_votes
-    }
-
     /// Counts a voter's notification while this server is looking.
     pub(super) fn count_vote(
         &mut self,

@@ -423,7 +423,6 @@ impl Peer {
 
         // End the term first, so that the notification is counted in the next election.
         self.end_term_if_it_cannot_begin(from, notification, now, out);
-        self.yield_after_unnoticed_win(from, notification, now, out);
         if let Some(leader) = self.mode.leader_mut()
             && notification.state == PeerState::Looking
         {

@@ -14,14 +14,12 @@ use super::Peer;
 use super::joining::Joining;
 use super::mode::{PeerMode, Settling};
 use super::support::Support;
-use super::yielding::FailureCause;
 use crate::config::EnsembleConfig;
 use crate::election::ElectionAction;
 use crate::leader::Leader;
 use crate::learner::{Learner, LearnerInit};
 use crate::message::Packet;
 use crate::outbox::{Action, CloseReason, Outbox, ServingState, ZabEvent};
-use crate::vote::Notification;
 
 /// How long the members try to connect to a successor before they hold an election, as a multiple of `suspect_ms`.
 const HANDOVER_TIMEOUT_FACTOR: i64 = 2;
@@ -305,20 +303,6 @@ impl Peer {
         let has_ended = self.candidate.end_yield_if_due(now);
         if has_ended && self.is_looking() {
             Probe::YieldEndsWithoutLeader.reach();
-            self.start_election(now, out);
-        }
-    }
-
-    /// Counts a win that only the other voters have noticed as a term that did not begin, once they give up.
-    pub(super) fn yield_after_unnoticed_win(
-        &mut self,
-        from: Sid,
-        notification: &Notification,
-        now: Millis,
-        out: &mut Outbox,
-    ) {
-        if self.is_looking() && self.election.ends_unnoticed_win(from, notification) {
-            self.candidate.on_failed_term(FailureCause::Unreached);
             self.start_election(now, out);
         }
     }

@@ -1,6 +1,5 @@
 //! Makes a member withdraw its candidacy after it was elected and could not begin its term. Otherwise it would win the
-//! next election too, and the term would fail in the same way. That includes a member that its voters have elected
-//! while it was still waiting for their votes.
+//! next election too, and the term would fail in the same way.
 //!
 //! A member that *yields* is no candidate. It votes for any other member whose history is at least its own, whatever
 //! their ids, and otherwise abstains. If the voters cannot reach several winners, these yield one after the other,

@@ -299,32 +299,6 @@ fn a_paused_voter_that_joined_late_does_not_keep_an_unreachable_winner_from_yiel
     });
 }
 
-/// Regression: members 0 and 1 elected member 2 again and again. It never counted a quorum of votes, so no failed term
-/// made it yield. Nor was it in a minority, because member 3 answered, although that one could not vote.
-#[test]
-fn a_winner_that_misses_the_votes_of_its_quorum_yields() {
-    for_seeds(SEEDS, |seed| {
-        let settings = Settings {
-            layout: Some("replica+serve=0/log=1/link=2"),
-            ..Settings::default()
-        };
-        let mut ensemble = SimEnsemble::start(seed, 5, settings);
-        assert_eq!(ensemble.wait_for_agreement(), 4);
-        // A member votes only after its disk has stored everything that it has appended.
-        ensemble.stall(3, "log");
-        ensemble.create(4, "/unsynced", b"");
-        ensemble.run_for(100 * MILLI);
-
-        ensemble.inject(Fault::OneWay {
-            from: set_of([0]),
-            to: set_of([2]),
-        });
-        ensemble.kill(&[4]);
-        let took = ensemble.wait_for_leader_among(&[0, 1]);
-        assert!(took < 3 * SECOND, "{took} µs");
-    });
-}
-
 /// Regression: among five voters, the member waited to hear another follower.
 #[test]
 fn a_member_that_reaches_only_the_leader_follows_it() {

@@ -316,11 +316,6 @@ fn a_member_that_has_moved_starts_with_its_first_configuration() {
     assert_passes(&ProxyTrial::new(Profile::Members, None), [9_304_381]);
 }
 
-#[test]
-fn a_winner_that_does_not_notice_its_win_is_not_elected_forever() {
-    assert_passes(&ProxyTrial::new(Profile::Lasting, None), [9_310_466]);
-}
-
 /// A bug of the check, which required a replaced leader to know the contacts of its successor.
 #[test]
 fn recover_may_keep_an_expiry_that_a_replaced_leader_has_proposed() {
