@@ -221,7 +221,7 @@ impl Checks {
             // A member learns of damage only when it reads its files, so its vote may differ from its damaged disk.
             CheckEvent::Votes { .. } if self.condition(now, node) == Condition::Damaged => {}
             CheckEvent::Votes { last } => self.promises.on_vote(node, last)?,
-            CheckEvent::Wins => self.progress.on_win(now, node),
+            CheckEvent::Elects(winner) => self.progress.on_elected(now, node, winner),
             CheckEvent::SendsVote => self.quorums.check_vote(node, self.facts(now))?,
             CheckEvent::Acknowledged(zxid) => {
                 self.roles.on_confirmation(now, node);

@@ -71,8 +71,9 @@ pub enum CheckEvent {
         /// The end of its history.
         last: Zxid,
     },
-    /// A member has won an election or received a handover. Its term may never begin.
-    Wins,
+    /// An election or a handover has given a member this leader, which may be the member itself. The term may never
+    /// begin.
+    Elects(NodeId),
     /// A member sends a vote for a candidate, instead of abstaining.
     SendsVote,
     /// A learner sends ACKEPOCH.

@@ -127,12 +127,18 @@ impl Progress {
         }
     }
 
-    /// Records that `member` has won an election.
-    pub fn on_win(&mut self, now: Micros, member: NodeId) {
+    /// Records that `member` has elected `winner`.
+    ///
+    /// A winner does not notice its win if too few of the votes reach it. Such a win counts only during [`STEADY`],
+    /// because the winner usually finds itself in a minority before then, and yields.
+    pub fn on_elected(&mut self, now: Micros, member: NodeId, winner: NodeId) {
+        if member != winner && now < STEADY.start {
+            return;
+        }
         if now < BEGUN_BY {
             self.winners = 0;
         }
-        self.winners |= only(member);
+        self.winners |= only(winner);
     }
 
     /// Checks at the end of [`STEADY`] that one leader has served throughout, and so has every healthy member that can
@@ -328,8 +334,8 @@ fn steady_quorum(start: Micros, facts: Facts<'_>) -> Option<(NodeId, NodeSet)> {
     is_quorum.then_some((leader, serving))
 }
 
-/// Returns whether `winner` is healthy, but reaches a quorum only with a member that can vote and cannot follow. The
-/// ensemble may keep electing such a winner. `docs/reference/ensembles.md` documents this limitation.
+/// Returns whether `winner` is healthy, but reaches a quorum only with a member that answers in elections but cannot
+/// follow. The ensemble may keep electing such a winner. `docs/reference/ensembles.md` documents this limit.
 fn needs_faulty_voter(winner: NodeId, rules: &Rules, quorums: &Quorums) -> bool {
     let faulty_voter = |planned: &PlannedFault| match planned.fault {
         Fault::Crash { node, .. } if planned.end < STEADY.end => Some(node),

@@ -75,8 +75,8 @@ struct State {
     unanswered: BTreeSet<RequestKey>,
     is_serving: bool,
     is_looking: bool,
-    /// Whether the member has won its last election, and has not resigned.
-    is_elected: bool,
+    /// The winner of the member's last election, until that term ends.
+    elected: Option<ids::Sid>,
     /// Whether the member has joined its last leader as an observer.
     is_observer: bool,
     /// Whether the member has begun a truncation or the receipt of a snapshot, and has not served since.
@@ -321,14 +321,16 @@ impl ServerMonitor {
         }
     }
 
-    /// Reports a member that has just won an election.
-    fn report_win(&self, state: &mut State, member: &Member) {
+    /// Reports the result of an election that has just ended.
+    fn report_election(&self, state: &mut State, member: &Member) {
         let peer = member.peer();
-        let awaits_learners = peer.is_synchronizing() && !peer.is_joining_leader();
-        let is_elected = awaits_learners || peer.leader() == Some(peer.me());
-        let was_elected = std::mem::replace(&mut state.is_elected, is_elected);
-        if is_elected && !was_elected {
-            self.report(CheckEvent::Wins);
+        let has_term = peer.is_synchronizing() || peer.leader().is_some();
+        let elected = peer.election().current_vote().leader().filter(|_| has_term);
+        let before = std::mem::replace(&mut state.elected, elected);
+        if let Some(winner) = elected
+            && elected != before
+        {
+            self.report(CheckEvent::Elects(winner.to_u64() as NodeId - 1));
         }
     }
 
@@ -378,7 +380,7 @@ impl ServerMonitor {
         if let Some(member) = replica.member() {
             self.report_log_commands(&mut state, member);
             self.report_vote(&mut state, member);
-            self.report_win(&mut state, member);
+            self.report_election(&mut state, member);
             self.report_catching_up(&mut state, member);
         }
         state.applied = state.position.zxid;

@@ -321,3 +321,9 @@ fn a_member_that_has_moved_starts_with_its_first_configuration() {
 fn recover_may_keep_an_expiry_that_a_replaced_leader_has_proposed() {
     assert_passes(&disaster(Profile::Partitions), [9_316_102]);
 }
+
+/// A bug of the check, which knew only the winners that had noticed their win.
+#[test]
+fn a_winner_that_needs_a_hung_voter_may_never_receive_enough_votes() {
+    assert_passes(&ProxyTrial::new(Profile::Lasting, None), [9_310_466]);
+}

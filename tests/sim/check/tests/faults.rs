@@ -250,7 +250,8 @@ fn no_leader_is_excused_only_if_a_winner_needs_the_member_that_cannot_follow() {
         },
         Fault::crash(down, Crash::Process),
     ];
-    let without_leader_after = |wins: &[(Micros, NodeId)]| -> Result<(), String> {
+    // The function `elector` returns the member that reports the win of a winner.
+    let without_leader = |wins: &[(Micros, NodeId)], elector: &dyn Fn(NodeId) -> NodeId| -> Result<(), String> {
         let lasting = |fault| PlannedFault::new(START, STEADY.end, fault);
         let mut checks = checks_with(faults.clone().map(lasting).into());
         checks.rules.has_lasting_faults = true;
@@ -258,12 +259,20 @@ fn no_leader_is_excused_only_if_a_winner_needs_the_member_that_cannot_follow() {
             checks.on_event(START, member, logged_on_disk(FIRST_ZXID))?;
         }
         for &(at, winner) in wins {
-            checks.on_event(at, winner, CheckEvent::Wins)?;
+            checks.on_event(at, elector(winner), CheckEvent::Elects(winner))?;
         }
         checks.on_event(STEADY.end - SECOND, hub, CheckEvent::Dialed)?;
         checks.on_event(STEADY.end, hub, CheckEvent::Dialed)
     };
 
+    // Regression: `one` never received a quorum of votes, while the others kept electing it.
+    let by_hub = |_| hub;
+    assert_eq!(without_leader(&[(STEADY.start, one)], &by_hub), Ok(()));
+    for win in [(STEADY.start - 1, one), (STEADY.start, hung)] {
+        assert!(without_leader(&[win], &by_hub).unwrap_err().starts_with("progress"));
+    }
+
+    let without_leader_after = |wins: &[(Micros, NodeId)]| without_leader(wins, &|winner| winner);
     assert_eq!(without_leader_after(&[(START, one)]), Ok(()));
     assert_eq!(without_leader_after(&[(BEGUN_BY, one), (STEADY.start, hub)]), Ok(()));
     for wins in [[(START, one), (SECOND, hub)], [(BEGUN_BY, hung), (STEADY.start, hub)]] {
