@@ -51,7 +51,8 @@ pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
             tracing::warn!(
                 "reads have saturated a serving core for {} s; to use more cores, raise ringkeeper.servingCores from {} \
                  to at most {max} and restart the server; the replica and each serving core then keep their own copy \
-                 of the data in memory",
+                 of the data in memory, so first run ringkeeper check-config with the new value, and make sure that \
+                 its ringkeeper.dataMemoryMb is above the metric data_memory_bytes",
                 SUSTAINED_MS / 1000,
                 frontend.context().count
             );
