@@ -247,6 +247,14 @@ impl Connection {
             sent_at: facts.now,
             auths_before: self.sent_auths,
         });
+        self.record_hold(record, facts.now);
+    }
+
+    /// Records whether an operator's request holds the connection. The server keeps the session alive meanwhile,
+    /// because it does not read the client's pings.
+    fn record_hold(&self, record: &mut SessionRecord, now: Micros) {
+        let is_held = matches!(self.oldest_pending(), Some(Request::Control(_)));
+        record.lifetime.set_held_until(is_held.then_some(now + CONTROL_TIMEOUT));
     }
 
     /// Records that bytes have arrived. That is progress only for a multiRead, whose reply may be streamed.
@@ -553,6 +561,7 @@ impl Connection {
             server: self.route.server,
             has_reached_leader: is_applied,
         });
+        self.record_hold(record, now);
     }
 }
 

@@ -52,6 +52,8 @@ pub struct Lifetime {
     is_timeout_contested: bool,
     /// When its client last sent anything.
     last_sent_at: Micros,
+    /// Until when its server may wait for another member's reply to a request of this session.
+    held_until: Option<Micros>,
     contacts: Vec<Contact>,
     /// When a leader proposed to open it.
     opened_at: Option<Micros>,
@@ -154,6 +156,11 @@ impl Lifetime {
         self.contacts.push(contact);
     }
 
+    /// Records until when its server may keep it alive without a contact, or that it may not.
+    pub fn set_held_until(&mut self, end: Option<Micros>) {
+        self.held_until = end;
+    }
+
     /// Records that its client asks to close it.
     pub fn on_close_sent(&mut self) {
         self.close_request = CloseRequest::Sent;
@@ -214,7 +221,7 @@ impl Lifetime {
         // A server that is still working through the client's requests keeps its session alive.
         let answered_at = self.contacts.last().map_or(0, |contact| contact.answered_at);
         let active_at = self.last_sent_at.max(answered_at).max(self.opened_at.unwrap_or(0));
-        let silent_since = active_at.max(healthy_since);
+        let silent_since = active_at.max(healthy_since).max(self.held_until.unwrap_or(0));
 
         let has_reached_leader = |contact: &Contact| contact.has_reached_leader;
         let timeout = self
