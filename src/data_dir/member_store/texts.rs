@@ -43,8 +43,7 @@ impl KeptTexts {
     pub(super) async fn restore_missing(&self, disk: &impl Disk, bases: &BaseDirs) {
         let texts = self.texts.borrow().clone();
         for (path, text) in texts {
-            let found = disk.metadata_async(&path).await;
-            if !found.is_err_and(|error| is_missing(&error)) {
+            if !is_absent(disk, &path).await {
                 continue;
             }
 
@@ -67,6 +66,17 @@ impl KeptTexts {
     }
 }
 
+/// Returns whether nothing has the name `path`, not even a symbolic link whose target is missing.
+async fn is_absent(disk: &impl Disk, path: &Path) -> bool {
+    let found = disk.metadata_async(path).await;
+    if !found.is_err_and(|error| is_missing(&error)) {
+        return false;
+    }
+    let dir = path.parent().expect("a file is in a directory");
+    let names = disk.names_async(dir).await.unwrap_or_default();
+    !names.iter().any(|name| path.ends_with(name))
+}
+
 async fn restore(disk: &impl Disk, bases: &BaseDirs, path: &Path, text: &str) -> Result<(), RestoreError> {
     bases.check_volumes(disk).await?;
     let written = write_atomically(disk, path, text).await;
@@ -76,6 +86,53 @@ async fn restore(disk: &impl Disk, bases: &BaseDirs, path: &Path, text: &str) ->
 async fn write_atomically(disk: &impl Disk, path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_file_name(COPY_NAME);
     disk.write_text(&temporary, text).await?;
+    // The write can take long, and a replacement may have arrived meanwhile.
+    if !is_absent(disk, path).await {
+        return disk.remove(&temporary).await;
+    }
     disk.rename(&temporary, path).await?;
     disk.sync_dir(path.parent().expect("a file is in a directory")).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use runtime::Executor;
+    use storage::OsDisk;
+
+    use super::*;
+
+    /// Regression: a `myid` that linked into a volume with settings became a regular file while its target was away.
+    #[test]
+    fn only_a_name_that_is_unused_is_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let removed = dir.path().join("removed");
+        let link = dir.path().join("link");
+        symlink(dir.path().join("away"), &link).unwrap();
+        let kept = KeptTexts::default();
+        for path in [&removed, &link] {
+            kept.texts.borrow_mut().insert(path.clone(), "1".to_owned());
+        }
+
+        let executor = Executor::new(None).unwrap();
+        executor.run(kept.restore_missing(&OsDisk::new(), &BaseDirs::default()));
+
+        assert_eq!(fs::read(&removed).unwrap(), b"1");
+        assert!(link.is_symlink());
+    }
+
+    #[test]
+    fn a_replacement_that_arrives_during_the_write_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("myid");
+        fs::write(&path, "2").unwrap();
+
+        let executor = Executor::new(None).unwrap();
+        executor.run(write_atomically(&OsDisk::new(), &path, "1")).unwrap();
+
+        assert_eq!(fs::read(&path).unwrap(), b"2");
+        assert!(!dir.path().join(COPY_NAME).exists());
+    }
 }
