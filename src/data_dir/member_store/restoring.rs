@@ -24,6 +24,7 @@ use storage::held::{COPY_NAME, RestoreError};
 
 use super::MemberStore;
 use super::needed::{Kind, NeededFile};
+use crate::recovery::copy;
 
 /// The delay before a failed restoration is retried. It is short, because a removal that is still in progress makes an
 /// attempt fail too.
@@ -138,6 +139,8 @@ where
         let _syncing = self.log.syncing.lock().await;
         let started = runtime::now();
         let remaining = self.restore_with_retries().await;
+        // The stamp cannot be copied back, because it contains its own creation time.
+        copy::stamp(&self.disk, &self.paths()).await;
         self.restoration.status.set(FileStatus::InPlace);
         tracing::info!(took = ?runtime::since(started), "restored the files; writes are acknowledged again");
         Some(remaining)

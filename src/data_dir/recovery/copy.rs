@@ -12,6 +12,7 @@ use std::{fs, io};
 
 use config::{Config, Membership};
 use storage::Disk;
+use storage::disk::Metadata;
 use storage::lock::LOCK_NAME;
 use tree::tree::{CONFIG, Tree};
 use zab::config::EnsembleConfig;
@@ -72,9 +73,9 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 /// Returns whether the data directory was copied since a server last started in it.
 pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
     let path = paths.stamp();
-    match (disk.read_text(&path), creation_time(disk, &path)) {
+    match (disk.read_text(&path), disk.metadata(&path).map(creation_time)) {
         // A stamp without its line break was not written completely.
-        (Ok(recorded), Some(actual)) => recorded.ends_with(b"\n") && recorded != actual.as_bytes(),
+        (Ok(recorded), Ok(actual)) => recorded.ends_with(b"\n") && recorded != actual.as_bytes(),
         _ => false,
     }
 }
@@ -92,30 +93,25 @@ pub async fn stamp(disk: &impl Disk, paths: &DataPaths) {
 }
 
 async fn write_stamp(disk: &impl Disk, path: &Path) -> io::Result<()> {
-    if !disk.exists(path) {
+    if disk.metadata_async(path).await.is_err() {
         disk.write_text(path, "").await?;
     }
-    let Some(created) = creation_time(disk, path) else {
-        return Ok(());
-    };
+    let created = creation_time(disk.metadata_async(path).await?);
 
-    let is_recorded = disk
-        .read_text(path)
-        .is_ok_and(|recorded| recorded == created.as_bytes());
-    if !is_recorded {
+    let recorded = disk.read_text_async(path).await;
+    if !recorded.is_ok_and(|recorded| recorded == created.as_bytes()) {
         disk.write_text(path, &created).await?;
     }
     Ok(())
 }
 
 /// Returns the creation time of a file as a line of text, or its inode number if the file system records none.
-fn creation_time(disk: &impl Disk, path: &Path) -> Option<String> {
-    let metadata = disk.metadata(path).ok()?;
+fn creation_time(metadata: Metadata) -> String {
     let mark = match metadata.created {
         Some(time) => time.as_nanos(),
         None => metadata.inode.into(),
     };
-    Some(format!("{mark}\n"))
+    format!("{mark}\n")
 }
 
 /// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.

@@ -137,6 +137,11 @@ fn members_that_all_lose_their_directories_keep_their_writes_and_their_promises(
             ensemble.run_for(SECOND);
             fill(&mut session, "/after");
 
+            // Without its stamp, a copy of the directory would not be recognised.
+            for node in ensemble.all() {
+                assert_eq!(ensemble.files(node, "stamp").len(), 1);
+            }
+
             // The next epoch must reach the restored register.
             let [leader, follower, _] = ensemble.roles();
             let read_epochs = |ensemble: &SimEnsemble| {
