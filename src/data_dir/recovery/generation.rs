@@ -12,7 +12,7 @@ use tree::owner::OwnerRules;
 use tree::tree::{Tree, TreeOptions};
 use zab::config::EnsembleConfig;
 
-use super::data_paths::DataPaths;
+use super::data_paths::{DataPaths, EMPTY_GENERATION};
 use super::read_ahead::LoadThreads;
 use super::{load, replay};
 use crate::host::{READ_MAX_BYTES, SHORT_LOG_BYTES};
@@ -72,11 +72,17 @@ impl StoreOptions {
     /// Returns the options for one generation's log. Each generation has a separate log, and so its own salt.
     pub fn log_at(&self, paths: &DataPaths) -> LogOptions {
         let salt = self.log.salt ^ paths.generation.wrapping_mul(SALT_MULTIPLIER);
-        LogOptions {
+        let options = LogOptions {
             dir: paths.log(),
             salt,
             ..self.log.clone()
+        };
+        // A damaged member never appends to its empty log, and needs the space for the leader's state.
+        if paths.generation == EMPTY_GENERATION {
+            let shortest_len = 0;
+            return options.with_segment_len(shortest_len);
         }
+        options
     }
 }
 

@@ -170,3 +170,26 @@ fn a_damaged_member_exits_if_it_has_never_joined_its_ensemble() {
         assert!(cause.contains("/data0"), "{cause}");
     });
 }
+
+/// Regression: the empty log with which a damaged member starts took both segments of the reserve.
+#[test]
+fn a_member_heals_in_the_space_that_it_has_kept_in_reserve() {
+    const SEGMENT_KIB: u32 = 512;
+    const SNAPSHOT_KIB: u32 = 32;
+    for_seeds(2, |seed| {
+        let mut ensemble = stopped_with_one_behind(seed, &[]);
+        ensemble.set_segment_kib(SEGMENT_KIB);
+        damage_log(&ensemble, 0);
+        ensemble.disk(0, |disk| {
+            let paths = disk.paths();
+            let files = paths.iter().filter_map(|path| disk.bytes(path));
+            let used_bytes: u64 = files.map(|bytes| bytes.len() as u64).sum();
+            let reserve_bytes = u64::from(2 * SEGMENT_KIB + SNAPSHOT_KIB) << 10;
+            disk.set_capacity(Some(used_bytes + reserve_bytes));
+        });
+
+        ensemble.restart(&ensemble.all());
+        assert_all_have_znode(&ensemble);
+        assert_eq!(ensemble.metric(0, "zk_self_heal_count"), 1);
+    });
+}
