@@ -24,7 +24,7 @@ use super::monitor::ServerMonitor;
 use super::operator::Start;
 use super::program::{Program, Tap};
 use super::quorum_tap::{self, QuorumTap};
-use super::volume::VolumeTap;
+use super::volume::{VolumeTap, healing_bytes};
 use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, ServerBug, Setup, log_capture, remedy};
 use crate::check::event::{CheckEvent, Chore};
 use crate::check::progress::silence_max;
@@ -75,6 +75,8 @@ struct ServerTap {
     /// Whether the log may have lost its name, so that `files` does not find what is durable.
     may_lose_files: bool,
     volume: VolumeTap,
+    /// The free space in which the server can certainly store a leader's state.
+    healing_bytes: u64,
     files: FileReader,
     /// The state of the files at the last reading.
     on_disk: Option<OnDisk>,
@@ -286,6 +288,7 @@ impl ServerTap {
             durability: Durability::default(),
             may_lose_files: setup.may_lose_files,
             volume: VolumeTap::default(),
+            healing_bytes: healing_bytes(&setup.deployment),
             files: FileReader::new(data_dir),
             on_disk: None,
             read_at_step: None,
@@ -371,6 +374,9 @@ impl ServerTap {
         self.count_at = now + INSPECTION_INTERVAL;
         if !self.is_scripted {
             self.volume.delete_set_aside(context);
+            if self.monitor.is_damaged() {
+                self.volume.enlarge_for_healing(self.healing_bytes, context);
+            }
         }
 
         let superfluous = self.files.first_superfluous(context.disk().mem(), self.generation());

@@ -1,17 +1,20 @@
-//! Reports the free space of a server's small volume, and frees what only an operator may delete.
+//! Reports the free space of a server's small volume, and provides the space that only an operator can.
 
 use std::path::PathBuf;
 
 use storage::mem::block_on;
 use storage::{Disk as _, MemDisk};
 
+use super::deployment::Deployment;
 use super::{Process, Report};
 use crate::check::event::CheckEvent;
 use crate::schedule::{Micros, SECOND};
 use crate::world::Context;
 
-/// The time that the operator needs to delete the files that a member has set aside.
+/// The time that the operator needs to notice that a member needs space.
 const REACTION_TIME: Micros = SECOND;
+/// What a snapshot may need in addition to its znodes.
+const SNAPSHOT_OVERHEAD_BYTES: u64 = 32 << 10;
 
 /// Follows the volume of one server process.
 #[derive(Default)]
@@ -20,6 +23,8 @@ pub struct VolumeTap {
     reported_bytes: Option<u64>,
     /// Since when the volume has held files that were set aside.
     set_aside_since: Option<Micros>,
+    /// Since when the member has waited for a leader's state with a volume that cannot hold it.
+    stuck_since: Option<Micros>,
 }
 
 impl VolumeTap {
@@ -30,6 +35,21 @@ impl VolumeTap {
         let free_bytes = block_on(disk.allocatable("/".as_ref(), capacity)).unwrap_or(0);
         if self.reported_bytes.replace(free_bytes) != Some(free_bytes) {
             context.report(Report::Check(CheckEvent::FreeSpace(free_bytes)));
+        }
+    }
+
+    /// Enlarges the volume of a damaged member that has less than `needed_bytes` free. Such a member removes none of
+    /// its files before it has stored a leader's state.
+    pub fn enlarge_for_healing(&mut self, needed_bytes: u64, context: &mut Context<'_, Process>) {
+        let now = context.world_time();
+        let disk = context.disk().mem().clone();
+        let Some(capacity) = disk.capacity() else { return };
+        if self.reported_bytes >= Some(needed_bytes) {
+            self.stuck_since = None;
+        } else if now >= *self.stuck_since.get_or_insert(now) + REACTION_TIME {
+            context.note(|| "the operator enlarges the volume".to_owned());
+            disk.set_capacity(Some(capacity + needed_bytes));
+            self.stuck_since = None;
         }
     }
 
@@ -51,6 +71,12 @@ impl VolumeTap {
             }
         }
     }
+}
+
+/// Returns the space for the largest snapshot and a log segment. Ephemerals may exceed the data limit by a tenth.
+pub fn healing_bytes(deployment: &Deployment) -> u64 {
+    let snapshot_bytes = deployment.data_limit_bytes * 11 / 10 + SNAPSHOT_OVERHEAD_BYTES;
+    snapshot_bytes + (u64::from(deployment.segment_kib) << 10)
 }
 
 fn files_set_aside(disk: &MemDisk) -> Vec<PathBuf> {
