@@ -62,7 +62,8 @@ pub struct LogOptions {
     pub pending_len_max: usize,
     /// How batches are written to disk.
     pub strategy: Strategy,
-    /// The format of new segments. Writes can overlap only in [`Format::Gapped`].
+    /// The format of a new log, and the newest one that an existing log may use. Writes can overlap only in
+    /// [`Format::Gapped`].
     pub format: Format,
     /// A random number that is stored when the log is created, so that no client can craft a payload that looks like a
     /// batch.

@@ -42,7 +42,7 @@ pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 pub(crate) const WINDOW_LEN: usize = 256 * 1024;
 
 /// The format of a segment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
     /// Version 1: each batch directly follows the previous one, and was written after that one was durable.
     #[default]

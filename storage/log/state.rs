@@ -21,7 +21,7 @@ pub(crate) struct State<F: DiskFile> {
     /// The prepared segment that follows the active one.
     pub next: Option<Prepared<F>>,
     /// The format of the segments that follow the active one.
-    next_format: Format,
+    pub(super) next_format: Format,
     /// Chunks of full segments, oldest first. They are written before the open one.
     sealed: VecDeque<Chunk<F>>,
     open: Option<Chunk<F>>,
@@ -90,11 +90,12 @@ pub(super) enum ChunkKind {
 }
 
 impl<F: DiskFile> State<F> {
-    /// Creates the state of a log that is durable up to the cursor of `active`.
-    pub fn new(active: Active<F>, segments: VecDeque<SegmentInfo>, needs_proof: bool, next_format: Format) -> State<F> {
+    /// Creates the state of a log that is durable up to the cursor of `active`. It keeps that segment's format, unless
+    /// that is newer than `format_max`.
+    pub fn new(active: Active<F>, segments: VecDeque<SegmentInfo>, needs_proof: bool, format_max: Format) -> State<F> {
+        let last = *segments.back().expect("a log has a segment");
         assert_eq!(
-            segments.back().map(|last| last.index),
-            Some(active.segment_id.index),
+            last.index, active.segment_id.index,
             "the active segment is the last one"
         );
         State {
@@ -105,7 +106,7 @@ impl<F: DiskFile> State<F> {
             durable_seq: active.cursor.last_seq,
             active,
             next: None,
-            next_format,
+            next_format: last.format.min(format_max),
             sealed: VecDeque::new(),
             open: None,
             pending_len: 0,
@@ -328,7 +329,8 @@ impl<F: DiskFile> State<F> {
     /// are written alone, because a segment's header proves that everything before it was durable.
     pub(super) fn chunk_for_window(&self) -> Option<&Chunk<F>> {
         let is_header_durable = self.durable.index == self.active.segment_id.index;
-        let is_allowed = is_header_durable && self.active_format() == Format::Gapped && self.failed.is_none();
+        let allows_gaps = self.active_format() == Format::Gapped && self.next_format == Format::Gapped;
+        let is_allowed = is_header_durable && allows_gaps && self.failed.is_none();
         self.open.as_ref().filter(|_| is_allowed)
     }
 

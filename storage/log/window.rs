@@ -60,14 +60,15 @@ impl<D: Disk> Log<D> {
         self.state.borrow().chunk_for_window().is_some()
     }
 
-    /// Continues in the next segment if the active one allows no overlapping writes, and the next one does. The pending
-    /// records then need a [`sync`](Log::sync).
+    /// Changes a dense log to the format with gaps, if its options allow that. It continues in the next segment, and the
+    /// pending records need a [`sync`](Log::sync).
     ///
-    /// It does nothing until the next segment is prepared. Hurrying that would make every write to it slower.
+    /// The active segment stays in use until the next one is prepared. Hurrying that would make every write to it slower.
     pub fn leave_dense_segment(&self) {
         let state = &mut *self.state.borrow_mut();
         let changes_format = state.active_format() == Format::Dense && self.options.format == Format::Gapped;
         if changes_format && state.failed.is_none() && !self.truncating.get() {
+            state.next_format = Format::Gapped;
             state.roll(self.next_len.get());
         }
     }

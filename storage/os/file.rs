@@ -14,7 +14,7 @@ use std::time::Duration;
 use std::{fs, io, mem};
 
 use runtime::file::{DroppedOnThread, File};
-use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
+use rustix::fs::{AtFlags, FallocateFlags, OFlags, StatxFlags, fallocate, fcntl_setfl, statx};
 use rustix::io::Errno;
 
 use super::{OsDisk, space};
@@ -329,9 +329,13 @@ impl DiskFile for OsFile {
     async fn write_overlapping(&self, buffer: OsBuffer, len: usize, offset: u64) -> io::Result<()> {
         self.set_direct_flag();
         self.write_and_sync(buffer, len, offset, Wait::Async).await?;
-        if self.direct_flag.get() == DirectFlag::Untried {
-            self.direct_flag.set(DirectFlag::Working);
+        if self.direct_flag.get() != DirectFlag::Untried {
+            return Ok(());
         }
+        if self.file.unblock(|file| Ok(ignores_direct_flag(file))).await? {
+            return self.give_up_direct_io();
+        }
+        self.direct_flag.set(DirectFlag::Working);
         Ok(())
     }
 
@@ -387,6 +391,16 @@ impl AsMut<[u8]> for OsBuffer {
     fn as_mut(&mut self) -> &mut [u8] {
         &mut self.memory[self.aligned.clone()]
     }
+}
+
+/// Returns whether the file system accepts O_DIRECT for `file` but uses the page cache, as ext4 does with `data=journal`.
+/// Linux reports that from 6.1 on.
+fn ignores_direct_flag(file: &fs::File) -> bool {
+    let Ok(status) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN) else {
+        return false;
+    };
+    let is_reported = StatxFlags::from_bits_retain(status.stx_mask).contains(StatxFlags::DIOALIGN);
+    is_reported && status.stx_dio_offset_align == 0
 }
 
 /// Returns whether a strategy opens its files with O_DIRECT.

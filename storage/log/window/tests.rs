@@ -212,6 +212,29 @@ fn a_dense_segment_gets_no_gaps() {
 }
 
 #[test]
+fn a_dense_log_stays_dense_until_overlapping_is_wanted() {
+    let disk = MemDisk::new();
+    write(&open(&disk).0, [1]);
+    let (log, _) = open_gapped(&disk);
+    write(&log, 2..=300);
+
+    let segments = log.durable_segments();
+    assert!(segments.len() > 1);
+    assert!(segments.iter().all(|segment| segment.format == Format::Dense));
+}
+
+/// Regression test: writes overlapped after the log had moved to a file system on which that is not safe.
+#[test]
+fn a_segment_that_allows_gaps_gets_none_if_the_options_forbid_them() {
+    let disk = MemDisk::new();
+    write(&open_gapped(&disk).0, [1]);
+    let (log, ..) = open(&disk);
+    log.append(2, &payload(2)).unwrap();
+    log.leave_dense_segment();
+    assert!(!log.suits_window());
+}
+
+#[test]
 fn cursors_and_the_scrubber_cross_gaps() {
     let disk = MemDisk::new();
     let (log, _) = open_gapped(&disk);
