@@ -158,8 +158,8 @@ pub struct Log<D: Disk> {
     /// The free space, in bytes, that the log may need beyond its allocated segments, as computed by the last
     /// [`check_free_space`](Log::check_free_space).
     free_bytes_wanted: Cell<u64>,
-    /// The free bytes at that check, or `None` if they are unknown or unlimited.
-    free_bytes: Cell<Option<u64>>,
+    /// The free space at that check, or `None` if it is unknown or unlimited.
+    checked_space: Cell<Option<FreeSpace>>,
 }
 
 impl<D: Disk> Log<D> {
@@ -170,7 +170,7 @@ impl<D: Disk> Log<D> {
             next_len: Cell::new(options.segment_len),
             requested_segment_len: Cell::new(0),
             free_bytes_wanted: Cell::new(0),
-            free_bytes: Cell::new(None),
+            checked_space: Cell::new(None),
             options,
             state: Rc::new(RefCell::new(state)),
             held: HeldFiles::default(),
@@ -389,12 +389,13 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether the disk was low on free space at the last [check](Log::check_free_space).
     pub fn is_low_on_space(&self) -> bool {
-        self.free_bytes().is_some_and(|free| free < self.free_bytes_wanted())
+        self.checked_space()
+            .is_some_and(|free| free.bytes < self.free_bytes_wanted())
     }
 
-    /// Returns the free bytes at the last [check](Log::check_free_space), or `None` if they are unknown or unlimited.
-    pub fn free_bytes(&self) -> Option<u64> {
-        self.free_bytes.get()
+    /// Returns the free space at the last [check](Log::check_free_space), or `None` if it is unknown or unlimited.
+    pub fn checked_space(&self) -> Option<FreeSpace> {
+        self.checked_space.get()
     }
 
     /// Returns whether the log needs free space beyond its allocated segments. Each sync may then use some of it, so it
@@ -443,7 +444,7 @@ impl<D: Disk> Log<D> {
 
         self.free_bytes_wanted
             .set(dedicated_segment_bytes + copy_on_write_bytes);
-        self.free_bytes.set(Some(free.bytes));
+        self.checked_space.set(Some(free));
         true
     }
 

@@ -8,14 +8,16 @@ use std::time::Instant;
 
 use data_dir::server_log::AppendTotals;
 use futures_lite::future;
+use storage::disk::FreeSpace;
 use storage::{Disk, SyncError, Wait, Window, Written};
 
 use super::LogTasks;
 use super::pacer::Pacer;
 
-/// Writes overlap only while this many times the ample amount of space is free, because their gaps can make the log
-/// twenty times as long.
+/// Gaps can make the log twenty times as long. Writes therefore overlap only while the free space is this many times the
+/// ample amount, and at least the volume's size divided by the second number.
 const FREE_PER_AMPLE_BYTE: u64 = 2;
+const VOLUME_DIVISOR: u64 = 4;
 
 /// The start of a batch's write.
 struct Start {
@@ -44,8 +46,11 @@ where
     }
 
     fn is_overlap_wanted(&self, pacer: &Pacer) -> bool {
-        let is_ample = |free_bytes| self.shared.disk_space.is_ample(free_bytes / FREE_PER_AMPLE_BYTE);
-        pacer.allows_overlap() && self.log.log().free_bytes().is_none_or(is_ample)
+        let has_space_for_gaps = |free: FreeSpace| {
+            let is_ample = self.shared.disk_space.is_ample(free.bytes / FREE_PER_AMPLE_BYTE);
+            is_ample && free.bytes >= free.total_bytes / VOLUME_DIVISOR
+        };
+        pacer.allows_overlap() && self.log.log().checked_space().is_none_or(has_space_for_gaps)
     }
 
     /// Writes and reports batches until none is in flight, and no further one can start.

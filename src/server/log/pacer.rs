@@ -22,12 +22,17 @@ const DEPTH_MAX: usize = 8;
 
 /// Only a batch up to this size measures the disk. A larger one also measures its bandwidth, or a busy executor.
 const SAMPLE_MAX: AppendTotals = AppendTotals {
-    entries: 16,
+    entries: 64,
     bytes: 64 << 10,
 };
 
 /// Each sample contributes `1 / SMOOTHING` to the time of a lone write.
 const SMOOTHING: u32 = 8;
+
+/// No write overlaps before this many samples, of which the first counts with at most this time. A slow first write thus
+/// does not change the format of a fast disk's log.
+const SAMPLES_MIN: u32 = 16;
+const FIRST_SAMPLE_MAX: Duration = Duration::from_millis(2);
 
 /// The depth is raised after this many fast writes, and at most once in this time. The time lets a volume's allowance
 /// for bursts run out.
@@ -54,6 +59,7 @@ pub(crate) enum Pacer {
 pub(crate) struct Measurements {
     /// The usual duration of a write to the idle disk. It is zero before the first.
     lone_time: Duration,
+    samples: u32,
     last_start: Option<Instant>,
     last_end: Option<Instant>,
     depth: Depth,
@@ -79,6 +85,7 @@ impl Pacer {
             Some(depth) => Pacer::Fixed(depth),
             None => Pacer::Adaptive(Measurements {
                 lone_time: Duration::ZERO,
+                samples: 0,
                 last_start: None,
                 last_end: None,
                 depth: Depth::new(),
@@ -89,7 +96,7 @@ impl Pacer {
     /// Returns whether more than one write may be in flight.
     pub fn allows_overlap(&self) -> bool {
         match self {
-            Pacer::Adaptive(disk) => disk.lone_time >= LONE_TIME_MIN && disk.depth.limit > 1,
+            Pacer::Adaptive(disk) => disk.is_slow() && disk.depth.limit > 1,
             Pacer::Fixed(depth) => *depth > 1,
         }
     }
@@ -148,9 +155,14 @@ impl Pacer {
 }
 
 impl Measurements {
+    fn is_slow(&self) -> bool {
+        self.samples >= SAMPLES_MIN && self.lone_time >= LONE_TIME_MIN
+    }
+
     fn add_sample(&mut self, took: Duration) {
+        self.samples = self.samples.saturating_add(1);
         if self.lone_time.is_zero() {
-            self.lone_time = took;
+            self.lone_time = took.min(FIRST_SAMPLE_MAX);
             return;
         }
         // One stall must not make a fast disk look slow.

@@ -234,7 +234,7 @@ fn writes_to_a_fast_disk_never_overlap() {
 }
 
 #[test]
-fn one_stall_changes_nothing() {
+fn one_stall_does_not_lower_the_depth() {
     let stall = Duration::from_secs(1);
     let mut run = Run::complete(VOLUME, Load::Rate(2_000), Pacer::new(None));
     let now = run.instant(RUN_US) + stall;
@@ -243,10 +243,17 @@ fn one_stall_changes_nothing() {
     }
     assert!(run.pacer.next_start(DEPTH_MAX - 1, now).is_some());
     assert!(run.pacer.next_start(DEPTH_MAX, now).is_none());
+}
 
-    let mut pacer = Pacer::new(None);
-    for took in [Duration::from_micros(200), stall] {
-        pacer.on_lone_write(AppendTotals::default(), took, now);
+#[test]
+fn one_slow_write_does_not_make_a_fast_disk_slow() {
+    let now = Instant::now();
+    for slow_write in [0, 1, SAMPLES_MIN] {
+        let mut pacer = Pacer::new(None);
+        for write in 0..2 * SAMPLES_MIN {
+            let took_us = if write == slow_write { 1_000_000 } else { 200 };
+            pacer.on_lone_write(AppendTotals::default(), Duration::from_micros(took_us), now);
+            assert!(!pacer.allows_overlap(), "write {write}, after {slow_write}");
+        }
     }
-    assert!(!pacer.allows_overlap());
 }
