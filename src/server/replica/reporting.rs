@@ -34,7 +34,7 @@ impl Replica {
             metrics: command.needs_metrics().then(|| self.metrics.clone()),
             local_sessions: locals.map_or(0, SessionTracker::len),
             outstanding: self.outstanding(),
-            has_room: self.db.log().room() != LogRoom::Out,
+            has_room: self.db.log().room() != LogRoom::Out && self.db.space_wait().is_none(),
             ensemble,
             expiries: self.tracker(SessionScope::Global).map(|_| Vec::new()),
             local_expiries: locals.map(|_| Vec::new()),

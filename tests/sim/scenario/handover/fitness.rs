@@ -201,6 +201,7 @@ fn all_members_serve_reads_while_the_followers_and_then_the_leader_lack_space() 
         assert!(is_disconnected, "the client must try another member");
         ensemble.run_for(100 * MILLI);
         assert_eq!(refused.set("/v", b"", ANY_VERSION).err(), Some(code::SYSTEM_ERROR));
+        assert_eq!(ensemble.metric(leader, "zk_log_has_room"), 0);
         assert_reads_continue();
 
         assert!(late_writer.try_call(opcode::SET_DATA, &write).is_err());
