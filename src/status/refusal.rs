@@ -25,7 +25,10 @@ impl WriteRefusal {
     pub fn text(self) -> &'static str {
         match self {
             WriteRefusal::NoLeader => "it has no leader; check that a majority of the members run and reach each other",
-            WriteRefusal::DiskFull => "the disk is full; enlarge the volume, or remove other programs' files from it",
+            WriteRefusal::DiskFull => {
+                "the disk is full; enlarge the volume, or remove other programs' files from it. If df reports free \
+                 space, check the volume's inodes and quota, and the errors in the server's log"
+            }
             WriteRefusal::PurgingOff => {
                 "the disk is full, and purging is off; remove autopurge.purgeInterval=0 and reload the settings, or \
                  enlarge the volume"
