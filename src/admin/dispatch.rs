@@ -9,6 +9,7 @@ use metrics::prometheus;
 use shared::replica_progress::{ReplicaHealth, ReplicaProgress};
 use status::command::FourLetterCommand;
 use status::identity::{INSTANCE, INSTANCE_HEADER};
+use status::refusal::WriteRefusal;
 use status::roles::Mode;
 use status::samples;
 
@@ -230,9 +231,18 @@ async fn ready(admin: &AdminState) -> AdminResponse {
     };
     match report.mode {
         Mode::Idle | Mode::ReadOnly => {
-            AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this member has no leader")
+            let reason = no_leader_reason(admin.shared.disk_space.obstacle());
+            AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, &reason)
         }
         mode => AdminResponse::text(StatusCode::OK, mode.name()),
+    }
+}
+
+/// Returns why a member without a leader is not ready. If it lacks disk space, the others may well have a leader.
+fn no_leader_reason(obstacle: Option<WriteRefusal>) -> String {
+    match obstacle {
+        Some(obstacle) => format!("this member has no leader, and {}", obstacle.text()),
+        None => "this member has no leader".to_owned(),
     }
 }
 
@@ -276,5 +286,14 @@ mod tests {
         let probe = || liveness(&progress, future::ready(false));
         assert_eq!(block_on(progress.while_loading(probe())).status, StatusCode::OK);
         assert_eq!(block_on(probe()).status, StatusCode::SERVICE_UNAVAILABLE);
+    }
+
+    /// Regression: a member that was out of inodes left a healthy ensemble, and reported only that it had no leader.
+    #[test]
+    fn a_member_that_is_not_ready_names_its_full_disk() {
+        let reason = no_leader_reason(Some(WriteRefusal::DiskFull));
+        assert!(reason.contains("the disk is full"), "{reason}");
+        assert!(reason.contains("inodes"), "{reason}");
+        assert_eq!(no_leader_reason(None), "this member has no leader");
     }
 }
