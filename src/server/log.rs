@@ -119,8 +119,8 @@ where
             }
 
             self.store.wait_for_restoration().await;
-            let synced = if self.prepare_overlap(&pacer) {
-                self.write_overlapping(&mut pacer).await
+            let synced = if overlap::prepare(&self, &pacer) {
+                overlap::write(&self, &mut pacer).await
             } else {
                 self.sync_alone(&mut pacer).await
             };

@@ -20,10 +20,7 @@ const STEP_DELAY: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Returns when recovery no longer reads a segment with gaps, and logs that.
-pub async fn leave_gapped_segments<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>)
-where
-    D::Map: Send,
-{
+pub async fn leave_gapped_segments<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
     while let Some(delay) = take_step(&store, &shared).await {
         runtime::sleep(delay).await;
     }
@@ -31,10 +28,7 @@ where
 }
 
 /// Takes the next step, and returns the pause after it. Returns `None` if nothing was left to do.
-async fn take_step<D: Disk>(store: &MemberStore<D>, shared: &Shared) -> Option<Duration>
-where
-    D::Map: Send,
-{
+async fn take_step<D: Disk>(store: &MemberStore<D>, shared: &Shared) -> Option<Duration> {
     let log = store.log().log();
     let is_replacing_state = store.is_damaged() || log.options().dir != store.paths().log();
     if is_replacing_state {

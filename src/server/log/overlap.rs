@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use data_dir::server_log::AppendTotals;
 use futures_lite::future;
+use runtime::mutex::MutexGuard;
 use storage::disk::FreeSpace;
 use storage::{Disk, SyncError, Wait, Window, Written};
 
@@ -30,107 +31,117 @@ struct Start {
     overlaps: bool,
 }
 
-impl<D: Disk> LogTasks<D>
-where
-    D::Map: Send,
-{
-    /// Returns whether the pending entries should be written by [`write_overlapping`](LogTasks::write_overlapping). If
-    /// only the segment's format prevents that, the log moves on to the next segment.
-    pub(super) fn prepare_overlap(&self, pacer: &Pacer) -> bool {
-        if !self.is_overlap_wanted(pacer) {
-            return false;
-        }
-        let log = self.log.log();
-        log.leave_dense_segment();
-        log.suits_window()
+/// Starts and reports the batches of one window.
+struct Writer<'a, D: Disk> {
+    tasks: &'a LogTasks<D>,
+    pacer: &'a mut Pacer,
+    window: Window<'a, D, Start>,
+    /// All entries up to the end of the last started batch.
+    taken: AppendTotals,
+}
+
+/// Returns whether the pending entries should be written by [`write()`]. If only the segment's format prevents that, the
+/// log moves on to the next segment.
+pub(super) fn prepare<D: Disk>(tasks: &LogTasks<D>, pacer: &Pacer) -> bool {
+    if !is_wanted(tasks, pacer) {
+        return false;
     }
+    let log = tasks.log.log();
+    log.leave_dense_segment();
+    log.suits_window()
+}
 
-    fn is_overlap_wanted(&self, pacer: &Pacer) -> bool {
-        let has_space_for_gaps = |free: FreeSpace| {
-            let is_ample = self.shared.disk_space.is_ample(free.bytes / FREE_PER_AMPLE_BYTE);
-            is_ample && free.bytes >= free.total_bytes / VOLUME_DIVISOR
-        };
-        pacer.allows_overlap() && self.log.log().checked_space().is_none_or(has_space_for_gaps)
+/// Writes and reports batches until none is in flight, and no further one can start.
+pub(super) async fn write<D: Disk>(tasks: &LogTasks<D>, pacer: &mut Pacer) -> Result<(), SyncError> {
+    let guard = tasks.log.syncing.lock().await;
+    let log = tasks.log.log();
+    let writer = Writer {
+        tasks,
+        pacer,
+        window: log.window(),
+        taken: tasks.log.synced().taken,
+    };
+    writer.run(&guard).await?;
+
+    let is_contended = tasks.log.syncing.is_contended();
+    drop(guard);
+    if is_contended {
+        // The mutex is not fair.
+        runtime::yield_now().await;
     }
+    Ok(())
+}
 
-    /// Writes and reports batches until none is in flight, and no further one can start.
-    pub(super) async fn write_overlapping(&self, pacer: &mut Pacer) -> Result<(), SyncError> {
-        let guard = self.log.syncing.lock().await;
-        let log = self.log.log();
-        let mut window = log.window();
-        let mut taken = self.log.synced().taken;
-        if window.can_start() {
-            self.start_batch(&mut window, &mut taken, pacer);
+fn is_wanted<D: Disk>(tasks: &LogTasks<D>, pacer: &Pacer) -> bool {
+    let has_space_for_gaps = |free: FreeSpace| {
+        let is_ample = tasks.shared.disk_space.is_ample(free.bytes / FREE_PER_AMPLE_BYTE);
+        is_ample && free.bytes >= free.total_bytes / VOLUME_DIVISOR
+    };
+    pacer.allows_overlap() && tasks.log.log().checked_space().is_none_or(has_space_for_gaps)
+}
+
+impl<D: Disk> Writer<'_, D> {
+    async fn run(mut self, guard: &MutexGuard<'_>) -> Result<(), SyncError> {
+        if self.window.can_start() {
+            self.start_batch();
         }
-
-        while window.in_flight() > 0 {
-            let next_start = self.next_start(&window, pacer);
-            if let Some(written) = self.next_written(&mut window, next_start).await? {
-                self.log.note_written(&written, written.tag.taken, &guard);
-                self.on_written(&written.tag, pacer);
+        while self.window.in_flight() > 0 {
+            if let Some(written) = self.next_written().await? {
+                self.tasks.log.note_written(&written, written.tag.taken, guard);
+                self.on_written(&written.tag);
             }
-            if self.next_start(&window, pacer).is_some_and(|at| at <= runtime::now()) {
-                self.start_batch(&mut window, &mut taken, pacer);
+            if self.next_start().is_some_and(|at| at <= runtime::now()) {
+                self.start_batch();
             }
-        }
-
-        let is_contended = self.log.syncing.is_contended();
-        drop(window);
-        drop(guard);
-        if is_contended {
-            // The mutex is not fair.
-            runtime::yield_now().await;
         }
         Ok(())
     }
 
     /// Returns when the next write may start, or `None` if something else has to happen first.
-    fn next_start(&self, window: &Window<'_, D, Start>, pacer: &Pacer) -> Option<Instant> {
-        let may_continue = window.can_start() && !self.log.syncing.is_contended() && self.is_overlap_wanted(pacer);
-        if !may_continue {
+    fn next_start(&self) -> Option<Instant> {
+        let is_contended = self.tasks.log.syncing.is_contended();
+        if is_contended || !self.window.can_start() || !is_wanted(self.tasks, self.pacer) {
             return None;
         }
-        pacer.next_start(window.in_flight(), runtime::now())
+        self.pacer.next_start(self.window.in_flight(), runtime::now())
     }
 
-    /// Starts the write of the pending entries. `taken` holds the totals up to the end of the last started batch.
-    fn start_batch(&self, window: &mut Window<'_, D, Start>, taken: &mut AppendTotals, pacer: &mut Pacer) {
+    /// Starts the write of the pending entries.
+    fn start_batch(&mut self) {
+        let taken = self.tasks.log.taken();
         let start = Start {
             at: runtime::now(),
-            batch: self.log.taken().since(*taken),
-            taken: self.log.taken(),
-            overlaps: window.in_flight() > 0,
+            batch: taken.since(self.taken),
+            taken,
+            overlaps: self.window.in_flight() > 0,
         };
-        *taken = start.taken;
-        pacer.on_start(start.at);
-        window.start(start);
+        self.taken = taken;
+        self.pacer.on_start(start.at);
+        self.window.start(start);
     }
 
-    /// Waits for the oldest batch. Returns `None` at `next_start`, or without that, when entries have arrived.
-    async fn next_written(
-        &self,
-        window: &mut Window<'_, D, Start>,
-        next_start: Option<Instant>,
-    ) -> Result<Option<Written<Start>>, SyncError> {
-        let written = async { window.next_written().await.map(Some) };
+    /// Waits for the oldest batch. Returns `None` earlier, when another write may be able to start.
+    async fn next_written(&mut self) -> Result<Option<Written<Start>>, SyncError> {
+        let next_start = self.next_start();
+        let written = async { self.window.next_written().await.map(Some) };
         let may_start = async {
             match next_start {
                 Some(at) => runtime::sleep_until(at).await,
-                None => self.log.work.wait().await,
+                None => self.tasks.log.work.wait().await,
             }
             Ok(None)
         };
         future::or(written, may_start).await
     }
 
-    fn on_written(&self, start: &Start, pacer: &mut Pacer) {
+    fn on_written(&mut self, start: &Start) {
         let now = runtime::now();
         let took = now.saturating_duration_since(start.at);
         if start.overlaps {
-            pacer.on_overlapping_write(took, now);
+            self.pacer.on_overlapping_write(took, now);
         } else {
-            pacer.on_lone_write(start.batch, took, now);
+            self.pacer.on_lone_write(start.batch, took, now);
         }
-        self.on_synced(took, Wait::Async);
+        self.tasks.on_synced(took, Wait::Async);
     }
 }
