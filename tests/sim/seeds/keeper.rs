@@ -30,7 +30,7 @@ fn the_extensions_keep_the_guarantees_under_every_profile() {
 
 #[test]
 fn a_move_that_loses_the_extensions_is_found() {
-    let known_seed = 4;
+    let known_seed = 10;
     assert_is_found(ProxyBug::ForgetsFlags, Profile::Failovers, known_seed, "dialect");
 }
 

@@ -87,7 +87,7 @@ fn a_read_that_is_repeated_after_a_later_write_is_found() {
 
 #[test]
 fn the_lost_events_of_a_partly_delivered_transaction_are_found() {
-    let known_seed = 8;
+    let known_seed = 14;
     assert_is_found(ProxyBug::LosesEvents, Profile::Failovers, known_seed, &["lost event"]);
 }
 
