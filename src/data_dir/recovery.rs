@@ -26,6 +26,7 @@ pub mod load;
 pub mod read_ahead;
 pub mod repair;
 pub mod replay;
+pub(crate) mod stamp;
 
 use std::path::Path;
 
@@ -323,7 +324,7 @@ async fn record_identity<D: Disk>(
     }
 
     identity_file.save(disk, identity).await?;
-    copy::stamp(disk, paths).await;
+    stamp::write(disk, paths).await;
     Ok(())
 }
 
@@ -339,7 +340,7 @@ pub(crate) async fn open<H: Host>(
     mode: WriteMode,
 ) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
     let opened = open_unchanged::<H>(disk, advice, identity_file, mode).await;
-    let is_short_copy = opened.as_ref().is_err_and(ends_before_snapshot) && copy::is_copied(disk, advice.paths);
+    let is_short_copy = opened.as_ref().is_err_and(ends_before_snapshot) && stamp::is_copied(disk, advice.paths);
     if !is_short_copy {
         return opened;
     }

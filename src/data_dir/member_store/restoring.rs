@@ -24,7 +24,7 @@ use storage::held::{COPY_NAME, RestoreError};
 
 use super::MemberStore;
 use super::needed::{Kind, NeededFile};
-use crate::recovery::copy;
+use crate::recovery::stamp;
 
 /// The delay before a failed restoration is retried. It is short, because a removal that is still in progress makes an
 /// attempt fail too.
@@ -140,7 +140,7 @@ where
         let started = runtime::now();
         let remaining = self.restore_with_retries().await;
         // The stamp cannot be copied back, because it contains its own creation time.
-        copy::stamp(&self.disk, &self.paths()).await;
+        stamp::write(&self.disk, &self.paths()).await;
         self.restoration.status.set(FileStatus::InPlace);
         tracing::info!(took = ?runtime::since(started), "restored the files; writes are acknowledged again");
         Some(remaining)

@@ -23,7 +23,7 @@ use crate::recovery::data_paths::DataPaths;
 use crate::recovery::dir_check::{self, DirCheck, DirMismatch, ShortLog};
 use crate::recovery::identity::IdentityFile;
 use crate::recovery::{
-    WriteMode, copy, ends_before_snapshot, epochs, lock, open_unchanged, repair, strategy, with_repair_advice,
+    WriteMode, ends_before_snapshot, epochs, lock, open_unchanged, repair, stamp, strategy, with_repair_advice,
 };
 
 /// The state that a detached server starts with.
@@ -108,7 +108,7 @@ async fn check_member_log(
         return Ok(());
     };
     // In a copy of a running member, the log can be older than the record of its end.
-    if !copy::is_copied(disk, advice.paths) {
+    if !stamp::is_copied(disk, advice.paths) {
         return Err(advice.refuse(&DirMismatch::OldLog(short_log)));
     }
     let ShortLog { last, recorded } = short_log;

@@ -5,20 +5,20 @@
 //! Copies made below the file system, such as volume snapshots, are not detected. They look like the original after a
 //! power failure.
 
+use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use config::{Config, Membership};
 use storage::Disk;
-use storage::disk::Metadata;
 use storage::lock::LOCK_NAME;
 use tree::tree::{CONFIG, Tree};
 use zab::config::EnsembleConfig;
 
 use super::data_paths::{DataPaths, is_same_dir};
 use super::identity::Identity;
+use super::stamp::is_copied;
 use crate::member_list;
 use crate::member_store::peek_members;
 use crate::snapshot::{config_in_tree, erase_config_in_tree};
@@ -68,50 +68,6 @@ pub fn is_in_use(data_dir: &Path) -> bool {
     locks
         .lines()
         .any(|line| line.contains("FLOCK") && line.contains(&holder) && line.contains(&inode))
-}
-
-/// Returns whether the data directory was copied since a server last started in it.
-pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
-    let path = paths.stamp();
-    match (disk.read_text(&path), disk.metadata(&path).map(creation_time)) {
-        // A stamp without its line break was not written completely.
-        (Ok(recorded), Ok(actual)) => recorded.ends_with(b"\n") && recorded != actual.as_bytes(),
-        _ => false,
-    }
-}
-
-/// Writes the stamp file, which contains its own creation time. A copy of the file has another creation time, and so
-/// no longer matches its contents.
-pub async fn stamp(disk: &impl Disk, paths: &DataPaths) {
-    let path = paths.stamp();
-
-    // Ignore a failure, because a server must also start on a full disk. Without a stamp, a later copy of this
-    // directory is not recognised as a copy, and is checked as strictly as its original.
-    if let Err(error) = write_stamp(disk, &path).await {
-        tracing::debug!(path = %path.display(), "cannot write the stamp: {error}");
-    }
-}
-
-async fn write_stamp(disk: &impl Disk, path: &Path) -> io::Result<()> {
-    if disk.metadata_async(path).await.is_err() {
-        disk.write_text(path, "").await?;
-    }
-    let created = creation_time(disk.metadata_async(path).await?);
-
-    let recorded = disk.read_text_async(path).await;
-    if !recorded.is_ok_and(|recorded| recorded == created.as_bytes()) {
-        disk.write_text(path, &created).await?;
-    }
-    Ok(())
-}
-
-/// Returns the creation time of a file as a line of text, or its inode number if the file system records none.
-fn creation_time(metadata: Metadata) -> String {
-    let mark = match metadata.created {
-        Some(time) => time.as_nanos(),
-        None => metadata.inode.into(),
-    };
-    format!("{mark}\n")
 }
 
 /// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.
