@@ -8,7 +8,7 @@
 //!
 //! SIGKILL leaves the page cache intact, so this does not test power loss. `power_cuts` does.
 //!
-//! `RINGKEEPER_ROUNDS` (default 3) and `RINGKEEPER_SEED` (default 1) set the number of rounds and the seed.
+//! `RINGKEEPER_ROUNDS` (default 5) and `RINGKEEPER_SEED` (default 1) set the number of rounds and the seed.
 
 mod held_write;
 mod power_cuts;
@@ -325,7 +325,7 @@ on_each_driver!(kills_lose_nothing_that_was_acknowledged);
 
 fn kills_lose_nothing_that_was_acknowledged(driver: Driver) {
     let seed = number("RINGKEEPER_SEED", 1);
-    let rounds = number("RINGKEEPER_ROUNDS", 3);
+    let rounds = number("RINGKEEPER_ROUNDS", 5);
     println!("seed {seed}, {rounds} rounds");
     let mut random = Random::new(seed);
 
