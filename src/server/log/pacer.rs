@@ -29,9 +29,11 @@ const SAMPLE_MAX: AppendTotals = AppendTotals {
 /// Each sample contributes `1 / SMOOTHING` to the time of a lone write.
 const SMOOTHING: u32 = 8;
 
-/// No write overlaps before this many samples, of which the first counts with at most this time. A slow first write thus
-/// does not change the format of a fast disk's log.
-const SAMPLES_MIN: u32 = 16;
+/// A disk counts as slow after this many slow samples in a row. A busy host delays only some writes of a fast disk, and
+/// thus does not change the format of its log.
+const SLOW_SAMPLES_MIN: u32 = 16;
+
+/// The first sample counts with at most this time.
 const FIRST_SAMPLE_MAX: Duration = Duration::from_millis(2);
 
 /// The depth is raised after this many fast writes, and at most once in this time. The time lets a volume's allowance
@@ -40,10 +42,13 @@ const FAST_WRITES_PER_RAISE: usize = 16;
 const RAISE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// After the depth was lowered, it is not raised for a pause between these. The pause grows by `PAUSE_FACTOR` if the
-/// disk was slow within `PAUSE_MIN` of a raise.
+/// disk was slow within `TRIAL_TIME` of a raise.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 const PAUSE_FACTOR: u32 = 4;
+
+/// A load slightly above a volume's limit takes seconds to use up its allowance for bursts.
+const TRIAL_TIME: Duration = Duration::from_secs(10);
 
 /// The pace of the log's writes.
 #[derive(Debug)]
@@ -59,7 +64,8 @@ pub(crate) enum Pacer {
 pub(crate) struct Measurements {
     /// The usual duration of a write to the idle disk. It is zero before the first.
     lone_time: Duration,
-    samples: u32,
+    /// The slow samples since the disk last seemed fast.
+    slow_samples: u32,
     last_start: Option<Instant>,
     last_end: Option<Instant>,
     depth: Depth,
@@ -73,6 +79,7 @@ struct Depth {
     slow_lead: usize,
     /// The fast writes since the limit changed.
     fast_writes: usize,
+    /// When the limit was last raised, unless it has been lowered since.
     raised_at: Option<Instant>,
     next_raise: Option<Instant>,
     pause: Duration,
@@ -85,7 +92,7 @@ impl Pacer {
             Some(depth) => Pacer::Fixed(depth),
             None => Pacer::Adaptive(Measurements {
                 lone_time: Duration::ZERO,
-                samples: 0,
+                slow_samples: 0,
                 last_start: None,
                 last_end: None,
                 depth: Depth::new(),
@@ -156,11 +163,17 @@ impl Pacer {
 
 impl Measurements {
     fn is_slow(&self) -> bool {
-        self.samples >= SAMPLES_MIN && self.lone_time >= LONE_TIME_MIN
+        self.slow_samples >= SLOW_SAMPLES_MIN
     }
 
     fn add_sample(&mut self, took: Duration) {
-        self.samples = self.samples.saturating_add(1);
+        let stays_slow = self.is_slow() && self.lone_time >= LONE_TIME_MIN;
+        if took >= LONE_TIME_MIN {
+            self.slow_samples = self.slow_samples.saturating_add(1);
+        } else if !stays_slow {
+            self.slow_samples = 0;
+        }
+
         if self.lone_time.is_zero() {
             self.lone_time = took.min(FIRST_SAMPLE_MAX);
             return;
@@ -198,20 +211,17 @@ impl Depth {
             return;
         }
 
-        let follows_raise = self.raised_at.take().is_some_and(|at| now < at + PAUSE_MIN);
-        if follows_raise {
-            self.pause = PAUSE_MAX.min(self.pause * PAUSE_FACTOR);
+        match self.raised_at.take() {
+            Some(at) if now < at + TRIAL_TIME => self.pause = PAUSE_MAX.min(self.pause * PAUSE_FACTOR),
+            Some(_) => self.pause = PAUSE_MIN,
+            None => {}
         }
         self.set_limit(self.limit.div_ceil(2));
         self.next_raise = Some(now + self.pause);
     }
 
     fn raise_if_due(&mut self, now: Instant) {
-        if self.next_raise.is_some_and(|at| now < at) {
-            return;
-        }
-        if self.limit == DEPTH_MAX {
-            self.pause = PAUSE_MIN;
+        if self.limit == DEPTH_MAX || self.next_raise.is_some_and(|at| now < at) {
             return;
         }
         self.set_limit(self.limit + 1);

@@ -203,7 +203,8 @@ fn a_disk_that_gains_nothing_is_no_slower_than_with_one_write_at_a_time() {
         ..VOLUME
     };
     for disk in [serial, throttled] {
-        for load in [Load::Clients(4), Load::Rate(700), Load::Rate(2_000)] {
+        // The lowest rate uses up a volume's allowance for bursts only after seconds.
+        for load in [Load::Clients(4), Load::Rate(550), Load::Rate(700), Load::Rate(2_000)] {
             let [median, p99] = ratios(disk, load);
             assert!(median < 1.03 && p99 < 1.03, "{median} {p99}");
         }
@@ -245,15 +246,37 @@ fn one_stall_does_not_lower_the_depth() {
     assert!(run.pacer.next_start(DEPTH_MAX, now).is_none());
 }
 
+/// Records lone writes that take these times, and returns after each whether writes may overlap.
+fn overlap_after_each(times_us: impl Iterator<Item = u64>) -> Vec<bool> {
+    let now = Instant::now();
+    let mut pacer = Pacer::new(None);
+    let mut allowed = Vec::new();
+    for took_us in times_us {
+        pacer.on_lone_write(AppendTotals::default(), Duration::from_micros(took_us), now);
+        allowed.push(pacer.allows_overlap());
+    }
+    allowed
+}
+
 #[test]
 fn one_slow_write_does_not_make_a_fast_disk_slow() {
-    let now = Instant::now();
-    for slow_write in [0, 1, SAMPLES_MIN] {
-        let mut pacer = Pacer::new(None);
-        for write in 0..2 * SAMPLES_MIN {
-            let took_us = if write == slow_write { 1_000_000 } else { 200 };
-            pacer.on_lone_write(AppendTotals::default(), Duration::from_micros(took_us), now);
-            assert!(!pacer.allows_overlap(), "write {write}, after {slow_write}");
-        }
+    for slow_write in [0, 1, SLOW_SAMPLES_MIN] {
+        let times_us = (0..2 * SLOW_SAMPLES_MIN).map(|write| if write == slow_write { 1_000_000 } else { 500 });
+        assert!(!overlap_after_each(times_us).contains(&true), "{slow_write}");
     }
+}
+
+/// Regression: the mean decided, so a busy host changed the format of a fast disk's log.
+#[test]
+fn a_disk_is_fast_if_some_of_its_writes_are() {
+    let times_us = (0..1_000).map(|write| if write % 10 == 0 { 150 } else { 1_500 });
+    assert!(!overlap_after_each(times_us).contains(&true));
+}
+
+#[test]
+fn a_slow_disk_stays_slow_until_its_mean_is_fast() {
+    let times_us = [vec![2_000; 20], vec![150], vec![2_000; 5], vec![150; 20]].concat();
+    let allowed = overlap_after_each(times_us.into_iter());
+    assert_eq!(allowed[19..26], [true; 7]);
+    assert_eq!(allowed.last(), Some(&false));
 }
