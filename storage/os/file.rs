@@ -65,6 +65,8 @@ enum DirectFlag {
     Untried,
     /// It is set, and the disk accepts direct writes.
     Working,
+    /// It is clear, and was `Working` before.
+    Suspended,
     /// It stays clear, because the file system or the disk has rejected it.
     Rejected,
 }
@@ -210,11 +212,13 @@ impl OsFile {
 
     /// Sets O_DIRECT for overlapping writes, if the file system allows it.
     fn set_direct_flag(&self) {
-        if self.direct_flag.get() != DirectFlag::Clear || self.strategy == Strategy::Mapped {
-            return;
-        }
+        let wanted = match self.direct_flag.get() {
+            DirectFlag::Clear if self.strategy != Strategy::Mapped => DirectFlag::Untried,
+            DirectFlag::Suspended => DirectFlag::Working,
+            _ => return,
+        };
         let flag = match fcntl_setfl(self.file.as_std(), OFlags::DIRECT) {
-            Ok(()) => DirectFlag::Untried,
+            Ok(()) => wanted,
             Err(_) => DirectFlag::Rejected,
         };
         self.direct_flag.set(flag);
@@ -222,10 +226,14 @@ impl OsFile {
 
     /// Clears O_DIRECT if only overlapping writes have needed it.
     fn restore_direct_flag(&self) -> io::Result<()> {
-        if self.direct_flag.get().is_set() && !is_direct(self.strategy) {
-            fcntl_setfl(self.file.as_std(), OFlags::empty())?;
-            self.direct_flag.set(DirectFlag::Clear);
-        }
+        let cleared = match self.direct_flag.get() {
+            _ if is_direct(self.strategy) => return Ok(()),
+            DirectFlag::Untried => DirectFlag::Clear,
+            DirectFlag::Working => DirectFlag::Suspended,
+            _ => return Ok(()),
+        };
+        fcntl_setfl(self.file.as_std(), OFlags::empty())?;
+        self.direct_flag.set(cleared);
         Ok(())
     }
 

@@ -1,7 +1,9 @@
 //! Tests every strategy on real files, on every driver.
 
 use std::path::Path;
+use std::pin::pin;
 
+use futures_lite::future::poll_once;
 use runtime::{Driver, Executor};
 
 use super::*;
@@ -127,6 +129,33 @@ fn overlapping_writes_and_syncs_alternate_in_one_segment() {
             assert!(gap_bytes > 0 || !OsDisk::new().supports_overlap(dir), "{strategy:?}");
         });
     }
+}
+
+/// Regression: after each plain sync, the file was checked for direct writes again. That delayed the next write's
+/// acknowledgement, and no other write could overlap it.
+#[test]
+fn the_first_write_after_a_plain_sync_can_be_overlapped() {
+    on_each_driver(async |dir| {
+        let path = dir.join("file");
+        let file = OsDisk::new()
+            .open(&path, OpenMode::Fresh, Strategy::Buffered)
+            .await
+            .unwrap();
+        file.write_overlapping(file.buffer(BLOCK), BLOCK, 0).await.unwrap();
+        let supports_overlap = file.can_overlap();
+        file.write_durable(file.buffer(BLOCK), BLOCK, 0, Wait::Async)
+            .await
+            .unwrap();
+        assert!(!file.can_overlap());
+
+        let mut write = pin!(file.write_overlapping(file.buffer(BLOCK), BLOCK, 0));
+        let early_result = poll_once(&mut write).await;
+        assert_eq!(file.can_overlap(), supports_overlap);
+        match early_result {
+            Some(result) => result.unwrap(),
+            None => write.await.unwrap(),
+        }
+    });
 }
 
 /// Runs the operations of an ensemble member on real files: a cursor keeps reading while its segment is purged, and the
