@@ -21,8 +21,13 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Returns when recovery no longer reads a segment with gaps, and logs that.
 pub async fn leave_gapped_segments<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
-    while let Some(delay) = take_step(&store, &shared).await {
+    let mut pause = take_step(&store, &shared).await;
+    if pause.is_some() {
+        tracing::info!("returning to log format 1; this waits for a snapshot, for which a member needs a leader");
+    }
+    while let Some(delay) = pause {
         runtime::sleep(delay).await;
+        pause = take_step(&store, &shared).await;
     }
     tracing::info!("a restart needs only log format 1, so version 0.3.0 can open this data");
 }
