@@ -25,6 +25,13 @@ pub(super) struct KeptTexts {
     has_failed: Cell<bool>,
 }
 
+/// What has written a missing file again.
+#[derive(Debug, PartialEq, Eq)]
+enum Restored {
+    ByUs,
+    ByAnotherWriter,
+}
+
 impl KeptTexts {
     /// Reads the files that exist.
     pub(super) async fn refresh(&self, disk: &impl Disk, paths: &DataPaths) {
@@ -50,7 +57,7 @@ impl KeptTexts {
             let result = restore(disk, bases, &path, &text).await;
             let had_failed = self.has_failed.replace(result.is_err());
             match result {
-                Ok(()) => tracing::error!(
+                Ok(Restored::ByUs) => tracing::error!(
                     "{} was removed, but a restart needs it: wrote it again. Look for a cleanup job, and disable it",
                     path.display()
                 ),
@@ -60,7 +67,7 @@ impl KeptTexts {
                         with_cause(&error)
                     );
                 }
-                Err(_) => {}
+                Ok(Restored::ByAnotherWriter) | Err(_) => {}
             }
         }
     }
@@ -73,25 +80,29 @@ async fn is_absent(disk: &impl Disk, path: &Path) -> bool {
         return false;
     }
     let dir = path.parent().expect("a file is in a directory");
-    let names = disk.names_async(dir).await.unwrap_or_default();
-    !names.iter().any(|name| path.ends_with(name))
+    match disk.names_async(dir).await {
+        Ok(names) => !names.iter().any(|name| path.ends_with(name)),
+        Err(error) => is_missing(&error),
+    }
 }
 
-async fn restore(disk: &impl Disk, bases: &BaseDirs, path: &Path, text: &str) -> Result<(), RestoreError> {
+async fn restore(disk: &impl Disk, bases: &BaseDirs, path: &Path, text: &str) -> Result<Restored, RestoreError> {
     bases.check_volumes(disk).await?;
     let written = write_atomically(disk, path, text).await;
     written.map_err(RestoreError::io("write", path))
 }
 
-async fn write_atomically(disk: &impl Disk, path: &Path, text: &str) -> io::Result<()> {
+async fn write_atomically(disk: &impl Disk, path: &Path, text: &str) -> io::Result<Restored> {
     let temporary = path.with_file_name(COPY_NAME);
     disk.write_text(&temporary, text).await?;
     // The write can take long, and a replacement may have arrived meanwhile.
     if !is_absent(disk, path).await {
-        return disk.remove(&temporary).await;
+        disk.remove(&temporary).await?;
+        return Ok(Restored::ByAnotherWriter);
     }
     disk.rename(&temporary, path).await?;
-    disk.sync_dir(path.parent().expect("a file is in a directory")).await
+    disk.sync_dir(path.parent().expect("a file is in a directory")).await?;
+    Ok(Restored::ByUs)
 }
 
 #[cfg(test)]
@@ -130,8 +141,9 @@ mod tests {
         fs::write(&path, "2").unwrap();
 
         let executor = Executor::new(None).unwrap();
-        executor.run(write_atomically(&OsDisk::new(), &path, "1")).unwrap();
+        let restored = executor.run(write_atomically(&OsDisk::new(), &path, "1"));
 
+        assert_eq!(restored.unwrap(), Restored::ByAnotherWriter);
         assert_eq!(fs::read(&path).unwrap(), b"2");
         assert!(!dir.path().join(COPY_NAME).exists());
     }
