@@ -1,4 +1,4 @@
-//! The memory and CPU time of a running process, from /proc.
+//! The memory and CPU time of a running process, and the host's idle time, from /proc.
 
 use std::time::Duration;
 use std::{fs, io};
@@ -8,6 +8,8 @@ const TICK_MS: u64 = 10;
 /// The numbers of two fields in `/proc/<pid>/stat`. stime follows utime.
 const STATE_FIELD: usize = 3;
 const UTIME_FIELD: usize = 14;
+/// The index of the idle time among the words of `/proc/stat`. iowait follows it.
+const IDLE_INDEX: usize = 4;
 
 /// Returns the resident memory in bytes.
 ///
@@ -49,4 +51,21 @@ pub fn cpu_time(process_id: u32) -> io::Result<Duration> {
         .filter_map(|field| field.parse::<u64>().ok())
         .sum();
     Ok(Duration::from_millis(ticks * TICK_MS))
+}
+
+/// Returns the time in which a mean CPU of the host has had nothing to run.
+///
+/// # Errors
+/// Fails if the value cannot be read from /proc.
+pub fn host_idle_time() -> io::Result<Duration> {
+    let stat = fs::read_to_string("/proc/stat")?;
+    // The first line sums the CPUs, and each of them then has its own.
+    let cpus = stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
+    let ticks: u64 = stat
+        .split_whitespace()
+        .skip(IDLE_INDEX)
+        .take(2)
+        .filter_map(|field| field.parse::<u64>().ok())
+        .sum();
+    Ok(Duration::from_millis(ticks * TICK_MS) / cpus.max(1) as u32)
 }

@@ -82,11 +82,13 @@ func main() {
 		closedLoop(clients, *outstanding, *pause, end, measure)
 	}
 
+	// A server that falls behind answers its last requests after the end.
+	elapsed := time.Since(begin)
 	if len(all) == 0 {
 		log.Fatal("no request completed during the measurement")
 	}
 	sort.Slice(all, func(a, b int) bool { return all[a] < all[b] })
-	fmt.Printf("%.0f", float64(len(all))/length.Seconds())
+	fmt.Printf("%.0f", float64(len(all))/elapsed.Seconds())
 	for _, quantile := range []float64{0.5, 0.99, 0.999, 1} {
 		latency := all[int(float64(len(all)-1)*quantile)]
 		fmt.Printf(" %.3f", float64(latency)/float64(time.Millisecond))

@@ -88,7 +88,8 @@ fn add_latency_round(report: &mut Report, running: &[Deployment], round: usize, 
             let mut add = |name, ratio, steal| report.add(deployment.program, &row(shape, name), ratio, steal);
             add("p50 / minimum", figures.p50_ms / minimum.total_ms(), None);
             let lone: Figures = *lone_writes[index].get_or_insert(figures);
-            if shape != Shape::LATENCY[0] {
+            // In an ensemble, the one client is at the leader, and most of the others are not.
+            if shape != Shape::LATENCY[0] && minimum.round_trip_ms.is_none() {
                 let steal_percent = figures.steal_percent.max(lone.steal_percent);
                 add("p50 / one client's", figures.p50_ms / lone.p50_ms, None);
                 add("p99 / one client's", figures.p99_ms / lone.p99_ms, Some(steal_percent));
@@ -147,6 +148,8 @@ struct Deployment<'d> {
     program: &'d Program,
     setup: &'d Setup,
     members: Members,
+    /// The delays of the volume and the relays, without which no write can be durable.
+    delays: Duration,
     _relays: Relays,
 }
 
@@ -156,10 +159,12 @@ impl<'d> Deployment<'d> {
         let mut relays = Relays::default();
         let members = Members::start(program, count, setup, &mut relays, Some(setup.volume))?;
         relays.set_delay(setup.delays[0]);
+        let round_trip = if count > 1 { 2 * setup.delays[0] } else { Duration::ZERO };
         let deployment = Self {
             program,
             setup,
             members,
+            delays: setup.volume.model.delay + round_trip,
             _relays: relays,
         };
         // Ringkeeper needs the whole time too, to find out how many writes the volume serves at once.
@@ -169,7 +174,7 @@ impl<'d> Deployment<'d> {
 
     fn measure(&self, shape: Shape, time: Duration) -> io::Result<Figures> {
         let figures = shape.measure(&self.members, self.setup, time)?;
-        if figures.rate > 0.0 && figures.p50_ms < millis(self.setup.volume.model.delay) {
+        if figures.rate > 0.0 && figures.p50_ms < millis(self.delays) {
             let name = self.program.name();
             return Err(io::Error::other(format!("{name} does not wait for its volume")));
         }
@@ -181,7 +186,9 @@ impl<'d> Deployment<'d> {
         add("sets/s", figures.rate, None);
         add("p50 ms", figures.p50_ms, None);
         add("p99 ms", figures.p99_ms, Some(figures.steal_percent));
-        add("writes/s to each volume", figures.volume_writes_per_second, None);
-        add("MB/s to each volume", figures.volume_bytes_per_second / 1e6, None);
+        let usage = figures.usage;
+        add("writes/s to each volume", usage.volume_writes_per_second, None);
+        add("MB/s to each volume", usage.volume_bytes_per_second / 1e6, None);
+        add("CPUs busy, %", usage.busy_percent, None);
     }
 }

@@ -18,6 +18,8 @@ pub fn svg(report: &Report, members: usize, setup: &Setup) -> Option<String> {
         return None;
     }
 
+    let cpus = tuning::Machine::read().usable_cpus();
+    let models = format!("The disks and the network delays are modelled. All members and clients share {cpus} CPUs.");
     let volumes = format!("Each member has its own volume: {}.", options::describe(setup.volume));
     let network = format!(
         "The members are {} ms apart in each direction, and clients write to all of them. Every write is synced.",
@@ -31,11 +33,7 @@ pub fn svg(report: &Report, members: usize, setup: &Setup) -> Option<String> {
             panel(report, &programs, "Median, ms", "p50 ms")?,
             panel(report, &programs, "99th percentile, ms", "p99 ms")?,
         ],
-        footer: &[
-            "The disks and the network delays are modelled. All members and clients share one machine.",
-            &volumes,
-            &network,
-        ],
+        footer: &[&models, &volumes, &network],
     };
     Some(chart.svg())
 }

@@ -14,6 +14,7 @@ use support::volume::Written;
 use crate::Setup;
 use crate::experiments::members::Members;
 use crate::experiments::{etcd, saturate};
+use crate::process::host_idle_time;
 use crate::report::with_separators;
 use crate::trial::{SESSION_TIMEOUT, failed_requests, millis};
 
@@ -43,9 +44,17 @@ pub(super) struct Figures {
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) steal_percent: f64,
+    pub(super) usage: Usage,
+}
+
+/// What a measurement has used of the volumes and of the host.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Usage {
     /// These two are means over the members.
     pub(super) volume_writes_per_second: f64,
     pub(super) volume_bytes_per_second: f64,
+    /// Includes the generator, the relays and the volumes' models.
+    pub(super) busy_percent: f64,
 }
 
 impl Shape {
@@ -110,58 +119,63 @@ fn measure_zookeeper(load: &Load, members: &Members) -> io::Result<Figures> {
         return Err(io::Error::other(format!("{failed} sets have failed")));
     }
 
-    let readings = readings.take();
-    let (writes, bytes) = readings[0].rates_until(&readings[1]);
+    let readings: Vec<Reading> = readings.take().into_iter().collect::<io::Result<_>>()?;
     Ok(Figures {
         rate: saturate::rate(&outcome),
         p50_ms: millis(outcome.quantile(0.5)),
         p99_ms: millis(outcome.quantile(0.99)),
         steal_percent: outcome.steal_percent,
-        volume_writes_per_second: writes,
-        volume_bytes_per_second: bytes,
+        usage: readings[0].usage_until(&readings[1]),
     })
 }
 
-/// etcd's generator reports no phases, so the volumes' rates also cover its start and its warm-up.
+/// etcd's generator reports no phases, so the usage also covers its start and its warm-up.
 fn measure_etcd(load: &Load, members: &Members) -> io::Result<Figures> {
     let steal = StealTimer::start();
-    let before = Reading::take(members);
+    let before = Reading::take(members)?;
     let figures = etcd::sets(load)?;
-    let (writes, bytes) = before.rates_until(&Reading::take(members));
+    let usage = before.usage_until(&Reading::take(members)?);
     let [p50_ms, p99_ms, ..] = figures.latencies_ms;
     Ok(Figures {
         rate: figures.rate,
         p50_ms,
         p99_ms,
         steal_percent: steal.percent(),
-        volume_writes_per_second: writes,
-        volume_bytes_per_second: bytes,
+        usage,
     })
 }
 
-/// What each member had written at one time.
+/// What each member had written at one time, and how long the host had been idle.
 struct Reading {
     at: Instant,
     written: Vec<Written>,
+    idle_time: Duration,
 }
 
 impl Reading {
-    fn take(members: &Members) -> Self {
-        Self {
+    fn take(members: &Members) -> io::Result<Self> {
+        Ok(Self {
             at: Instant::now(),
             written: members.volumes().iter().map(|volume| volume.written()).collect(),
-        }
+            idle_time: host_idle_time()?,
+        })
     }
 
-    /// Returns a mean member's writes and bytes per second between two readings.
-    fn rates_until(&self, later: &Self) -> (f64, f64) {
+    fn usage_until(&self, later: &Self) -> Usage {
         let mut writes = 0;
         let mut bytes = 0;
         for (before, after) in self.written.iter().zip(&later.written) {
             writes += after.writes - before.writes;
             bytes += after.bytes - before.bytes;
         }
-        let member_seconds = (later.at - self.at).as_secs_f64() * self.written.len() as f64;
-        (writes as f64 / member_seconds, bytes as f64 / member_seconds)
+
+        let elapsed = later.at - self.at;
+        let member_seconds = elapsed.as_secs_f64() * self.written.len() as f64;
+        let idle_time = later.idle_time.saturating_sub(self.idle_time);
+        Usage {
+            volume_writes_per_second: writes as f64 / member_seconds,
+            volume_bytes_per_second: bytes as f64 / member_seconds,
+            busy_percent: 100.0 * elapsed.saturating_sub(idle_time).div_duration_f64(elapsed),
+        }
     }
 }
