@@ -2,12 +2,15 @@
 
 use std::fmt;
 
+use crate::layout::Layout;
+use crate::placement::Executor;
+
 /// The event loop of an executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Driver {
     /// glommio, which needs io_uring. It suits executors that poll on a core of their own.
     Glommio,
-    /// The built-in event loop on io_uring. It suits executors that sleep when idle.
+    /// The built-in event loop on io_uring. It needs the fewest system calls.
     Uring,
     /// The built-in event loop on epoll. It works where io_uring is unavailable.
     Epoll,
@@ -29,6 +32,18 @@ impl Driver {
     /// Returns the driver with this name, if there is one.
     pub fn from_name(name: &str) -> Option<Driver> {
         Driver::ALL.into_iter().find(|driver| driver.name() == name)
+    }
+}
+
+/// Returns the drivers that `ringkeeper.runtime=auto` tries for an executor of `layout`, in their order.
+///
+/// An executor that sleeps never uses glommio, which makes about ten system calls around each sleep. Among those that
+/// poll, the default layout uses glommio only as a fallback, because the built-in loop commits sooner.
+pub fn preferred_drivers(executor: &Executor, layout: &Layout) -> &'static [Driver] {
+    match layout {
+        _ if executor.spin_us == 0 => &[Driver::Uring, Driver::Epoll],
+        Layout::Auto => &[Driver::Uring, Driver::Glommio, Driver::Epoll],
+        Layout::Single | Layout::Dedicated | Layout::Explicit(_) => &[Driver::Glommio, Driver::Uring, Driver::Epoll],
     }
 }
 

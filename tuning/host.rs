@@ -43,8 +43,8 @@ const CONNECTIONS_MIN: u64 = 16;
 pub struct HostRequirements {
     /// The number of executors in the plan.
     pub executors: usize,
-    /// How many of them poll before they sleep.
-    pub polling_executors: usize,
+    /// How many of them prefer glommio with `ringkeeper.runtime=auto`.
+    pub glommio_executors: usize,
     /// `ringkeeper.runtime`. `None` is `auto`.
     pub driver: Option<Driver>,
     /// `maxCnxns`, if it is set.

@@ -28,7 +28,7 @@ mod sys;
 pub mod systemd;
 pub mod topology;
 
-pub use driver::Driver;
+pub use driver::{Driver, preferred_drivers};
 pub use layout::{Group, Layout, LayoutParseError};
 pub use placement::{Executor, Neighbors, Pin, Plan, PlanError, PlanOptions, Role, plan, serving_cores_max};
 pub use topology::{Cpu, Machine};

@@ -13,8 +13,8 @@ use data_dir::recovery::data_paths::DataPaths;
 use process::error::{RunError, directory_error};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
-use tuning::Plan;
 use tuning::host::{self, Finding, FindingSubject, HostRequirements, Severity};
+use tuning::{Driver, Plan, preferred_drivers};
 
 use crate::command::exit::Exit;
 
@@ -31,9 +31,11 @@ pub fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
         directory(&local.data_log_dir, paths.log_base),
     ];
     directories.dedup();
+    let prefers_glommio =
+        |executor: &&tuning::Executor| preferred_drivers(executor, &local.layout)[0] == Driver::Glommio;
     HostRequirements {
         executors: plan.executors.len(),
-        polling_executors: plan.executors.iter().filter(|executor| executor.spin_us > 0).count(),
+        glommio_executors: plan.executors.iter().filter(prefers_glommio).count(),
         driver: local.driver,
         connections_max: Some(local.max_cnxns).filter(|count| *count > 0),
         directories,

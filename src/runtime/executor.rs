@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use glommio::LocalExecutor;
 use rustix::thread::{CpuSet, sched_setaffinity};
-use tuning::{Driver, Pin, Role};
+use tuning::{Driver, Layout, Pin, Role, preferred_drivers};
 
 use crate::event_loop::EventLoop;
 use crate::glommio_driver;
@@ -62,22 +62,25 @@ impl Executor {
             pin: Pin::Anywhere,
             spin_us: 0,
         };
-        Executor::planned(&planned, driver)
+        Executor::planned(&planned, &Layout::Auto, driver)
     }
 
-    /// Creates an executor of a layout plan, and pins this thread as planned.
+    /// Creates an executor of the plan for `layout`, and pins this thread as planned.
     ///
-    /// `None` chooses the first available driver. An executor that polls prefers glommio. An executor that sleeps
-    /// never uses glommio, because glommio makes about ten system calls around each sleep.
+    /// `None` chooses the first of the [`preferred_drivers`] that is available.
     ///
     /// # Errors
     /// The driver is unavailable, or the thread cannot be pinned.
-    pub fn planned(planned: &tuning::Executor, driver: Option<Driver>) -> Result<Executor, RuntimeError> {
+    pub fn planned(
+        planned: &tuning::Executor,
+        layout: &Layout,
+        driver: Option<Driver>,
+    ) -> Result<Executor, RuntimeError> {
         let sleeps_when_idle = planned.spin_us == 0;
         let (candidates, preference): (&[Driver], _) = match &driver {
             Some(driver) => (std::slice::from_ref(driver), "as configured"),
-            None if sleeps_when_idle => (&[Driver::Uring, Driver::Epoll], "the executor sleeps when idle"),
-            None => (&[Driver::Glommio, Driver::Uring, Driver::Epoll], "the executor polls"),
+            None if sleeps_when_idle => (preferred_drivers(planned, layout), "the executor sleeps when idle"),
+            None => (preferred_drivers(planned, layout), "the executor polls"),
         };
 
         let mut failures = Vec::new();

@@ -13,7 +13,7 @@ use std::time::Duration;
 use std::{panic, thread};
 
 use proptest::prelude::*;
-use tuning::{Pin, Role};
+use tuning::{Layout, Pin, Role};
 
 use crate::{Driver, Executor};
 
@@ -48,7 +48,7 @@ fn plan(pin: Pin, spin_us: u32) -> tuning::Executor {
 }
 
 fn executor(driver: Driver, spin_us: u32) -> Executor {
-    Executor::planned(&plan(Pin::Anywhere, spin_us), Some(driver)).unwrap()
+    Executor::planned(&plan(Pin::Anywhere, spin_us), &Layout::Auto, Some(driver)).unwrap()
 }
 
 fn run_on(driver: Driver, test: impl AsyncFnOnce() + Send + 'static) {
@@ -84,18 +84,19 @@ fn cases() -> ProptestConfig {
 }
 
 #[test]
-fn auto_uses_glommio_only_for_an_executor_that_polls() {
-    let chosen = |spin_us| {
+fn auto_uses_glommio_only_for_a_polling_executor_of_a_configured_layout() {
+    let chosen = |layout, spin_us| {
         let planned = plan(Pin::Anywhere, spin_us);
-        Executor::planned(&planned, None).unwrap().driver()
+        Executor::planned(&planned, &layout, None).unwrap().driver()
     };
 
     // On a host without io_uring, these report the cause.
     for driver in Driver::ALL {
         drop(executor(driver, 0));
     }
-    assert_eq!(chosen(100), Driver::Glommio);
-    assert_eq!(chosen(0), Driver::Uring);
+    assert_eq!(chosen(Layout::Dedicated, 100), Driver::Glommio);
+    assert_eq!(chosen(Layout::Dedicated, 0), Driver::Uring);
+    assert_eq!(chosen(Layout::Auto, 100), Driver::Uring);
 }
 
 #[test]
@@ -105,7 +106,8 @@ fn every_driver_pins_its_thread() {
             let allowed = || rustix::thread::sched_getaffinity(None).unwrap();
             let cpu = (0..).find(|&cpu| allowed().is_set(cpu)).unwrap();
             let planned = plan(Pin::To(cpu), 0);
-            Executor::planned(&planned, Some(driver)).unwrap().run(async {
+            let executor = Executor::planned(&planned, &Layout::Auto, Some(driver)).unwrap();
+            executor.run(async {
                 assert_eq!(allowed().count(), 1, "{driver}");
                 assert!(allowed().is_set(cpu), "{driver}");
             });

@@ -89,8 +89,8 @@ fn finding(subject: FindingSubject, Obstacle { problem, fix }: Obstacle, configu
 fn executors_on(driver: Driver, needs: &HostRequirements) -> usize {
     match (needs.driver, driver) {
         (Some(configured), _) if configured == driver => needs.executors,
-        (None, Driver::Glommio) => needs.polling_executors,
-        (None, Driver::Uring) => needs.executors.saturating_sub(needs.polling_executors),
+        (None, Driver::Glommio) => needs.glommio_executors,
+        (None, Driver::Uring) => needs.executors.saturating_sub(needs.glommio_executors),
         _ => 0,
     }
 }

@@ -14,7 +14,7 @@ const MUST_EXIST: bool = false;
 fn needs() -> HostRequirements {
     HostRequirements {
         executors: 1,
-        polling_executors: 0,
+        glommio_executors: 0,
         driver: None,
         connections_max: None,
         directories: Vec::new(),
@@ -31,7 +31,7 @@ fn configured(driver: Driver) -> HostRequirements {
 
 fn polling() -> HostRequirements {
     HostRequirements {
-        polling_executors: 1,
+        glommio_executors: 1,
         ..needs()
     }
 }
@@ -139,7 +139,7 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
         ..old_kernel("3.10.0")
     };
     let requirements = HostRequirements {
-        polling_executors: 1,
+        glommio_executors: 1,
         ..configured(Driver::Epoll)
     };
 
@@ -189,7 +189,7 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
     assert_eq!(evaluate(&facts, &needs()), []);
 
     let requirements = HostRequirements {
-        polling_executors: 1,
+        glommio_executors: 1,
         ..configured(Driver::Uring)
     };
     assert_eq!(evaluate(&facts, &requirements), []);

@@ -9,7 +9,7 @@ use process::dump::ThreadDump;
 use process::error::RunError;
 use process::signals::Stop;
 use runtime::{Driver, Executor, ExecutorThread};
-use tuning::Plan;
+use tuning::{Layout, Plan};
 
 use crate::executor::wiring::{self, Wiring};
 use crate::executor::{ExecutorContext, publish_first_limits, run_executor};
@@ -64,9 +64,10 @@ fn start_planned<H: Host>(
     let dump = dump.clone();
     let stop = context.stop.clone();
     let name = roles.clone();
+    let layout = context.config.local.layout.clone();
     let driver = context.config.local.driver;
     let main = move || run_executor::<H>(context, wiring, dump.register(roles));
-    spawn_executor(&name, &stop, move || create_executor(&planned, driver), main)
+    spawn_executor(&name, &stop, move || create_executor(&planned, &layout, driver), main)
 }
 
 /// Starts the heartbeat thread, which runs until the sender of `finished` is dropped. It is not pinned, so that a busy
@@ -107,8 +108,8 @@ fn spawn_executor<F: Future<Output = Result<(), RunError>> + 'static>(
 }
 
 /// Creates an executor on this thread, and logs its driver.
-fn create_executor(planned: &tuning::Executor, driver: Option<Driver>) -> Result<Executor, RunError> {
-    let executor = Executor::planned(planned, driver).map_err(|error| match driver {
+fn create_executor(planned: &tuning::Executor, layout: &Layout, driver: Option<Driver>) -> Result<Executor, RunError> {
+    let executor = Executor::planned(planned, layout, driver).map_err(|error| match driver {
         Some(_) => RunError::Runtime(format!("{error}; set ringkeeper.runtime=auto to use another driver").into()),
         None => error.into(),
     })?;
