@@ -433,7 +433,7 @@ fn stalled_reads_do_not_delay_a_sync() {
         for _ in 0..20 {
             let (release, released) = mpsc::channel::<()>();
             let mut read = Box::pin(disk.unblock(move || released.recv_timeout(Duration::from_secs(30))));
-            assert!(futures_lite::future::poll_once(&mut read).await.is_none());
+            assert!(poll_once(&mut read).await.is_none());
             releases.push(release);
             reads.push(read);
         }
