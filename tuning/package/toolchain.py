@@ -11,6 +11,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 # Variables with these prefixes change which crates Cargo selects. The compilation does not get them either.
 IGNORED_VARIABLES = ("CARGO_RESOLVER_", "CARGO_UNSTABLE_", "CARGO_ENCODED_RUSTFLAGS", "RUSTFLAGS")
+RELEASED_TARGETS = ["x86_64-unknown-linux-gnu", "aarch64-unknown-linux-gnu"]
 
 
 @dataclass(frozen=True, order=True)
@@ -26,7 +27,7 @@ class Crate:
 
 
 def crates() -> list[Crate]:
-    """Returns every crate that the workspace can use on this host, and downloads those that are missing."""
+    """Returns every crate that the workspace can use on one of the targets, and downloads those that are missing."""
     return sorted(
         Crate(
             name=package["name"],
@@ -42,7 +43,8 @@ def crates() -> list[Crate]:
 
 def linked_crates() -> list[Crate]:
     """Returns the crates that are linked into the binary. Macros, build scripts and tests are not."""
-    tree = output("cargo", "tree", "--locked", "--package=ringkeeper", "--edges=normal,no-proc-macro", "--prefix=none")
+    command = ["cargo", "tree", "--locked", "--package=ringkeeper", "--edges=normal,no-proc-macro", "--prefix=none"]
+    tree = output(*command, *(f"--target={target}" for target in targets()))
     # Each line starts with a name and a version.
     linked = {" ".join(line.split()[:2]) for line in tree.splitlines()}
     return [crate for crate in crates() if f"{crate.name} v{crate.version}" in linked]
@@ -68,7 +70,13 @@ def rustc_detail(name: str) -> str:
 @cache
 def metadata() -> str:
     """Returns Cargo's description of the workspace, as JSON."""
-    return output("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", rustc_detail("host"))
+    filters = [f"--filter-platform={target}" for target in targets()]
+    return output("cargo", "metadata", "--locked", "--format-version=1", *filters)
+
+
+def targets() -> list[str]:
+    """Returns the platforms of a release, and this host's."""
+    return sorted({*RELEASED_TARGETS, rustc_detail("host")})
 
 
 def output(*command: str) -> str:

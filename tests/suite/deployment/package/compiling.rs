@@ -1,9 +1,11 @@
 //! `tuning/package/compiler.py`, on a small project: its binary must not depend on where and when it is built.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use support::command::run;
+use support::needs;
 
 use super::LIMIT;
 use super::sample::Sample;
@@ -38,6 +40,21 @@ fn two_compilations_give_the_same_binary_and_a_repetition_compiles_nothing() {
 
     let repeated = run(&mut script, LIMIT).expect_success("compiler.py");
     assert_lacks(&repeated.stderr, "Compiling");
+}
+
+#[test]
+fn a_binary_that_needs_a_later_glibc_than_a_release_may_is_refused() {
+    let check = |glibc_max: &str| {
+        let code = format!("import portable; portable.GLIBC_MAX = {glibc_max}; portable.check('/bin/sh')");
+        let mut command = needs::program("python3");
+        command.args(["-B", "-c", &code]);
+        command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package"));
+        run(&mut command, LIMIT)
+    };
+    needs::programs(&["readelf"]);
+    assert_failed(&check("(2, 1)"), "but a release must run on glibc 2.1;");
+    // Compared as text, this version would be the earlier one.
+    check("(2, 100)").expect_success("the check");
 }
 
 #[test]

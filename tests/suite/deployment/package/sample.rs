@@ -73,7 +73,7 @@ impl Sample {
 
         sample.write("source/Cargo.toml", MANIFEST);
         sample.write("source/src/main.rs", MAIN);
-        for name in ["compiler.py", "licenses.py", "toolchain.py"] {
+        for name in ["compiler.py", "licenses.py", "portable.py", "toolchain.py"] {
             let path = format!("tuning/package/{name}");
             let original = Path::new(env!("CARGO_MANIFEST_DIR")).join(&path);
             let script = fs::read_to_string(original).expect("the checkout is readable");
