@@ -37,10 +37,19 @@ const DATA: &str = "var/lib/ringkeeper";
 const UNIT: &str = "usr/lib/systemd/system/ringkeeper.service";
 const ARCHIVE_UNIT: &str = "usr/local/lib/systemd/system/ringkeeper.service";
 const INSTALLING: &str = include_str!("../../../docs/getting-started/installing.md");
+/// Builds `/earlier.deb`. Like the releases up to 0.3.0, it lists `zoo.cfg` as a conffile, and its default differs.
+const BUILD_EARLIER_DEB: &str = r"
+mkdir $ROOT/earlier && cd $ROOT/earlier
+install -d -m 755 DEBIAN etc/ringkeeper
+echo clientPort=2181 >etc/ringkeeper/zoo.cfg
+echo /etc/ringkeeper/zoo.cfg >DEBIAN/conffiles
+printf '%s\n' 'Package: ringkeeper' 'Version: 0.2.0' 'Architecture: all' 'Maintainer: -' 'Description: -' >DEBIAN/control
+chroot $ROOT dpkg-deb --build /earlier /earlier.deb
+";
 
 /// The directory with the packages and their unpacked contents. The first test that needs the packages builds them.
 static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
-    needs::programs(&["strip", "objdump", "python3"]);
+    needs::programs(&["strip", "readelf", "python3"]);
     // The build installs nfpm with Python.
     peers::python();
 
@@ -250,13 +259,16 @@ fn check_package_life_cycle(root: &Root, install: &str, reinstall: &str, remove:
     assert!(root.path(DATA).join("version-2/ringkeeper").exists());
 }
 
+/// An upgrade from 0.2.0 stopped at dpkg's question about the edited `zoo.cfg`, because the default had changed too.
 #[test]
 fn the_deb_package_keeps_data_and_configuration() {
     let root = Root::new();
     root.copy_package("deb");
     let install = "chroot $ROOT apt-get install -y /ringkeeper.deb";
     let remove = "chroot $ROOT apt-get remove -y ringkeeper";
-    check_package_life_cycle(&root, install, &format!("{install} --reinstall"), remove);
+    root.run(BUILD_EARLIER_DEB);
+    let down_and_up = format!("chroot $ROOT dpkg --force-confold -i /earlier.deb && {install} </dev/null");
+    check_package_life_cycle(&root, install, &down_and_up, remove);
     assert!(
         root.text(ZOO_CFG).contains("admin.enableServer=false"),
         "only a purge may remove the configuration"
@@ -288,7 +300,12 @@ fn the_service_is_not_enabled_while_another_server_has_the_port() {
     assert!(!enabled.is_symlink(), "an upgrade does not enable it either");
 
     fs::remove_file(root.path("proc/net/tcp")).expect("the file was written");
-    root.run("chroot $ROOT apt-get purge -y ringkeeper && chroot $ROOT apt-get install -y /ringkeeper.deb");
+    root.run("chroot $ROOT apt-get purge -y ringkeeper");
+    assert!(
+        !root.path(ZOO_CFG).exists(),
+        "a purge removes what postinst has written"
+    );
+    root.run("chroot $ROOT apt-get install -y /ringkeeper.deb");
     assert!(enabled.is_symlink());
 }
 
@@ -373,6 +390,7 @@ fn shell_scripts_pass_shellcheck() {
     let package = [
         "build",
         "check",
+        "lint",
         "release",
         "docker-entrypoint.sh",
         "deb/postinst",

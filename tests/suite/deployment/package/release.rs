@@ -62,7 +62,7 @@ fn the_rpm_does_not_name_the_build_host() {
 
 #[test]
 fn a_release_is_refused_while_the_tree_has_changes() {
-    needs::programs(&["python3", "strip", "objdump", "dpkg-deb", "rpm2archive"]);
+    needs::programs(&["python3", "strip", "readelf", "dpkg-deb", "rpm2archive"]);
     let checkout = Checkout::new("tuning/package", ANY_COMMIT_TIME);
 
     let untracked = checkout.run("touch new.md; tuning/package/release");
