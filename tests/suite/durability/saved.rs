@@ -7,18 +7,22 @@
 //! Invariant: an archive is written once, by the version that it is named after, and is never rewritten.
 //!
 //! To create the archives for another version, set `RINGKEEPER_SAVE=<its binary> RINGKEEPER_SAVE_AS=<its commit>`.
+//! The archive `gapped` needs root for that, and a version with log format 2.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
+use std::{env, fs, thread};
 
 use support::client::{Handshake, Session};
+use support::disk::FileSystem;
 use support::ensemble::dump::Dump;
 use support::ensemble::{self, Ensemble};
+use support::four_letter;
 use support::server::{Kind, Server, Settings};
+use support::volume::{Model, VolumeConfig};
 use support::wire::create_mode::{CONTAINER, EPHEMERAL, PERSISTENT, PERSISTENT_SEQUENTIAL, PERSISTENT_WITH_TTL};
 use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, opcode, record};
 
@@ -69,34 +73,36 @@ fn settings() -> Settings {
         .line("ringkeeper.log.segmentSizeKb", 2048)
 }
 
-fn tar(arguments: &[&str], directory: &Path, archive: &Path) {
+/// Returns the command that saves a server's data directory as the archive `name` of `version`.
+fn pack_command(server: &Server, version: &str, name: &str) -> Command {
+    fs::create_dir_all(version_dir(version)).expect("the checkout is writable");
+    let mut command = tar(server, version, name);
+    command.args(["--create", "--sparse", "--exclude=lost+found", "."]);
+    command
+}
+
+fn tar(server: &Server, version: &str, name: &str) -> Command {
+    let archive = version_dir(version).join(format!("{name}.tar.gz"));
     let mut command = Command::new("tar");
-    command.args(arguments).arg(archive).arg("-C").arg(directory);
-    if arguments.contains(&"--create") {
-        command.arg(".");
-    }
+    command.arg("--gzip").arg("--file").arg(archive);
+    command.arg("--directory").arg(server.data_dir());
+    command
+}
+
+fn run(command: &mut Command) {
     let status = command.status().expect("tar is on every Debian");
     assert!(status.success(), "{command:?}: {status}");
 }
 
 /// Saves the data directory of a stopped server as the archive `name` of `version`.
 pub fn pack(server: &Server, version: &str, name: &str) {
-    fs::create_dir_all(version_dir(version)).expect("the checkout is writable");
-    tar(
-        &["--create", "--gzip", "--sparse", "--file"],
-        &server.data_dir(),
-        &version_dir(version).join(format!("{name}.tar.gz")),
-    );
+    run(&mut pack_command(server, version, name));
 }
 
 /// Extracts the archive `name` of `version` into a server's data directory.
 pub fn unpack(server: &Server, version: &str, name: &str) {
     fs::create_dir_all(server.data_dir()).expect("the server's directory is ours");
-    tar(
-        &["--extract", "--gzip", "--file"],
-        &server.data_dir(),
-        &version_dir(version).join(format!("{name}.tar.gz")),
-    );
+    run(tar(server, version, name).arg("--extract"));
 }
 
 /// Creates every kind of znode, data and ACL. Makes hundreds of changes, so that there are both snapshots and a log.
@@ -241,6 +247,57 @@ fn save_standalone(kind: &Kind, version: &str) {
     fs::write(version_dir(version).join("one.txt"), describe(&dump)).expect("the checkout is writable");
 }
 
+/// Saves a log whose last writes overlapped on a slow volume. No snapshot covers them, so recovery reads their gaps.
+fn save_gapped(kind: &Kind, version: &str) {
+    const WRITERS: usize = 6;
+    const WRITES: usize = 30;
+
+    let volume = VolumeConfig {
+        system: FileSystem::Ext4,
+        model: Model::CLOUD,
+    };
+    let mut server = Server::start(kind, settings().volume(volume).line("snapCount", 100_000));
+    let address = server.address();
+    fill(&mut long_session(address));
+    thread::scope(|scope| {
+        for writer in 0..WRITERS {
+            scope.spawn(move || {
+                let mut session = Session::open(address);
+                for number in 0..WRITES {
+                    create(&mut session, &format!("/{writer}-{number}"), Some(b"data"), PERSISTENT);
+                }
+            });
+        }
+    });
+    let padding_bytes = four_letter::metric(address, "zk_log_padding_bytes");
+    assert!(padding_bytes > 0, "no write has overlapped another");
+
+    let dump = Dump::of(&mut Session::open(address)).expect("the tree is readable");
+    server.kill();
+    run(&mut server.volume().inside(&pack_command(&server, version, "gapped")));
+    fs::write(version_dir(version).join("gapped.txt"), describe(&dump)).expect("the checkout is writable");
+}
+
+/// Starts a standalone server on each version's archive `name`, and checks its tree and a further write.
+fn assert_standalone_opens(name: &str) {
+    for version in versions_with(name) {
+        let mut server = Server::prepare(&under_test(), settings());
+        unpack(&server, &version, name);
+        server.restart();
+        let mut session = Session::open(server.address());
+        assert_equals_saved(&Dump::of(&mut session).expect("the tree is readable"), &version, name);
+        session
+            .create("/later", b"", PERSISTENT)
+            .expect("the server accepts writes");
+
+        server.kill();
+        server.restart();
+        Session::open(server.address())
+            .exists("/later", false)
+            .expect("the new write survives a restart");
+    }
+}
+
 fn ensemble_settings() -> ensemble::Settings {
     ensemble::Settings::new()
         .property("zookeeper.extendedTypesEnabled", true)
@@ -265,22 +322,15 @@ fn a_released_servers_directory_opens_without_loss() {
     if let Some((kind, version)) = version_to_save() {
         save_standalone(&kind, &version);
     }
-    for version in versions_with("one") {
-        let mut server = Server::prepare(&under_test(), settings());
-        unpack(&server, &version, "one");
-        server.restart();
-        let mut session = Session::open(server.address());
-        assert_equals_saved(&Dump::of(&mut session).expect("the tree is readable"), &version, "one");
-        session
-            .create("/later", b"", PERSISTENT)
-            .expect("the server accepts writes");
+    assert_standalone_opens("one");
+}
 
-        server.kill();
-        server.restart();
-        Session::open(server.address())
-            .exists("/later", false)
-            .expect("the new write survives a restart");
+#[test]
+fn a_released_log_with_gaps_opens_without_loss() {
+    if let Some((kind, version)) = version_to_save() {
+        save_gapped(&kind, &version);
     }
+    assert_standalone_opens("gapped");
 }
 
 #[test]
