@@ -31,10 +31,9 @@ def main() -> None:
         print(compile_for_host())
 
     # A missing toolchain is reported before the first long compilation.
-    folder = toolchain.target_directory() / "portable"
-    toolchains = [portable.install(architecture, folder / "toolchains") for architecture in architectures]
+    toolchains = [portable.install(architecture) for architecture in architectures]
     for tools in toolchains:
-        print(compile_portable(tools, folder))
+        print(compile_portable(tools, portable.target_directory()))
 
 
 def compile_for_host() -> Path:

@@ -1,6 +1,8 @@
+#!/usr/bin/env -S python3 -B
 """Installs the pinned toolchains that compile for glibc 2.28, on x86-64 and on arm64.
 
 Each is a C compiler, a linker and a C library from conda-forge. Rust itself comes from the host.
+`tuning/package/portable.py ARCHITECTURE` installs one, and prints its folder.
 """
 
 import hashlib
@@ -61,13 +63,25 @@ class Toolchain:
         return self.prefix / "bin" / f"{self.architecture}-conda-linux-gnu-{name}"
 
 
-def install(architecture: str, folder: Path) -> Toolchain:
-    """Returns the toolchain for an architecture, and installs it in `folder` if it is not there."""
+def main() -> None:
+    """Installs the toolchain for the architecture in the argument, and prints its folder."""
+    if len(sys.argv) != 2 or sys.argv[1] not in PACKAGES:
+        sys.exit(f"usage: tuning/package/portable.py {' | '.join(PACKAGES)}")
+    print(install(sys.argv[1]).prefix)
+
+
+def target_directory() -> Path:
+    """Returns the directory for the toolchains, and for what they compile."""
+    return toolchain.target_directory() / "portable"
+
+
+def install(architecture: str) -> Toolchain:
+    """Returns the toolchain for an architecture, and installs it if it is missing."""
     packages = list(PACKAGES[architecture])
     if not (toolchain.rustc_path("sysroot") / f"lib/rustlib/{architecture}-unknown-linux-gnu/lib").exists():
         packages.append(f"rust-src={toolchain.rustc_detail('release')}")
     # Other packages get another path, which makes Cargo compile everything again.
-    tools = Toolchain(architecture, folder / f"{architecture}-{digest(' '.join(packages))}")
+    tools = Toolchain(architecture, target_directory() / f"toolchains/{architecture}-{digest(' '.join(packages))}")
 
     # The installation records its own path, so it is not valid after a move.
     mark = tools.prefix / f"installed-{digest(str(tools.prefix))}"
@@ -125,3 +139,7 @@ def check(program: Path) -> None:
             )
     if re.search(r"\((RPATH|RUNPATH)\)", headers):
         sys.exit(f"error: {program} has a search path for libraries; remove -rpath from the linker's arguments")
+
+
+if __name__ == "__main__":
+    main()

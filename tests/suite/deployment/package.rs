@@ -412,6 +412,8 @@ fn shell_scripts_pass_shellcheck() {
         "tests/sim/coverage",
         "tests/large-host",
         "tests/large-host-guest",
+        "tests/portable",
+        "tests/portable-guest",
         ".ci/run",
         "tests/clients/tls_matrix.sh",
     ]
