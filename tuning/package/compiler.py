@@ -61,9 +61,14 @@ def compile_portable(tools: portable.Toolchain, target: Path) -> Path:
     run_cargo([*BUILD, f"--target-dir={target}", f"--target={tools.target}"], variables)
 
     program = target / tools.target / "release/ringkeeper"
+    # The build id depends on the debug information too, so that must not name a directory either.
     check_paths(program, target)
     portable.check(program)
-    return program
+
+    # The host's strip may not know the architecture, and its version is not pinned.
+    stripped = program.with_name("ringkeeper-stripped")
+    toolchain.output(str(tools.tool("strip")), "-o", str(stripped), str(program))
+    return stripped
 
 
 def compile_standard_library(tools: portable.Toolchain, target: Path, flags: list[str]) -> Path:
@@ -130,7 +135,8 @@ def environment(target: Path, rustc_flags: list[str]) -> dict[str, str]:
         # mimalloc records __DATE__ and __TIME__. Cargo does not compile it again for a new commit, so with the commit's
         # date, the binary would depend on earlier builds in the same directory.
         "SOURCE_DATE_EPOCH": "0",
-        # The linker then derives the build id only from the bytes that are released.
+        # The linker then derives the build id only from the bytes that are released. Cargo ignores this for a package
+        # that has its own entry in the profile.
         "CARGO_PROFILE_RELEASE_STRIP": "symbols",
         # By default, an AWS-LC that is installed on the host would be linked instead.
         "AWS_LC_SYS_USE_SYSTEM": "0",
