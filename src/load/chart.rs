@@ -5,8 +5,8 @@ use std::ops::Range;
 use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint, Ranged};
 use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::{
-    Cartesian2d, ChartBuilder, ChartContext, DashedLineSeries, EmptyElement, IntoDrawingArea, LineSeries, PathElement,
-    RGBColor, SVGBackend, SeriesLabelPosition, Text, WHITE,
+    Cartesian2d, ChartBuilder, ChartContext, EmptyElement, IntoDrawingArea, LineSeries, PathElement, RGBColor,
+    SVGBackend, SeriesLabelPosition, Text, WHITE,
 };
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 use plotters::style::{BLACK, Color, TextStyle};
@@ -45,8 +45,8 @@ const LABEL_INDENT: i32 = 6;
 const LABEL_TOP: i32 = 4;
 /// The distance from one label to the next, in pixels.
 const LABEL_ROW_HEIGHT: i32 = 18;
-/// The length of the dashes and the gaps of a mark without a label, in pixels.
-const DASH_LEN: i32 = 4;
+/// The number of dashes in a mark without a label. The gaps are as long as the dashes.
+const DASHES: u32 = 32;
 
 /// The maximum number of evenly spaced ticks on the y axis.
 const Y_TICKS: usize = 6;
@@ -311,7 +311,7 @@ fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_legend: bool) -> Res
         let top = (mark.x, y.end);
         let ends = [(mark.x, y.start), top];
         let Some(label) = &mark.label else {
-            chart.draw_series(DashedLineSeries::new(ends, DASH_LEN, DASH_LEN, colour.stroke_width(1)))?;
+            chart.draw_series(dashes(mark.x, &y, colour))?;
             continue;
         };
         chart.draw_series(LineSeries::new(ends, colour.stroke_width(2)))?;
@@ -327,6 +327,17 @@ fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_legend: bool) -> Res
         }
     }
     Ok(())
+}
+
+/// Returns the dashes of a vertical line. The dashed lines of `plotters` call `hypotf`, which would make a binary
+/// require glibc 2.35.
+fn dashes(x: f64, y: &Range<f64>, colour: RGBColor) -> impl Iterator<Item = PathElement<(f64, f64)>> {
+    let bottom = y.start;
+    let dash_len = (y.end - y.start) / f64::from(2 * DASHES);
+    (0..DASHES).map(move |number| {
+        let start = bottom + f64::from(2 * number) * dash_len;
+        PathElement::new([(x, start), (x, start + dash_len)], colour.stroke_width(1))
+    })
 }
 
 #[cfg(test)]
