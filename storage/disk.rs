@@ -20,7 +20,7 @@ use std::{fs, io};
 
 use runtime::blocking::ThreadPool;
 
-/// The unit of every write, in bytes. It is the page size, and at least the physical block size of any suitable disk.
+/// The unit of every write, in bytes. It is the smallest page size, and at least the physical block size of any suitable disk.
 ///
 /// Disks with 512-byte logical blocks mostly emulate them. A write of less than a physical block would force a
 /// read-modify-write.

@@ -50,11 +50,12 @@ impl MapEntry {
     /// Returns whether the address is in this map.
     ///
     /// Another thread may be reassigning the entry. Reading `end` twice detects that, because `end` is cleared before
-    /// `start`, and set after it.
+    /// `start`, and set after it. If the entry has got the same `end` again in between, `start` may be that of a free
+    /// entry.
     fn contains(&self, address: usize) -> bool {
         let end = self.end.load(Ordering::Acquire);
         let start = self.start.load(Ordering::Acquire);
-        start <= address && address < end && self.end.load(Ordering::Acquire) == end
+        start != 0 && (start..end).contains(&address) && self.end.load(Ordering::Acquire) == end
     }
 
     /// Takes this entry for the map at the address `start`, if it is free. Returns whether it was.
