@@ -2,7 +2,7 @@
 //!
 //! These requests have channels of their own, because the log does not read its mailbox while an entry waits for space.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, PoisonError};
 
@@ -74,7 +74,8 @@ pub enum RestOfLog {
 impl DiskSpace {
     /// Returns whether the log may take space without waiting, if `left_bytes` then remain free.
     pub fn is_ample(&self, left_bytes: u64) -> bool {
-        left_bytes > self.ample_bytes.load(Relaxed) && !self.has_log_failed.load(Relaxed)
+        // A cleared flag must be seen together with the bound that was raised before.
+        !self.has_log_failed.load(Acquire) && left_bytes > self.ample_bytes.load(Relaxed)
     }
 
     /// Records that the log has run out of space, whatever the file system reports.
@@ -88,7 +89,7 @@ impl DiskSpace {
         let has_failed = self.has_log_failed.load(Relaxed);
         if has_failed {
             self.set_ample_bytes(u64::MAX);
-            self.has_log_failed.store(false, Relaxed);
+            self.has_log_failed.store(false, Release);
         }
         has_failed
     }
