@@ -7,6 +7,7 @@ use super::{Run, StepTimer, Witness, conclude, start_load};
 use crate::client::Session;
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Guarantees;
+use crate::server::Kind;
 use crate::wire::{ANY_VERSION, create_mode};
 
 /// The number of writes between two replacements.
@@ -27,6 +28,9 @@ pub fn run(run: &Run) {
             let previous = ensemble.member(index).kind();
             println!("  member {index}: {} -> {}", previous.label(), kind.label());
             let _step = StepTimer::begin("replaced");
+            if is_downgrade(run, ensemble.member(index).kind(), kind) {
+                prepare_way_back(&mut ensemble, index);
+            }
             ensemble.replace(index, kind);
             load.wait_for_writes(WRITES);
             held = visit_all(&ensemble, held);
@@ -42,6 +46,24 @@ pub fn run(run: &Run) {
         .expect("the ephemeral znode still exists");
     held.close();
     conclude(&mut ensemble, load, Guarantees::STRICT);
+}
+
+/// Returns whether a member returns from the Ringkeeper `run.other` to another one, which is then an earlier release.
+fn is_downgrade(run: &Run, from: &Kind, to: &Kind) -> bool {
+    let are_both_ours = matches!((from, to), (Kind::Ringkeeper(_), Kind::Ringkeeper(_)));
+    are_both_ours && *from == run.other && from != to
+}
+
+/// Takes the manual's steps before a return to an earlier release, and stops the member.
+fn prepare_way_back(ensemble: &mut Ensemble, index: usize) {
+    const OVERLAP: &str = "ringkeeper.log.overlap";
+    ensemble.terminate(index);
+    ensemble.change_settings(index, |settings| settings.line(OVERLAP, "off"));
+    ensemble.restart(index);
+    ensemble.member(index).wait_for_log("version 0.3.0 can open this data");
+
+    ensemble.terminate(index);
+    ensemble.change_settings(index, |settings| settings.without(OVERLAP));
 }
 
 /// Moves the held session to every member in turn, and checks that its ephemeral znode exists there.
