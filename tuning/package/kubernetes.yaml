@@ -3,11 +3,12 @@
 # Set `image` to the image that you built from the Containerfile, and run:
 #   kubectl apply -f tuning/package/kubernetes.yaml
 
-# Gives each member a DNS name.
+# Gives each member a DNS name. A ServiceMonitor that selects this Service also scrapes members that are not ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: ringkeeper-members
+  labels: { app.kubernetes.io/name: ringkeeper, app.kubernetes.io/component: members }
 spec:
   clusterIP: None
   # A member is ready only when it has a leader, and the members need these names to elect one.
@@ -17,12 +18,14 @@ spec:
     - { name: client, port: 2181 }
     - { name: quorum, port: 2888 }
     - { name: election, port: 3888 }
+    - { name: metrics, port: 8080, targetPort: admin }
 ---
 # Sends clients to the members that are ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: ringkeeper
+  labels: { app.kubernetes.io/name: ringkeeper, app.kubernetes.io/component: clients }
 spec:
   selector: { app.kubernetes.io/name: ringkeeper }
   ports:
