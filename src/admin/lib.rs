@@ -24,7 +24,7 @@ pub mod tls;
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::net::{IpAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -104,6 +104,8 @@ pub struct AdminState {
     pub record: PageHistory,
     /// TLS settings of the admin port.
     pub secure: Option<AdminTls>,
+    /// The address and the TLS settings of the metrics port for HTTPS.
+    pub secure_metrics: Option<(SocketAddr, AdminTls)>,
     /// The state of draining and rebalancing.
     pub balancing: Balancing,
 }
@@ -115,6 +117,45 @@ enum HttpPort {
     Admin,
     /// Serves only metrics and health checks, so it can be exposed more widely.
     Metrics,
+}
+
+/// A socket on which HTTP requests arrive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Endpoint {
+    Admin,
+    Metrics,
+    SecureMetrics,
+}
+
+impl Endpoint {
+    const ALL: [Endpoint; 3] = [Endpoint::Admin, Endpoint::Metrics, Endpoint::SecureMetrics];
+
+    fn address(self, admin: &AdminState) -> Option<SocketAddr> {
+        let operators = &admin.config.local.operators;
+        let secure_address = admin.secure_metrics.as_ref().map(|(address, _)| *address);
+        match self {
+            Endpoint::Admin => operators.admin,
+            // If both metrics ports have one address, the secure socket also accepts plain HTTP.
+            Endpoint::Metrics => operators.metrics.filter(|address| Some(*address) != secure_address),
+            Endpoint::SecureMetrics => secure_address,
+        }
+    }
+
+    fn tls(self, admin: &AdminState) -> Option<&AdminTls> {
+        match self {
+            Endpoint::Admin => admin.secure.as_ref(),
+            Endpoint::Metrics => None,
+            Endpoint::SecureMetrics => admin.secure_metrics.as_ref().map(|(_, tls)| tls),
+        }
+    }
+
+    fn bind_advice(self) -> &'static str {
+        match self {
+            Endpoint::Admin => "choose another with admin.serverPort, or set admin.enableServer=false",
+            Endpoint::Metrics => "choose another with metricsProvider.httpPort",
+            Endpoint::SecureMetrics => "choose another with metricsProvider.httpsPort",
+        }
+    }
 }
 
 /// A response body, either complete or streamed.
@@ -188,19 +229,16 @@ pub fn own_address(local: &LocalSettings) -> Address {
 
 /// Listens on the configured ports. If a port cannot be bound, the server continues without it.
 pub fn start(admin: AdminState) {
-    let operators = &admin.config.local.operators;
-    let configured = [
-        (HttpPort::Admin, operators.admin),
-        (HttpPort::Metrics, operators.metrics),
-    ];
     let mut listeners = Vec::new();
-    for (port, address) in configured {
-        let Some(address) = address else { continue };
+    for endpoint in Endpoint::ALL {
+        let Some(address) = endpoint.address(&admin) else {
+            continue;
+        };
         match net::listener::bind_std(address) {
-            Ok(listener) => listeners.push((port, listener)),
+            Ok(listener) => listeners.push((endpoint, listener)),
             Err(error) => tracing::warn!(
                 "cannot listen on {address} for HTTP: {error}. The server continues without this port; {}",
-                bind_advice(port)
+                endpoint.bind_advice()
             ),
         }
     }
@@ -224,15 +262,8 @@ fn rebalance_rate(config: &Config) -> Option<Rate> {
     }
 }
 
-fn bind_advice(port: HttpPort) -> &'static str {
-    match port {
-        HttpPort::Admin => "choose another with admin.serverPort, or set admin.enableServer=false",
-        HttpPort::Metrics => "choose another with metricsProvider.httpPort",
-    }
-}
-
 /// The body of the admin thread.
-fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
+fn run(admin: Arc<AdminState>, listeners: Vec<(Endpoint, TcpListener)>) {
     // If this fails, the thread keeps its normal priority, which is harmless.
     let _ = rustix::process::nice(NICENESS);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -242,7 +273,7 @@ fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
 
     runtime.block_on(async {
         let mut tasks = Vec::new();
-        if listeners.iter().any(|(port, _)| *port == HttpPort::Admin) {
+        if listeners.iter().any(|(endpoint, _)| *endpoint == Endpoint::Admin) {
             tasks.push(tokio::spawn(access::warn_if_exposed(Arc::clone(&admin))));
             tasks.push(tokio::spawn(page::history::poll_server(Arc::clone(&admin))));
             tasks.push(tokio::spawn(balance::drain::run(Arc::clone(&admin))));
@@ -250,9 +281,9 @@ fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
         if let Some(rate) = rebalance_rate(&admin.config) {
             tasks.push(tokio::spawn(balance::rebalance::run(Arc::clone(&admin), rate)));
         }
-        for (port, listener) in listeners {
+        for (endpoint, listener) in listeners {
             match tokio::net::TcpListener::from_std(listener) {
-                Ok(listener) => tasks.push(tokio::spawn(accept(Arc::clone(&admin), port, listener))),
+                Ok(listener) => tasks.push(tokio::spawn(accept(Arc::clone(&admin), endpoint, listener))),
                 Err(error) => tracing::warn!("cannot serve HTTP requests: {error}"),
             }
         }
@@ -264,29 +295,28 @@ fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
     });
 }
 
-async fn accept(admin: Arc<AdminState>, port: HttpPort, listener: tokio::net::TcpListener) {
-    http_server::accept(listener, |stream, peer| serve(Arc::clone(&admin), port, stream, peer)).await;
+async fn accept(admin: Arc<AdminState>, endpoint: Endpoint, listener: tokio::net::TcpListener) {
+    http_server::accept(listener, |stream, peer| {
+        serve(Arc::clone(&admin), endpoint, stream, peer)
+    })
+    .await;
 }
 
 /// Starts TLS if the port and the peer use it, and returns what the peer's certificate proves.
-async fn handshake(
-    admin: &AdminState,
-    port: HttpPort,
-    stream: tokio::net::TcpStream,
-) -> io::Result<(Stream, Certificate)> {
-    let admin_tls = match &admin.secure {
-        Some(admin_tls) if port == HttpPort::Admin => admin_tls,
-        _ => return Ok((Stream::Plain(stream), Certificate::None)),
+async fn handshake(port_tls: Option<&AdminTls>, stream: tokio::net::TcpStream) -> io::Result<(Stream, Certificate)> {
+    let Some(port_tls) = port_tls else {
+        return Ok((Stream::Plain(stream), Certificate::None));
     };
-    let stream = admin_tls.accept(stream).await?;
-    let certificate = admin_tls.certificate(&stream).await;
+    let stream = port_tls.accept(stream).await?;
+    let certificate = port_tls.certificate(&stream).await;
     Ok((stream, certificate))
 }
 
 /// Serves one connection until it ends.
-async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::TcpStream, address: IpAddr) {
+async fn serve(admin: Arc<AdminState>, endpoint: Endpoint, mut stream: tokio::net::TcpStream, address: IpAddr) {
+    let port_tls = endpoint.tls(&admin);
     let idle_timeout = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
-    let header_timeout = if port == HttpPort::Admin && admin.secure.is_some() {
+    let header_timeout = if port_tls.is_some() {
         tls::HANDSHAKE_TIMEOUT
     } else {
         idle_timeout
@@ -295,13 +325,17 @@ async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::T
         return;
     };
     // A failed handshake is the client's problem, and not worth a log line.
-    let Ok((stream, certificate)) = handshake(&admin, port, stream).await else {
+    let Ok((stream, certificate)) = handshake(port_tls, stream).await else {
         return;
     };
 
     // A connection with a PROXY protocol header comes through a load balancer. It gets only the routes of the metrics
     // port, so that the load balancer's callers do not gain the rights of the load balancer's address.
-    let port = if has_proxy_header { HttpPort::Metrics } else { port };
+    let port = if endpoint == Endpoint::Admin && !has_proxy_header {
+        HttpPort::Admin
+    } else {
+        HttpPort::Metrics
+    };
     let peer = Peer {
         address,
         is_tls: matches!(stream, Stream::Tls(_)),
@@ -310,7 +344,7 @@ async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::T
     let connection = Connection::new(port, peer);
     let answer = |request| async {
         let response = connection.answer(&admin, request).await;
-        response.into_response(admin.secure.is_some())
+        response.into_response(port_tls.is_some())
     };
 
     let lifetime = match port {

@@ -1,4 +1,4 @@
-//! TLS on the admin port, and the subject of a client certificate.
+//! TLS on the admin port and the metrics port, and the subject of a client certificate.
 
 use std::io;
 use std::net::IpAddr;
@@ -37,7 +37,7 @@ pub(super) enum Certificate {
     Identity(String),
 }
 
-/// The TLS settings of the admin port.
+/// The TLS settings of an HTTP port.
 pub struct AdminTls {
     /// The configured TLS options.
     pub rules: AdminTlsSettings,

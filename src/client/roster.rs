@@ -108,22 +108,30 @@ impl Roster {
             return Vec::new();
         };
 
-        let mut listed = Vec::new();
-        for (id, spec) in list.members() {
-            let mut address = client_address(spec, known);
-            // The list has only plaintext ports.
-            if transport::process_wide().is_some() {
-                address.port = known.port;
-            }
-            listed.push((*id, address));
-        }
-        listed
+        list_addresses(list, known)
     }
 }
 
 fn query_member_list(server: &Address) -> io::Result<Option<(Sid, EnsembleConfig)>> {
     let response = send_command_with(server, COMMAND, transport::process_wide())?;
     Ok(response.as_deref().and_then(parse_member_list))
+}
+
+/// Returns the address at which this process reaches each member. With TLS, that is the secure address in its line, or
+/// else the port of `known` on its host.
+#[doc(hidden)]
+pub fn list_addresses(list: &EnsembleConfig, known: &Address) -> Vec<(Sid, Address)> {
+    let uses_tls = transport::process_wide().is_some();
+    let mut listed = Vec::new();
+    for (id, spec) in list.members() {
+        let mut spec = spec.clone();
+        if uses_tls {
+            let assumed = spec.client.map(|(host, _)| (host, known.port));
+            spec.client = list.secure_clients().get(id).cloned().or(assumed);
+        }
+        listed.push((*id, client_address(&spec, known)));
+    }
+    listed
 }
 
 #[cfg(test)]

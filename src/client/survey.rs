@@ -19,6 +19,8 @@ use crate::threads;
 /// The key in [`ServerStats::monitored`] for the reason why a server refuses writes, which `srvr` reports. The reason
 /// is stored there because a new field would break users' patterns on the struct.
 const WRITE_REFUSAL_KEY: &str = "writes_refused_reason";
+/// The key for a warning that `srvr` reports.
+const WARNING_KEY: &str = "warning";
 
 /// The statistics that one server reports.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -146,6 +148,9 @@ impl ServerStats {
         if let Some(reason) = line("Refusing writes") {
             monitored.insert(WRITE_REFUSAL_KEY.to_owned(), reason.to_owned());
         }
+        if let Some(warning) = line("Warning") {
+            monitored.insert(WARNING_KEY.to_owned(), warning.to_owned());
+        }
 
         let latency = line("Latency min/avg/max").unwrap_or_default();
         let mut after_minimum = latency.split('/').skip(1);
@@ -179,6 +184,12 @@ impl ServerStats {
     #[doc(hidden)]
     pub fn write_refusal(&self) -> Option<&str> {
         self.monitored.get(WRITE_REFUSAL_KEY).map(String::as_str)
+    }
+
+    /// Returns what the server warns its operator of, with the next step.
+    #[doc(hidden)]
+    pub fn warning(&self) -> Option<&str> {
+        self.monitored.get(WARNING_KEY).map(String::as_str)
     }
 
     /// Returns whether the server is being drained.

@@ -3,10 +3,13 @@
 //!
 //! Invariant: types, bounds and defaults come from the table of keys, through the same getters that fill a `Config`.
 
+use std::time::Duration;
+
 use proto::keeper::Extensions;
 
 use crate::settings::Settings;
-use crate::{EffectiveSetting, Origin};
+use crate::value::MS_PER_HOUR;
+use crate::{EffectiveSetting, Origin, Purge};
 
 /// Further settings of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +25,8 @@ pub struct AddedSettings {
     multi_read: MultiReadLimits,
     early_commit: EarlyCommit,
     log_overlap: LogOverlap,
+    /// The part of `autopurge.purgeInterval` that is less than an hour. [`Purge::Hours`] has the whole hours.
+    purge_interval_rest: Duration,
     pub(crate) limits: LimitSettings,
 }
 
@@ -75,6 +80,7 @@ impl AddedSettings {
     pub fn new(settings: &[EffectiveSetting]) -> AddedSettings {
         let settings = Settings::from_effective(settings);
         let data_limit_mib = settings.int_if_set("ringkeeper.dataMemoryMb");
+        let purge_interval_ms: i64 = settings.int_if_set("autopurge.purgeInterval").unwrap_or(0);
 
         AddedSettings {
             data_limit_bytes: data_limit_mib.map(|mib: u64| mib << 20),
@@ -87,6 +93,7 @@ impl AddedSettings {
             },
             early_commit: read_early_commit(&settings),
             log_overlap: read_log_overlap(&settings),
+            purge_interval_rest: Duration::from_millis((purge_interval_ms % MS_PER_HOUR).unsigned_abs()),
             limits: LimitSettings {
                 auto_connection_mib: auto_connection_mib(&settings),
                 watch_mib: settings.int_if_set("ringkeeper.watchMemoryMb"),
@@ -116,6 +123,14 @@ pub fn early_commit(added: &AddedSettings) -> EarlyCommit {
 /// Returns `ringkeeper.log.overlap`. Like [`keeper_extensions`], it is not part of the stable API.
 pub fn log_overlap(added: &AddedSettings) -> LogOverlap {
     added.log_overlap
+}
+
+/// Returns `autopurge.purgeInterval`: the least time between two purges.
+pub fn purge_interval(purge: Purge, added: &AddedSettings) -> Duration {
+    match purge {
+        Purge::Hours(hours) => Duration::from_hours(hours.into()) + added.purge_interval_rest,
+        Purge::Never | Purge::EverySnapshot => Duration::ZERO,
+    }
 }
 
 fn read_log_overlap(settings: &Settings) -> LogOverlap {
@@ -190,6 +205,19 @@ mod tests {
         assert_eq!(listed("ringkeeper.leaderPriority", "101"), defaults);
         assert_eq!(listed("ringkeeper.keeperExtensions", "some"), defaults);
         assert_eq!(listed("no.such.key", "1"), defaults);
+    }
+
+    #[test]
+    fn the_purge_interval_keeps_its_minutes() {
+        for (text, minutes) in [("30m", 30), ("90m", 90), ("2", 120), ("1d", 1440)] {
+            let lines = format!("dataDir=/d\nclientPort=1\nautopurge.purgeInterval={text}");
+            let loaded = crate::load_texts("/zoo.cfg".as_ref(), &lines, "1", &[]).unwrap();
+            let purge = loaded.config.local.storage.retention.purge;
+
+            let interval = purge_interval(purge, &AddedSettings::new(&loaded.effective));
+
+            assert_eq!(interval, Duration::from_mins(minutes), "{text}");
+        }
     }
 
     #[test]

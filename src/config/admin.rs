@@ -30,7 +30,7 @@ pub struct AdminSettings {
     /// `ringkeeper.admin.hostNames`, and `admin.serverAddress`: further names that a request's `Host` header may have.
     pub host_names: Vec<Box<str>>,
     /// `metricsProvider.httpHost` and `metricsProvider.httpPort`: the address for metrics and health checks only. It is
-    /// opened only with the Prometheus provider. Default 0.0.0.0:7000.
+    /// opened only with the Prometheus provider, and accepts plain HTTP. Default 0.0.0.0:7000.
     pub metrics: Option<SocketAddr>,
     /// `admin.commandURL`: the URL prefix for commands. Default `/commands`.
     pub command_url: Box<str>,

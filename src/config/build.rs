@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
 use crate::settings::Settings;
 use crate::storage::{LogStrategy, Purge, Retention, Scrub, Storage};
+use crate::value::MS_PER_HOUR;
 use crate::{Audit, Config, EnsembleSettings, LocalSettings, Membership, members};
 
 mod admin;
@@ -18,8 +19,10 @@ mod client_port;
 mod member_login;
 mod membership;
 mod memory;
+pub(super) mod metrics_port;
 mod proxy_protocol;
 mod sasl;
+mod secure_port;
 mod segment;
 mod tls;
 
@@ -43,20 +46,21 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id_text: Op
     check_sasl_between_servers(settings);
     let logins = sasl::read(settings);
     let (members, groups) = members::read(settings);
-    let tls = tls::clients(settings);
     let (data_dir, data_log_dir) = directories(settings, file);
 
     let my_id = membership::read_my_id(settings, &data_dir, my_id_text);
     let own_line = membership::own_line(&members, &my_id);
+    if let Some(line) = own_line {
+        secure_port::apply_listed(settings, line);
+        settings.resolve_from("peerType", line.peer_type(), line.origin.clone());
+    }
+    let tls = tls::clients(settings);
     let (client_addresses, client_port) = client_port::build(settings, file, own_line);
 
     let ensemble = ensemble(settings, file);
     let tick_time_ms = ensemble.tick_time_ms;
     let membership = membership::build(settings, &members, groups, &my_id, tick_time_ms, logins.as_ref());
     report_member_problems(settings, membership.as_ref());
-    if let Some(line) = own_line {
-        settings.resolve_from("peerType", line.peer_type(), line.origin.clone());
-    }
 
     let local = LocalSettings {
         file: file.map(absolute),
@@ -336,7 +340,7 @@ fn storage(settings: &mut Settings) -> Storage {
 
 /// Returns when old files are purged. ZooKeeper's users often switch that off because a job does it, so this warns.
 fn purge(settings: &mut Settings) -> Purge {
-    match settings.int_if_set("autopurge.purgeInterval") {
+    match settings.int_if_set::<i64>("autopurge.purgeInterval") {
         None => Purge::EverySnapshot,
         Some(0) => {
             settings.warning(
@@ -346,6 +350,6 @@ fn purge(settings: &mut Settings) -> Purge {
             );
             Purge::Never
         }
-        Some(hours) => Purge::Hours(hours),
+        Some(ms) => Purge::Hours(u32::try_from(ms / MS_PER_HOUR).unwrap_or(u32::MAX)),
     }
 }

@@ -38,6 +38,7 @@ const OUT_OF_RANGE: &[(&str, OutOfRange)] = &[
     ("clientPort", OutOfRange::Error),
     ("secureClientPort", OutOfRange::Error),
     ("admin.serverPort", OutOfRange::Error),
+    ("metricsProvider.httpsPort", OutOfRange::Error),
     ("electionAlg", OutOfRange::Error),
     // Twenty ticks would overflow 31 bits, which would put the maximum session timeout below the minimum.
     ("tickTime", OutOfRange::Error),
@@ -131,9 +132,16 @@ pub(super) fn for_invalid(key: &Key, text: &str) -> Option<Fallback> {
     if key.scope == Scope::Own {
         return None;
     }
+    // A mistake in the TLS settings of the metrics port does not stop the server. The defaults are the strict choice.
+    let is_empty_https_port = key.name == "metricsProvider.httpsPort" && text.is_empty();
+    if is_empty_https_port || key.name.starts_with("metricsProvider.ssl.") {
+        return Some(Fallback::Default);
+    }
     match key.kind {
         ValueKind::Int { min, max, .. } | ValueKind::Raised { floor: min, max, .. } => integer(key, text, min, max),
         ValueKind::Decimal { min, max } => decimal(key, text, min, max),
+        // A negative interval disables its task.
+        ValueKind::Interval { .. } => value::interval_ms(text).map(|_| Fallback::Value(Value::Int(0))),
         ValueKind::Bool => boolean(key),
         ValueKind::Word { .. } => word(key),
         ValueKind::IntOrAuto { .. } | ValueKind::Layout | ValueKind::Path | ValueKind::Text | ValueKind::Secret => None,

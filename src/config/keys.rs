@@ -92,6 +92,11 @@ pub(super) enum ValueKind {
         /// The unit.
         unit: &'static str,
     },
+    /// A number of hours, or a number with a unit. The value is in ms.
+    Interval {
+        /// The meaning of special values, for messages.
+        note: &'static str,
+    },
     /// An assignment of roles to executors.
     Layout,
     /// A non-empty path.

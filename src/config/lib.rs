@@ -32,6 +32,7 @@ mod membership;
 mod origin;
 mod proxy_protocol;
 mod rewrite;
+mod secure_clients;
 mod settings;
 mod storage;
 mod tls;
@@ -39,20 +40,22 @@ mod value;
 
 pub use added::{
     AddedSettings, EarlyCommit, LogOverlap, MultiReadLimits, early_commit, keeper_extensions, log_overlap,
-    multi_read_limits,
+    multi_read_limits, purge_interval,
 };
 pub use admin::{AdminSettings, AdminTlsSettings};
 pub use audit::Audit;
 pub use auth::{
     Auth, DigestAlgorithm, MemberLogin, MemberLoginMethod, MemberTicket, MemberVerifier, Sasl, Secret, TicketVerifier,
 };
+pub use build::metrics_port::{MetricsHttps, metrics_https};
 pub use keys::listing;
 pub use limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
 pub use load::{LoadError, LoadedConfig, fuzz_zoo_cfg, load, load_texts, without_secrets};
 pub use membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
 pub use origin::{ConfigDiagnostic, Origin};
 pub use proxy_protocol::ProxyProtocol;
-pub use rewrite::{ClientPort, rewrite};
+pub use rewrite::{ClientPort, ClientPorts, rewrite};
+pub use secure_clients::member_list_text;
 pub use settings::{Define, EffectiveSetting};
 pub use storage::{LogStrategy, Purge, Retention, Scrub, Storage};
 pub use tls::{ClientTls, MemberTls, ReverseDns, Revocation, StoreFileBytes, TlsStores};

@@ -20,11 +20,16 @@ const WEIGHT_MAX: u64 = 1 << 40;
 /// The key prefixes of the server list.
 pub(super) const FAMILIES: [&str; 3] = ["server.", "group.", "weight."];
 
+/// The host, which is `None` for all interfaces, and the port on which a member accepts clients.
+pub(super) type ClientAddress = (Option<Box<str>>, u16);
+
 /// One `server.N` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ServerLine {
     /// The member that the line describes.
     pub member: Member,
+    /// The address for TLS clients, if the line has one.
+    pub secure_client: Option<ClientAddress>,
     /// Whether the line has more than one address.
     pub has_more_addresses: bool,
     /// Where the line is.
@@ -74,7 +79,7 @@ pub(super) struct WeightLine {
 pub(super) enum LineError {
     #[error("a number instead of {name:?} in {family}.{name}")]
     Id { family: &'static str, name: String },
-    #[error("host:quorum port:election port[:participant|:observer][;[client host:]client port]")]
+    #[error("host:quorum port:election port[:participant|:observer][;[client host:]client port][;[host:]secure port]")]
     Address,
     #[error("server ids separated by colons")]
     Members,
@@ -176,24 +181,19 @@ fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<proper
     }
 }
 
-/// Parses `<host>:<quorum port>:<election port>[:<role>][;[<client host>:]<client port>]`. Multiple addresses are
-/// separated by `|`.
+/// Parses `<host>:<quorum port>:<election port>[:<role>][;<client>[;<secure client>]]`. A client address is empty or
+/// `[<host>:]<port>`. Multiple addresses for members are separated by `|`.
 pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLine, LineError> {
     let sid = parse_id("server", name)?;
-    let (servers, client) = match text.split_once(';') {
-        Some((servers, client)) => (servers, Some(client.trim())),
-        None => (text, None),
-    };
+    let mut parts = text.splitn(3, ';').map(str::trim);
+    let servers = parts.next().unwrap_or_default();
+    let client = parse_optional_client(parts.next())?;
+    let secure_client = parse_optional_client(parts.next())?;
 
     let mut addresses = Vec::new();
     for address in servers.split('|') {
         addresses.push(parse_address(address.trim()).ok_or(LineError::Address)?);
     }
-
-    let client = match client.filter(|client| !client.is_empty()) {
-        Some(client) => Some(parse_client(client).ok_or(LineError::Address)?),
-        None => None,
-    };
 
     let is_observer = addresses.iter().any(|address| address.is_observer);
     let has_more_addresses = addresses.len() > 1;
@@ -209,6 +209,7 @@ pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLin
 
     Ok(ServerLine {
         member,
+        secure_client,
         has_more_addresses,
         origin: origin.clone(),
     })
@@ -281,8 +282,15 @@ fn parse_address(text: &str) -> Option<Address> {
     })
 }
 
-/// Parses `[<client host>:]<client port>` into the host, if there is one, and the port.
-fn parse_client(text: &str) -> Option<(Option<Box<str>>, u16)> {
+fn parse_optional_client(text: Option<&str>) -> Result<Option<ClientAddress>, LineError> {
+    match text {
+        None | Some("") => Ok(None),
+        Some(text) => parse_client(text).map(Some).ok_or(LineError::Address),
+    }
+}
+
+/// Parses `[<client host>:]<client port>`.
+fn parse_client(text: &str) -> Option<ClientAddress> {
     if let Some(port) = port(text) {
         return Some((None, port));
     }
@@ -353,6 +361,8 @@ mod tests {
             "zoo1:0:2",
             "zoo1:1:2;x",
             "zoo1:1:2;h:",
+            "zoo1:1:2;3;x",
+            "zoo1:1:2;3;4;5",
             "[::1:1:2",
             "a:1:2|b",
             "zoo1:1:65536",

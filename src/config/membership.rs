@@ -7,6 +7,7 @@
 //!
 //! Host names are stored unresolved. They are resolved again for each connection, as in ZooKeeper.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use ids::Sid;
@@ -171,11 +172,20 @@ impl Membership {
     /// Formats the list as members exchange it and as /zookeeper/config stores it: with the version, and without a
     /// trailing newline.
     pub fn text(&self) -> String {
-        let mut text: String = self
-            .members
-            .iter()
-            .map(|member| format!("{}\n", member.line()))
-            .collect();
+        self.text_with(&BTreeMap::new())
+    }
+
+    /// Like [`text`](Membership::text), with the members' secure client addresses.
+    pub(crate) fn text_with(&self, secure_clients: &BTreeMap<Sid, (Option<Box<str>>, u16)>) -> String {
+        let mut text = String::new();
+        for member in &self.members {
+            text.push_str(&member.line());
+            if let Some((host, port)) = secure_clients.get(&member.sid) {
+                text.push_str(if member.client.is_some() { ";" } else { ";;" });
+                text.push_str(&client_address(host.as_deref(), *port));
+            }
+            text.push('\n');
+        }
         if let Quorum::Groups { groups, weights } = &self.quorum {
             for (group, sids) in groups {
                 let sids: Vec<String> = sids.iter().map(|sid| sid.to_u64().to_string()).collect();
@@ -198,12 +208,15 @@ impl Member {
         let quorum = self.quorum_port;
         let election = self.election_port;
         let client = match &self.client {
-            Some((Some(host), port)) => format!(";{}:{port}", bracketed(host)),
-            Some((None, port)) => format!(";0.0.0.0:{port}"),
+            Some((host, port)) => format!(";{}", client_address(host.as_deref(), *port)),
             None => String::new(),
         };
         format!("server.{}={host}:{quorum}:{election}:{role}{client}", self.sid.to_u64())
     }
+}
+
+fn client_address(host: Option<&str>, port: u16) -> String {
+    format!("{}:{port}", bracketed(host.unwrap_or("0.0.0.0")))
 }
 
 /// Encloses an IPv6 address in brackets.

@@ -20,14 +20,37 @@ use crate::members::FAMILIES;
 /// The key in zoo.cfg that names the list's file.
 const POINTER: &str = "dynamicConfigFile";
 
-/// Where this server's client port is configured after a [`rewrite`].
-#[derive(Clone, Copy, Debug)]
+/// Where one of this server's client ports is configured after a [`rewrite`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientPort {
     /// In its line of the list.
     Listed,
-    /// In zoo.cfg. If an earlier list has replaced `clientPort` there, this address and port are written back. Port 0
-    /// means that the server has only a TLS port.
+    /// In zoo.cfg. If an earlier list has replaced the setting there, this address and port are written back.
     Unlisted(Option<IpAddr>, u16),
+    /// Nowhere, unless zoo.cfg still has it.
+    Unset,
+}
+
+/// Where this server's two client ports are configured after a [`rewrite`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientPorts {
+    plaintext: ClientPort,
+    secure: ClientPort,
+}
+
+impl ClientPorts {
+    /// Combines the places of `clientPort` and of `secureClientPort`.
+    pub fn new(plaintext: ClientPort, secure: ClientPort) -> ClientPorts {
+        ClientPorts { plaintext, secure }
+    }
+
+    /// Returns each port with its key and the key of its address.
+    fn with_keys(self) -> [(ClientPort, &'static str, &'static str); 2] {
+        [
+            (self.plaintext, "clientPort", "clientPortAddress"),
+            (self.secure, "secureClientPort", "secureClientPortAddress"),
+        ]
+    }
 }
 
 /// Saves `text`, a configuration in the format that members exchange, as the server list of the zoo.cfg `file`. Returns
@@ -35,7 +58,7 @@ pub enum ClientPort {
 ///
 /// # Errors
 /// If a file cannot be read or written. The previous configuration then remains in effect.
-pub fn rewrite(file: &Path, text: &str, client: ClientPort) -> io::Result<PathBuf> {
+pub fn rewrite(file: &Path, text: &str, ports: ClientPorts) -> io::Result<PathBuf> {
     let (members, version) = text.rsplit_once("version=").ok_or(io::ErrorKind::InvalidInput)?;
     let mut members: Vec<&str> = members.lines().collect();
     members.sort_unstable();
@@ -43,7 +66,7 @@ pub fn rewrite(file: &Path, text: &str, client: ClientPort) -> io::Result<PathBu
     replace(&list, members.join("\n").as_bytes())?;
 
     let old = fs::read(file)?;
-    let new = pointing_to(&list, &old, client)?;
+    let new = pointing_to(&list, &old, ports)?;
     if new != old {
         let backup = with_suffix(file, ".bak");
         if !backup.exists() {
@@ -55,24 +78,24 @@ pub fn rewrite(file: &Path, text: &str, client: ClientPort) -> io::Result<PathBu
 }
 
 /// Returns the zoo.cfg `old` with a pointer to `list`, instead of the settings that the list replaces.
-fn pointing_to(list: &Path, old: &[u8], client: ClientPort) -> io::Result<Vec<u8>> {
-    let mut new = properties::without(old, |key| is_replaced(key, client)).map_err(io::Error::other)?;
+fn pointing_to(list: &Path, old: &[u8], ports: ClientPorts) -> io::Result<Vec<u8>> {
+    let mut new = properties::without(old, |key| is_replaced(key, ports)).map_err(io::Error::other)?;
     if !new.is_empty() && !new.ends_with(b"\n") {
         new.push(b'\n');
     }
 
     let properties = properties::parse(&new).map_err(io::Error::other)?;
     let lacks = |key: &str| properties.iter().all(|property| property.key != key);
-    // A server with only a TLS port has no `clientPort` to write back.
-    if let ClientPort::Unlisted(address, port) = client
-        && port != 0
-        && lacks("clientPort")
-    {
-        writeln!(new, "clientPort={port}")?;
-        if let Some(address) = address
-            && lacks("clientPortAddress")
+    for (place, port_key, address_key) in ports.with_keys() {
+        if let ClientPort::Unlisted(address, port) = place
+            && lacks(port_key)
         {
-            writeln!(new, "clientPortAddress={address}")?;
+            writeln!(new, "{port_key}={port}")?;
+            if let Some(address) = address
+                && lacks(address_key)
+            {
+                writeln!(new, "{address_key}={address}")?;
+            }
         }
     }
 
@@ -81,12 +104,13 @@ fn pointing_to(list: &Path, old: &[u8], client: ClientPort) -> io::Result<Vec<u8
 }
 
 /// Returns whether a saved list replaces the line of zoo.cfg with this key.
-fn is_replaced(key: &str, client: ClientPort) -> bool {
-    match key {
-        POINTER | "peerType" => true,
-        "clientPort" | "clientPortAddress" => matches!(client, ClientPort::Listed),
-        _ => FAMILIES.iter().any(|prefix| key.starts_with(prefix)),
+fn is_replaced(key: &str, ports: ClientPorts) -> bool {
+    for (place, port_key, address_key) in ports.with_keys() {
+        if key == port_key || key == address_key {
+            return matches!(place, ClientPort::Listed);
+        }
     }
+    key == POINTER || key == "peerType" || FAMILIES.iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Escapes backslashes for the properties format.
@@ -119,6 +143,10 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 mod tests {
     use super::*;
 
+    const LISTED: ClientPorts = ClientPorts {
+        plaintext: ClientPort::Listed,
+        secure: ClientPort::Unset,
+    };
     const LIST: &str = "server.10=c:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3\nversion=100000007";
 
     #[test]
@@ -129,7 +157,7 @@ mod tests {
             "# ours\ntickTime=2000\nserver.10=c:1:2\nclientPort=3\npeerType=participant\nserver.2 = \\\n  b:1:2\n!end";
         fs::write(&file, old).unwrap();
 
-        let list = rewrite(&file, LIST, ClientPort::Listed).unwrap();
+        let list = rewrite(&file, LIST, LISTED).unwrap();
 
         assert_eq!(list, dir.path().join("zoo.cfg.dynamic.100000007"));
         let expected = "server.10=c:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3";
@@ -143,7 +171,7 @@ mod tests {
         assert_eq!(fs::read_to_string(dir.path().join("zoo.cfg.bak")).unwrap(), old);
 
         let later = LIST.replace("7", "8");
-        rewrite(&file, &later, ClientPort::Listed).unwrap();
+        rewrite(&file, &later, LISTED).unwrap();
         assert!(fs::read_to_string(&file).unwrap().ends_with(".dynamic.100000008\n"));
         assert!(list.exists(), "older lists are kept");
         assert_eq!(
@@ -167,7 +195,7 @@ mod tests {
         fs::write(&file, format!("{text}\nserver.10=c:1:2\nserver.2=b:1:2\n")).unwrap();
 
         let voters = LIST.replace("observer", "participant");
-        rewrite(&file, &voters, ClientPort::Listed).unwrap();
+        rewrite(&file, &voters, LISTED).unwrap();
         let loaded = crate::load(Some(&file), &[]).unwrap();
         assert_eq!(loaded.config.local.client_port, 3);
 
@@ -177,9 +205,25 @@ mod tests {
     }
 
     #[test]
+    fn the_secure_port_moves_to_the_list_and_back() {
+        let list = Path::new("/list");
+        let with_secure = |secure| ClientPorts { secure, ..LISTED };
+        let old = b"secureClientPort=4\nsecureClientPortAddress=::1\n";
+
+        let listed = pointing_to(list, old, with_secure(ClientPort::Listed)).unwrap();
+        assert_eq!(listed, b"dynamicConfigFile=/list\n");
+
+        let unlisted = with_secure(ClientPort::Unlisted("::1".parse().ok(), 4));
+        assert_eq!(
+            pointing_to(list, &listed, unlisted).unwrap(),
+            [old, &listed[..]].concat()
+        );
+    }
+
+    #[test]
     fn a_file_that_cannot_be_written_leaves_the_old_one() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(rewrite(&dir.path().join("none.cfg"), LIST, ClientPort::Listed).is_err());
-        assert!(rewrite(&dir.path().join("zoo.cfg"), "nonsense", ClientPort::Listed).is_err());
+        assert!(rewrite(&dir.path().join("none.cfg"), LIST, LISTED).is_err());
+        assert!(rewrite(&dir.path().join("zoo.cfg"), "nonsense", LISTED).is_err());
     }
 }

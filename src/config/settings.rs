@@ -119,6 +119,16 @@ impl Settings {
         self.set.insert(name.to_owned(), setting);
     }
 
+    /// Sets `name` to a value that the line at `origin` implies.
+    pub fn set_implied(&mut self, name: &str, value: Value, origin: &Origin) {
+        let setting = Setting {
+            text: value.to_string(),
+            value,
+            origin: origin.clone(),
+        };
+        self.set.insert(name.to_owned(), setting);
+    }
+
     /// Records a value that is not a setting, but is displayed with the settings.
     pub fn note(&mut self, name: &'static str, value: impl fmt::Display, origin: Origin) {
         self.noted.push(EffectiveSetting {
@@ -229,11 +239,12 @@ impl Settings {
             return Some((resolved.text.clone(), origin));
         }
 
+        let has_unit = matches!(key.kind, ValueKind::Interval { .. });
         let text = match self.set.get(name) {
             Some(Setting {
                 value: Value::Int(number),
                 ..
-            }) => number.to_string(),
+            }) if !has_unit => number.to_string(),
             Some(setting) => setting.text.clone(),
             None => key.default?.to_owned(),
         };

@@ -78,6 +78,7 @@ pub enum Purge {
     Never,
     /// After every snapshot. This is the default, because a busy server can fill a disk within an hour.
     EverySnapshot,
-    /// At startup, and after a snapshot if at least this many hours have passed.
+    /// At startup, and after a snapshot if at least this many hours have passed. If the setting is not a whole number of
+    /// hours, the rest is in [`AddedSettings`](crate::AddedSettings).
     Hours(u32),
 }

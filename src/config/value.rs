@@ -9,6 +9,17 @@ use std::ops::RangeInclusive;
 
 use crate::keys::{Key, Scope, ValueKind};
 
+pub(super) const MS_PER_HOUR: i64 = 3_600_000;
+
+/// The units of an interval with their length in ms. `ms` must precede `s`.
+const TIME_UNITS: [(&str, i64); 5] = [
+    ("ms", 1),
+    ("s", 1000),
+    ("m", 60_000),
+    ("h", MS_PER_HOUR),
+    ("d", 24 * MS_PER_HOUR),
+];
+
 /// A value that has its key's type and is in range.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
@@ -64,6 +75,7 @@ pub(super) fn parse(key: &Key, text: &str) -> Result<Value, InvalidValue> {
         ValueKind::Decimal { min, max } => decimal(text)
             .filter(|number| (min..=max).contains(number))
             .map(Value::Decimal),
+        ValueKind::Interval { .. } => interval_ms(text).filter(|ms| *ms >= 0).map(Value::Int),
         ValueKind::Bool => boolean(text).map(Value::Bool),
         ValueKind::Word { words, ignores_case } => word(text, words, ignores_case),
         ValueKind::Layout => text.parse::<tuning::Layout>().is_ok().then(as_text),
@@ -91,6 +103,17 @@ pub(super) fn syntax_warning(key: &Key, text: &str) -> Option<&'static str> {
 pub(super) fn decimal(text: &str) -> Option<f64> {
     let digits = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
     digits.parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+/// Parses a Java `int` with an optional unit, which is hours by default. The result may be negative.
+pub(super) fn interval_ms(text: &str) -> Option<i64> {
+    let text = text.to_ascii_lowercase();
+    let (digits, unit_ms) = TIME_UNITS
+        .iter()
+        .find_map(|(unit, unit_ms)| Some((text.strip_suffix(unit)?, *unit_ms)))
+        .unwrap_or((&text, MS_PER_HOUR));
+    let count: i32 = digits.parse().ok()?;
+    Some(i64::from(count) * unit_ms)
 }
 
 /// Parses a Java `long`, without checking the key's range.
@@ -158,6 +181,7 @@ pub(super) fn allowed(kind: ValueKind) -> String {
         ValueKind::IntOrAuto { max, unit } => format!("auto, or a whole number from 0 to {max}{}", in_unit(unit)),
         ValueKind::Decimal { min, max } if min == f64::MIN && max == f64::MAX => "a number".to_owned(),
         ValueKind::Decimal { min, max } => format!("a number from {min} to {max}"),
+        ValueKind::Interval { note } => format!("a whole number of hours, or of ms, s, m, h or d, as in 30m ({note})"),
         ValueKind::Bool => "true or false".to_owned(),
         ValueKind::Word { words, .. } => {
             let shown: Vec<&str> = words
@@ -200,6 +224,7 @@ mod tests {
                     assert_eq!(parse(key, "auto"), Ok(Value::Text("auto".into())));
                 }
                 ValueKind::Decimal { min, max } => check_decimal(key, min, max),
+                ValueKind::Interval { .. } => check_malformed_numbers(key),
                 ValueKind::Bool => check_boolean(key),
                 ValueKind::Word { words, ignores_case } => check_words(key, words, ignores_case),
                 ValueKind::Layout => assert!(parse(key, "both").is_err()),
@@ -284,6 +309,27 @@ mod tests {
             }
         }
         assert!(parse(key, "no such word").is_err(), "{}", key.name);
+    }
+
+    #[test]
+    fn an_interval_is_in_hours_unless_it_has_a_unit() {
+        let key = keys::find("autopurge.purgeInterval").unwrap();
+        for text in [
+            "24",
+            "+24",
+            "1d",
+            "1D",
+            "24h",
+            "1440m",
+            "86400s",
+            "86400000ms",
+            "86400000MS",
+        ] {
+            assert_eq!(parse(key, text), Ok(Value::Int(86_400_000)), "{text}");
+        }
+        for text in ["m", "1.5h", "30 m", "1w", "1hm", "2147483648s"] {
+            assert!(parse(key, text).is_err(), "{text}");
+        }
     }
 
     #[test]

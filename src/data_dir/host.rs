@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use config::auto_limits::Resources;
-use config::{ClientPort, LocalSettings};
+use config::{ClientPorts, LocalSettings};
 use storage::{Disk, OsDisk};
 use tuning::Machine;
 use zab::election::ElectionSettings;
@@ -30,7 +30,7 @@ pub trait Host: 'static {
     ///
     /// # Errors
     /// A file cannot be written.
-    fn rewrite_config(file: &Path, list: &str, client: ClientPort) -> io::Result<PathBuf>;
+    fn rewrite_config(file: &Path, list: &str, ports: ClientPorts) -> io::Result<PathBuf>;
 
     /// Returns the CPUs that the server may use.
     fn cpus() -> Machine;
@@ -78,8 +78,8 @@ impl Host for OsHost {
         OsDisk::new()
     }
 
-    fn rewrite_config(file: &Path, list: &str, client: ClientPort) -> io::Result<PathBuf> {
-        config::rewrite(file, list, client)
+    fn rewrite_config(file: &Path, list: &str, ports: ClientPorts) -> io::Result<PathBuf> {
+        config::rewrite(file, list, ports)
     }
 
     fn cpus() -> Machine {

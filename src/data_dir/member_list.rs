@@ -23,8 +23,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use config::{ClientPort, Config, Membership};
-use ids::Zxid;
+use config::{ClientPort, ClientPorts, Config, LocalSettings, Membership};
+use ids::{Sid, Zxid};
 use process::error::RunError;
 use runtime::blocking::ThreadPool;
 use storage::Disk;
@@ -163,8 +163,7 @@ pub fn voters_min(membership: &Membership) -> usize {
     if membership.standalone_enabled { 2 } else { 1 }
 }
 
-/// Records `list`, and saves it in the configuration `file`. Returns the path of the list. `lists_client_port`
-/// is whether this member's line in `list` has a client port.
+/// Records `list`, and saves it in the configuration `file`. Returns the path of the list.
 ///
 /// # Errors
 /// A file cannot be written, or the member could not start with the list, which a ZooKeeper leader may have accepted.
@@ -174,7 +173,6 @@ pub async fn save<H: Host>(
     membership: &Membership,
     file: &Path,
     list: EnsembleConfig,
-    lists_client_port: bool,
 ) -> io::Result<PathBuf> {
     check_loadable(&list, voters_min(membership)).map_err(io::Error::other)?;
     let text = list.to_text();
@@ -183,19 +181,43 @@ pub async fn save<H: Host>(
     // The list that the configuration still has keeps its record until the rewrite has succeeded.
     record_saved(&disk, &paths, &[RecordFile::latest_for(list.version())], &list).await;
 
-    let client = if lists_client_port {
-        ClientPort::Listed
-    } else {
-        let address = config.local.client_addresses.first().copied();
-        ClientPort::Unlisted(address, config.local.client_port)
-    };
+    let ports = client_ports(&config.local, &list, membership.my_id);
     let file = file.to_owned();
-    let rewrite = move || H::rewrite_config(&file, &text, client);
+    let rewrite = move || H::rewrite_config(&file, &text, ports);
     let rewritten = ThreadPool::serial("members").run(rewrite).await;
     let list_path = rewritten.map_err(io::Error::other)??;
 
     record_saved(&disk, &paths, RecordFile::all_for(list.version()), &list).await;
     Ok(list_path)
+}
+
+/// Returns where the ports of member `me` are configured once `list` is saved. If its line has no client port of either
+/// kind, the member keeps the one that it has, so that it can start again.
+fn client_ports(local: &LocalSettings, list: &EnsembleConfig, me: Sid) -> ClientPorts {
+    let lists_plaintext = list.member(me).is_some_and(|own| own.client.is_some());
+    let lists_secure = list.secure_clients().contains_key(&me);
+    if lists_plaintext || lists_secure {
+        let place = |is_listed| {
+            if is_listed {
+                ClientPort::Listed
+            } else {
+                ClientPort::Unset
+            }
+        };
+        return ClientPorts::new(place(lists_plaintext), place(lists_secure));
+    }
+
+    let secure_port = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
+    match secure_port {
+        Some((addresses, port)) if local.client_port == 0 => {
+            let secure = ClientPort::Unlisted(addresses.first().copied(), *port);
+            ClientPorts::new(ClientPort::Unset, secure)
+        }
+        _ => {
+            let plaintext = ClientPort::Unlisted(local.client_addresses.first().copied(), local.client_port);
+            ClientPorts::new(plaintext, ClientPort::Unset)
+        }
+    }
 }
 
 /// Records a list that a running member saves. A failure is only logged.
@@ -271,7 +293,8 @@ fn reconfigurable(config: &Config) -> Option<&Membership> {
     }
 }
 
-fn configured_list(membership: &Membership) -> EnsembleConfig {
+/// Returns the list in the configuration, without its secure client addresses.
+pub(crate) fn configured_list(membership: &Membership) -> EnsembleConfig {
     EnsembleConfig::parse(&membership.text()).expect("the server list was validated")
 }
 
@@ -378,6 +401,19 @@ mod tests {
         apply(&config, &paths, &mut empty_tree(), &mut None);
         assert!(starts_on("a"));
         assert!(!starts_on("x"));
+    }
+
+    /// Regression: the plaintext port was written back, and stayed open or collided with the secure one.
+    #[test]
+    fn a_line_with_only_a_secure_port_closes_the_plaintext_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let (config, _) = configure(&dir, TWO_MEMBERS, UNVERSIONED);
+        let ports_after = |line| client_ports(&config.local, &versioned(line, SAVED_VERSION), Sid::new(1));
+
+        let tls_only = ClientPorts::new(ClientPort::Unset, ClientPort::Listed);
+        assert_eq!(ports_after("server.1=a:1:2;;3"), tls_only);
+        let kept = ClientPorts::new(ClientPort::Unlisted(None, 3), ClientPort::Unset);
+        assert_eq!(ports_after("server.1=a:1:2"), kept);
     }
 
     /// Records a later list, as `save` does before it fails to rewrite the configuration.

@@ -181,14 +181,23 @@ impl Reloader {
         self.log_changes(&loaded);
 
         self.config = apply_reloadable(&self.config, &loaded.config);
-        // Record the new values only of the reloadable settings. The other settings keep their values from startup, so
-        // every reload warns again about changes that need a restart.
-        for setting in self.effective.iter_mut().filter(|setting| is_reloaded(&setting.key)) {
-            if let Some(new) = loaded.effective.iter().find(|new| new.key == setting.key) {
-                *setting = new.clone();
+        self.record_reloaded(&loaded.effective);
+        self.reloads.publish(self.config.clone(), &self.effective);
+    }
+
+    /// Records the new values of the reloadable settings. The other settings keep their values from startup, so every
+    /// reload warns again about changes that need a restart.
+    fn record_reloaded(&mut self, settings: &[EffectiveSetting]) {
+        let is_still_set = |key: &str| settings.iter().any(|new| new.key == key);
+        self.effective
+            .retain(|old| !is_reloaded(&old.key) || is_still_set(&old.key));
+
+        for new in settings.iter().filter(|new| is_reloaded(&new.key)) {
+            match self.effective.iter_mut().find(|old| old.key == new.key) {
+                Some(old) => *old = new.clone(),
+                None => self.effective.push(new.clone()),
             }
         }
-        self.reloads.publish(self.config.clone(), &self.effective);
     }
 
     /// Logs the warnings of a reloaded configuration, and how it differs from the current one.
@@ -341,5 +350,21 @@ mod tests {
         assert_eq!(apply_reloadable(&old.config, &new.config), old.config);
         let changes = changes(&old.effective, &new.effective);
         assert_eq!(changes.after_restart, ["tickTime: 2500, was 2000"]);
+    }
+
+    /// Regression: a setting without a default kept its state from startup when its line was added or removed.
+    #[test]
+    fn a_reload_adds_and_removes_settings_without_a_default() {
+        let with_interval = load(None, &[Define::parse("autopurge.purgeInterval=30m")]).unwrap();
+        let without_interval = load(None, &[]).unwrap();
+        let interval_after = |old: &LoadedConfig, new: &LoadedConfig| {
+            let new = new.clone();
+            let mut reloader = Reloader::new(old, move || Ok(new.clone()));
+            reloader.reload();
+            value_of(&reloader.effective, "autopurge.purgeInterval").to_owned()
+        };
+
+        assert_eq!(interval_after(&without_interval, &with_interval), "30m");
+        assert_eq!(interval_after(&with_interval, &without_interval), "nothing");
     }
 }

@@ -102,6 +102,8 @@ pub struct ExecutorContext {
     pub frontend_count: usize,
     /// The copies of the state for which the automatic limits leave memory.
     pub copies: Copies,
+    /// The configured member list, as members exchange it. `None` on a standalone server.
+    pub member_list_text: Option<String>,
     /// The settings of the link role. `None` on a standalone server.
     pub link: Option<LinkSettings>,
     /// Whether the server is a member of an ensemble. The replica then always reaches the log through its mailbox.
@@ -122,6 +124,7 @@ impl ExecutorContext {
         };
         Ok(ExecutorContext {
             link,
+            member_list_text: config.membership.as_ref().map(config::Membership::text),
             has_peers: config.membership.is_some(),
             config,
             added,
@@ -264,6 +267,12 @@ impl<H: Host> ExecutorState<H> {
             committed = store.committed_members().await?;
         } else {
             store.remove_members().await?;
+        }
+
+        // Only a member has ever had the file with the epochs.
+        if config.membership.is_none() && disk.exists(&self.paths.register()) {
+            tracing::warn!("{}", status::text::LEFT_ENSEMBLE);
+            self.context.shared.observations.set_left_ensemble();
         }
 
         let is_damaged = store.is_damaged();

@@ -8,6 +8,7 @@
 
 mod executors;
 
+use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use admin::balance::Balancing;
@@ -15,7 +16,7 @@ use admin::tls::AdminTls;
 use admin::{AdminState, PageHistory, RestoreGate};
 use client::transport;
 use config::auto_limits::Copies;
-use config::{AddedSettings, Config, EffectiveSetting, TlsStores, without_secrets};
+use config::{AddedSettings, AdminTlsSettings, Config, EffectiveSetting, TlsStores, without_secrets};
 use data_dir::host::OsHost;
 use data_dir::offline::restored;
 use data_dir::recovery;
@@ -91,12 +92,15 @@ pub fn run_with_room_for(
     let dump = ThreadDump::default();
     let reloads = reloader.as_ref().map_or_else(Reloads::default, Reloader::reloads);
     let stop = Stop::on_signals(dump.clone(), reloader).map_err(|source| RunError::Runtime(source.into()))?;
+    let membership = config.membership.as_ref();
+    let member_list_text = membership.map(|membership| config::member_list_text(membership, &settings));
     let context = ExecutorContext::new(config, AddedSettings::new(&settings), plan, stop.clone())?;
     let context = ExecutorContext {
         greeting,
         reloads,
         certificates,
         copies,
+        member_list_text,
         ..context
     };
 
@@ -180,6 +184,7 @@ fn admin_state(
     };
     Ok(AdminState {
         secure,
+        secure_metrics: secure_metrics(&config, &settings)?,
         file: config.local.file.as_deref().and_then(without_secrets),
         config,
         settings,
@@ -195,6 +200,27 @@ fn admin_state(
         record: PageHistory::default(),
         balancing: Balancing::default(),
     })
+}
+
+/// Returns the address and the certificates of the metrics port for HTTPS, if that is configured and usable.
+fn secure_metrics(config: &Config, settings: &[EffectiveSetting]) -> Result<Option<(SocketAddr, AdminTls)>, RunError> {
+    let https = match config::metrics_https(settings) {
+        Ok(Some(https)) => https,
+        Ok(None) => return Ok(None),
+        Err(problem) => {
+            tracing::error!("the metrics port does not serve HTTPS: {problem}");
+            return Ok(None);
+        }
+    };
+    let tls = AdminTls {
+        certificates: load_certificates(&https.stores, "metrics")?,
+        rules: AdminTlsSettings {
+            is_forced: config.local.operators.metrics != Some(https.address),
+            stores: https.stores,
+        },
+        client_port: None,
+    };
+    Ok(Some((https.address, tls)))
 }
 
 fn load_certificates(stores: &TlsStores, peers: &'static str) -> Result<Certificates, RunError> {

@@ -21,6 +21,11 @@ pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving 
 pub const INCOMPLETE: &str =
     "This output is incomplete: the server is overloaded or has changed its mode. Try again.\n";
 
+/// The warning of a standalone server whose data is that of a member.
+pub const LEFT_ENSEMBLE: &str = "this standalone server has the data of an ensemble member, and its writes are not \
+    replicated; if zoo.cfg has lost its server.N lines, stop it, restore them and replace this member's data; if \
+    it is meant to be standalone, stop it and run `ringkeeper detach`";
+
 /// What the output depends on besides the report.
 #[derive(Clone, Copy, Debug)]
 pub struct TextOptions {
@@ -50,10 +55,13 @@ pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOp
     } else {
         ""
     };
-    let refusals = [draining, &write_refusal(status)].concat();
+    let mut notes = [draining, &write_refusal(status)].concat();
+    if status.has_left_ensemble {
+        notes += &format!("Warning: {LEFT_ENSEMBLE}\n");
+    }
     let text = match command {
-        FourLetterCommand::Srvr => report::srvr(&status.summary) + &refusals,
-        FourLetterCommand::Stat => report::stat(&status.summary, &connections(status)) + &refusals,
+        FourLetterCommand::Srvr => report::srvr(&status.summary) + &notes,
+        FourLetterCommand::Stat => report::stat(&status.summary, &connections(status)) + &notes,
         FourLetterCommand::Cons => report::cons(&connections(status)),
         FourLetterCommand::Crst => "Connection stats reset.\n".to_owned(),
         FourLetterCommand::Srst => "Server stats reset.\n".to_owned(),

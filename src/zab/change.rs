@@ -99,17 +99,20 @@ impl MembershipChange<'_> {
         }
 
         let mut members = current.members().clone();
+        let mut secure_clients = current.secure_clients().clone();
         for id in list_items(self.leaving) {
             members.remove(&parse_leaving(id)?);
         }
         for line in list_items(self.joining) {
             let joining = parse_joining(line)?;
             members.extend(joining.members().clone());
+            secure_clients.retain(|sid, _| joining.member(*sid).is_none());
+            secure_clients.extend(joining.secure_clients().clone());
         }
 
         let groups = BTreeMap::new();
         let weights = BTreeMap::new();
-        Ok(EnsembleConfig::new(version, members, groups, weights))
+        Ok(EnsembleConfig::new(version, members, groups, weights).with_secure_clients(secure_clients))
     }
 }
 
@@ -133,9 +136,11 @@ pub fn check_loadable(config: &EnsembleConfig, voters_min: usize) -> Result<(), 
     let grouped: BTreeSet<Sid> = config.grouped().collect();
     for (sid, spec) in config.members() {
         let lacks_group = config.is_hierarchical() && !spec.is_observer && !grouped.contains(sid);
+        let has_one_address_twice = spec.client.is_some() && spec.client.as_ref() == config.secure_clients().get(sid);
         let problem = match spec.addresses.as_slice() {
             [address] if address.host.len() > HOST_LEN_MAX => "has a host name of more than 255 bytes",
             [_] if lacks_group => "is not in a group: with group.N or weight.N lines, every participant must be in one",
+            [_] if has_one_address_twice => "has the same client address with and without TLS",
             [_] => continue, // The member is valid.
             _ => "has several addresses, which is not supported: give it one",
         };
@@ -177,7 +182,8 @@ fn parse_joining(line: &str) -> Result<EnsembleConfig, ChangeError> {
 
     let is_one_member = joining.members().len() == 1 && !joining.is_hierarchical();
     let has_client_port = joining.members().values().all(|member| member.client.is_some());
-    if !is_one_member || !has_client_port {
+    let has_secure_port = !joining.secure_clients().is_empty();
+    if !is_one_member || !(has_client_port || has_secure_port) {
         return Err(MALFORMED_JOINING);
     }
     Ok(joining)
@@ -204,8 +210,9 @@ fn check_addresses(config: &EnsembleConfig) -> Result<(), ChangeError> {
         }
     }
 
-    for (sid, spec) in config.members() {
-        let Some((host, port)) = &spec.client else { continue };
+    let members = config.members().iter();
+    let plaintext_clients = members.filter_map(|(sid, spec)| Some((sid, spec.client.as_ref()?)));
+    for (sid, (host, port)) in plaintext_clients.chain(config.secure_clients()) {
         let is_wildcard = matches!(host.as_ref(), "0.0.0.0" | "::");
         if !is_wildcard && taken.contains(&(host.as_ref(), *port)) {
             return Err(ChangeError::Address(*sid));

@@ -6,7 +6,7 @@
 //! configuration.
 //!
 //! Java's parser supports escapes and continuation lines, but its writer never emits them, so a backslash is an error
-//! here. The secure client port, which no released ZooKeeper writes, is ignored.
+//! here.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -64,6 +64,8 @@ pub struct EnsembleConfig {
     groups: BTreeMap<u64, BTreeSet<Sid>>,
     /// Each voter's weight in a hierarchical quorum.
     weights: BTreeMap<Sid, u64>,
+    /// The host and port for TLS clients, of the members whose line has them.
+    secure_clients: BTreeMap<Sid, (Box<str>, u16)>,
     verifier: QuorumVerifier,
 }
 
@@ -102,8 +104,15 @@ impl EnsembleConfig {
             members,
             groups,
             weights,
+            secure_clients: BTreeMap::new(),
             verifier,
         }
+    }
+
+    /// Returns the configuration with these secure client addresses, of which it keeps those of its members.
+    pub(crate) fn with_secure_clients(self, mut secure_clients: BTreeMap<Sid, (Box<str>, u16)>) -> EnsembleConfig {
+        secure_clients.retain(|sid, _| self.members.contains_key(sid));
+        EnsembleConfig { secure_clients, ..self }
     }
 
     /// Parses the text form. An empty text gives version 0 with no members.
@@ -121,12 +130,8 @@ impl EnsembleConfig {
                 .parse_line(line)
                 .map_err(|expected| ConfigTextError { line: number, expected })?;
         }
-        Ok(EnsembleConfig::new(
-            parser.version,
-            parser.members,
-            parser.groups,
-            parser.weights,
-        ))
+        let config = EnsembleConfig::new(parser.version, parser.members, parser.groups, parser.weights);
+        Ok(config.with_secure_clients(parser.secure_clients))
     }
 
     /// Formats the text form as Java does: members in sid order, then the version without a trailing newline.
@@ -153,6 +158,10 @@ impl EnsembleConfig {
             write!(out, ":{role}")?;
             if let Some((host, port)) = &member.client {
                 write!(out, ";{}:{port}", Host(host))?;
+            }
+            if let Some((host, port)) = self.secure_clients.get(sid) {
+                let separator = if member.client.is_some() { ";" } else { ";;" };
+                write!(out, "{separator}{}:{port}", Host(host))?;
             }
             out.push('\n');
         }
@@ -184,7 +193,8 @@ impl EnsembleConfig {
         }
     }
 
-    /// Returns whether members, addresses, groups and weights equal those of `other`, ignoring the version.
+    /// Returns whether members, addresses, groups and weights equal those of `other`. The version and the secure client
+    /// addresses are ignored.
     pub fn is_same_membership(&self, other: &EnsembleConfig) -> bool {
         self.members == other.members && self.groups == other.groups && self.weights == other.weights
     }
@@ -202,6 +212,11 @@ impl EnsembleConfig {
     /// Returns the weights. There are none with majority quorums.
     pub(crate) fn weights(&self) -> &BTreeMap<Sid, u64> {
         &self.weights
+    }
+
+    /// Returns the host and port for TLS clients, of the members whose line has them.
+    pub fn secure_clients(&self) -> &BTreeMap<Sid, (Box<str>, u16)> {
+        &self.secure_clients
     }
 
     /// Returns the quorum verifier.
@@ -254,6 +269,7 @@ struct ConfigParser {
     members: BTreeMap<Sid, MemberSpec>,
     groups: BTreeMap<u64, BTreeSet<Sid>>,
     weights: BTreeMap<Sid, u64>,
+    secure_clients: BTreeMap<Sid, (Box<str>, u16)>,
     /// The servers that any group has listed.
     grouped: BTreeSet<Sid>,
 }
@@ -264,8 +280,7 @@ impl ConfigParser {
         let (key, value) = split_property(line).ok_or("key=value without a backslash")?;
         if let Some(id) = key.strip_prefix("server.") {
             let sid = parse_sid(id).ok_or("a server id after \"server.\"")?;
-            let member = parse_member(value).ok_or("host:port:port[:role][;[host:]port]")?;
-            self.members.insert(sid, member);
+            self.parse_server(sid, value)?;
         } else if let Some(id) = key.strip_prefix("group.") {
             let group = parse_number(id).ok_or("a number after \"group.\"")?;
             self.parse_group(group, value)?;
@@ -277,6 +292,19 @@ impl ConfigParser {
             self.version = parse_version(value).ok_or("a version in hex")?;
         } else {
             return Err("server.N, group.N, weight.N or version");
+        }
+        Ok(())
+    }
+
+    fn parse_server(&mut self, sid: Sid, value: &str) -> Result<(), &'static str> {
+        let member = parse_member(value).ok_or("host:port:port[:role][;[host:]port]")?;
+        self.members.insert(sid, member);
+
+        self.secure_clients.remove(&sid);
+        let secure_part = value.split(';').nth(2).unwrap_or_default().trim();
+        if !secure_part.is_empty() {
+            let address = parse_client(secure_part).ok_or("[host:]port as the secure client address")?;
+            self.secure_clients.insert(sid, address);
         }
         Ok(())
     }
@@ -331,7 +359,7 @@ fn parse_port(text: &str) -> Option<u16> {
     u16::try_from(number).ok().filter(|port| *port > 0)
 }
 
-/// Parses the value after `server.N=`.
+/// Parses the value after `server.N=`, up to the client address.
 fn parse_member(text: &str) -> Option<MemberSpec> {
     let mut parts = text.split(';');
     let mut member = MemberSpec {
@@ -447,6 +475,15 @@ mod tests {
     }
 
     #[test]
+    fn a_secure_client_address_is_kept_with_or_without_a_plaintext_one() {
+        let config = EnsembleConfig::parse("server.1=a:1:2;3;4\nserver.2=b:1:2;;[::1]:4\nserver.3=c:1:2;3;").unwrap();
+        let normal = "server.1=a:1:2:participant;0.0.0.0:3;0.0.0.0:4\nserver.2=b:1:2:participant;;[::1]:4\n\
+            server.3=c:1:2:participant;0.0.0.0:3\nversion=0";
+        assert_eq!(config.to_text(), normal);
+        assert_eq!(EnsembleConfig::parse(normal).unwrap(), config);
+    }
+
+    #[test]
     fn an_empty_configuration_is_valid() {
         for text in ["", "version=0", "\n\n"] {
             let config = EnsembleConfig::parse(text).unwrap();
@@ -489,6 +526,7 @@ mod tests {
             "server.1=a:1:2:boss",
             "server.1=a:1:2:observer:x",
             "server.1=a:1:2;x",
+            "server.1=a:1:2;3;x",
             "server.1=[::1:1:2",
             "server.1=a\\:1:2",
             "server.1=a b:1:2",
@@ -521,7 +559,7 @@ mod tests {
         fn parsed_configurations_round_trip(
             lines in prop::collection::vec(
                 prop_oneof![
-                    "server\\.[0-9]{1,2}=([a-c:\\[\\]]{1,5}:[0-9]{1,3}:[0-9]{1,3}\\|?){1,2}(:observer)?(;[a-c:]{0,2}[0-9])?",
+                    "server\\.[0-9]{1,2}=([a-c:\\[\\]]{1,5}:[0-9]{1,3}:[0-9]{1,3}\\|?){1,2}(:observer)?(;[a-c:]{0,2}[0-9]?){0,2}",
                     "group\\.[0-9]=[0-9](:[0-9]){0,2}",
                     "weight\\.[0-9]=[0-9]",
                     "version=[0-9a-f]{1,4}",

@@ -218,10 +218,12 @@ fn print_warnings(servers: &[Address], responses: &[io::Result<ServerStats>]) {
         );
     }
     for (server, response) in servers.iter().zip(responses) {
-        if let Ok(stats) = response
-            && let Some(reason) = write_refusal(stats)
-        {
+        let Ok(stats) = response else { continue };
+        if let Some(reason) = write_refusal(stats) {
             errln!("warning: {server} refuses writes: {reason}");
+        }
+        if let Some(warning) = stats.warning() {
+            errln!("warning: {server}: {warning}");
         }
     }
 

@@ -1,44 +1,22 @@
 //! Builds the settings of the admin and metrics ports, from `admin.*` and `metricsProvider.*`.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-
-use super::client_port::bare_host;
-use super::{list_setting, tls};
+use super::client_port::socket_address;
+use super::{list_setting, metrics_port, tls};
 use crate::admin::AdminSettings;
 use crate::settings::Settings;
 
-/// ZooKeeper's provider class for Prometheus metrics over HTTP.
-const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
-/// ZooKeeper's providers for `mntr` only, and for no metrics. Here `mntr` works with either.
-const BUILT_IN: [&str; 2] = [
-    "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider",
-    "org.apache.zookeeper.metrics.impl.NullMetricsProvider",
-];
-
 /// Builds the settings of both HTTP ports. A port whose address cannot be resolved stays closed, with a warning.
 pub(super) fn build(settings: &mut Settings) -> AdminSettings {
-    let provider = settings.text("metricsProvider.className");
-    if &*provider != PROMETHEUS && !BUILT_IN.contains(&&*provider) {
-        let text = format!(
-            "has no effect here: {provider} is a Java class, which Ringkeeper cannot load; {PROMETHEUS} is built in"
-        );
-        settings.warning("metricsProvider.className", text);
-    }
-
     let is_enabled = settings.bool("admin.enableServer");
     let tls = if is_enabled { tls::admin(settings) } else { None };
     let needs_certificate = is_enabled && needs_certificate(settings);
     let host_names = host_names(settings);
     let admin = if is_enabled {
-        address(settings, "admin.serverAddress", "admin.serverPort")
+        socket_address(settings, "admin.serverAddress", "admin.serverPort")
     } else {
         None
     };
-    let metrics = if &*provider == PROMETHEUS {
-        address(settings, "metricsProvider.httpHost", "metricsProvider.httpPort")
-    } else {
-        None
-    };
+    let metrics = metrics_port::build(settings);
     let command_url = settings.text("admin.commandURL");
 
     AdminSettings {
@@ -102,23 +80,4 @@ fn needs_certificate(settings: &mut Settings) -> bool {
         settings.warning(KEY, text);
     }
     settings.bool(KEY)
-}
-
-/// Resolves the address that the two settings give. Warns and returns `None` if the host is unknown.
-fn address(settings: &mut Settings, host_key: &str, port_key: &str) -> Option<SocketAddr> {
-    let host = settings.text(host_key);
-    let port: u16 = settings.int(port_key);
-    let bare = bare_host(&host);
-    let found = match bare.parse::<IpAddr>() {
-        Ok(address) => Some(SocketAddr::new(address, port)),
-        Err(_) => (bare, port).to_socket_addrs().ok().and_then(|mut all| all.next()),
-    };
-
-    if found.is_none() {
-        settings.warning(
-            host_key,
-            format!("cannot resolve {host:?}, so the port is not opened; allowed: an address or name of this host"),
-        );
-    }
-    found
 }

@@ -5,7 +5,7 @@
 //! only on the first.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 
 use crate::members::ServerLine;
@@ -114,7 +114,7 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
 
 /// Removes the brackets of an IPv6 address, and removes the `%zone` unless the address is link-local. Java writes the
 /// loopback address as `::1%lo`, but the resolver accepts an interface's name only after a link-local address.
-pub(super) fn bare_host(host: &str) -> &str {
+fn bare_host(host: &str) -> &str {
     let host = host
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'))
@@ -124,4 +124,23 @@ pub(super) fn bare_host(host: &str) -> &str {
         Some((address, _zone)) if needs_no_zone(address) => address,
         _ => host,
     }
+}
+
+/// Resolves the address that the two settings give. Warns and returns `None` if the host is unknown.
+pub(super) fn socket_address(settings: &mut Settings, host_key: &str, port_key: &str) -> Option<SocketAddr> {
+    let host = settings.text(host_key);
+    let port: u16 = settings.int(port_key);
+    let bare = bare_host(&host);
+    let found = match bare.parse::<IpAddr>() {
+        Ok(address) => Some(SocketAddr::new(address, port)),
+        Err(_) => (bare, port).to_socket_addrs().ok().and_then(|mut all| all.next()),
+    };
+
+    if found.is_none() {
+        settings.warning(
+            host_key,
+            format!("cannot resolve {host:?}, so the port is not opened; allowed: an address or name of this host"),
+        );
+    }
+    found
 }

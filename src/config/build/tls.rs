@@ -12,6 +12,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 use super::{absolute, client_port, list_setting};
 use crate::admin::AdminTlsSettings;
 use crate::auth::Secret;
+use crate::keys;
 use crate::settings::Settings;
 use crate::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFile, StoreLoadError, TlsStores, read};
 
@@ -136,6 +137,29 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
         );
     }
 
+    let revocation = if settings.bool(&format!("{prefix}ocsp")) {
+        Revocation::Responders
+    } else if settings.bool(&format!("{prefix}crl")) {
+        Revocation::Lists
+    } else {
+        Revocation::Ignored
+    };
+    let client_auth = match &*settings.text(&format!("{prefix}clientAuth")).to_ascii_lowercase() {
+        "none" => ClientAuth::None,
+        "want" => ClientAuth::Want,
+        _ => ClientAuth::Need,
+    };
+    open_stores(settings, prefix, enabled_by, client_auth, revocation)
+}
+
+/// Like [`stores`], for a port that has other keys for its client certificates.
+pub(super) fn open_stores(
+    settings: &mut Settings,
+    prefix: &str,
+    enabled_by: &str,
+    client_auth: ClientAuth,
+    revocation: Revocation,
+) -> Option<TlsStores> {
     let Some(key_store) = store_file(settings, &format!("{prefix}keyStore")) else {
         let text = format!(
             "needs {prefix}keyStore.location: a PEM, PKCS12 or JKS file with a private key and its certificate"
@@ -146,17 +170,9 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
 
     let trust_store = store_file(settings, &format!("{prefix}trustStore"));
     let contents = read_contents(settings, prefix, &key_store, trust_store.as_ref())?;
-    let rules = rules(settings, prefix)?;
+    let rules = rules(settings, prefix, client_auth)?;
     check_usable(settings, prefix, &contents, &rules);
     warn_about_certificates(settings, prefix, &contents);
-
-    let revocation = if settings.bool(&format!("{prefix}ocsp")) {
-        Revocation::Responders
-    } else if settings.bool(&format!("{prefix}crl")) {
-        Revocation::Lists
-    } else {
-        Revocation::Ignored
-    };
 
     Some(TlsStores {
         key_store,
@@ -229,10 +245,12 @@ fn store_file(settings: &Settings, name: &str) -> Option<StoreFile> {
 /// Returns whether each of [`VERSIONS`] is allowed. Allowing none of them is a problem.
 fn versions(settings: &mut Settings, prefix: &str) -> Option<[bool; 2]> {
     let listed = format!("{prefix}enabledProtocols");
-    let key = if settings.is_set(&listed) {
+    let single = format!("{prefix}protocol");
+    // The metrics port has no key for a single version.
+    let key = if settings.is_set(&listed) || keys::is_family(&single) {
         listed
     } else {
-        format!("{prefix}protocol")
+        single
     };
     let names = list_setting(settings, &key);
     let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
@@ -253,15 +271,10 @@ fn versions(settings: &mut Settings, prefix: &str) -> Option<[bool; 2]> {
     Some(versions)
 }
 
-fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
+fn rules(settings: &mut Settings, prefix: &str, client_auth: ClientAuth) -> Option<TlsRules> {
     let versions = versions(settings, prefix)?;
     let key = format!("{prefix}ciphersuites");
     let ciphers = list_setting(settings, &key);
-    let client_auth = match &*settings.text(&format!("{prefix}clientAuth")).to_ascii_lowercase() {
-        "none" => ClientAuth::None,
-        "want" => ClientAuth::Want,
-        _ => ClientAuth::Need,
-    };
     let rules = TlsRules {
         versions,
         ciphers,

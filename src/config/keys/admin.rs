@@ -1,7 +1,7 @@
 //! Keys for the admin server, metrics and the audit log, and the JVM logging properties that start scripts set.
 
 use super::Scope::{File, Own, Property};
-use super::{Key, NO_UNIT, PORT, ValueKind, key, natural, unset};
+use super::{Key, NO_UNIT, PORT, PORT_MAX, ValueKind, int, key, natural, unset};
 
 // The reasons why settings have no effect.
 const HTTP_VERSION: &str = "the HTTP version is chosen by the client";
@@ -13,13 +13,19 @@ const STANDARD_ERROR: &str = "the server logs to standard error; configure it wi
 
 const DEFAULT_METRICS: &str = "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider";
 
+const METRICS_PORT: ValueKind = int(-1, PORT_MAX, "-1 means none");
+
 pub(super) const KEYS: &[Key] = &[
     key("metricsProvider.className", File, ValueKind::Text, DEFAULT_METRICS)
         .about("The class name of the metrics provider; ZooKeeper's Prometheus provider opens the metrics port."),
     key("metricsProvider.httpHost", File, ValueKind::Text, "0.0.0.0")
         .about("The address of the metrics port, which is open only with the Prometheus provider."),
-    key("metricsProvider.httpPort", File, PORT, "7000")
-        .about("The metrics port, which is open only with the Prometheus provider."),
+    key("metricsProvider.httpPort", File, METRICS_PORT, "7000").about(
+        "The metrics port, which is open only with the Prometheus provider. With `metricsProvider.httpsPort`, it is \
+         open only if it is set.",
+    ),
+    unset("metricsProvider.httpsPort", File, METRICS_PORT)
+        .about("The metrics port for HTTPS. If it equals `metricsProvider.httpPort`, that port accepts both."),
     unset("metricsProvider.*", File, ValueKind::Text)
         .never(METRICS)
         .about("Any other option of the metrics provider."),

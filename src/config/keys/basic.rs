@@ -10,6 +10,10 @@ const TICK_TIME_MAX_MS: i64 = I32_MAX / 20;
 
 const PER_ADDRESS: ValueKind = raised_to(0, "connections per client address; 0 means no limit");
 
+const PURGE_INTERVAL: ValueKind = ValueKind::Interval {
+    note: "0 disables purging",
+};
+
 pub(super) const KEYS: &[Key] = &[
     unset("dataDir", File, ValueKind::Path)
         .about("The directory for snapshots and `myid`; without a zoo.cfg it is `./ringkeeper-data`."),
@@ -44,15 +48,17 @@ pub(super) const KEYS: &[Key] = &[
     key("maxClientCnxns", File, PER_ADDRESS, "60").about("The maximum number of connections from one client address."),
     key("autopurge.snapRetainCount", File, raised_to(3, "snapshots"), "3")
         .about("How many of the newest snapshots are kept, along with the log since the oldest of them."),
-    unset("autopurge.purgeInterval", File, natural("hours; 0 disables purging"))
+    unset("autopurge.purgeInterval", File, PURGE_INTERVAL)
         .about("The minimum interval between purges of old files; if not set, a purge follows every snapshot."),
     key("standaloneEnabled", File, ValueKind::Bool, "true")
         .about("Runs a standalone server if the server list has only one voter."),
     key("reconfigEnabled", File, ValueKind::Bool, "false")
         .about("Allows reconfig requests, which change the members of a running ensemble."),
     unset("dynamicConfigFile", File, ValueKind::Path).about("A separate file that holds the server list."),
-    unset("server.*", File, ValueKind::Text)
-        .about("One member, as `server.ID=host:quorumPort:electionPort[:role][;[clientHost:]clientPort]`."),
+    unset("server.*", File, ValueKind::Text).about(
+        "One member, as `server.ID=host:quorumPort:electionPort[:role][;CLIENT[;SECURE]]`. The client port and the \
+         secure client port are each written as `[host:]port`.",
+    ),
     key("jvm.pause.monitor", File, ValueKind::Bool, "false")
         .never(NO_JVM)
         .about("Monitors the JVM for pauses."),

@@ -1,4 +1,5 @@
-//! Keys for TLS on the client port (`ssl.`) and between members (`ssl.quorum.`).
+//! Keys for TLS on the client port (`ssl.`), between members (`ssl.quorum.`) and on the metrics port
+//! (`metricsProvider.ssl.`).
 
 use super::Scope::{File, Property};
 use super::{Key, OPTIONAL_PORT, ValueKind, any_case_word, key, natural, unset};
@@ -13,12 +14,16 @@ const FOR_MEMBERS: &[&str] = &[
     "admin.forceHttps",
 ];
 
+/// The setting that enables TLS on the metrics port.
+const FOR_METRICS: &[&str] = &["metricsProvider.httpsPort"];
+
 // The reasons why settings have no effect.
 const ONE_TLS: &str = "Ringkeeper has only one TLS implementation, rustls";
 const FIXED_TIMEOUT: &str = "the handshake timeout is nio.sessionlessCnxnTimeout for clients, and 5 s for members";
 const ADDRESSES: &str = "a client's certificate is matched against its IP address, without a reverse DNS lookup";
 
-/// Defines the TLS keys. The first ones exist once, and the rest are repeated for each line of the input.
+/// Defines the TLS keys. Those of the stores are repeated for each line of the input, and once more for the
+/// metrics port, which has only some of them.
 ///
 /// A line has a key prefix, the settings that enable TLS for that prefix, and the default of its
 /// `clientHostnameVerification`.
@@ -86,6 +91,30 @@ macro_rules! both_sides {
                     .never(FIXED_TIMEOUT)
                     .about("How long a unified port waits to detect whether a connection uses TLS."),
             )*
+            unset("metricsProvider.ssl.keyStore.location", File, ValueKind::Text).with(FOR_METRICS)
+                .about("The file with the metrics port's private key and certificate chain."),
+            unset("metricsProvider.ssl.keyStore.password", File, ValueKind::Secret).with(FOR_METRICS)
+                .about("The password of the key store."),
+            unset("metricsProvider.ssl.keyStore.passwordPath", File, ValueKind::Text).with(FOR_METRICS)
+                .about("A file that contains the password of the key store."),
+            unset("metricsProvider.ssl.keyStore.type", File, STORES).with(FOR_METRICS)
+                .about("The format of the key store, which is detected if this is not set."),
+            unset("metricsProvider.ssl.trustStore.location", File, ValueKind::Text).with(FOR_METRICS)
+                .about("The file with the certificates that verify clients of the metrics port."),
+            unset("metricsProvider.ssl.trustStore.password", File, ValueKind::Secret).with(FOR_METRICS)
+                .about("The password of the trust store."),
+            unset("metricsProvider.ssl.trustStore.passwordPath", File, ValueKind::Text).with(FOR_METRICS)
+                .about("A file that contains the password of the trust store."),
+            unset("metricsProvider.ssl.trustStore.type", File, STORES).with(FOR_METRICS)
+                .about("The format of the trust store, which is detected if this is not set."),
+            unset("metricsProvider.ssl.enabledProtocols", File, ValueKind::Text).with(FOR_METRICS)
+                .about("The comma-separated TLS versions that are allowed, of TLSv1.2 and TLSv1.3."),
+            unset("metricsProvider.ssl.ciphersuites", File, ValueKind::Text).with(FOR_METRICS)
+                .about("The comma-separated cipher suites that are allowed."),
+            key("metricsProvider.ssl.need.client.auth", File, ValueKind::Bool, "true").with(FOR_METRICS)
+                .about("Requires a client certificate for HTTPS on the metrics port."),
+            key("metricsProvider.ssl.want.client.auth", File, ValueKind::Bool, "true").with(FOR_METRICS)
+                .about("Requests a client certificate, if there is a trust store and none is required."),
         ]
     };
 }

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Config, Purge};
+use config::{AddedSettings, Config, Purge};
 use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::recovery::data_paths::DataPaths;
@@ -53,7 +53,6 @@ const SWEEP_NODES: usize = 256;
 const STANDALONE_TICK: Duration = Duration::from_millis(250);
 
 const MICROS_PER_MINUTE: u64 = 60_000_000;
-const SECONDS_PER_HOUR: u64 = 3600;
 
 /// How an attempt to write a snapshot has ended.
 enum SnapshotAttempt {
@@ -69,6 +68,7 @@ enum SnapshotAttempt {
 pub struct Housekeeping<H> {
     /// The current configuration.
     config: RefCell<Arc<Config>>,
+    added: Cell<AddedSettings>,
     /// Gives access to the replica, which closes sessions and deletes nodes through transactions.
     roles: Rc<Roles>,
     /// The replica's tree.
@@ -93,6 +93,7 @@ impl<H: Host> Housekeeping<H> {
         let replica = roles.replica();
         let housekeeping = Rc::new(Self {
             config: RefCell::new(Arc::new(context.config.clone())),
+            added: Cell::new(context.added),
             roles: Rc::clone(roles),
             tree: Rc::clone(replica.tree()),
             snapshot_control: Rc::clone(replica.snapshots()),
@@ -152,7 +153,7 @@ impl<H: Host> Housekeeping<H> {
         let mut has_joined = membership.version != 0;
         loop {
             changed.wait().await;
-            let Some((text, names_client)) = self.roles.replica().member().map(Member::config_to_save) else {
+            let Some((text, _)) = self.roles.replica().member().map(Member::config_to_save) else {
                 return;
             };
 
@@ -162,7 +163,7 @@ impl<H: Host> Housekeeping<H> {
                 continue;
             }
 
-            match member_list::save::<H>(&self.config(), &membership, &file, list, names_client).await {
+            match member_list::save::<H>(&self.config(), &membership, &file, list).await {
                 Ok(list) => tracing::info!(list = %list.display(), "saved the new member list"),
                 Err(error) => {
                     tracing::error!(
@@ -217,11 +218,8 @@ impl<H: Host> Housekeeping<H> {
             skips_size_check = false;
             self.take_snapshot().await;
 
-            let hours = match self.config().local.storage.retention.purge {
-                Purge::Hours(hours) => hours,
-                _ => 0,
-            };
-            if runtime::since(purged_at) >= Duration::from_secs(SECONDS_PER_HOUR * u64::from(hours)) {
+            let purge = self.config().local.storage.retention.purge;
+            if runtime::since(purged_at) >= config::purge_interval(purge, &self.added.get()) {
                 self.purge().await;
                 purged_at = runtime::now();
             }
@@ -258,11 +256,12 @@ impl<H: Host> Housekeeping<H> {
         }
     }
 
-    /// Applies a reloaded leader priority.
+    /// Receives the reloaded [`AddedSettings`], and applies the leader priority.
     async fn receive_added_settings(self: Rc<Self>, reloads: Reloads) {
         let mut seen = 0;
         loop {
             let added = reloads.next_added(&mut seen).await;
+            self.added.set(added);
             self.roles.replica().set_leader_priority(added.leader_priority);
         }
     }

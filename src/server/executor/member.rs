@@ -8,12 +8,12 @@ use data_dir::member_list;
 use data_dir::offline::epoch_clock;
 use data_dir::recovery::data_paths::DataPaths;
 use ids::{Epoch, SessionId};
-use process::signals::Stop;
 use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
 use zab::origin::EnsembleId;
 use zab::settings::{EarlyCommitPolicy, ZabLimits};
 
+use super::ExecutorContext;
 use super::wiring::RecoveredMember;
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
@@ -25,16 +25,17 @@ const READ_ONLY_AFTER_MIN_MS: i64 = 2000;
 
 /// Builds the [`MemberParts`] from the configuration and the recovered state.
 pub fn parts<H: Host>(
-    config: &Config,
+    context: &ExecutorContext,
     membership: &Membership,
+    list_text: &str,
     paths: &DataPaths,
     recovered: RecoveredMember,
-    added: &AddedSettings,
     link: Outlet<ToLink>,
-    stop: Stop,
 ) -> MemberParts {
+    let config = &context.config;
+    let added = &context.added;
     let is_dynamic = config.ensemble.reconfig_enabled;
-    let configured = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
+    let configured = EnsembleConfig::parse(list_text).expect("the server list was validated");
     let members = recovered.replaced.starting_list(configured);
     let recorded_version = member_list::replaced_version(&H::disk(), membership, paths);
     let read_only_after_ms = i64::from(membership.tick_time_ms).max(READ_ONLY_AFTER_MIN_MS);
@@ -68,7 +69,7 @@ pub fn parts<H: Host>(
         first_counter: membership.first_counter,
         new_id: EnsembleId::new(random::bits()),
         may_start_empty: config.local.storage.create_database,
-        stop,
+        stop: context.stop.clone(),
         link,
     }
 }

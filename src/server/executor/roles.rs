@@ -190,11 +190,9 @@ impl<H: Host> ExecutorState<H> {
 
     /// Returns the replica's ensemble settings, or `None` on a standalone server.
     fn member_parts(&self, recovered: RecoveredMember, link: Outlet<ToLink>) -> Option<MemberParts> {
-        let config = &self.context.config;
-        let membership = config.membership.as_ref()?;
-        let stop = self.context.stop.clone();
-        let added = &self.context.added;
-        let parts = member::parts::<H>(config, membership, &self.paths, recovered, added, link, stop);
+        let membership = self.context.config.membership.as_ref()?;
+        let list_text = self.context.member_list_text.as_deref()?;
+        let parts = member::parts::<H>(&self.context, membership, list_text, &self.paths, recovered, link);
         Some(parts)
     }
 

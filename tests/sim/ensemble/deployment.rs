@@ -93,6 +93,14 @@ pub struct Deployment {
     pub send_buffer_len: usize,
 }
 
+/// What a server starts with once its configuration is loaded.
+pub(super) struct LoadedServer {
+    pub config: Config,
+    pub added: AddedSettings,
+    pub member_list_text: Option<String>,
+    pub plan: Plan,
+}
+
 impl Deployment {
     /// Draws a deployment.
     pub fn draw(random: &mut Random) -> Deployment {
@@ -201,7 +209,7 @@ impl Deployment {
     ///
     /// # Panics
     /// If a real server could not start with it.
-    pub fn load(&self, node: NodeId, members: &EnsembleConfig, data_dir: &Path) -> (Config, AddedSettings, Plan) {
+    pub(super) fn load(&self, node: NodeId, members: &EnsembleConfig, data_dir: &Path) -> LoadedServer {
         let text = self.config_text(node, members, data_dir);
         let my_id = (node + 1).to_string();
         let loaded = config::load_texts("/conf/zoo.cfg".as_ref(), &text, &my_id, &self.defines());
@@ -218,7 +226,14 @@ impl Deployment {
         config.local.storage.segment_size_kib = self.segment_kib;
 
         let plan = self.plan_threads(&config);
-        (config, added, plan)
+        let membership = config.membership.as_ref();
+        let member_list_text = membership.map(|membership| config::member_list_text(membership, &effective));
+        LoadedServer {
+            config,
+            added,
+            member_list_text,
+            plan,
+        }
     }
 
     /// Returns the `zoo.cfg` of `node`.

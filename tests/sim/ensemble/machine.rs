@@ -19,7 +19,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
 use config::auto_limits::Resources;
-use config::{ClientPort, LocalSettings};
+use config::{ClientPorts, LocalSettings};
 use data_dir::host::{FixedLimits, Host};
 use runtime::environment::{self, Environment, MainFuture, SimulatedListener, SimulatedStream};
 use runtime::work::Slice;
@@ -258,7 +258,7 @@ impl Host for SimHost {
     }
 
     /// Passes the new list to the operator, which keeps the configuration files.
-    fn rewrite_config(file: &Path, list: &str, _client: ClientPort) -> io::Result<PathBuf> {
+    fn rewrite_config(file: &Path, list: &str, _ports: ClientPorts) -> io::Result<PathBuf> {
         let list = EnsembleConfig::parse(list).expect("the server writes a valid list");
         current(|machine| {
             if let Some(operator) = &machine.operator {

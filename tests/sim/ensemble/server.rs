@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use config::{AddedSettings, Config};
 use data_dir::host::Host as _;
 use data_dir::recovery::data_paths::DataPaths;
 use output::cause::with_cause;
@@ -15,8 +14,8 @@ use server::executor::ExecutorContext;
 use server::start::run_executors;
 use storage::Disk as _;
 use tree::tree::Tree;
-use tuning::Plan;
 
+use super::deployment::LoadedServer;
 use super::durability::Durability;
 use super::election_tap::ElectionTap;
 use super::machine::SimHost;
@@ -107,7 +106,7 @@ impl Server {
             deployment.set("ringkeeper.log.overlap=off");
         }
         context.note(|| format!("has the settings {}", deployment.settings.join(" ")));
-        let (config, added, plan) = deployment.load(context.id(), &start.config, &start.data_dir);
+        let loaded = deployment.load(context.id(), &start.config, &start.data_dir);
         if setup.deployment.volume_bytes.is_some() {
             context.disk().mem().set_capacity(setup.deployment.volume_bytes);
         }
@@ -117,9 +116,13 @@ impl Server {
 
         let stop = Stop::default();
         let program = match context.take_remedy() {
-            Some(remedy) => Program::new(setup, context, remedy::apply(remedy, config, setup.backup.clone())),
+            Some(remedy) => Program::new(
+                setup,
+                context,
+                remedy::apply(remedy, loaded.config, setup.backup.clone()),
+            ),
             None => {
-                let serving = serve(config, added, plan, stop.clone());
+                let serving = serve(loaded, stop.clone());
                 let main = check_exit(serving, context.id(), setup.clone());
                 Program::new(setup, context, main)
             }
@@ -262,7 +265,13 @@ async fn check_exit(serving: impl Future<Output = Result<(), String>>, node: Nod
 }
 
 /// Runs the server until it stops. An error has the text that an operator would read.
-async fn serve(config: Config, added: AddedSettings, plan: Plan, stop: Stop) -> Result<(), String> {
+async fn serve(loaded: LoadedServer, stop: Stop) -> Result<(), String> {
+    let LoadedServer {
+        config,
+        added,
+        member_list_text,
+        plan,
+    } = loaded;
     // A real server creates the directory when it locks it.
     let disk = SimHost::disk();
     let paths = DataPaths::new(&config);
@@ -270,6 +279,10 @@ async fn serve(config: Config, added: AddedSettings, plan: Plan, stop: Stop) -> 
     disk.wait_for_orphans().await;
 
     let context = ExecutorContext::new(config, added, &plan, stop).map_err(|error| with_cause(&error))?;
+    let context = ExecutorContext {
+        member_list_text,
+        ..context
+    };
     run_executors::<SimHost>(&plan, context, &ThreadDump::default())
         .await
         .map_err(|error| with_cause(&error))

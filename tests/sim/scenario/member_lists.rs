@@ -498,3 +498,31 @@ fn an_observer_that_the_next_leader_promotes_acknowledges_proposals() {
         written.expect("three of four voters run");
     });
 }
+
+#[test]
+fn a_secure_client_port_survives_other_changes_and_restarts() {
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings {
+            joiners: 1,
+            ..Settings::with(&DYNAMIC)
+        };
+        let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
+        ensemble.keep_saved_lists();
+        ensemble.restart(&[0, 1, 2]);
+        let with_secure_port = |node| format!("{};2281", line(node, "participant"));
+        let secure_ports = |ensemble: &SimEnsemble| served_list(ensemble, 0).matches(";0.0.0.0:2281").count();
+
+        let changes = [with_secure_port(0), with_secure_port(1), line(0, "participant")];
+        for (change, expected) in changes.into_iter().zip([1, 2, 1]) {
+            let request = add_members(&[change]);
+            let changed = ensemble.session(0).call(opcode::RECONFIG, &request);
+            changed.expect("all members run");
+            ensemble.run_for(SECOND);
+            assert_eq!(secure_ports(&ensemble), expected);
+
+            ensemble.kill(&[0, 1, 2]);
+            ensemble.restart(&[0, 1, 2]);
+            assert_eq!(secure_ports(&ensemble), expected, "after a restart");
+        }
+    });
+}

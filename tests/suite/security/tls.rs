@@ -2,6 +2,7 @@
 //! members.
 
 mod members;
+mod metrics;
 mod openssl;
 mod resumption;
 mod rollover;
@@ -148,7 +149,11 @@ fn the_admin_port_supports_tls_like_zookeeper() {
             let server = Server::start(&kind, settings);
 
             assert_https_needs_a_certificate(&server, admin, &authority);
-            assert_eq!(serves_plain_http(admin), accepts_plain, "{kind}, {switch}");
+            assert_eq!(
+                serves_plain_http(admin, "/commands/ruok"),
+                accepts_plain,
+                "{kind}, {switch}"
+            );
         }
     }
 }
@@ -171,11 +176,10 @@ fn assert_https_needs_a_certificate(server: &Server, admin: SocketAddr, authorit
     assert_eq!(ask(None, "ruok"), "", "{kind}");
 }
 
-fn serves_plain_http(admin: SocketAddr) -> bool {
-    let mut stream = TcpStream::connect(admin).expect("it listens");
-    stream
-        .write_all(b"GET /commands/ruok HTTP/1.0\r\n\r\n")
-        .expect("the write succeeds");
+fn serves_plain_http(address: SocketAddr, path: &str) -> bool {
+    let mut stream = TcpStream::connect(address).expect("it listens");
+    let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+    stream.write_all(request.as_bytes()).expect("the write succeeds");
     let mut answer = Vec::new();
     // A port that requires TLS may reset the connection.
     let _ = stream.read_to_end(&mut answer);

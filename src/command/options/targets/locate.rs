@@ -15,8 +15,7 @@ use std::time::Duration;
 use backup::admin_client::{Location, Locator};
 use cli::member_list::id_list;
 use client::connect_string::Address;
-use client::members::client_address;
-use client::roster::Roster;
+use client::roster::{Roster, list_addresses};
 use client::survey::survey;
 use client::transport::{self, Stream};
 use client::wrong_port::{Port, diagnose};
@@ -167,14 +166,12 @@ impl Ensemble {
 
         let mut roster = Roster::default();
         future::block_on(roster.ask(&responding));
-        // The member list has only plaintext ports. With TLS, assume that all members use the same port.
-        let tls_port = transport::process_wide().map(|_| first_responding.port);
         let mut listed = BTreeMap::new();
-        for (id, spec) in roster.list.iter().flat_map(|list| list.members()) {
-            let mut address = client_address(spec, first_responding);
-            if let Some(port) = tls_port {
-                address.port = port;
-            }
+        for (id, address) in roster
+            .list
+            .iter()
+            .flat_map(|list| list_addresses(list, first_responding))
+        {
             listed.insert(id.to_u64(), address);
         }
 

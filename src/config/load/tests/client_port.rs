@@ -167,3 +167,47 @@ fn myid_chooses_the_line_of_the_list() {
         "{found:?}"
     );
 }
+
+const KEY_STORE: &str = concat!(
+    "ssl.clientAuth=none\nssl.keyStore.password=storesecret\nssl.keyStore.location=",
+    env!("CARGO_MANIFEST_DIR"),
+    "/../tls/testdata/new.p12"
+);
+
+#[test]
+fn the_server_list_may_name_the_secure_port_with_or_without_a_plaintext_one() {
+    for (ports, plaintext_port) in [("2182;127.0.0.1:2281", 2182), (";127.0.0.1:2281", 0)] {
+        let folder = ConfigDir::new(&format!("dataDir=/d\nserver.1=zoo1:2888:3888;{ports}\n{KEY_STORE}"));
+        let local = folder.config(&[]).local;
+
+        assert_eq!(local.client_port, plaintext_port);
+        assert_eq!(local.tls.unwrap().port, Some((vec![[127, 0, 0, 1].into()], 2281)));
+    }
+}
+
+#[test]
+fn the_secure_port_must_agree_with_the_server_list() {
+    let with = |lines: &str| format!("{lines}\nserver.1=zoo1:2888:3888;2181;127.0.0.1:2281\n{KEY_STORE}");
+    assert_only(
+        &problems(&with("secureClientPort=2282")),
+        "zoo.cfg:3: secureClientPort: found 2282, but server.1 has the secure client port 2281",
+    );
+    assert_only(
+        &problems(&with("secureClientPortAddress=127.0.0.2")),
+        "zoo.cfg:3: secureClientPortAddress: differs from the secure client address in server.1",
+    );
+    assert_only(
+        &problems(&format!("server.1=zoo1:2888:3888;;2181\n{KEY_STORE}")),
+        "zoo.cfg:2: clientPort: found 2181, which is the secure client port in server.1",
+    );
+    assert!(config(&with("secureClientPort=2281"), &[]).local.tls.is_some());
+}
+
+#[test]
+fn a_listed_secure_port_without_a_usable_key_store_stays_closed() {
+    for store in ["", "ssl.keyStore.location=/absent.jks"] {
+        let folder = minimal_with(&format!("server.1=zoo1:2888:3888;;2281\n{store}"));
+        assert_eq!(folder.config(&[]).local.tls, None);
+        assert_only(&folder.warnings(&[]), "zoo.cfg:3: server.1: has a secure client port");
+    }
+}

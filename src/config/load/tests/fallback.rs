@@ -57,8 +57,8 @@ fn a_negative_purge_interval_is_reported_together_with_its_effect() {
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert_eq!(
         warnings[0],
-        "zoo.cfg:3: autopurge.purgeInterval: found \"-1\"; using 0; allowed: a whole number from 0 to 2147483647 \
-         (hours; 0 disables purging)"
+        "zoo.cfg:3: autopurge.purgeInterval: found \"-1\"; using 0; allowed: a whole number of hours, or of ms, s, \
+         m, h or d, as in 30m (0 disables purging)"
     );
     assert!(warnings[1].contains("purging is off"), "{warnings:?}");
 }
@@ -142,7 +142,7 @@ fn values_that_zookeeper_rejects_are_errors() {
         "peerType=",
         "electionAlg=0",
         "dataLogDir=",
-        "autopurge.purgeInterval=1h",
+        "autopurge.purgeInterval=1w",
         "maxClientCnxns=99999999999",
         "nio.sessionlessCnxnTimeout=0",
         "connection_throttle_tokens=-5",

@@ -480,3 +480,15 @@ fn a_standalone_server_does_not_show_the_settings_of_members() {
         "initLimit has no effect on a standalone server"
     );
 }
+
+#[test]
+fn the_exchanged_list_has_every_members_secure_port() {
+    let lines = "initLimit=10\nsyncLimit=5\nserver.1=a:1:2\nserver.2=b:1:2;3;4\nserver.3=c:1:2;;[::3]:4";
+    let loaded = member(lines, "1").load(&[]).unwrap();
+
+    let text = crate::member_list_text(&loaded.config.membership.unwrap(), &loaded.effective);
+
+    let expected = "server.1=a:1:2:participant\nserver.2=b:1:2:participant;0.0.0.0:3;0.0.0.0:4\n\
+        server.3=c:1:2:participant;;[::3]:4\nversion=0";
+    assert_eq!(text, expected);
+}

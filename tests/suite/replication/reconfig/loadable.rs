@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ::config::ClientPort;
+use ::config::{ClientPort, ClientPorts};
 use ids::Sid;
 use support::ensemble::Ensemble;
 use support::random::Random;
@@ -234,14 +234,15 @@ fn save_and_load(dir: &Path, sid: Sid, list: &EnsembleConfig) {
     let text = list.to_text();
     fs::write(dir.join("myid"), sid.to_u64().to_string()).expect("it is ours");
     let is_listed = list.member(sid).is_some_and(|member| member.client.is_some());
-    let client = if is_listed {
+    let plaintext = if is_listed {
         ClientPort::Listed
     } else {
         let address = None;
         let port = 2181;
         ClientPort::Unlisted(address, port)
     };
-    ::config::rewrite(&file, &text, client).expect("it is ours");
+    let secure = ClientPort::Unset;
+    ::config::rewrite(&file, &text, ClientPorts::new(plaintext, secure)).expect("it is ours");
 
     let loaded = ::config::load(Some(&file), &[]).unwrap_or_else(|error| panic!("{error}\n{text}"));
     let membership = loaded

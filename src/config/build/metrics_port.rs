@@ -1,0 +1,238 @@
+//! Builds the settings of the metrics port, which serves HTTP, HTTPS or both, from `metricsProvider.*`.
+//!
+//! The stable [`Config`](crate::Config) has no field for HTTPS. Those settings are checked with the others, and built
+//! again from the effective settings when a server starts.
+//!
+//! Invariant: if the stores are unusable, the HTTPS port stays closed. It never falls back to plain HTTP, and does not
+//! stop the server.
+
+use std::mem;
+use std::net::SocketAddr;
+
+use tls::settings::ClientAuth;
+use user_file::{TEXT_LEN_MAX, properties};
+
+use super::client_port::socket_address;
+use super::tls::open_stores;
+use crate::origin::{ConfigDiagnostic, Origin};
+use crate::settings::{EffectiveSetting, Settings};
+use crate::tls::{Revocation, TlsStores};
+use crate::value::Value;
+
+/// ZooKeeper's provider class for Prometheus metrics over HTTP.
+const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+/// ZooKeeper's providers for `mntr` only, and for no metrics. Here `mntr` works with either.
+const BUILT_IN: [&str; 2] = [
+    "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider",
+    "org.apache.zookeeper.metrics.impl.NullMetricsProvider",
+];
+
+const HOST: &str = "metricsProvider.httpHost";
+const HTTP_PORT: &str = "metricsProvider.httpPort";
+const HTTPS_PORT: &str = "metricsProvider.httpsPort";
+const TLS_PREFIX: &str = "metricsProvider.ssl.";
+const PASSWORDS: [&str; 2] = [
+    "metricsProvider.ssl.keyStore.password",
+    "metricsProvider.ssl.trustStore.password",
+];
+/// The value of a port that is not opened.
+const NO_PORT: i64 = -1;
+
+/// The metrics port for HTTPS.
+#[derive(Clone, Debug)]
+pub struct MetricsHttps {
+    /// `metricsProvider.httpHost` and `metricsProvider.httpsPort`.
+    pub address: SocketAddr,
+    /// `metricsProvider.ssl.*`.
+    pub stores: TlsStores,
+}
+
+/// Returns the metrics port for HTTPS, if the settings that [`load`](fn@crate::load) has listed open one. It reads the
+/// stores, and their passwords in zoo.cfg.
+///
+/// # Errors
+/// The first reason why the port stays closed.
+pub fn metrics_https(effective: &[EffectiveSetting]) -> Result<Option<MetricsHttps>, ConfigDiagnostic> {
+    let mut settings = Settings::from_effective(effective);
+    for setting in effective.iter().filter(|setting| PASSWORDS.contains(&&*setting.key)) {
+        if let Some(password) = read_again(setting) {
+            settings.set_implied(&setting.key, Value::Text(password.into()), &setting.origin);
+        }
+    }
+
+    let https = https(&mut settings);
+    match settings.problems.into_iter().next() {
+        Some(problem) => Err(problem),
+        None => Ok(https),
+    }
+}
+
+/// Returns the address for plain HTTP. Warns if the port for HTTPS is configured, but cannot be opened.
+pub(super) fn build(settings: &mut Settings) -> Option<SocketAddr> {
+    warn_of_unknown_provider(settings);
+    if !has_prometheus(settings) {
+        return None;
+    }
+    check_https(settings);
+
+    if has_port(settings, HTTPS_PORT) && !settings.is_set(HTTP_PORT) {
+        settings.resolve(HTTP_PORT, NO_PORT);
+        return None;
+    }
+    if has_port(settings, HTTP_PORT) {
+        socket_address(settings, HOST, HTTP_PORT)
+    } else {
+        None
+    }
+}
+
+fn warn_of_unknown_provider(settings: &mut Settings) {
+    let provider = settings.text("metricsProvider.className");
+    if &*provider != PROMETHEUS && !BUILT_IN.contains(&&*provider) {
+        let text = format!(
+            "has no effect here: {provider} is a Java class, which Ringkeeper cannot load; {PROMETHEUS} is built in"
+        );
+        settings.warning("metricsProvider.className", text);
+    }
+}
+
+/// Reports the problems of the HTTPS settings as warnings.
+fn check_https(settings: &mut Settings) {
+    let other_problems = mem::take(&mut settings.problems);
+    https(settings);
+    for key in PASSWORDS {
+        if matches!(settings.origin(key), Origin::Define(_)) {
+            settings.problem(key, "is read only from zoo.cfg, as in ZooKeeper; move it there");
+        }
+    }
+
+    for problem in mem::replace(&mut settings.problems, other_problems) {
+        let text = format!("{}; until then, the metrics port does not serve HTTPS", problem.text);
+        settings.warning_at(&problem.origin, &problem.key, text);
+    }
+}
+
+fn https(settings: &mut Settings) -> Option<MetricsHttps> {
+    if !has_prometheus(settings) || !has_port(settings, HTTPS_PORT) {
+        return None;
+    }
+    let client_auth = client_auth(settings);
+    let stores = open_stores(settings, TLS_PREFIX, HTTPS_PORT, client_auth, Revocation::Ignored)?;
+    let address = socket_address(settings, HOST, HTTPS_PORT)?;
+    Some(MetricsHttps { address, stores })
+}
+
+/// Returns whether clients present a certificate. Requiring one without a trust store is a problem.
+fn client_auth(settings: &mut Settings) -> ClientAuth {
+    const NEED: &str = "metricsProvider.ssl.need.client.auth";
+    const TRUST_STORE: &str = "metricsProvider.ssl.trustStore.location";
+    let has_trust_store = settings.text_if_set(TRUST_STORE).is_some_and(|path| !path.is_empty());
+
+    if settings.bool(NEED) {
+        if !has_trust_store {
+            settings.problem(
+                HTTPS_PORT,
+                format!("needs {TRUST_STORE} to verify clients, or {NEED}=false"),
+            );
+        }
+        ClientAuth::Need
+    } else if has_trust_store && settings.bool("metricsProvider.ssl.want.client.auth") {
+        ClientAuth::Want
+    } else {
+        ClientAuth::None
+    }
+}
+
+fn has_prometheus(settings: &Settings) -> bool {
+    &*settings.text("metricsProvider.className") == PROMETHEUS
+}
+
+fn has_port(settings: &Settings, key: &str) -> bool {
+    settings.int_if_set::<i64>(key).is_some_and(|port| port != NO_PORT)
+}
+
+/// Returns the value of a secret, which the effective settings hide, from the file that sets it.
+fn read_again(secret: &EffectiveSetting) -> Option<String> {
+    let Origin::File { path, .. } = &secret.origin else {
+        return None;
+    };
+    let bytes = user_file::read(path, TEXT_LEN_MAX).ok()?;
+    let lines = properties::parse(&bytes).ok()?;
+    let line = lines.iter().rfind(|line| line.key.trim() == secret.key)?;
+    Some(line.value.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{LoadedConfig, load};
+
+    const STORES: &str = "keyStore.location=@new.p12\nkeyStore.password=storesecret\n\
+        trustStore.location=@both.jks\ntrustStore.password=storesecret";
+
+    /// Loads the Prometheus provider with these `ports` and `tls` lines, which lack their prefix. `@` is replaced by the
+    /// directory of the test stores.
+    fn loaded(ports: &str, tls: &str) -> (LoadedConfig, Result<Option<MetricsHttps>, ConfigDiagnostic>) {
+        let mut text = format!("dataDir=/d\nclientPort=1\nmetricsProvider.className={PROMETHEUS}\n");
+        for line in ports.lines() {
+            text += &format!("metricsProvider.{line}\n");
+        }
+        for line in tls.lines() {
+            text += &format!("{TLS_PREFIX}{line}\n");
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/testdata/");
+        std::fs::write(&file, text.replace('@', stores)).unwrap();
+
+        let loaded = load(Some(file.path()), &[]).unwrap();
+        let https = metrics_https(&loaded.effective);
+        (loaded, https)
+    }
+
+    #[test]
+    fn with_https_the_plain_port_is_open_only_if_it_is_set() {
+        for (ports, http_port, https_port) in [
+            ("", Some(7000), None),
+            ("httpPort=-1", None, None),
+            ("httpsPort=-1", Some(7000), None),
+            ("httpsPort=7443", None, Some(7443)),
+            ("httpPort=7000\nhttpsPort=7443", Some(7000), Some(7443)),
+        ] {
+            let (loaded, https) = loaded(ports, STORES);
+
+            assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
+            let http = loaded.config.local.operators.metrics;
+            assert_eq!(http.map(|address| address.port()), http_port, "{ports}");
+            assert_eq!(https.unwrap().map(|https| https.address.port()), https_port, "{ports}");
+        }
+    }
+
+    #[test]
+    fn a_client_certificate_is_required_by_default() {
+        for (lines, expected) in [
+            ("", ClientAuth::Need),
+            ("need.client.auth=no\nkeyStore.type=JCEKS", ClientAuth::Need),
+            ("need.client.auth=false", ClientAuth::Want),
+            ("need.client.auth=false\nwant.client.auth=false", ClientAuth::None),
+        ] {
+            let (_, https) = loaded("httpsPort=7443", &format!("{STORES}\n{lines}"));
+            assert_eq!(https.unwrap().unwrap().stores.rules.client_auth, expected, "{lines}");
+        }
+    }
+
+    #[test]
+    fn unusable_stores_leave_both_ports_closed_with_a_warning() {
+        for (line, expected) in [
+            ("keyStore.location=", "needs metricsProvider.ssl.keyStore.location"),
+            ("keyStore.password=wrong", "the password is wrong"),
+            ("trustStore.location=", "to verify clients"),
+        ] {
+            let (loaded, https) = loaded("httpsPort=7443", &format!("{STORES}\n{line}"));
+
+            assert_eq!(loaded.config.local.operators.metrics, None);
+            assert!(https.unwrap_err().to_string().contains(expected), "{line}");
+            let warnings = format!("{:?}", loaded.warnings);
+            assert!(warnings.contains(expected), "{warnings}");
+        }
+    }
+}
