@@ -22,7 +22,7 @@ use crate::progress::ProgressReader;
 use crate::snappy::Snappy;
 use crate::snapshot::Item;
 use replay::Replay;
-pub use stopped::{LogDir, read_stopped};
+pub use stopped::{LogDir, Tolerance, read_stopped};
 
 /// The subdirectory of dataDir and dataLogDir in which ZooKeeper keeps its files.
 pub const VERSION_DIR: &str = "version-2";

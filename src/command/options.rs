@@ -7,6 +7,7 @@ mod acl_check;
 pub mod client;
 pub mod credentials;
 pub mod defines;
+pub mod migrate;
 pub mod recipe;
 pub mod targets;
 pub mod tls;

@@ -19,7 +19,7 @@ pub(crate) mod damage;
 pub mod data_paths;
 pub(crate) mod dir_check;
 pub mod epochs;
-mod foreign;
+pub(crate) mod foreign;
 pub mod generation;
 pub(crate) mod identity;
 pub mod load;
@@ -27,6 +27,7 @@ pub mod read_ahead;
 pub mod repair;
 pub mod replay;
 pub(crate) mod stamp;
+pub(crate) mod zookeeper_files;
 
 use std::path::Path;
 
@@ -45,7 +46,7 @@ use crate::member_store::MemberStore;
 use advice::DirAdvice;
 use data_paths::DataPaths;
 use dir_check::{DirCheck, DirMismatch, ShortLog};
-pub use foreign::refuse_foreign_data;
+pub use foreign::{guard_export, refuse_foreign_data, refuse_stale_data};
 use generation::{RecoveryStats, StoreOptions};
 use identity::{Identity, IdentityFile};
 

@@ -151,7 +151,9 @@ fn claim_data(config: &Config) -> Result<Vec<DirLock>, RunError> {
     restored::activate(config)?;
     // Check before locking, because locking creates files.
     recovery::refuse_foreign_data(config, &paths)?;
-    recovery::lock(&paths, config)
+    let locks = recovery::lock(&paths, config)?;
+    recovery::guard_export(config)?;
+    Ok(locks)
 }
 
 fn admin_state(

@@ -6,5 +6,6 @@ mod backup_source;
 mod import;
 mod interrupted;
 mod java_data;
+mod migration;
 mod ownership;
 mod restored_ensemble;

@@ -32,10 +32,19 @@ pub struct LogDir<'p> {
     pub is_unused: bool,
 }
 
-/// Reads everything in ZooKeeper's `data_dir`, with the log in `log`.
-///
-/// With `allow_incomplete`, evidence of missing transactions is reported in [`ImportedState::warnings`] instead of as
-/// an error. [`ImportedState::snapshot`] is empty if only the log was read.
+/// Which evidence of missing transactions does not make an import fail.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Tolerance {
+    /// None.
+    Nothing,
+    /// A log that is missing or ends before the snapshot, as on a member that has received its state from a leader.
+    ShortLog,
+    /// All, which is then listed in [`ImportedState::warnings`].
+    Anything,
+}
+
+/// Reads everything in ZooKeeper's `data_dir`, with the log in `log`. [`ImportedState::snapshot`] is empty if only the
+/// log was read.
 ///
 /// # Errors
 /// If a file is damaged, or the data is incomplete.
@@ -43,7 +52,7 @@ pub fn read_stopped(
     data_dir: &Path,
     log: LogDir<'_>,
     options: TreeOptions,
-    allow_incomplete: bool,
+    tolerance: Tolerance,
 ) -> Result<ImportedState, UnreadableData> {
     let data_dir = version_dir(data_dir);
     let log_dir = version_dir(log.path);
@@ -68,14 +77,16 @@ pub fn read_stopped(
         None => return Err(super::no_snapshot(&data_dir, &warnings)),
     };
 
-    evidence.extend(replay_and_check(&mut replay, &snapshots, &logs, log)?);
+    evidence.extend(replay_and_check(&mut replay, &snapshots, &logs, log, tolerance)?);
 
     let mut state = replay.finish(snapshot_path, read_epochs(&data_dir)?);
     if state.digest_matches == Some(false) {
         evidence.push("the result does not have the digest that ZooKeeper recorded".to_owned());
     }
 
-    if !allow_incomplete && let Some(problem) = evidence.first() {
+    if tolerance != Tolerance::Anything
+        && let Some(problem) = evidence.first()
+    {
         return Err(incomplete_error(&log_dir, problem, &state.warnings));
     }
     state.warnings.append(&mut evidence);
@@ -88,6 +99,7 @@ fn replay_and_check(
     snapshots: &[(u64, PathBuf)],
     logs: &[(u64, PathBuf)],
     log_dir: LogDir<'_>,
+    tolerance: Tolerance,
 ) -> Result<Vec<String>, UnreadableData> {
     let mut evidence = Vec::new();
     let newest_write = newest_write(&replay.tree);
@@ -106,8 +118,14 @@ fn replay_and_check(
     } else {
         check_log_end(logs, replay.last_logged, seen)?
     };
-    if let Some(problem) = missing_end {
-        evidence.push(problem);
+    match missing_end {
+        Some(_) if tolerance == Tolerance::ShortLog => {
+            tracing::warn!(
+                "the log does not reach the snapshot; that is normal after a leader's snapshot or an export"
+            );
+        }
+        Some(problem) => evidence.push(problem),
+        None => {}
     }
 
     evidence.append(&mut replay.evidence);

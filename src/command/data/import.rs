@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use clap::Args;
-use codec::java_dir::{self, ImportedState, LOG, LogDir, UnreadableData, VERSION_DIR, version_dir};
+use codec::java_dir::{self, ImportedState, LOG, LogDir, Tolerance, UnreadableData, VERSION_DIR, version_dir};
 use config::Config;
 use data_dir::offline::export::read_unchanged_export;
 use data_dir::offline::import;
@@ -21,7 +21,7 @@ use crate::command::options::defines::Defines;
 /// Import the data of a stopped ZooKeeper 3.4 to 3.9 server.
 ///
 /// Both ZooKeeper and Ringkeeper must be stopped. ZooKeeper's files are not modified. In an ensemble, import each
-/// member's files separately.
+/// member's files separately. `ringkeeper server --migrate from-zookeeper` does the same when it is needed.
 ///
 /// The import fails if the transaction log is missing, incomplete, or does not belong to the snapshots.
 #[derive(Debug, Args)]
@@ -97,7 +97,12 @@ fn read_zookeeper_data(
         also_searched,
         is_unused: is_log_unused,
     };
-    java_dir::read_stopped(data_dir, log_dir, options, arguments.allow_incomplete)
+    let tolerance = if arguments.allow_incomplete {
+        Tolerance::Anything
+    } else {
+        Tolerance::Nothing
+    };
+    java_dir::read_stopped(data_dir, log_dir, options, tolerance)
 }
 
 fn has_log(dir: &Path) -> bool {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use config::{Config, LoadError};
 use data_dir::offline::{owner, restored};
+use data_dir::recovery;
 use output::cause::with_cause;
 use process::error::RunError;
 use runtime::Driver;
@@ -51,7 +52,9 @@ pub fn run<T>(
 
     let warning = owner::foreign_directory_warning(&config).or_else(|| owner::new_data_warning(&config));
     // Finish any interrupted restore or `detach` first, because its result supersedes the data in the directories.
-    let result = restored::finish(&config).and_then(|()| runtime::run_with_files(work(&config))?);
+    let result = restored::finish(&config)
+        .and_then(|()| recovery::refuse_stale_data(&config))
+        .and_then(|()| runtime::run_with_files(work(&config))?);
     match result {
         Ok(result) => {
             print_result(result);

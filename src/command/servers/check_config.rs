@@ -10,8 +10,10 @@ use clap::{Args, value_parser};
 use config::ConfigDiagnostic;
 use config::auto_limits::{Copies, Limits, Resources};
 use config::{AddedSettings, Config, EffectiveSetting, LoadError, LoadedConfig};
+use data_dir::offline::migration;
 use output::cause::with_cause;
 use output::errln;
+use process::error::RunError;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tuning::Plan;
@@ -20,6 +22,7 @@ use tuning::host::{Finding, Severity};
 use super::server::load_and_plan;
 use crate::command::exit::Exit;
 use crate::command::options::defines::Defines;
+use crate::command::options::migrate::{Direction, MigrateOption};
 use crate::command::preflight;
 
 /// Validate a configuration, and show every setting with its origin.
@@ -43,6 +46,8 @@ pub struct Arguments {
     /// Print one line of JSON per setting.
     #[arg(long, conflicts_with = "reload")]
     json: bool,
+    #[command(flatten)]
+    migrate: MigrateOption,
     /// Configuration file to check.
     #[arg(value_name = "zoo.cfg")]
     path: PathBuf,
@@ -55,8 +60,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
     let planned = load_and_plan(Some(&arguments.path), &arguments.defines);
     let outcome = match arguments.reload.and_then(Pid::from_raw) {
-        Some(pid) => reload(pid, planned),
-        None => check(planned, arguments.json),
+        Some(pid) => reload(pid, planned, &arguments.migrate),
+        None => check(planned, arguments),
     };
     match outcome {
         Ok(()) => Exit::Success.into(),
@@ -85,7 +90,7 @@ fn report_problems(error: LoadError) -> Exit {
 }
 
 /// Prints the settings, and checks whether a server would start with them.
-fn check(planned: Result<(Plan, LoadedConfig), LoadError>, as_json: bool) -> Result<(), Exit> {
+fn check(planned: Result<(Plan, LoadedConfig), LoadError>, arguments: &Arguments) -> Result<(), Exit> {
     let (plan, loaded) = planned.map_err(report_invalid)?;
     let LoadedConfig {
         config,
@@ -103,10 +108,14 @@ fn check(planned: Result<(Plan, LoadedConfig), LoadError>, as_json: bool) -> Res
 
     let added = AddedSettings::new(&effective);
     let limits = Limits::new(&config, &added, Copies::of(&plan), Resources::read(&config.local));
-    let shown = show(&effective, &limits, as_json);
+    let shown = show(&effective, &limits, arguments.json);
 
     // A failed check takes precedence over a failure to print the settings.
-    check_startup(&config, &preflight::unmet_requirements(&config, &plan))?;
+    check_startup(
+        &config,
+        &preflight::unmet_requirements(&config, &plan),
+        &arguments.migrate,
+    )?;
     shown
 }
 
@@ -132,7 +141,7 @@ fn host_missing_from_certificate(config: &Config) -> Option<&str> {
 
 /// Sends SIGHUP to a server, and reports what is wrong with its file. The signal is sent even if the file is invalid,
 /// because SIGHUP also reopens the audit log.
-fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>) -> Result<(), Exit> {
+fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>, migrate: &MigrateOption) -> Result<(), Exit> {
     if let Err(error) = kill_process(pid, Signal::HUP) {
         errln!("error: cannot send SIGHUP to process {pid}: {error}; check that the server runs, and as which user");
         return Err(Exit::Unexpected);
@@ -140,11 +149,11 @@ fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>) -> Result<
     let (plan, LoadedConfig { config, .. }) = planned.map_err(report_problems)?;
     let mut findings = preflight::unmet_requirements(&config, &plan);
     findings.retain(|finding| finding.severity == Severity::Fatal);
-    check_startup(&config, &findings)
+    check_startup(&config, &findings, migrate)
 }
 
 /// Prints the findings about the host, and checks whether a server would start.
-fn check_startup(config: &Config, findings: &[Finding]) -> Result<(), Exit> {
+fn check_startup(config: &Config, findings: &[Finding], migrate: &MigrateOption) -> Result<(), Exit> {
     for finding in findings {
         match finding.severity {
             Severity::Fatal => errln!("error: {finding}"),
@@ -157,11 +166,20 @@ fn check_startup(config: &Config, findings: &[Finding]) -> Result<(), Exit> {
         return Err(exit);
     }
     preflight::check_audit_file(config)
-        .and_then(|()| preflight::inspect(config))
+        .and_then(|()| inspect_data(config, migrate))
         .map_err(|error| {
             errln!("error: {}", with_cause(&error));
             preflight::exit_for_error(&error)
         })
+}
+
+/// Checks the contents of the data directories, except for data that the server would import first.
+fn inspect_data(config: &Config, migrate: &MigrateOption) -> Result<(), RunError> {
+    if migrate.direction != Direction::Off && migration::needs_import(config)? {
+        errln!("note: the server will import ZooKeeper's data when it starts");
+        return Ok(());
+    }
+    preflight::inspect(config)
 }
 
 fn show(effective: &[EffectiveSetting], limits: &Limits, as_json: bool) -> Result<(), Exit> {

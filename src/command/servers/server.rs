@@ -14,8 +14,8 @@ use std::process::{Command, ExitCode};
 
 use clap::{Args, value_parser};
 use config::auto_limits::Copies;
-use config::{Config, ConfigDiagnostic, EffectiveSetting, LoadError, LoadedConfig, LocalSettings};
-use data_dir::offline::owner;
+use config::{Config, ConfigDiagnostic, LoadError, LoadedConfig, LocalSettings};
+use data_dir::offline::{migration, owner};
 use output::cause::with_cause;
 use output::logging;
 use process::error::RunError;
@@ -29,6 +29,7 @@ use tuning::{Machine, Plan, PlanError, PlanOptions};
 use crate::command::error::log_failure;
 use crate::command::exit::Exit;
 use crate::command::options::defines::Defines;
+use crate::command::options::migrate::{Direction, MigrateOption};
 use crate::command::preflight;
 
 /// Run a server in the foreground.
@@ -47,6 +48,8 @@ pub struct Arguments {
     /// can then stop restarting the server. With this option, a full or failing disk at startup exits with 1, not 3.
     #[arg(long, value_name = "CODE", env = "RINGKEEPER_PERMANENT_ERROR_CODE", value_parser = value_parser!(u8).range(1..))]
     permanent_error_code: Option<u8>,
+    #[command(flatten)]
+    migrate: MigrateOption,
     /// Configuration file, in ZooKeeper's format. By default, a standalone server runs with default settings.
     #[arg(value_name = "zoo.cfg")]
     path: Option<PathBuf>,
@@ -103,7 +106,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
 
     let reloader = create_reloader(arguments, &loaded);
-    match serve(loaded.config, loaded.effective, &placement, reloader) {
+    match serve(loaded, &placement, reloader, arguments.migrate.direction) {
         Ok(exit) => exit,
         Err(error) => report_failure(&error, arguments.permanent_error_code),
     }
@@ -219,22 +222,31 @@ pub fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
 
 /// Runs the server until it stops. After a restore, the process restarts itself.
 fn serve(
-    config: Config,
-    settings: Vec<EffectiveSetting>,
+    loaded: LoadedConfig,
     placement: &Placement,
     reloader: Option<Reloader>,
+    direction: Direction,
 ) -> Result<ExitCode, RunError> {
+    let LoadedConfig { config, effective, .. } = loaded;
     let plan = &placement.plan;
     log_startup(&config.local);
     for line in plan.to_string().lines() {
         tracing::info!("layout: {}", line.trim_start());
     }
+    if direction != Direction::Off {
+        runtime::run_with_files(migration::take_over(&config))??;
+    }
+
     let greeting = config.local.file.is_none().then(|| greeting(&config, plan));
-    let ended = start::run_with_room_for(placement.copies_max, config, settings, plan, greeting, reloader)?;
-    Ok(match ended {
-        Ended::Stopped => Exit::Success.into(),
-        Ended::Restored => restart(),
-    })
+    let copies = placement.copies_max;
+    let ended = start::run_with_room_for(copies, config.clone(), effective, plan, greeting, reloader)?;
+    if ended == Ended::Restored {
+        return Ok(restart());
+    }
+    if direction == Direction::ToZookeeper {
+        runtime::run_with_files(migration::hand_back(&config))??;
+    }
+    Ok(Exit::Success.into())
 }
 
 /// Restarts the server with `exec`, so that a service manager sees no exit.

@@ -33,7 +33,7 @@ use crate::snapshot::SnapshotBody;
 /// The znode that holds a quota on the whole tree.
 const ROOT_LIMITS: &str = "/zookeeper/quota/zookeeper_limits";
 /// The name of the marker, which ZooKeeper ignores.
-const MARKER: &str = "ringkeeper-export";
+pub(super) const MARKER: &str = "ringkeeper-export";
 
 /// The result of an export.
 pub struct Exported {
@@ -71,6 +71,7 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
         ));
     }
 
+    let epochs = epochs_for_zookeeper(epochs, tree.last_zxid());
     let member = config.membership.as_ref().map(|membership| (membership.my_id, epochs));
     let written = as_caller(|| {
         write_member_files(dir, member)?;
@@ -129,7 +130,7 @@ fn marker_text(dir: &Path) -> io::Result<String> {
 }
 
 /// Returns the snapshots, the logs and the epoch files in `dir`.
-fn zookeeper_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn zookeeper_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for kind in [SNAPSHOT, LOG] {
         paths.extend(files(dir, kind)?.into_iter().map(|(_, path)| path));
@@ -141,6 +142,16 @@ fn zookeeper_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
         }
     }
     Ok(paths)
+}
+
+/// Raises the epochs to that of the `last` transaction, as ZooKeeper requires. They are lower if a member stopped while
+/// it joined a leader. Raising them is safe: a log with a transaction of an epoch has all history before that epoch.
+fn epochs_for_zookeeper(epochs: Epochs, last: Zxid) -> Epochs {
+    Epochs {
+        accepted: epochs.accepted.max(last.epoch()),
+        current: epochs.current.max(last.epoch()),
+        ..epochs
+    }
 }
 
 /// Writes a member's `myid` and epoch files. Without them, ZooKeeper would derive epochs from the snapshot that may be
@@ -181,4 +192,26 @@ fn write_synced(path: &Path, text: &str) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use ids::Epoch;
+    use zab::origin::DataOrigin;
+
+    use super::*;
+
+    /// Regression: ZooKeeper exited with "The current epoch is older than the last zxid".
+    #[test]
+    fn the_exported_epoch_is_not_older_than_the_last_transaction() {
+        let epochs = |accepted, current| Epochs {
+            accepted: Epoch::new(accepted),
+            current: Epoch::new(current),
+            origin: DataOrigin::Unknown,
+        };
+        let last = Zxid::new(Epoch::new(3), 7);
+
+        assert_eq!(epochs_for_zookeeper(epochs(4, 2), last), epochs(4, 3));
+        assert_eq!(epochs_for_zookeeper(epochs(5, 4), last), epochs(5, 4));
+    }
 }

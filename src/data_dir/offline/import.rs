@@ -12,7 +12,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use codec::java_dir::{ImportedState, MemberEpochs, UnreadableData};
+use codec::java_dir::{ImportedState, MemberEpochs, UnreadableData, has_files};
 use config::{Config, Membership};
 use ids::{Epoch, Zxid};
 use process::error::RunError;
@@ -28,6 +28,7 @@ use crate::recovery::epochs::EpochRecord;
 use crate::recovery::generation::tree_options;
 use crate::recovery::identity::{Identity, IdentityFile};
 use crate::recovery::repair::first_unused_zxid;
+use crate::recovery::zookeeper_files::ZooKeeperFiles;
 use crate::recovery::{copy, dir_check, lock};
 use crate::snapshot::{SnapshotBody, metadata};
 
@@ -116,6 +117,14 @@ pub async fn prepare(
         state.continued_at_ms,
     )
     .await?;
+
+    // A later start must notice if ZooKeeper runs in these directories again.
+    let is_import = state.continued_to.is_none();
+    let shares_directories = has_files(&config.local.data_dir) || has_files(&config.local.data_log_dir);
+    if is_import && shares_directories {
+        let recorded = ZooKeeperFiles::new(config).write_record(&unfinished.base);
+        recorded.map_err(|error| cannot("record ZooKeeper's files in", &unfinished, &error))?;
+    }
     Ok(state)
 }
 

@@ -20,7 +20,7 @@ use super::epoch_clock;
 use super::import::prepare;
 use crate::recovery::advice::unused_sibling;
 use crate::recovery::data_paths::{DataPaths, is_restore_pending};
-use crate::recovery::lock;
+use crate::recovery::{guard_export, lock};
 
 /// Returns the directory that keeps the state which a restore has replaced.
 pub(super) fn replaced_dir(base: &Path) -> PathBuf {
@@ -77,6 +77,7 @@ pub fn finish(config: &Config) -> Result<(), RunError> {
         return Ok(());
     }
     let _locks = lock(&paths, config)?;
+    guard_export(config)?;
     move_into_place(&restored_dir, &paths).map_err(|error| {
         let action = format!("move {} into place", restored_dir.display());
         directory_error(action, error)

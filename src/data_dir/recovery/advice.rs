@@ -271,17 +271,22 @@ impl DirAdvice<'_> {
     /// Returns the advice to fetch the state from the other members, or `None` for a standalone server.
     pub fn fetch_from_others(self) -> Option<String> {
         self.config.membership.as_ref()?;
+        Some(format!(
+            "if the other members are healthy and up to date, let this one fetch its state from them by starting it \
+             without data: {}",
+            self.move_data_aside()
+        ))
+    }
+
+    /// Returns the command that moves all of this server's data aside.
+    pub(super) fn move_data_aside(self) -> String {
         let moves: Vec<String> = self
             .paths
             .bases()
             .iter()
             .map(|base| format!("mv -T {} {}", quoted(base), quoted(unused_sibling(base))))
             .collect();
-        Some(format!(
-            "if the other members are healthy and up to date, let this one fetch its state from them by starting it \
-             without data: {}",
-            moves.join(" && ")
-        ))
+        moves.join(" && ")
     }
 
     /// Returns the resync advice as a suffix for a command. The semicolon keeps that command intact if both are pasted.

@@ -7,9 +7,12 @@
 //! <base>/member-list[.*]            the configured member lists, to detect edits; only with reconfigEnabled
 //! <base>/stamp                      detects whether the directory was copied since the last start
 //! <base>/within-data-limit          exists if the data has been under ringkeeper.dataMemoryMb=auto
+//! <base>/zookeeper-files            ZooKeeper's files as they were at an import or export in the same directories
+//! <base>/exported                   exists from a migration in either direction until the server serves again
 //! <log base>/owner                  location of the data, if the two bases differ
 //! <base>/snapshots <log base>/log   generation 0
 //! <base>.importing                  an import that is in progress or was interrupted
+//! <base>.exporting                  an export to the same directories that is in progress or was interrupted
 //! <base>/history-<n>                generation n: snapshots, and the log if both bases are the same
 //! <log base>/history-<n>            generation n: the log, if the bases differ
 //! <both bases>/history-empty        the empty state of a member that waits to replace a damaged one

@@ -1,58 +1,164 @@
-//! Detects a directory that holds only ZooKeeper's data, or an incomplete import. Starting empty there would look like
-//! total data loss.
+//! Detects directories in which ZooKeeper's data is newer than ours, or that hold an incomplete import. Starting there
+//! would look like a loss of data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use config::Config;
-use process::error::RunError;
+use process::error::{RunError, directory_error};
 use tuning::shell::quoted;
 
 use super::advice::DirAdvice;
 use super::data_paths::{DataPaths, is_same_dir};
+use super::zookeeper_files::ZooKeeperFiles;
+use crate::member_list::configured_list;
 
 /// The name prefixes of ZooKeeper's files. A zxid in hex follows.
 const PREFIXES: [&str; 2] = ["snapshot.", "log."];
+/// How an operator lets the server import by itself.
+const OPT_IN: &str = "RINGKEEPER_MIGRATE=from-zookeeper";
 
-/// Fails if the configured directories hold ZooKeeper's data or an incomplete import, and no Ringkeeper data. Changes
-/// nothing.
+/// Which program's data is the newest in a server's directories.
+pub(crate) enum Newest {
+    /// Ours, or there is none.
+    Ours,
+    /// ZooKeeper's, of which this is a file. We have no data.
+    ZooKeepersOnly(PathBuf),
+    /// ZooKeeper's, which continues an export of our data.
+    ZooKeepersSinceExport,
+}
+
+/// Fails if the configured directories hold ZooKeeper's data or an incomplete import, and no Ringkeeper data that is as
+/// new. Changes nothing.
 ///
 /// # Errors
-/// A message with the command that imports the data.
+/// A message with the way to import the data.
 pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), RunError> {
-    // Generations after the first use other directories, but always have a register.
-    let has_own_data = paths.snapshots().exists() || paths.log().exists() || paths.register().exists();
-    if has_own_data {
-        return Ok(());
-    }
-    if paths.import_dir().exists() {
-        let text = format!(
-            "an import to {} was interrupted or is still running: run `ringkeeper import` again. To start with no data \
-             instead, remove the partial import: rm -r {}",
-            config.local.data_dir.display(),
+    let data_dir = config.local.data_dir.display();
+    let text = match newest(config, paths)? {
+        _ if !has_own_data(paths) && paths.import_dir().exists() => format!(
+            "an import to {data_dir} was interrupted or is still running: run `ringkeeper import` again. To start with \
+             no data instead, remove the partial import: rm -r {}",
             quoted(paths.import_dir())
-        );
-        return Err(RunError::DataDirectory(text.into()));
+        ),
+        Newest::Ours => return Ok(()),
+        Newest::ZooKeepersOnly(file) => format!(
+            "{} was written by ZooKeeper. Starting here would serve an empty tree. Stop ZooKeeper and import its data, \
+             which leaves its files unchanged. Set {OPT_IN}, so that the server does that, or run: {}",
+            file.display(),
+            import_command(config, paths)
+        ),
+        Newest::ZooKeepersSinceExport => format!(
+            "ZooKeeper has run in {data_dir} since Ringkeeper exported its data, so Ringkeeper's files are stale. Stop \
+             ZooKeeper and set {OPT_IN}, so that the server imports the data again"
+        ),
+    };
+    Err(RunError::DataDirectory(text.into()))
+}
+
+/// Fails if we have data, but ZooKeeper has run in its directories since. Changes nothing.
+///
+/// # Errors
+/// As [`refuse_foreign_data`].
+pub fn refuse_stale_data(config: &Config) -> Result<(), RunError> {
+    let paths = DataPaths::new(config);
+    if has_own_data(&paths) {
+        refuse_foreign_data(config, &paths)
+    } else {
+        Ok(())
+    }
+}
+
+/// Keeps ZooKeeper from starting on an export, if there is one. Call this before our data changes. The directories must be
+/// locked.
+///
+/// # Errors
+/// If a directory cannot be written.
+pub fn guard_export(config: &Config) -> Result<(), RunError> {
+    let files = ZooKeeperFiles::new(config);
+    if files.is_exported() {
+        mark_stale(&files)
+    } else {
+        Ok(())
+    }
+}
+
+/// Calls [`ZooKeeperFiles::mark_stale`], and describes its error.
+pub(crate) fn mark_stale(files: &ZooKeeperFiles) -> Result<(), RunError> {
+    let failed = |error| directory_error(format!("create {}", files.guard().display()), error);
+    files.mark_stale().map_err(failed)
+}
+
+/// Determines which program's data is the newest.
+///
+/// # Errors
+/// If only an operator can decide that, or the files cannot be read.
+pub(crate) fn newest(config: &Config, paths: &DataPaths) -> Result<Newest, RunError> {
+    let files = ZooKeeperFiles::new(config);
+    if has_own_data(paths) {
+        let failed = |error| directory_error(format!("read ZooKeeper's files in {}", files.log_dir.display()), error);
+        if !files.have_changed().map_err(failed)? {
+            return Ok(Newest::Ours);
+        }
+        if files.is_exported() {
+            return Ok(Newest::ZooKeepersSinceExport);
+        }
+        return Err(both_have_run(config, paths, &files));
     }
 
     let dirs = [&config.local.data_dir, &config.local.data_log_dir];
     let Some(file) = dirs.into_iter().find_map(|dir| foreign_file(dir)) else {
-        return Ok(());
+        return Ok(Newest::Ours);
     };
+    if !files.guard().exists() {
+        return Ok(Newest::ZooKeepersOnly(file));
+    }
+    // A member whose data was moved aside fetches it from the others.
+    if are_others_a_quorum(config) {
+        return Ok(Newest::Ours);
+    }
+    let text = format!(
+        "Ringkeeper's data in {} is missing, and ZooKeeper's files next to it are older. Restore that directory or a \
+         backup. To use ZooKeeper's files instead, without any later write, run: rm {}",
+        paths.base.display(),
+        quoted(files.guard())
+    );
+    Err(RunError::DataDirectory(text.into()))
+}
 
-    let data = quoted(&config.local.data_dir);
-    let mut arguments = format!("import {data}");
+/// Returns the command that imports the configured directories.
+pub(crate) fn import_command(config: &Config, paths: &DataPaths) -> String {
+    let mut arguments = format!("import {}", quoted(&config.local.data_dir));
     if !is_same_dir(&config.local.data_dir, &config.local.data_log_dir) {
         arguments += &format!(" --log {}", quoted(&config.local.data_log_dir));
     }
+    DirAdvice { config, paths }.command(&arguments)
+}
 
-    let command = DirAdvice { config, paths }.command(&arguments);
+fn are_others_a_quorum(config: &Config) -> bool {
+    let Some(membership) = &config.membership else {
+        return false;
+    };
+    let list = configured_list(membership);
+    list.verifier().is_quorum(|sid| sid != membership.my_id)
+}
+
+fn has_own_data(paths: &DataPaths) -> bool {
+    // Generations after the first use other directories, but always have a register.
+    paths.snapshots().exists() || paths.log().exists() || paths.register().exists()
+}
+
+fn both_have_run(config: &Config, paths: &DataPaths, files: &ZooKeeperFiles) -> RunError {
     let text = format!(
-        "{} was written by ZooKeeper. Starting here would serve an empty tree. Stop ZooKeeper and import its data, \
-         which leaves its files unchanged: {command}",
-        file.display()
+        "ZooKeeper has run in {} since its data was imported, so each program may have writes that the other lacks. \
+         To keep Ringkeeper's data, run `rm {}`. To import ZooKeeper's again, run: {} && rm -f {} && {}",
+        config.local.data_dir.display(),
+        quoted(files.record()),
+        DirAdvice { config, paths }.move_data_aside(),
+        quoted(files.guard()),
+        import_command(config, paths)
     );
-    Err(RunError::DataDirectory(text.into()))
+    RunError::DataDirectory(text.into())
 }
 
 /// Returns a ZooKeeper snapshot or log in `dir` that is not that of an empty server.

@@ -114,7 +114,7 @@ fn zookeeper_data_survives_import_and_export() {
 }
 
 #[test]
-fn each_member_imports_its_own_data() {
+fn each_member_imports_its_own_data_and_hands_it_back() {
     let settings = ensemble::Settings::new()
         .property(EXTENDED_TYPES, true)
         .line("snapCount", 100);
@@ -127,7 +127,13 @@ fn each_member_imports_its_own_data() {
     }
 
     for index in 0..ensemble.size() {
-        assert_contains(&import(ensemble.member(index)), DIGEST_MATCHES);
+        // The other members import when they start.
+        if index == 0 {
+            assert_contains(&import(ensemble.member(index)), DIGEST_MATCHES);
+        }
+        ensemble.change_settings(index, |settings| {
+            settings.environment("RINGKEEPER_MIGRATE", "to-zookeeper")
+        });
         ensemble.set_kind(index, &under_test());
         ensemble.spawn(index);
     }
@@ -138,4 +144,12 @@ fn each_member_imports_its_own_data() {
         .session(0)
         .create("/ours", b"", PERSISTENT)
         .expect("the ensemble accepts writes");
+
+    let leader = ensemble.wait_for_leader();
+    for kind in [Kind::ZooKeeper395, under_test()] {
+        ensemble.terminate(leader);
+        ensemble.set_kind(leader, &kind);
+        ensemble.restart(leader);
+        ensemble.check_equal();
+    }
 }

@@ -1,0 +1,28 @@
+//! The option with which a server exchanges its data with a ZooKeeper that uses the same directories.
+
+use clap::{Args, ValueEnum};
+
+/// The option `--migrate`.
+#[derive(Debug, Args)]
+pub struct MigrateOption {
+    /// Replace a ZooKeeper that uses the same directories, or prepare its return.
+    #[arg(
+        long = "migrate",
+        value_name = "DIRECTION",
+        env = "RINGKEEPER_MIGRATE",
+        default_value = "off"
+    )]
+    pub direction: Direction,
+}
+
+/// Which program is to serve the data next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Direction {
+    /// Neither import nor export. An empty variable means the same.
+    #[value(alias = "")]
+    Off,
+    /// At the start, import ZooKeeper's data if it is the newest, and keep ZooKeeper from starting on its stale files.
+    FromZookeeper,
+    /// Like from-zookeeper, but when the server is stopped, export the data so that ZooKeeper can start on it.
+    ToZookeeper,
+}
