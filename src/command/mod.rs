@@ -24,6 +24,7 @@ pub(crate) mod ensemble;
 pub(crate) mod error;
 pub mod exit;
 mod help;
+mod huge_pages;
 pub mod job;
 pub(crate) mod options;
 mod packaging;

@@ -38,7 +38,7 @@ fn huge_pages(setup: &Setup) -> Knob {
     if setup.huge_pages_declined {
         return Knob::right(name, "always, but the server disables them for itself");
     }
-    let why = "the first access to a huge page waits while the kernel zeroes or compacts two megabytes";
+    let why = "the first access to a huge page waits while the kernel zeroes or compacts two megabytes or more";
     let fix = "echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled";
     Knob::wrong(name, "always", KnobProblem::of_latency(why, None, fix))
 }

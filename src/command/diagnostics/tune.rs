@@ -23,6 +23,7 @@ use tuning::{Machine, Plan, knobs, systemd};
 
 use crate::command::error::fail;
 use crate::command::exit::Exit;
+use crate::command::huge_pages;
 use crate::command::options::defines::Defines;
 use crate::command::preflight;
 use crate::command::servers::check_config::{print_warnings, report_invalid};
@@ -73,6 +74,8 @@ enum WriteError {
 
 /// Prints the report to stdout or, with `--write`, the installation instructions.
 pub fn run(arguments: &Arguments) -> ExitCode {
+    // The report judges this process as if it were the server.
+    huge_pages::decline();
     for warning in arguments.defines.warnings() {
         errln!("warning: {warning}");
     }

@@ -15,6 +15,7 @@ use signal_hook::iterator::Signals;
 
 use crate::command::error::log_failure;
 use crate::command::exit::Exit;
+use crate::command::huge_pages;
 
 /// How often a stopping proxy checks for a second signal.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -53,6 +54,7 @@ enum ServeError {
 
 /// Runs the proxy. The reason for any failure is logged.
 pub fn run(arguments: Arguments) -> ExitCode {
+    huge_pages::decline();
     let config = match Config::load(arguments.flags, arguments.config) {
         Ok(config) => config,
         Err(error) => {

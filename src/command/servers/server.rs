@@ -30,7 +30,7 @@ use crate::command::error::log_failure;
 use crate::command::exit::Exit;
 use crate::command::options::defines::Defines;
 use crate::command::options::migrate::{Direction, MigrateOption};
-use crate::command::preflight;
+use crate::command::{huge_pages, preflight};
 
 /// Run a server in the foreground.
 ///
@@ -78,6 +78,7 @@ impl Placement {
 
 /// Runs the server. The reason for any failure is logged.
 pub fn run(arguments: &Arguments) -> ExitCode {
+    huge_pages::decline();
     for warning in arguments.defines.warnings() {
         tracing::warn!("{warning}");
     }

@@ -176,3 +176,14 @@ fn terminal_colours_respect_the_environment() {
         }
     }
 }
+
+/// Regression: the allocator only did not ask for huge pages, so a host that always uses them gave it some.
+#[test]
+fn the_server_disables_transparent_huge_pages() {
+    let server = crate::start(Settings::new());
+    let id = server.process_id().expect("it runs");
+
+    let status = fs::read_to_string(format!("/proc/{id}/status")).expect("it is our child");
+
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
