@@ -182,7 +182,10 @@ fn every_invalid_value_is_reported_with_its_location_and_allowed_values() {
         };
 
         let loaded = minimal_with(lines).load(&defines);
-        let is_strict = matches!(key.scope, Scope::File | Scope::Own) || STRICT.contains(&key.name);
+        // ZooKeeper passes these to its metrics provider, which does not read them unless it serves HTTPS.
+        let is_for_metrics_tls = key.name.starts_with("metricsProvider.ssl.");
+        let is_named = matches!(key.scope, Scope::File | Scope::Own) && !is_for_metrics_tls;
+        let is_strict = is_named || STRICT.contains(&key.name);
         assert_eq!(loaded.is_err(), is_strict, "{}: {loaded:?}", key.name);
         let diagnostics = match loaded {
             Ok(_) => minimal_with(lines).warnings(&defines),
