@@ -251,7 +251,9 @@ impl FileReader {
             },
         };
 
+        // A header that is torn after its first sector would look like that of an empty batch.
         while let Some(batch) = segment.batch_after(cursor.offset)
+            && segment.has_intact_batch_header(&batch)
             && let Some(zxid) = last_zxid_of_batch(&segment.bytes[batch.clone()], cursor.last)
         {
             cursor.offset = batch.end;

@@ -158,7 +158,8 @@ impl<'a> Segment<'a> {
         self.has_intact_batch_header(position) && last_zxid_of_batch(&self.bytes[position.clone()], 0).is_some()
     }
 
-    fn has_intact_batch_header(self, position: &Range<usize>) -> bool {
+    /// Returns whether the header of the batch at `position` has the right checksum.
+    pub(super) fn has_intact_batch_header(self, position: &Range<usize>) -> bool {
         let header = &self.bytes[position.start..];
         let mut checksum = crc32fast::Hasher::new();
         checksum.update(&(position.start as u64).to_le_bytes());

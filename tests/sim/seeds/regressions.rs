@@ -327,3 +327,11 @@ fn recover_may_keep_an_expiry_that_a_replaced_leader_has_proposed() {
 fn a_winner_that_needs_a_hung_voter_may_never_receive_enough_votes() {
     assert_passes(&ProxyTrial::new(Profile::Lasting, None), [9_310_466]);
 }
+
+/// A bug of the check, which took a torn header for an empty batch, and then missed the batch that replaced it.
+#[test]
+fn a_batch_that_replaces_a_torn_header_counts_as_durable() {
+    assert_passes(&ProxyTrial::new(Profile::Chaos, None), [9_407_512]);
+    assert_passes(&KeeperTrial::new(Profile::Members, None), [9_409_391]);
+    assert_passes(&ProxyTrial::new(Profile::Elections, None), [9_414_247]);
+}
