@@ -397,8 +397,11 @@ async fn remove_leftovers<D: Disk>(disk: &D, current: &DataPaths) -> Vec<u64> {
     remaining
 }
 
-/// Removes a generation durably. Succeeds if it does not exist.
+/// Removes a generation durably, or moves it aside if it has the writes of a standalone run. Succeeds if it does not
+/// exist.
 async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
+    damaged::keep_standalone_files(disk, paths).await?;
+
     // The snapshots and the log may share a directory.
     let mut dirs = vec![paths.snapshots(), paths.log()];
     dirs.dedup();

@@ -10,8 +10,8 @@
 //! Recovery runs on the log role's executor, because the files that it opens belong to that executor.
 //!
 //! Invariant: the result contains every transaction that was ever acknowledged. Only the generation named by the
-//! register is read. The exception is a member that *heals* (`damage`): its files are damaged, so it starts with an
-//! empty state and fetches the state from a leader.
+//! register is read. The exception is a member that *heals* (`damage`): its files are damaged, or it has run
+//! standalone (`standalone_run`), so it starts with an empty state and fetches the state from a leader.
 
 pub(crate) mod advice;
 pub(crate) mod copy;
@@ -27,6 +27,7 @@ pub mod read_ahead;
 pub mod repair;
 pub mod replay;
 pub(crate) mod stamp;
+pub(crate) mod standalone_run;
 pub(crate) mod zookeeper_files;
 
 use std::path::Path;
@@ -89,20 +90,39 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     refuse_foreign_data(config, &paths)?;
     let disk = OsDisk::new();
-    let DirCheck { paths, mismatch, .. } = dir_check::check(&disk, config, &paths).await?;
-    let Some(mismatch) = mismatch else { return Ok(()) };
-    let would_heal = has_lost_segments(&disk, &mismatch, &paths) && damage::can_heal(&disk, config, &paths);
-    if would_heal {
+    let checked = dir_check::check(&disk, config, &paths).await?;
+    let Some(mismatch) = mismatch_at_start(&disk, config, &checked).await else {
+        return Ok(());
+    };
+    let paths = &checked.paths;
+    if is_healable(&disk, &mismatch, paths) && damage::can_heal(&disk, config, paths) {
         return Ok(());
     }
-    let advice = DirAdvice { config, paths: &paths };
-    Err(advice.refuse(&mismatch))
+    Err(DirAdvice { config, paths }.refuse(&mismatch))
 }
 
-/// Returns whether the log's directory exists but has no segments. If the directory is missing too, the likely cause is
-/// a disk that is not mounted, which a member must not heal.
-fn has_lost_segments(disk: &impl Disk, mismatch: &DirMismatch, paths: &DataPaths) -> bool {
-    *mismatch == DirMismatch::LogGone && disk.is_dir(&paths.log())
+/// Returns why a server must not start with the state in its directories, if there is a reason.
+async fn mismatch_at_start<D: Disk>(disk: &D, config: &Config, checked: &DirCheck<D>) -> Option<DirMismatch> {
+    let paths = &checked.paths;
+    if let Some(mismatch) = &checked.mismatch
+        && !is_healable(disk, mismatch, paths)
+    {
+        return Some(mismatch.clone());
+    }
+    if standalone_run::has_own_writes(disk, config, paths, checked.identity_file.identity.as_ref()).await {
+        return Some(DirMismatch::RanStandalone);
+    }
+    checked.mismatch.clone()
+}
+
+/// Returns whether a leader's state resolves `mismatch`.
+fn is_healable(disk: &impl Disk, mismatch: &DirMismatch, paths: &DataPaths) -> bool {
+    match mismatch {
+        // If the directory is missing too, the likely cause is a disk that is not mounted.
+        DirMismatch::LogGone => disk.is_dir(&paths.log()),
+        DirMismatch::RanStandalone => true,
+        _ => false,
+    }
 }
 
 /// Examines the directories, and fails if they do not belong together.
@@ -197,21 +217,28 @@ async fn recover_with<H: Host>(
     on_damage: OnDamage,
 ) -> Result<Recovery<H::Disk>, RunError> {
     let disk = H::disk();
+    let checked = dir_check::check(&disk, config, paths).await?;
+    let mismatch = mismatch_at_start(&disk, config, &checked).await;
     let DirCheck {
         paths,
         mut identity_file,
         is_new,
-        mismatch,
-    } = dir_check::check(&disk, config, paths).await?;
+        ..
+    } = checked;
     let advice = DirAdvice { config, paths: &paths };
     let may_heal = on_damage == OnDamage::Heal && damage::can_heal(&disk, config, &paths);
 
     if let Some(mismatch) = mismatch {
-        let heals = may_heal && has_lost_segments(&disk, &mismatch, &paths);
+        let heals = may_heal && is_healable(&disk, &mismatch, &paths);
         if !heals {
             return Err(advice.refuse(&mismatch));
         }
-        let damage = format!("{} has no log segment", paths.log().display());
+        let damage = if mismatch == DirMismatch::RanStandalone {
+            standalone_run::keep_files(&disk, &paths).await?;
+            damage::describe_standalone_run(&paths)
+        } else {
+            format!("{} has no log segment", paths.log().display())
+        };
         return start_empty::<H>(advice, identity_file, mode, &damage).await;
     }
 
@@ -253,6 +280,7 @@ async fn check_and_record<H: Host>(
 ) -> Result<(), RunError> {
     if advice.config.membership.is_none() {
         let known = identity_file.identity.clone().unwrap_or_default();
+        standalone_run::record_start(disk, advice.paths, &known, tree.last_zxid()).await;
         prepare_standalone(advice, &known, store, tree).await?;
         return record_identity(disk, advice, &mut identity_file, tree.last_zxid()).await;
     }
@@ -370,7 +398,7 @@ pub(crate) async fn open<H: Host>(
 /// Opens the store of a damaged member.
 async fn start_empty<H: Host>(
     advice: DirAdvice<'_>,
-    identity_file: IdentityFile<H::Disk>,
+    mut identity_file: IdentityFile<H::Disk>,
     mode: WriteMode,
     damage: &str,
 ) -> Result<Recovery<H::Disk>, RunError> {
@@ -382,6 +410,10 @@ async fn start_empty<H: Host>(
     let paths = advice.paths.with_generation(0);
     let options = store_options::<H>(advice.config, mode);
     let (store, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
+    // The store saves the identity only once it has adopted a leader's state, which then belongs to this member.
+    if let Some(identity) = &mut identity_file.identity {
+        identity.member = advice.config.membership.as_ref().map(|membership| membership.my_id);
+    }
     store.keep_identity(identity_file);
     Ok(Recovery::new(store, tree, cost))
 }

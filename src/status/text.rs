@@ -23,8 +23,8 @@ pub const INCOMPLETE: &str =
 
 /// The warning of a standalone server whose data is that of a member.
 pub const LEFT_ENSEMBLE: &str = "this standalone server has the data of an ensemble member, and its writes are not \
-    replicated; if zoo.cfg has lost its server.N lines, stop it and replace its data before it runs with them again, \
-    or the ensemble may lose writes; if it is meant to be standalone, stop it and run `ringkeeper detach`";
+    replicated; if zoo.cfg has lost its server.N lines, restore them and restart it, which sets its own writes \
+    aside; if it is meant to be standalone, stop it and run `ringkeeper detach`";
 
 /// What the output depends on besides the report.
 #[derive(Clone, Copy, Debug)]

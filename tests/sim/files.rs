@@ -18,7 +18,7 @@ use storage::disk::BLOCK;
 use crate::model::Zxid;
 use layout::{mirror, snapshot};
 use registers::read_epoch_slots;
-pub use registers::{Epochs, RecordedEnd, SLOT_VALUE_AT, read_epochs, read_recorded_end};
+pub use registers::{Epochs, RecordedEnd, SLOT_VALUE_AT, erase_member, read_epochs, read_recorded_end};
 pub use segment::Segment;
 use segment::{SegmentId, last_zxid_of_batch};
 
@@ -62,6 +62,12 @@ impl OnDisk {
     pub fn snapshot(&self) -> Zxid {
         self.snapshots[0]
     }
+}
+
+/// Returns whether a member has kept this file of a replaced state for the operator.
+pub fn is_set_aside(path: &Path) -> bool {
+    let mut parts = path.iter().filter_map(|part| part.to_str());
+    parts.any(|part| part == "damaged" || part.starts_with("standalone-"))
 }
 
 /// Reads the files of one server repeatedly, and skips what it has already verified.

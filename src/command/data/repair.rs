@@ -39,7 +39,7 @@ pub struct Arguments {
     path: Option<PathBuf>,
 }
 
-/// Runs the repair. Exits with 0 if the log is intact afterwards, and with 1 if it cannot be repaired.
+/// Runs the repair. Exits with 0 if the server can start afterwards, and with 1 if it cannot be repaired.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let repair = async |config: &Config| {
         let outcome = repair::repair(config, |loss| confirm_loss(arguments, loss)).await;

@@ -90,7 +90,7 @@ where
         Ok(())
     }
 
-    /// Removes the stored list, durably, for a server that runs without reconfiguration. The operator may change the
+    /// Removes the stored list, durably, for a member that runs without reconfiguration. The operator may change the
     /// members in the configuration during that time, so the outdated list must not take effect if reconfiguration is
     /// enabled again.
     pub async fn remove_members(&self) -> Result<(), RunError> {

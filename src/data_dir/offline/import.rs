@@ -186,6 +186,7 @@ pub(super) async fn write_state(
 
     let identity = Identity {
         member: config.membership.as_ref().map(|membership| membership.my_id),
+        reached: tree.last_zxid(),
         skip_to: first_new_zxid(config, tree, history),
         ..Identity::default()
     };

@@ -19,7 +19,9 @@ use crate::recovery::advice::DirAdvice;
 use crate::recovery::data_paths::DataPaths;
 use crate::recovery::dir_check::{self, DirCheck, DirMismatch};
 use crate::recovery::identity::IdentityFile;
-use crate::recovery::{WriteMode, check_directories, copy, lock, open_unchanged, strategy, with_repair_advice};
+use crate::recovery::{
+    WriteMode, check_directories, copy, lock, open_unchanged, standalone_run, strategy, with_repair_advice,
+};
 use crate::snapshot::config_in_tree;
 
 /// The data of a stopped member. The member cannot start while this value exists.
@@ -56,6 +58,12 @@ impl<H: Host> Survivor<H> {
             paths, identity_file, ..
         } = check_directories(&disk, config, &paths).await?;
         let advice = DirAdvice { config, paths: &paths };
+        if standalone_run::has_own_writes(&disk, config, &paths, identity_file.identity.as_ref()).await {
+            tracing::warn!(
+                "this member has run standalone. Recovering it keeps its writes from that time, and loses every write \
+                 that the ensemble made meanwhile, even if the other members report lower zxids"
+            );
+        }
         let (store, tree) = Self::load(&disk, advice, &identity_file).await?;
         let electorate = Self::load_electorate(&disk, config, membership, &store, &tree).await?;
         Ok(Survivor {

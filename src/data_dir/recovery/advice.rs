@@ -65,6 +65,13 @@ impl DirAdvice<'_> {
                  older copy, or its end was overwritten. Restore the newer one. If that is lost, this command reports \
                  what is missing and, after you confirm, lets the server start: {repair}"
             ),
+            DirMismatch::SnapshotGone { recorded } => format!(
+                "the data in {data} consists of a snapshot at zxid {recorded}, as after a restore or an import, but {} \
+                 does not have that snapshot. Put it back, or restore or import the data again after this command: {}",
+                self.paths.snapshots().display(),
+                self.move_data_aside()
+            ),
+            DirMismatch::RanStandalone => self.on_standalone_run(),
         }
     }
 
@@ -105,6 +112,17 @@ impl DirAdvice<'_> {
         )
     }
 
+    fn on_standalone_run(self) -> String {
+        format!(
+            "the member with the data in {} has run standalone, and its writes from that time could replace the \
+             ensemble's. Start it with `ringkeeper server` while the other voters are a quorum, and it fetches their \
+             state. If they are too few, or its data was just restored, stop all members, run `ringkeeper recover` on \
+             the one whose data is to be kept, and start the others without data. To move this member's data aside: {}",
+            self.config.local.data_dir.display(),
+            self.move_data_aside()
+        )
+    }
+
     fn on_older_copy(self, original: &Path) -> String {
         let data = self.config.local.data_dir.display();
         let original = original.display();
@@ -134,10 +152,12 @@ impl DirAdvice<'_> {
         let data_dir = &self.config.local.data_dir;
         let my_id_file = data_dir.join("myid");
         format!(
-            "{} holds the data of member {member}, but {} contains {me}. If the file was changed by mistake, write it \
-             back: echo {member} > {}{}",
+            "{} holds the data of member {member}, but {} contains {me}. If one volume was cloned for the members of \
+             a new ensemble, run `{}` on each of them. If the file was changed by mistake, write it back: echo \
+             {member} > {}{}",
             data_dir.display(),
             my_id_file.display(),
+            self.command("detach"),
             quoted(&my_id_file),
             self.resync_suffix()
         )

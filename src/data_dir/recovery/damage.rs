@@ -30,6 +30,15 @@ pub fn describe_short_log(paths: &DataPaths, ShortLog { last, recorded }: ShortL
     )
 }
 
+/// Describes the data of a member that has run standalone.
+pub fn describe_standalone_run(paths: &DataPaths) -> String {
+    let [kept, _] = paths.standalone_files();
+    format!(
+        "it has run standalone, and its writes from that time are not the ensemble's. Its files will be kept in {}",
+        kept.display()
+    )
+}
+
 fn describe_log(error: &OpenError) -> Option<String> {
     Some(match error {
         OpenError::Corrupt { path, offset, reason } => format!("{} at byte {offset}: {reason}", path.display()),

@@ -4,6 +4,7 @@
 //! <base>/committed-members          the member list in effect; only with reconfigEnabled
 //! <base>/epochs                     register of epochs; exists once the server has been an ensemble member
 //! <base>/identity                   which member owns the data, and which log belongs to it
+//! <base>/left-ensemble              where the log ended when a member's data last began to run standalone
 //! <base>/member-list[.*]            the configured member lists, to detect edits; only with reconfigEnabled
 //! <base>/stamp                      detects whether the directory was copied since the last start
 //! <base>/within-data-limit          exists if the data has been under ringkeeper.dataMemoryMb=auto
@@ -17,6 +18,7 @@
 //! <log base>/history-<n>            generation n: the log, if the bases differ
 //! <both bases>/history-empty        the empty state of a member that waits to replace a damaged one
 //! <both bases>/damaged              the files of the last damaged state that was replaced
+//! <both bases>/standalone-<n>       the files of generation n, which has the writes of a standalone run
 //! ```
 
 use std::os::unix::fs::MetadataExt as _;
@@ -107,6 +109,18 @@ impl DataPaths {
     /// Returns the directories to which damaged files are moved: first the one for snapshots, then the one for the log.
     pub fn set_aside(&self) -> [PathBuf; 2] {
         [self.base.join("damaged"), self.log_base.join("damaged")]
+    }
+
+    /// Returns the directories that keep the files of this generation if it has the writes of a standalone run: first
+    /// the one for snapshots, then the one for the log.
+    pub fn standalone_files(&self) -> [PathBuf; 2] {
+        let name = format!("standalone-{}", self.generation);
+        [self.base.join(&name), self.log_base.join(&name)]
+    }
+
+    /// Returns the file that records where the log ended when a member's data began to run standalone.
+    pub fn left_ensemble(&self) -> PathBuf {
+        self.base.join("left-ensemble")
     }
 
     /// Returns the register file with the epochs and the generation number. All generations share it.

@@ -15,6 +15,7 @@
 //! present   none here, but elsewhere                  Elsewhere
 //! present   only that of another generation           DifferentGeneration
 //! present   none                                      LogGone, unless it was never created or its loss was accepted
+//! restored, without its snapshot                      SnapshotGone
 //! none      present                                   Elsewhere or DataGone
 //! of another member                                   OtherMember
 //! of a member, without its epochs                     EpochsGone
@@ -74,6 +75,10 @@ pub enum DirMismatch {
     EpochsGone,
     /// The log ends earlier than it once did.
     OldLog(ShortLog),
+    /// The data has no log yet, and the snapshot at `recorded`, which was its whole state, is missing.
+    SnapshotGone { recorded: Zxid },
+    /// The log of a member may have writes from a standalone run.
+    RanStandalone,
 }
 
 impl DirMismatch {
@@ -133,17 +138,27 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, configured_paths: &DataPa
 /// which would wipe the remains of a damaged end.
 pub async fn shortened_log<D: Disk>(disk: &D, paths: &DataPaths, identity_file: &IdentityFile<D>) -> Option<ShortLog> {
     let recorded = identity_file.identity.as_ref()?.reached_as_member(paths.generation);
-    let LogPresence::Log(Some(newest)) = inspect_log(disk, paths).await.ok()? else {
-        return None;
-    };
     // If the newest segment begins at or after the recorded zxid, the log need not be read.
-    if newest.prev_seq >= recorded.to_u64() {
+    if newest_segment(disk, paths).await?.prev_seq >= recorded.to_u64() {
         return None;
     }
     // An unreadable log is reported when it is opened.
-    let last_seq = inspect::last_seq(disk, &paths.log(), newest.prev_seq).await.ok()?;
-    let last = Zxid::from_u64(last_seq);
+    let last = log_end(disk, paths).await?;
     (last < recorded).then_some(ShortLog { last, recorded })
+}
+
+/// Returns the last zxid in the log without opening it, or `None` if the log is missing or unreadable.
+pub async fn log_end(disk: &impl Disk, paths: &DataPaths) -> Option<Zxid> {
+    let newest = newest_segment(disk, paths).await?;
+    let last_seq = inspect::last_seq(disk, &paths.log(), newest.prev_seq).await.ok()?;
+    Some(Zxid::from_u64(last_seq))
+}
+
+async fn newest_segment(disk: &impl Disk, paths: &DataPaths) -> Option<LogSummary> {
+    match inspect_log(disk, paths).await.ok()? {
+        LogPresence::Log(newest) => newest,
+        LogPresence::Unfinished | LogPresence::Nothing => None,
+    }
 }
 
 /// The search for the data and the log, in the configured directories and in those that their files name.
@@ -182,8 +197,10 @@ impl<D: Disk> Search<'_, D> {
 
         // If the identity records no log, there is none to look for: the log was never created, or an operator has
         // accepted its loss.
-        if self.identity.is_some_and(|identity| identity.log.is_none()) {
-            return Ok(None);
+        if let Some(identity) = self.identity
+            && identity.log.is_none()
+        {
+            return self.missing_snapshot(identity.reached);
         }
 
         let has_data = self.has_data();
@@ -213,6 +230,14 @@ impl<D: Disk> Search<'_, D> {
     fn has_snapshot(&self) -> bool {
         // An unreadable directory may contain a snapshot, so count it as one that does.
         names_in(self.disk, &self.paths.snapshots()).map_or(true, |names| !names.is_empty())
+    }
+
+    /// Checks that data without a log has a snapshot that reaches `recorded`.
+    fn missing_snapshot(&self, recorded: Zxid) -> Result<Option<DirMismatch>, RunError> {
+        let names = names_in(self.disk, &self.paths.snapshots())?;
+        let newest = names.iter().filter_map(|name| storage::snapshot::seq_of(name)).max();
+        let is_missing = newest.unwrap_or(0) < recorded.to_u64();
+        Ok(is_missing.then_some(DirMismatch::SnapshotGone { recorded }))
     }
 
     /// Returns the paths that the current generation would have with its log in `log_dir`.

@@ -39,7 +39,7 @@ pub struct Identity {
     pub log: Option<LogId>,
     /// A zxid that was durable in `log`, or zero if none is recorded. A log that ends before this zxid has lost
     /// transactions. A standalone server records the zxid when it starts. A member also records it while it runs, and
-    /// lowers it before a truncation.
+    /// lowers it before a truncation. While there is no log, this is the zxid of the snapshot that holds the state.
     pub reached: Zxid,
     /// The lowest zxid that the server may assign, or zero if there is no such limit. Lower zxids may belong to lost
     /// transactions, and must not be reused. On a member the field is set only by a restore, and takes effect if that

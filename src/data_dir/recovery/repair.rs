@@ -40,7 +40,7 @@ pub enum RepairOutcome {
     },
     /// The loss was accepted, and the next start continues with the remaining data.
     Accepted,
-    /// The log is not damaged.
+    /// The log is not damaged, or the data does not need one yet.
     Sound,
 }
 
@@ -104,6 +104,10 @@ pub async fn repair(config: &Config, confirm: impl FnOnce(&DataLoss) -> bool) ->
         Some(DirMismatch::LogGone) => repair.accept_lost_log(&mut identity_file, confirm).await,
         Some(DirMismatch::DataGone { .. }) => repair.accept_lost_data(&mut identity_file, confirm).await,
         None | Some(DirMismatch::OlderCopy { .. }) => repair.repair_log(&mut identity_file, confirm).await,
+        Some(mismatch @ DirMismatch::SnapshotGone { .. }) => {
+            let text = format!("there is no data to repair: {}", repair.advice.on_mismatch(mismatch));
+            Err(RunError::Recovery(text.into()))
+        }
         Some(mismatch) => Err(repair.advice.refuse(mismatch)),
     }
 }
@@ -231,9 +235,11 @@ impl<D: Disk> DirRepair<'_, D> {
             }
             Err(_) if has_no_log && snapshot_zxid == Zxid::ZERO => return Err(no_data(self.advice.config)),
             Err(error) if has_no_log || matches!(error, OpenError::NoLog { .. }) => {
-                let text = "nothing was changed: the data was restored, or the loss of its log has already been \
-                            accepted. There is no log to repair, and the server can be started";
-                return Err(RunError::Recovery(text.into()));
+                tracing::info!(
+                    "the data was restored, or the loss of its log has already been accepted. There is no log to \
+                     repair, and the server can be started"
+                );
+                return Ok(RepairOutcome::Sound);
             }
             // The truncation below reports an intact log, and any other error.
             Ok(_) | Err(_) => {}
@@ -305,9 +311,16 @@ impl<D: Disk> DirRepair<'_, D> {
             _ => Zxid::ZERO,
         };
         let log = dir_check::log_id(self.disk, self.advice.paths).await?;
+        // Without a log, the snapshot is the whole state, and the next start must find it. A member records a zxid only
+        // once its epochs file exists.
+        let may_record = known.member.is_none() || self.disk.exists(&self.advice.paths.register());
+        let reached = match lost_after {
+            Some(snapshot_zxid) if log.is_none() && may_record => snapshot_zxid,
+            _ => Zxid::ZERO,
+        };
         let identity = Identity {
             log,
-            reached: Zxid::ZERO,
+            reached,
             skip_to: skip_to.max(known.skip_to),
             ..known
         };

@@ -81,6 +81,6 @@ pub fn healing_bytes(deployment: &Deployment) -> u64 {
 
 fn files_set_aside(disk: &MemDisk) -> Vec<PathBuf> {
     let mut paths = disk.paths();
-    paths.retain(|path| path.iter().any(|name| name == "damaged"));
+    paths.retain(|path| crate::files::is_set_aside(path));
     paths
 }

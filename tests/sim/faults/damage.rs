@@ -90,6 +90,8 @@ pub enum Damage {
     DeletedLastSegment,
     /// All segments are deleted.
     DeletedLog,
+    /// `identity` names no member, as after a standalone run. The member must assume that its log has writes of its own.
+    RanStandalone,
 }
 
 /// One of the two blocks in which a member stores its epochs.
@@ -127,6 +129,7 @@ enum Kind {
     ErasedEnd,
     DeletedLastSegment,
     DeletedLog,
+    RanStandalone,
 }
 
 impl Damage {
@@ -143,6 +146,7 @@ impl Damage {
             (Kind::ErasedEnd, 6 * down_weight),
             (Kind::DeletedLastSegment, 4 * down_weight),
             (Kind::DeletedLog, 2 * down_weight),
+            (Kind::RanStandalone, 6 * down_weight),
         ];
 
         match pick_weighted(random, kinds) {
@@ -161,6 +165,7 @@ impl Damage {
             Kind::ErasedEnd => Damage::ErasedEnd,
             Kind::DeletedLastSegment => Damage::DeletedLastSegment,
             Kind::DeletedLog => Damage::DeletedLog,
+            Kind::RanStandalone => Damage::RanStandalone,
         }
     }
 
@@ -236,6 +241,7 @@ impl Damage {
             Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
             Damage::ShortenedLastSegment => shorten_last_segment(disk),
             Damage::ErasedEnd => erase_end(disk),
+            Damage::RanStandalone => erase_member(disk),
             Damage::WrongSnapshots { byte_choice } => flip_in_each(disk, files_named(disk, "snapshot"), byte_choice),
             Damage::WrongByte {
                 file_choice,
@@ -320,6 +326,14 @@ fn erase_end(disk: &MemDisk) -> Vec<PathBuf> {
     };
     disk.corrupt(&path, |bytes| bytes[offset..].fill(0));
     vec![path]
+}
+
+fn erase_member(disk: &MemDisk) -> Vec<PathBuf> {
+    let path = register_named(disk, "identity");
+    if let Some(path) = &path {
+        disk.corrupt(path, |bytes| files::erase_member(bytes));
+    }
+    Vec::from_iter(path)
 }
 
 fn delete(disk: &MemDisk, paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
@@ -439,7 +453,7 @@ fn register_named(disk: &MemDisk, name: &str) -> Option<PathBuf> {
 
 /// Returns the files that are named `<stem>.<number>`, in order, except for those that a member has set aside.
 fn files_named(disk: &MemDisk, stem: &str) -> Vec<PathBuf> {
-    let is_in_use = |path: &Path| !path.iter().any(|part| part == "damaged" || part == "history-empty");
+    let is_in_use = |path: &Path| !files::is_set_aside(path) && !path.iter().any(|part| part == "history-empty");
     let mut paths = disk.paths();
     paths.retain(|path| path.file_stem() == Some(stem.as_ref()) && is_in_use(path));
     paths

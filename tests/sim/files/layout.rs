@@ -86,6 +86,7 @@ pub(super) mod epochs {
 /// The value of the register `identity`.
 pub(super) mod identity {
     pub const HAS_LOG: usize = 1;
+    pub const MEMBER: usize = 2;
     pub const GENERATION: usize = 10;
     pub const SALT: usize = 18;
     pub const REACHED: usize = 26;

@@ -58,6 +58,15 @@ pub fn read_recorded_end(register: &[u8]) -> Option<RecordedEnd> {
     })
 }
 
+/// Changes the register `identity`, so that it names no member.
+pub fn erase_member(register: &mut [u8]) {
+    for block in register.chunks_mut(BLOCK).filter(|block| valid_slot(block).is_some()) {
+        block[SLOT_VALUE_AT..][identity::MEMBER..identity::GENERATION].fill(u8::MAX);
+        let checksum = slot_checksum(&block[..slot::LEN]);
+        block[slot::CRC..slot::NUMBER].copy_from_slice(&checksum.to_le_bytes());
+    }
+}
+
 /// Returns the values of a register's valid slots, newest first.
 fn values(register: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut slots: Vec<&[u8]> = register.chunks(BLOCK).filter_map(valid_slot).collect();
@@ -68,9 +77,13 @@ fn values(register: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Returns the slot at the start of `block`, if it is valid.
 fn valid_slot(block: &[u8]) -> Option<&[u8]> {
     let bytes = block.get(..slot::LEN)?;
+    let is_valid = bytes.starts_with(b"ringslot") && slot_checksum(bytes) == u32_at(bytes, slot::CRC);
+    is_valid.then_some(bytes)
+}
+
+fn slot_checksum(bytes: &[u8]) -> u32 {
     let mut checksum = crc32fast::Hasher::new();
     checksum.update(&bytes[slot::VERSION..slot::CRC]);
     checksum.update(&bytes[slot::NUMBER..]);
-    let is_valid = bytes.starts_with(b"ringslot") && checksum.finalize() == u32_at(bytes, slot::CRC);
-    is_valid.then_some(bytes)
+    checksum.finalize()
 }

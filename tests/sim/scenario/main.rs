@@ -37,6 +37,7 @@ mod removed_files;
 mod scrubbing;
 mod sessions;
 mod slow_transfers;
+mod standalone_runs;
 mod unreachable;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -7,6 +7,7 @@ use support::wire::{Writer, code, opcode};
 
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use super::request::{self, ANY_VERSION, NO_WATCH};
+use super::standalone_runs::run_standalone;
 use super::{SEEDS, Seed, for_seeds};
 use sim::disk::{Calls, FileKind};
 use sim::ensemble::{PORT_SHIFT, QUORUM_PORT, line, shifted_line};
@@ -110,6 +111,17 @@ fn assert_no_leader(ensemble: &mut SimEnsemble, members: &[NodeId]) {
     ensemble.spawn(members);
     ensemble.run_for(INIT_LIMIT);
     assert_eq!(role_changes(ensemble), before, "a minority has served");
+}
+
+/// Regression: a standalone start removed the stored list, so the member returned with the list in its first zoo.cfg.
+#[test]
+fn a_member_that_has_run_standalone_keeps_its_stored_list() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = start_grown_to_five(seed);
+        ensemble.kill(&[0]);
+        run_standalone(&mut ensemble, 0, |_| ());
+        assert!(!ensemble.files(0, STORED_LIST_FILE).is_empty());
+    });
 }
 
 /// Regression: the leader accepted both changes, and computed the second list without the first change.

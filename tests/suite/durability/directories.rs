@@ -19,6 +19,7 @@ use support::server::{Server, Settings, free_address};
 use support::wait::until;
 use support::wire::create_mode::PERSISTENT;
 
+use crate::backups::backup::unpack_saved_backup;
 use crate::command_line::commands::ringkeeper;
 use crate::{start, under_test};
 
@@ -299,6 +300,7 @@ fn another_members_data_is_refused_but_a_standalone_server_can_become_a_member()
     server.change_settings(|settings| as_only_member(settings, 2));
     let output = expect_refusal(&mut server);
     assert!(output.contains("holds the data of member 1"), "{output}");
+    assert!(output.contains("`ringkeeper detach "), "{output}");
 
     run_myid_suggestion(&output);
 
@@ -311,6 +313,54 @@ fn another_members_data_is_refused_but_a_standalone_server_can_become_a_member()
     server.restart();
     assert!(has_znode(&server, "/alone"));
     assert!(has_znode(&server, "/member"));
+}
+
+/// Returns a stopped server whose data has just been restored.
+fn restored_server() -> Server {
+    let server = Server::prepare(&under_test(), Settings::new());
+    let saved = tempfile::tempdir().expect("a temporary directory can be made");
+    let backup = unpack_saved_backup(saved.path()).display().to_string();
+    let define = format!("-DdataDir={}", server.data_dir().display());
+    ringkeeper(&["restore", &define, &backup], None).expect_success("restore");
+    server
+}
+
+/// Checks that a server without a log is refused while its snapshots are missing, and starts once they are back.
+fn assert_needs_its_snapshot(server: &mut Server) {
+    let snapshots = subdirectory(&server.data_dir(), "snapshots");
+    let moved = server.directory().join("moved");
+    fs::rename(&snapshots, &moved).expect("the test owns it");
+    let output = expect_refusal(server);
+    assert!(output.contains("does not have that snapshot"), "{output}");
+
+    fs::rename(&moved, &snapshots).expect("a refused start creates nothing");
+    server.restart();
+}
+
+/// Regression: the server started with an empty tree.
+#[test]
+fn a_server_whose_restored_snapshot_has_vanished_refuses_to_start() {
+    assert_needs_its_snapshot(&mut restored_server());
+}
+
+/// Regression: the server started with an empty tree, although the operator had accepted only the loss of the log.
+#[test]
+fn a_server_whose_snapshot_has_vanished_after_a_repair_refuses_to_start() {
+    let mut server = restored_server();
+    server.restart();
+    server.kill();
+    fs::remove_dir_all(subdirectory(&server.data_dir(), "log")).expect("the test owns it");
+    repair(&server, &["--accept-loss"]).expect_success("the repair");
+
+    assert_needs_its_snapshot(&mut server);
+}
+
+/// Regression: it exited with 1.
+#[test]
+fn a_repair_of_restored_data_succeeds() {
+    let server = restored_server();
+    let define = format!("-DdataDir={}", server.data_dir().display());
+    ringkeeper(&["repair", &define], None).expect_success("the repair");
 }
 
 #[test]
@@ -354,8 +404,8 @@ fn a_lost_log_is_abandoned_only_with_accept_loss() {
     expect_refusal(&mut server);
 
     repair(&server, &["--accept-loss"]).expect_success("repair");
-    let repeated = repair(&server, &["--accept-loss"]);
-    assert_eq!(repeated.status.code(), Some(1), "there is nothing to repair any more");
+    let repeated = repair(&server, &["--accept-loss"]).expect_success("a repeated repair");
+    assert!(repeated.stdout.contains("nothing was changed"), "{repeated:?}");
     server.restart();
 
     // A client that has seen lost transactions can reconnect, and no zxid that it has seen is reused.

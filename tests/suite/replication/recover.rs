@@ -1,6 +1,7 @@
 //! `ringkeeper recover` after a lost majority: its refusals, the documented steps, and members that return.
 
 mod lost_writes;
+mod standalone_runs;
 
 use std::fs;
 use std::io::{self, Write};

@@ -1,0 +1,96 @@
+//! Keeps a member that has run standalone from rejoining its ensemble with the writes of that run.
+//!
+//! A standalone server continues the zxids of its log. Its writes therefore have the same zxids as the ensemble's, and
+//! more of them would win an election.
+//!
+//! A standalone start leaves the epochs as they are, and records in the identity that no member owns the data. The first
+//! one also stores the end of the log in the file `left-ensemble`. A log that still ends there has no such writes.
+//!
+//! Invariant: a log that may have such writes is never used in an election. Its files are kept when a leader's state
+//! replaces them, because those writes exist nowhere else.
+
+use config::Config;
+use ids::Zxid;
+use probe::Probe;
+use process::error::{RunError, directory_error};
+use storage::Disk;
+use zab::origin::EnsembleId;
+
+use super::data_paths::DataPaths;
+use super::identity::Identity;
+use super::{dir_check, epochs};
+use crate::member_list;
+use crate::member_store::peek_members;
+
+/// Records that the log ends at `last`, if this standalone start is the first after a run as a member. Call this before
+/// the identity is updated.
+pub async fn record_start(disk: &impl Disk, paths: &DataPaths, known: &Identity, last: Zxid) {
+    // A member must not vote with a log that has lost its end either.
+    let is_log_complete = last >= known.reached_as_member(paths.generation);
+    let leaves_ensemble = disk.exists(&paths.register()) && !has_left(paths, known);
+    if !leaves_ensemble || !is_log_complete {
+        return;
+    }
+
+    // A server must also start on a full disk. Without the file, the member fetches the state when it returns.
+    let path = paths.left_ensemble();
+    if let Err(error) = disk.write_text(&path, &as_text(last)).await {
+        tracing::debug!(path = %path.display(), "cannot record the end of the log: {error}");
+    }
+}
+
+/// Returns whether this is a member whose log may have writes from a standalone run, which could replace the ensemble's.
+pub async fn has_own_writes(disk: &impl Disk, config: &Config, paths: &DataPaths, known: Option<&Identity>) -> bool {
+    let Some(membership) = &config.membership else {
+        return false;
+    };
+    if !known.is_some_and(|known| has_left(paths, known)) {
+        return false;
+    }
+    let Some(epochs) = epochs::peek(disk, paths) else {
+        return false;
+    };
+
+    // Without a current epoch, its vote loses against that of every member that has had a leader.
+    let has_had_leader = epochs.current.to_u32() > 0;
+    // The operator has chosen this log with `recover`.
+    let is_survivor = epochs.seed().is_some_and(EnsembleId::is_recovered);
+    // No other member can have committed a write meanwhile.
+    let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
+    let is_quorum_alone = members.verifier().is_quorum(|sid| sid == membership.my_id);
+
+    has_had_leader && !is_survivor && !is_quorum_alone && !is_log_unchanged(disk, paths).await
+}
+
+/// Durably marks the current generation, so that its files are moved aside instead of removed when it is replaced.
+///
+/// # Errors
+/// If a directory cannot be created.
+pub async fn keep_files(disk: &impl Disk, paths: &DataPaths) -> Result<(), RunError> {
+    Probe::MemberReturnsFromStandalone.reach();
+    for dir in paths.standalone_files() {
+        let created = disk.create_dir(&dir).await;
+        created.map_err(|error| directory_error(format!("create {}", dir.display()), error))?;
+    }
+    Ok(())
+}
+
+/// Returns whether the last server to use the current generation was standalone. After a member has adopted a leader's
+/// state, the identity names the previous generation until it is next saved.
+fn has_left(paths: &DataPaths, known: &Identity) -> bool {
+    known.member.is_none() && known.log.is_none_or(|log| log.generation == paths.generation)
+}
+
+/// Returns whether the log is known to end where it did at the first standalone start.
+async fn is_log_unchanged(disk: &impl Disk, paths: &DataPaths) -> bool {
+    let Ok(recorded) = disk.read_text(&paths.left_ensemble()) else {
+        return false;
+    };
+    let last = dir_check::log_end(disk, paths).await;
+    last.is_some_and(|last| recorded == as_text(last).as_bytes())
+}
+
+/// Returns the contents of `left-ensemble`. The line break shows that the file was written completely.
+fn as_text(last: Zxid) -> String {
+    format!("{last}\n")
+}

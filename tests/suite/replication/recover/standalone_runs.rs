@@ -1,0 +1,75 @@
+//! The way back after members have run standalone. The simulator's scenarios cover their elections.
+
+use std::fs;
+use std::path::Path;
+
+use support::client::Session;
+use support::ensemble::Ensemble;
+use support::server::{Server, Settings};
+use support::wire::create_mode::PERSISTENT;
+
+use super::{create_znode, has_znode, recover, settings, spawn_until_looking, start, state_dir};
+use crate::under_test;
+
+/// Runs a standalone server on the data of a stopped member, and creates `path` there.
+fn write_alone(ensemble: &Ensemble, index: usize, path: &str) {
+    let data_dir = ensemble.member(index).data_dir();
+    let mut server = Server::start(&under_test(), Settings::new().line("dataDir", data_dir.display()));
+    Session::open(server.address())
+        .create(path, b"", PERSISTENT)
+        .expect("it serves");
+    server.kill();
+}
+
+/// Starts a standalone server on a copy of the segments in `kept`.
+fn serve_copy(kept: &Path) -> Server {
+    let mut server = Server::prepare(&under_test(), Settings::new());
+    let base = server.data_dir().join("version-2/ringkeeper");
+    for dir in ["snapshots", "log"] {
+        fs::create_dir_all(base.join(dir)).expect("the test owns the directory");
+    }
+    for entry in fs::read_dir(kept).expect("the member has kept its files") {
+        let name = entry.expect("the directory is readable").file_name();
+        let is_snapshot = name.to_string_lossy().starts_with("snapshot.");
+        let dir = if is_snapshot { "snapshots" } else { "log" };
+        fs::copy(kept.join(&name), base.join(dir).join(&name)).expect("the test owns the directory");
+    }
+    server.restart();
+    server
+}
+
+#[test]
+fn the_operator_chooses_among_members_that_have_all_written_alone_and_can_read_what_was_set_aside() {
+    let mut ensemble = start(3, settings());
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    for index in 0..3 {
+        write_alone(&ensemble, index, &format!("/own{index}"));
+    }
+
+    let recovered = recover(&ensemble, 0, &["--yes"]);
+    assert!(recovered.stderr.contains("has run standalone"), "{recovered:?}");
+    recovered.expect_success("recover");
+    for index in 1..3 {
+        ensemble.wipe(index);
+    }
+    for index in 0..3 {
+        spawn_until_looking(&mut ensemble, index);
+    }
+    ensemble.wait_until_all_serve();
+    assert!(has_znode(&ensemble, 1, "/own0"));
+    assert!(!has_znode(&ensemble, 1, "/own1"));
+
+    ensemble.kill(0);
+    write_alone(&ensemble, 0, "/again");
+    create_znode(&ensemble, 1, "/acknowledged");
+    ensemble.restart(0);
+    assert!(has_znode(&ensemble, 0, "/acknowledged"));
+    assert!(!has_znode(&ensemble, 0, "/again"));
+
+    ensemble.terminate(0);
+    ensemble.restart(0);
+    let copy = serve_copy(&state_dir(&ensemble, 0).join("standalone-0"));
+    assert!(Session::open(copy.address()).exists("/again", false).is_ok());
+}
