@@ -84,6 +84,16 @@ pub async fn last_seq<D: Disk>(disk: &D, dir: &Path, from_seq: u64) -> Result<u6
     Ok(scan.recovered.last_seq)
 }
 
+/// Returns a reader for the records above `from_seq` of the log in `dir`. Changes nothing.
+///
+/// # Errors
+/// As [`last_seq`].
+pub async fn reader<D: Disk>(disk: &D, dir: &Path, from_seq: u64) -> Result<recover::LogReader<D::Map>, OpenError> {
+    let unused_salt = 0;
+    let options = LogOptions::new(dir, unused_salt);
+    Ok(recover::find(disk, &options, from_seq).await?)
+}
+
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{LogPresence as LogLook, LogSummary as LogSign, inspect as look};

@@ -307,7 +307,11 @@ pub(crate) async fn examine<D: Disk>(disk: &D, options: &LogOptions, from_seq: u
 }
 
 /// Applies the first table, and maps the segments that must be read.
-async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<LogReader<D::Map>, LogScanError> {
+pub(crate) async fn find<D: Disk>(
+    disk: &D,
+    options: &LogOptions,
+    from_seq: u64,
+) -> Result<LogReader<D::Map>, LogScanError> {
     let dir = options.dir.clone();
     let files = list_segments(disk, &dir).await?;
     let SegmentGroups { lower, used, unused } = group_segments(disk, files, from_seq)?;

@@ -5,6 +5,7 @@
 //!
 //! Invariant: the result is what ZooKeeper would serve from this directory, and no file is changed.
 
+mod log_end;
 mod replay;
 mod stopped;
 
@@ -21,6 +22,7 @@ use crate::java_file::{FileError, RecordedDigest, read_snapshot};
 use crate::progress::ProgressReader;
 use crate::snappy::Snappy;
 use crate::snapshot::Item;
+pub use log_end::{LogEnd, first_checksum, has_entry_at, log_end};
 use replay::Replay;
 pub use stopped::{LogDir, Tolerance, read_stopped};
 

@@ -29,6 +29,7 @@ pub mod replay;
 pub(crate) mod stamp;
 pub(crate) mod standalone_run;
 pub(crate) mod zookeeper_files;
+pub mod zookeeper_watch;
 
 use std::path::Path;
 

@@ -108,7 +108,12 @@ pub struct ExecutorContext {
     pub link: Option<LinkSettings>,
     /// Whether the server is a member of an ensemble. The replica then always reaches the log through its mailbox.
     pub has_peers: bool,
+    /// Called before the recovered data can change.
+    pub on_recovered: Option<RecoveryHook>,
 }
+
+/// A function that receives the last recovered zxid. Its error ends the start.
+pub type RecoveryHook = fn(&Config, ids::Zxid) -> Result<(), RunError>;
 
 impl ExecutorContext {
     /// Creates the context of a server without a greeting, reloads or TLS for clients.
@@ -137,6 +142,7 @@ impl ExecutorContext {
             backups: BackupChannels::default(),
             reloads: Reloads::default(),
             certificates: None,
+            on_recovered: None,
             frontend_count,
             copies: Copies::of(plan),
         })
@@ -226,6 +232,9 @@ impl<H: Host> ExecutorState<H> {
             store,
             cost,
         } = recovered;
+        if let Some(on_recovered) = self.context.on_recovered {
+            on_recovered(config, tree.last_zxid())?;
+        }
         let epochs = founder::take_marker(&disk, config, &store, epochs).await?;
 
         let member = self.recover_member(&disk, &store, &mut tree, epochs, cost).await?;

@@ -7,6 +7,7 @@
 //! requests, makes those in flight durable, answers them, and exits with code 0.
 
 mod executors;
+mod zookeeper;
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -21,7 +22,9 @@ use data_dir::host::OsHost;
 use data_dir::offline::restored;
 use data_dir::recovery;
 use data_dir::recovery::data_paths::DataPaths;
+use data_dir::recovery::zookeeper_watch::{ZooKeeperWatch, claim_from_zookeeper};
 use futures_lite::future::block_on;
+use net::buffer::Pool;
 use process::dump::ThreadDump;
 use process::error::RunError;
 use process::reload::{Reloader, Reloads};
@@ -35,7 +38,7 @@ use storage::DirLock;
 use tls::verify::explain_to_client;
 use tuning::Plan;
 
-use crate::executor::ExecutorContext;
+use crate::executor::{ExecutorContext, connections};
 pub use executors::run_executors;
 
 /// How a server run ended, if it did not fail.
@@ -101,6 +104,7 @@ pub fn run_with_room_for(
         certificates,
         copies,
         member_list_text,
+        on_recovered: Some(claim_from_zookeeper),
         ..context
     };
 
@@ -108,8 +112,10 @@ pub fn run_with_room_for(
     admin::start(admin_state(&context, settings, restore_gate.clone())?);
     systemd::notify_when_ready(context.status_queries.clone());
 
-    let ended = claim_data(&context.config)
-        .and_then(|locks| file_guard::protect(locks, || block_on(run_executors::<OsHost>(plan, context, &dump))));
+    let ended = claim_data(&context.config).and_then(|(locks, watch)| {
+        let serve = || block_on(run_executors::<OsHost>(plan, context, &dump));
+        file_guard::protect(locks, || zookeeper::while_watching(watch, &stop, serve))
+    });
     restore_gate.on_stopped();
     if let Some(audit) = &audit {
         audit::end(audit);
@@ -120,6 +126,15 @@ pub fn run_with_room_for(
         Some(StopReason::Restored) => Ok(Ended::Restored),
         _ => Ok(Ended::Stopped),
     }
+}
+
+/// Binds the client ports, and releases them. Keeping them during a long import would make a TCP probe report that the
+/// server is ready. Call this on an executor with epoll, because io_uring closes a socket late.
+///
+/// # Errors
+/// If a port cannot be bound, as while ZooKeeper runs with the same configuration.
+pub async fn check_client_ports(config: &Config) -> Result<(), RunError> {
+    connections::listen(config, &Pool::new()).await.map(drop)
 }
 
 /// Loads the certificates of the client port. Without a plaintext port, this process's own clients use them too.
@@ -146,14 +161,14 @@ fn disable_core_dumps() {
 }
 
 /// Puts restored data in place, and locks the directories against other servers until the locks are dropped.
-fn claim_data(config: &Config) -> Result<Vec<DirLock>, RunError> {
+fn claim_data(config: &Config) -> Result<(Vec<DirLock>, Option<ZooKeeperWatch>), RunError> {
     let paths = DataPaths::new(config);
     restored::activate(config)?;
     // Check before locking, because locking creates files.
     recovery::refuse_foreign_data(config, &paths)?;
     let locks = recovery::lock(&paths, config)?;
-    recovery::guard_export(config)?;
-    Ok(locks)
+    let watch = ZooKeeperWatch::begin(config)?;
+    Ok((locks, watch))
 }
 
 fn admin_state(

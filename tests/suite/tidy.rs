@@ -189,10 +189,13 @@ fn simulated_code_reads_clocks_only_through_the_runtime() {
         "src/status/",
     ];
     let not_simulated = [
+        "src/data_dir/offline/hand_back",
+        "src/data_dir/offline/running",
         "src/data_dir/recovery/read_ahead",
         "src/proxy/http",
         "src/proxy/port_check",
         "src/proxy/service",
+        "src/server/start/zookeeper",
     ];
 
     let mut problems = Vec::new();

@@ -10,8 +10,11 @@ use config::Config;
 use data_dir::offline::export::read_unchanged_export;
 use data_dir::offline::import;
 use data_dir::offline::owner::as_caller;
+use data_dir::offline::running::{self, StillRunning, WriteCheck};
 use data_dir::recovery::data_paths::is_same_dir;
 use output::outln;
+use process::error::RunError;
+use server::start;
 use tree::tree::TreeOptions;
 use tuning::shell::quoted;
 
@@ -23,7 +26,8 @@ use crate::options::defines::Defines;
 /// Both ZooKeeper and Ringkeeper must be stopped. ZooKeeper's files are not modified. In an ensemble, import each
 /// member's files separately. `ringkeeper server --migrate from-zookeeper` does the same when it is needed.
 ///
-/// The import fails if the transaction log is missing, incomplete, or does not belong to the snapshots.
+/// The import fails if the transaction log is missing, incomplete, still being written, or does not belong to the
+/// snapshots.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper import /var/lib/zookeeper /etc/zookeeper/zoo.cfg
@@ -53,9 +57,23 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         // Check whether the log directory is empty before the import creates a lock file in it.
         let is_log_unused = has_unused_log_dir(arguments, config);
         let read = |options| as_caller(|| read_zookeeper_data(arguments, config, options, is_log_unused));
-        import::import(config, read).await
+        let state = import::import(config, read).await?;
+        warn_if_port_is_used(config).await;
+        Ok(state)
     };
     offline::run(&arguments.defines, arguments.path.as_deref(), import, print_summary)
+}
+
+/// Warns of a ZooKeeper that has been idle, which its files do not show. That is no error: they may be a copy.
+async fn warn_if_port_is_used(config: &Config) {
+    if let Err(RunError::Listen { port, source, .. }) = start::check_client_ports(config).await
+        && source.kind() == io::ErrorKind::AddrInUse
+    {
+        tracing::warn!(
+            "port {port} is in use. If that is the ZooKeeper whose files were imported, the import lacks its later \
+             writes: stop it, and import again"
+        );
+    }
 }
 
 /// Returns whether ZooKeeper has created the directory in which its log is expected, but has written nothing there.
@@ -102,7 +120,29 @@ fn read_zookeeper_data(
     } else {
         Tolerance::Nothing
     };
-    java_dir::read_stopped(data_dir, log_dir, options, tolerance)
+    let write_check = WriteCheck::begin(log_path);
+    let was_stopped = running::check_stopped(log_path);
+    if !arguments.allow_incomplete
+        && let Err(running) = &was_stopped
+    {
+        return Err(stop_it_first(data_dir, running));
+    }
+
+    let read = java_dir::read_stopped(data_dir, log_dir, options, tolerance);
+    match was_stopped.and(write_check.finish()) {
+        Ok(()) => {}
+        Err(running) if arguments.allow_incomplete => tracing::warn!("{running}; its later writes are not imported"),
+        Err(running) => return Err(stop_it_first(data_dir, &running)),
+    }
+    read
+}
+
+fn stop_it_first(data_dir: &Path, running: &StillRunning) -> UnreadableData {
+    let text = format!("{running}. Stop it first. To import without its later writes, add --allow-incomplete");
+    UnreadableData {
+        path: data_dir.to_owned(),
+        problem: io::Error::other(text).into(),
+    }
 }
 
 fn has_log(dir: &Path) -> bool {

@@ -175,7 +175,7 @@ fn check_startup(config: &Config, findings: &[Finding], migrate: &MigrateOption)
 
 /// Checks the contents of the data directories, except for data that the server would import first.
 fn inspect_data(config: &Config, migrate: &MigrateOption) -> Result<(), RunError> {
-    if migrate.direction != Direction::Off && migration::needs_import(config)? {
+    if migrate.direction != Direction::Off && runtime::run_with_files(migration::needs_import(config))?? {
         errln!("note: the server will import ZooKeeper's data when it starts");
         return Ok(());
     }

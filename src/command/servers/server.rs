@@ -237,13 +237,14 @@ fn serve(
     for line in plan.to_string().lines() {
         tracing::info!("layout: {}", line.trim_start());
     }
-    if direction != Direction::Off {
-        runtime::run_with_files(migration::take_over(&config))??;
-    }
 
     let greeting = config.local.file.is_none().then(|| greeting(&config, plan));
     let copies = placement.copies_max;
-    let ended = start::run_with_room_for(copies, config.clone(), effective, plan, greeting, reloader)?;
+    let run = || start::run_with_room_for(copies, config.clone(), effective, plan, greeting, reloader);
+    let ended = match direction {
+        Direction::Off => run()?,
+        Direction::FromZookeeper | Direction::ToZookeeper => replace_zookeeper(&config, run)?,
+    };
     if ended == Ended::Restored {
         return Ok(restart());
     }
@@ -251,6 +252,22 @@ fn serve(
         runtime::run_with_files(migration::hand_back(&config))??;
     }
     Ok(Exit::Success.into())
+}
+
+/// Takes the data over from ZooKeeper, and calls `run`. After a failure, ZooKeeper may return if it has all the data.
+fn replace_zookeeper(config: &Config, run: impl FnOnce() -> Result<Ended, RunError>) -> Result<Ended, RunError> {
+    let take_over_and_run = || {
+        runtime::run_with_files(start::check_client_ports(config))??;
+        runtime::run_with_files(migration::take_over(config))??;
+        run()
+    };
+    let result = take_over_and_run();
+    if let Err(error) = &result
+        && let Ok(Err(second)) = runtime::run_with_files(migration::withdraw(config, error))
+    {
+        tracing::warn!("cannot prepare ZooKeeper's return: {}", with_cause(&second));
+    }
+    result
 }
 
 /// Restarts the server with `exec`, so that a service manager sees no exit.

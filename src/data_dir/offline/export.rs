@@ -22,12 +22,16 @@ use codec::java_file::{RecordedDigest, SnapshotFile};
 use config::Config;
 use ids::{Sid, Zxid};
 use process::error::RunError;
+use storage::{OsDisk, SnapshotError, Snapshots};
 use tree::tree::{Tree, TreeOptions};
 use zab::outbox::Epochs;
 
 use super::owner::as_caller;
 use crate::recovery::data_paths::DataPaths;
-use crate::recovery::{Recovery, dir_check, lock, recover, strategy};
+use crate::recovery::epochs::{self, EpochRecord};
+use crate::recovery::generation::tree_options;
+use crate::recovery::read_ahead::LoadThreads;
+use crate::recovery::{Recovery, check_directories, dir_check, load, lock, recover, strategy};
 use crate::snapshot::SnapshotBody;
 
 /// The znode that holds a quota on the whole tree.
@@ -60,11 +64,11 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
         ));
     }
 
-    if dir_check::check(&storage::OsDisk::new(), config, &paths).await?.is_new {
+    if dir_check::check(&OsDisk::new(), config, &paths).await?.is_new {
         return refuse(format!("there is no data in {}", config.local.data_dir.display()));
     }
     let _locks = lock(&paths, config)?;
-    let Recovery { mut tree, epochs, .. } = recover(config, &paths, strategy(config.local.storage.strategy)).await?;
+    let (mut tree, epochs) = load_state(config, &paths).await?;
     if tree.get(ROOT_LIMITS).is_some() {
         return refuse(format!(
             "ZooKeeper cannot start with a node {ROOT_LIMITS}: delete it while the server runs, and export again"
@@ -85,6 +89,44 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
         last: tree.last_zxid(),
         nodes: tree.node_count(),
     })
+}
+
+/// Loads the data as a start would, but creates no log for an import that has never been started. There may be no room
+/// for one. The directories must be locked.
+async fn load_state(config: &Config, paths: &DataPaths) -> Result<(Tree, Epochs), RunError> {
+    if let Some(state) = load_without_log(config, paths).await? {
+        return Ok(state);
+    }
+    let Recovery { tree, epochs, .. } = recover(config, paths, strategy(config.local.storage.strategy)).await?;
+    Ok((tree, epochs))
+}
+
+/// Returns `None` unless the data is a snapshot alone, to which a start would add nothing.
+async fn load_without_log(config: &Config, paths: &DataPaths) -> Result<Option<(Tree, Epochs)>, RunError> {
+    let disk = OsDisk::new();
+    let checked = check_directories(&disk, config, paths).await?;
+    let paths = &checked.paths;
+    let Some(identity) = &checked.identity_file.identity else {
+        return Ok(None);
+    };
+    let has_log = identity.log.is_some() || dir_check::log_id(&disk, paths).await?.is_some();
+    if has_log || identity.skip_to > Zxid::ZERO {
+        return Ok(None);
+    }
+
+    let failed = |error: SnapshotError| RunError::Recovery(error.into());
+    let options = tree_options(&config.ensemble);
+    let snapshots = Snapshots::open(disk.clone(), &paths.snapshots()).await;
+    let loaded = snapshots
+        .map_err(failed)?
+        .load(|reader| load::load(reader, random::bits(), options, LoadThreads::Two, |_done, _total| ()))
+        .map_err(failed)?;
+    let Some(tree) = loaded.map(|loaded| loaded.state) else {
+        return Ok(None);
+    };
+    let first_epochs = EpochRecord::first(tree.last_zxid(), tree.digest()).epochs;
+    let epochs = epochs::peek(&disk, paths).unwrap_or(first_epochs);
+    Ok((tree.last_zxid() >= identity.reached).then_some((tree, epochs)))
 }
 
 /// Reads an export, which is complete without a log. Returns `None` if `dir` is not an export, is damaged, or has been
@@ -182,6 +224,13 @@ fn write_snapshot(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
     let file = file.finish(RecordedDigest::of(head.zxid, head.digest))?;
     file.into_inner()?.sync_all()?;
 
+    // A ZooKeeper that has started here serves an empty tree, and its next start would mix that with the export.
+    if has_files(dir) {
+        fs::remove_file(&unfinished)?;
+        return Err(io::Error::other(
+            "ZooKeeper has started there meanwhile. Stop it, and export to an empty directory",
+        ));
+    }
     fs::rename(&unfinished, &path)?;
     write_marker(dir)?;
     File::open(dir)?.sync_all()?;

@@ -23,12 +23,13 @@ use zab::outbox::Epochs;
 use zab::restored::EPOCH_GAP;
 
 use super::epoch_clock;
+use super::owner::as_caller;
 use crate::recovery::data_paths::DataPaths;
 use crate::recovery::epochs::EpochRecord;
 use crate::recovery::generation::tree_options;
 use crate::recovery::identity::{Identity, IdentityFile};
 use crate::recovery::repair::first_unused_zxid;
-use crate::recovery::zookeeper_files::ZooKeeperFiles;
+use crate::recovery::zookeeper_files::{ZooKeeperFiles, write_record};
 use crate::recovery::{copy, dir_check, lock};
 use crate::snapshot::{SnapshotBody, metadata};
 
@@ -98,6 +99,8 @@ pub async fn prepare(
         digest: true,
         ..tree_options(&config.ensemble)
     };
+    // Observe ZooKeeper's files before they are read, so that the record never includes a write that the state lacks.
+    let record = as_caller(|| ZooKeeperFiles::new(config).observe());
     let mut state = match read(options) {
         Ok(state) => state,
         Err(UnreadableData { path, problem }) => {
@@ -122,7 +125,7 @@ pub async fn prepare(
     let is_import = state.continued_to.is_none();
     let shares_directories = has_files(&config.local.data_dir) || has_files(&config.local.data_log_dir);
     if is_import && shares_directories {
-        let recorded = ZooKeeperFiles::new(config).write_record(&unfinished.base);
+        let recorded = record.and_then(|record| write_record(&unfinished.base, &record));
         recorded.map_err(|error| cannot("record ZooKeeper's files in", &unfinished, &error))?;
     }
     Ok(state)

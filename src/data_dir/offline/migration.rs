@@ -2,59 +2,93 @@
 //! lets an operator exchange the two programs where nothing else can run, as in a container.
 //!
 //! Invariant: after a crash at any step, each program either refuses to start or has all the data (`zookeeper_files`).
-//! None of ZooKeeper's files is modified or deleted.
+//! Neither program's files are deleted unless the other's have all their data.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use codec::java_dir::{self, ImportedState, LogDir, Tolerance, UnreadableData, VERSION_DIR};
 use config::Config;
 use process::error::{RunError, directory_error};
 use tree::tree::TreeOptions;
 
-use super::export::{self, Exported, MARKER, read_unchanged_export, zookeeper_files};
+use super::export::{self, Exported, read_unchanged_export};
+use super::hand_back::replace_files;
+use super::running::{self, StillRunning, WriteCheck};
+use super::unused_import::{has_other_members, is_unused};
 use super::{import, restored};
-use crate::recovery::advice::unused_sibling;
-use crate::recovery::data_paths::{DataPaths, is_restore_pending, is_same_dir};
+use crate::recovery::data_paths::{DataPaths, is_restore_pending};
 use crate::recovery::foreign::{self, Newest};
-use crate::recovery::zookeeper_files::{ZooKeeperFiles, if_exists, sync_dir, write_export_mark};
-use crate::recovery::{lock, refuse_foreign_data};
+use crate::recovery::zookeeper_files::{ZooKeeperFiles, if_exists, oldest_snapshot, write_export_mark};
+use crate::recovery::{dir_check, lock, refuse_foreign_data};
 
 /// Returns whether [`take_over`] would import ZooKeeper's data. Changes nothing.
 ///
 /// # Errors
 /// If it would fail to decide that.
-pub fn needs_import(config: &Config) -> Result<bool, RunError> {
+pub async fn needs_import(config: &Config) -> Result<bool, RunError> {
     if is_restore_pending(config) {
         return Ok(false);
     }
-    let newest = foreign::newest(config, &DataPaths::new(config))?;
-    Ok(!matches!(newest, Newest::Ours))
+    Ok(match foreign::newest(config, &DataPaths::new(config))? {
+        Newest::Ours => false,
+        Newest::ZooKeepersOnly(_) | Newest::ZooKeepersSinceExport => true,
+        Newest::Unclear => is_unused(config).await,
+    })
 }
 
-/// Imports ZooKeeper's data if it is newer than ours, and keeps ZooKeeper from starting on its files afterwards.
+/// Imports ZooKeeper's data if it is newer than ours, and keeps ZooKeeper from starting on stale files. After an import
+/// or export, its files are not stale yet, and the server does that once it has loaded the data.
 ///
 /// # Errors
-/// If the data is incomplete, both programs have run since the last import, or a directory cannot be used.
+/// If ZooKeeper is running, the data is incomplete, both programs have acknowledged writes since the last import, or a
+/// directory cannot be used.
 pub async fn take_over(config: &Config) -> Result<(), RunError> {
+    running::check_stopped(&config.local.data_log_dir).map_err(stop_it_first)?;
     restored::activate(config)?;
     let paths = DataPaths::new(config);
     match foreign::newest(config, &paths)? {
         Newest::Ours => refuse_foreign_data(config, &paths)?,
-        Newest::ZooKeepersOnly(_) | Newest::ZooKeepersSinceExport => {
-            prepare_import(config, &paths).await?;
-            restored::finish(config)?;
-        }
+        _ => import_zookeepers_data(config, &paths).await?,
     }
 
     let _locks = lock(&paths, config)?;
-    remove_unfinished(&export_dir(&paths))?;
+    remove_dir(&export_dir(&paths))?;
     let files = ZooKeeperFiles::new(config);
-    if !files.record().exists() {
-        let failed = |error| directory_error(format!("create {}", files.record().display()), error);
-        files.write_record(&paths.base).map_err(failed)?;
+    if files.is_exported() {
+        return Ok(());
     }
     foreign::mark_stale(&files)
+}
+
+/// Lets ZooKeeper start again after the server has failed with `error`, provided that it has acknowledged nothing since
+/// its import. If there was no room for its log, the import is removed too, because ZooKeeper needs that space.
+///
+/// # Errors
+/// If a directory cannot be written.
+pub async fn withdraw(config: &Config, error: &RunError) -> Result<(), RunError> {
+    let paths = DataPaths::new(config);
+    let files = ZooKeeperFiles::new(config);
+    let has_snapshot = oldest_snapshot(&paths).is_ok_and(|snapshot| snapshot.is_some());
+    let hinders_zookeeper = files.guard().exists() || error.is_out_of_space();
+    if !has_snapshot || !hinders_zookeeper || is_restore_pending(config) {
+        return Ok(());
+    }
+    // Another server may be using the data.
+    let Ok(_locks) = lock(&paths, config) else {
+        return Ok(());
+    };
+    if !is_unused(config).await {
+        return Ok(());
+    }
+
+    let failed = |error| directory_error(format!("remove {}", files.guard().display()), error);
+    files.remove_guard().map_err(failed)?;
+    if error.is_out_of_space() && dir_check::log_id(&storage::OsDisk::new(), &paths).await?.is_none() {
+        remove_import(&paths)?;
+    }
+    tracing::info!("this server has acknowledged nothing since its import, so ZooKeeper can start here again");
+    Ok(())
 }
 
 /// Exports our data as ZooKeeper's files in the same directories, and lets ZooKeeper start on them. Its earlier files
@@ -65,27 +99,59 @@ pub async fn take_over(config: &Config) -> Result<(), RunError> {
 pub async fn hand_back(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     let unfinished = export_dir(&paths);
-    remove_unfinished(&unfinished)?;
+    remove_dir(&unfinished)?;
 
     tracing::info!("exporting the data for ZooKeeper");
     let result = export_in_place(config, &unfinished).await;
     // After a failure, the server needs the space.
-    let removed = remove_unfinished(&unfinished);
+    let removed = remove_dir(&unfinished);
     let exported = result?;
     tracing::info!(zxid = %exported.last, znodes = exported.nodes, "exported the data: ZooKeeper can start here");
     removed
 }
 
-/// Writes ZooKeeper's state as a restored one, which then replaces any data of ours.
-async fn prepare_import(config: &Config, paths: &DataPaths) -> Result<(), RunError> {
+/// Replaces our data, if there is any, with ZooKeeper's.
+async fn import_zookeepers_data(config: &Config, paths: &DataPaths) -> Result<(), RunError> {
+    let locks = lock(paths, config)?;
+    // Decide again, because another server may have run until the directories were locked.
+    let is_redundant = match foreign::newest(config, paths)? {
+        Newest::Ours => return Ok(()),
+        Newest::ZooKeepersOnly(_) => false,
+        Newest::ZooKeepersSinceExport => is_unused(config).await,
+        Newest::Unclear if is_unused(config).await => true,
+        Newest::Unclear => return refuse_foreign_data(config, paths),
+    };
+    prepare_import(config, paths).await?;
+    drop(locks);
+    restored::finish(config)?;
+
     let _locks = lock(paths, config)?;
+    let files = ZooKeeperFiles::new(config);
+    if files.is_exported() {
+        let failed = |error| directory_error(format!("remove {}", files.guard().display()), error);
+        files.remove_guard().map_err(failed)?;
+    }
+    if is_redundant {
+        for base in paths.bases() {
+            remove_dir(&restored::replaced_dir(base))?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes ZooKeeper's state as a restored one, which then replaces any data of ours. The directories must be locked.
+async fn prepare_import(config: &Config, paths: &DataPaths) -> Result<(), RunError> {
     let unfinished = paths.import_dir();
-    match import::prepare(config, |options| read_in_place(config, options)).await {
+    let write_check = WriteCheck::begin(&config.local.data_log_dir);
+    let prepared = import::prepare(config, |options| read_in_place(config, options)).await;
+    // Report a write first, because it can also make the files look damaged.
+    let checked = write_check.finish().map_err(stop_it_first);
+    match checked.and(prepared.map_err(|error| with_advice(error, config))) {
         Ok(state) => log_imported(&state),
         Err(error) => {
             // ZooKeeper needs the space if it returns. The first error is the one to report.
-            let _ = remove_unfinished(&unfinished);
-            return Err(with_advice(error, config));
+            let _ = remove_dir(&unfinished);
+            return Err(error);
         }
     }
 
@@ -96,20 +162,44 @@ async fn prepare_import(config: &Config, paths: &DataPaths) -> Result<(), RunErr
     restored::commit(config)
 }
 
+/// Removes an import that has no log. A crash leaves either all of it, or an unfinished import.
+fn remove_import(paths: &DataPaths) -> Result<(), RunError> {
+    if paths.has_separate_log_dir() {
+        remove_dir(&paths.log_base)?;
+    }
+    let unfinished = paths.import_dir();
+    remove_dir(&unfinished)?;
+    let failed = |error| directory_error(format!("rename {}", paths.base.display()), error);
+    fs::rename(&paths.base, &unfinished).map_err(failed)?;
+    remove_dir(&unfinished)
+}
+
 async fn export_in_place(config: &Config, unfinished: &Path) -> Result<Exported, RunError> {
     let exported = export::export(config, unfinished).await?;
-    let _locks = lock(&DataPaths::new(config), config)?;
+    let paths = DataPaths::new(config);
+    let _locks = lock(&paths, config)?;
+    running::check_stopped(&config.local.data_log_dir).map_err(stop_it_first)?;
+    refuse_foreign_data(config, &paths)?;
+
     let files = ZooKeeperFiles::new(config);
     let failed = |error| directory_error(format!("move the export to {}", files.snapshot_dir.display()), error);
-    replace_files(&files, &unfinished.join(VERSION_DIR)).map_err(failed)?;
+    replace_files(&files, &unfinished.join(VERSION_DIR), exported.last).map_err(failed)?;
     Ok(exported)
+}
+
+fn stop_it_first(running: StillRunning) -> RunError {
+    let text = format!(
+        "{running}. Stop it, and start Ringkeeper again. A Kubernetes Deployment needs `strategy: Recreate`, so that \
+         the old pod stops first"
+    );
+    RunError::DataDirectory(text.into())
 }
 
 fn export_dir(paths: &DataPaths) -> PathBuf {
     paths.base.with_extension("exporting")
 }
 
-fn remove_unfinished(dir: &Path) -> Result<(), RunError> {
+fn remove_dir(dir: &Path) -> Result<(), RunError> {
     let failed = |error| directory_error(format!("remove {}", dir.display()), error);
     if_exists(fs::remove_dir_all(dir)).map_err(failed)?;
     Ok(())
@@ -145,14 +235,11 @@ fn read_in_place(config: &Config, options: TreeOptions) -> Result<ImportedState,
 /// A log that ends before the snapshot usually means that its volume is not mounted. It is accepted on a member that
 /// may have received the snapshot from a leader, and next to our own log, because an export has none.
 fn tolerance(config: &Config) -> Tolerance {
-    let membership = config.membership.as_ref();
-    let has_other_members = membership.is_some_and(|membership| membership.members.len() > 1);
-
     let paths = DataPaths::new(config);
     let has_our_log_dir = !paths.has_separate_log_dir() || paths.owner().exists();
     let continues_export = ZooKeeperFiles::new(config).is_exported() && has_our_log_dir;
 
-    if has_other_members || continues_export {
+    if has_other_members(config) || continues_export {
         Tolerance::ShortLog
     } else {
         Tolerance::Nothing
@@ -172,43 +259,6 @@ fn with_advice(error: RunError, config: &Config) -> RunError {
     let RunError::Recovery(cause) = error else { return error };
     let command = foreign::import_command(config, &DataPaths::new(config));
     RunError::Recovery(format!("{cause}. To import by hand, run: {command}").into())
-}
-
-/// Replaces ZooKeeper's files with those in `export_dir`.
-fn replace_files(files: &ZooKeeperFiles, export_dir: &Path) -> io::Result<()> {
-    // The guard may have been removed by hand.
-    files.mark_stale()?;
-    files.remove_record()?;
-    move_aside(&files.snapshot_dir)?;
-    if !is_same_dir(&files.snapshot_dir, &files.log_dir) {
-        move_aside(&files.log_dir)?;
-    }
-
-    for entry in fs::read_dir(export_dir)? {
-        let entry = entry?;
-        fs::rename(entry.path(), files.snapshot_dir.join(entry.file_name()))?;
-    }
-    sync_dir(&files.snapshot_dir)?;
-    files.mark_exported()
-}
-
-/// Moves ZooKeeper's files in `dir` to a new subdirectory. A log that stayed would have a gap, which ZooKeeper could
-/// pass on to its followers.
-fn move_aside(dir: &Path) -> io::Result<()> {
-    let mut paths = zookeeper_files(dir)?;
-    if paths.is_empty() {
-        return Ok(());
-    }
-    paths.extend(Some(dir.join(MARKER)).filter(|marker| marker.exists()));
-
-    let aside = unused_sibling(&dir.join("zookeeper"));
-    fs::create_dir(&aside)?;
-    for path in paths {
-        let name = path.file_name().expect("it was listed in a directory");
-        fs::rename(&path, aside.join(name))?;
-    }
-    sync_dir(&aside)?;
-    sync_dir(dir)
 }
 
 #[cfg(test)]

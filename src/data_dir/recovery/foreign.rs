@@ -1,8 +1,8 @@
 //! Detects directories in which ZooKeeper's data is newer than ours, or that hold an incomplete import. Starting there
 //! would look like a loss of data.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use config::Config;
 use process::error::{RunError, directory_error};
@@ -26,6 +26,8 @@ pub(crate) enum Newest {
     ZooKeepersOnly(PathBuf),
     /// ZooKeeper's, which continues an export of our data.
     ZooKeepersSinceExport,
+    /// ZooKeeper has written since the import, and we may have too.
+    Unclear,
 }
 
 /// Fails if the configured directories hold ZooKeeper's data or an incomplete import, and no Ringkeeper data that is as
@@ -48,10 +50,7 @@ pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), Run
             file.display(),
             import_command(config, paths)
         ),
-        Newest::ZooKeepersSinceExport => format!(
-            "ZooKeeper has run in {data_dir} since Ringkeeper exported its data, so Ringkeeper's files are stale. Stop \
-             ZooKeeper and set {OPT_IN}, so that the server imports the data again"
-        ),
+        Newest::ZooKeepersSinceExport | Newest::Unclear => describe_change(config),
     };
     Err(RunError::DataDirectory(text.into()))
 }
@@ -89,21 +88,26 @@ pub(crate) fn mark_stale(files: &ZooKeeperFiles) -> Result<(), RunError> {
     files.mark_stale().map_err(failed)
 }
 
+/// Returns the error for a failed read of ZooKeeper's files or their record.
+pub(crate) fn unreadable(files: &ZooKeeperFiles, error: io::Error) -> RunError {
+    directory_error(format!("read ZooKeeper's files in {}", files.log_dir.display()), error)
+}
+
 /// Determines which program's data is the newest.
 ///
 /// # Errors
-/// If only an operator can decide that, or the files cannot be read.
+/// If our data is missing, or the files cannot be read.
 pub(crate) fn newest(config: &Config, paths: &DataPaths) -> Result<Newest, RunError> {
     let files = ZooKeeperFiles::new(config);
     if has_own_data(paths) {
-        let failed = |error| directory_error(format!("read ZooKeeper's files in {}", files.log_dir.display()), error);
+        let failed = |error| unreadable(&files, error);
         if !files.have_changed().map_err(failed)? {
             return Ok(Newest::Ours);
         }
-        if files.is_exported() {
+        if files.continue_export().map_err(failed)? {
             return Ok(Newest::ZooKeepersSinceExport);
         }
-        return Err(both_have_run(config, paths, &files));
+        return Ok(Newest::Unclear);
     }
 
     let dirs = [&config.local.data_dir, &config.local.data_log_dir];
@@ -126,6 +130,29 @@ pub(crate) fn newest(config: &Config, paths: &DataPaths) -> Result<Newest, RunEr
     Err(RunError::DataDirectory(text.into()))
 }
 
+/// Returns the message for files that ZooKeeper has changed since the import or export, with the ways to continue.
+pub(crate) fn describe_change(config: &Config) -> String {
+    let data_dir = config.local.data_dir.display();
+    let paths = &DataPaths::new(config);
+    let files = ZooKeeperFiles::new(config);
+    if files.continue_export().unwrap_or(false) {
+        return format!(
+            "ZooKeeper has run in {data_dir} since Ringkeeper exported its data or imported it, so Ringkeeper's files \
+             are stale. Stop ZooKeeper and set {OPT_IN}, so that the server imports the data again"
+        );
+    }
+    format!(
+        "ZooKeeper has run in {data_dir} since its data was imported, so each program may have writes that the other \
+         lacks. Stop ZooKeeper. If Ringkeeper has acknowledged nothing, a start with {OPT_IN} imports the data again. \
+         Otherwise choose one side; the files of the other are kept, but its writes are not served. To keep \
+         Ringkeeper's data, run `rm {}`. To import ZooKeeper's again, run: {} && rm -f {} && {}",
+        quoted(files.record()),
+        DirAdvice { config, paths }.move_data_aside(),
+        quoted(files.guard()),
+        import_command(config, paths)
+    )
+}
+
 /// Returns the command that imports the configured directories.
 pub(crate) fn import_command(config: &Config, paths: &DataPaths) -> String {
     let mut arguments = format!("import {}", quoted(&config.local.data_dir));
@@ -146,19 +173,6 @@ fn are_others_a_quorum(config: &Config) -> bool {
 fn has_own_data(paths: &DataPaths) -> bool {
     // Generations after the first use other directories, but always have a register.
     paths.snapshots().exists() || paths.log().exists() || paths.register().exists()
-}
-
-fn both_have_run(config: &Config, paths: &DataPaths, files: &ZooKeeperFiles) -> RunError {
-    let text = format!(
-        "ZooKeeper has run in {} since its data was imported, so each program may have writes that the other lacks. \
-         To keep Ringkeeper's data, run `rm {}`. To import ZooKeeper's again, run: {} && rm -f {} && {}",
-        config.local.data_dir.display(),
-        quoted(files.record()),
-        DirAdvice { config, paths }.move_data_aside(),
-        quoted(files.guard()),
-        import_command(config, paths)
-    );
-    RunError::DataDirectory(text.into())
 }
 
 /// Returns a ZooKeeper snapshot or log in `dir` that is not that of an empty server.

@@ -1,22 +1,31 @@
 //! ZooKeeper's files in a server's own directories, and the three files that keep either program from serving stale
 //! data there.
 //!
-//! - The *record* lists ZooKeeper's log files and epochs as they were at the last import or export. ZooKeeper begins a
-//!   new log file for its first write after a start, so anything that is not listed shows that it has run since.
+//! - The *record* lists ZooKeeper's log files and epochs, and the end of its log, as they were at the last import or
+//!   export. Anything beyond that shows that ZooKeeper has run since.
 //! - The *export mark* exists while ZooKeeper's files have everything that our data has.
 //! - The *guard* exists while they do not. ZooKeeper 3.6 and later take it for their newest log file, cannot read it,
 //!   and exit.
 //!
-//! Nothing here depends on file times, which a copy of the directories may change.
+//! Nothing here depends on file times, which a copy of the directories may change, or on the length of a log file,
+//! which ZooKeeper preallocates.
 
+mod record;
+
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use codec::java_dir::{self, ACCEPTED_EPOCH, CURRENT_EPOCH, LOG, VERSION_DIR};
 use config::Config;
+use ids::Zxid;
+use storage::{OsDisk, snapshot};
 
 use super::data_paths::DataPaths;
+use super::identity::Identity;
+use record::LogPosition;
+pub use record::Record;
 
 const RECORD: &str = "zookeeper-files";
 const EXPORT_MARK: &str = "exported";
@@ -63,17 +72,68 @@ impl ZooKeeperFiles {
     /// Returns whether ZooKeeper has written a transaction or joined a leader since the record was written. Without a
     /// record, that is not known, and the result is false.
     pub fn have_changed(&self) -> io::Result<bool> {
-        let Some(record) = if_exists(fs::read_to_string(self.record()))? else {
+        let Some(record) = self.read_record()? else {
             return Ok(false);
         };
-        // Removed files are no change: ZooKeeper purges them even if it cannot start, and so may an operator.
-        let is_recorded = |entry: &str| record.lines().any(|line| line == entry);
-        Ok(!self.listing()?.lines().all(is_recorded))
+        if self.differ_from(&record)? {
+            return Ok(true);
+        }
+        if record.log_end.is_some() {
+            return Ok(false);
+        }
+        self.is_log_ahead_of_import()
     }
 
-    /// Writes the record into `base`, which is our directory or will replace it.
-    pub fn write_record(&self, base: &Path) -> io::Result<()> {
-        write_durably(&base.join(RECORD), &self.listing()?)
+    /// Returns whether the files have anything that `record` lacks. Removed files are no change: ZooKeeper purges them
+    /// even if it cannot start, and so may an operator.
+    pub fn differ_from(&self, record: &Record) -> io::Result<bool> {
+        if !self.listing()?.is_subset(&record.listing) {
+            return Ok(true);
+        }
+        if let Some(recorded) = record.first_checksum
+            && self.first_checksum()?.is_some_and(|found| found != recorded)
+        {
+            return Ok(true);
+        }
+        let Some(end) = record.log_end else { return Ok(false) };
+        let has_entry = if_readable(java_dir::has_entry_at(&self.log_file(end.file), end.offset_bytes))?;
+        Ok(has_entry == Some(true))
+    }
+
+    /// Returns whether the files are an export, or a finished import, that ZooKeeper may have continued. They are not
+    /// if its log begins before the end of the export: it was then already running, on the files that were replaced.
+    pub fn continue_export(&self) -> io::Result<bool> {
+        if !self.is_exported() {
+            return Ok(false);
+        }
+        let Some(export) = self.read_record()?.and_then(|record| record.export) else {
+            return Ok(true);
+        };
+        Ok(self.logs()?.iter().all(|first| *first > export.to_u64()))
+    }
+
+    /// Returns a record of the files as they are now. This reads the newest log file.
+    pub fn observe(&self) -> io::Result<Record> {
+        // List first. A log file that is created in between then counts as a change.
+        let listing = self.listing()?;
+        let log_end = self.log_end()?.map(|(position, _)| position);
+        Ok(Record {
+            listing,
+            log_end,
+            first_checksum: self.first_checksum()?,
+            export: None,
+        })
+    }
+
+    /// Reads the record, if there is one.
+    pub fn read_record(&self) -> io::Result<Option<Record>> {
+        let text = if_exists(fs::read_to_string(self.record()))?;
+        Ok(text.as_deref().map(Record::parse))
+    }
+
+    /// Creates or replaces the record.
+    pub fn save_record(&self, record: &Record) -> io::Result<()> {
+        write_record(&self.base, record)
     }
 
     /// Marks ZooKeeper's files as stale. Call this before our data can get ahead of them.
@@ -85,10 +145,19 @@ impl ZooKeeperFiles {
         remove_durably(&self.base.join(EXPORT_MARK))
     }
 
-    /// Marks ZooKeeper's files as an export of all our data, and lets ZooKeeper start.
-    pub fn mark_exported(&self) -> io::Result<()> {
-        self.write_record(&self.base)?;
+    /// Marks ZooKeeper's files as an export of all our data, which ends at `last`, and lets ZooKeeper start.
+    pub fn mark_exported(&self, last: Zxid) -> io::Result<()> {
+        let mut record = self.observe()?;
+        record.export = Some(last);
+        // An export has no log. One that has appeared already is a write of ZooKeeper's.
+        record.listing.retain(|line| !line.starts_with(LOG));
+        self.save_record(&record)?;
         write_export_mark(&self.base)?;
+        self.remove_guard()
+    }
+
+    /// Lets ZooKeeper start. Its files must have everything that our data has.
+    pub fn remove_guard(&self) -> io::Result<()> {
         remove_durably(&self.guard())
     }
 
@@ -97,20 +166,75 @@ impl ZooKeeperFiles {
         remove_durably(&self.record())
     }
 
+    /// Returns whether ZooKeeper's log reaches beyond our oldest snapshot, which is the import until it is purged. This
+    /// replaces the end of the log in a record of version 0.4.0.
+    fn is_log_ahead_of_import(&self) -> io::Result<bool> {
+        let Some((_, logged)) = self.log_end()? else {
+            return Ok(false);
+        };
+        let paths = DataPaths::in_one(self.base.clone());
+        // A restored state may be older than ZooKeeper's on purpose. It continues in a later epoch.
+        let identity = Identity::peek(&OsDisk::new(), &paths.identity()).unwrap_or_default();
+        if identity.reached.max(identity.skip_to).epoch() > logged.epoch() {
+            return Ok(false);
+        }
+        Ok(oldest_snapshot(&paths)?.is_some_and(|imported| imported < logged))
+    }
+
+    /// Returns the end of the newest log file, and the last transaction in it.
+    fn log_end(&self) -> io::Result<Option<(LogPosition, Zxid)>> {
+        let Some(file) = self.logs()?.pop() else {
+            return Ok(None);
+        };
+        let Some(end) = if_readable(java_dir::log_end(&self.log_file(file)))? else {
+            return Ok(None);
+        };
+        let offset_bytes = end.offset_bytes;
+        Ok(Some((LogPosition { file, offset_bytes }, end.last)))
+    }
+
+    fn first_checksum(&self) -> io::Result<Option<u32>> {
+        let first_zxid = 1;
+        Ok(if_readable(java_dir::first_checksum(&self.log_file(first_zxid)))?.flatten())
+    }
+
     /// Returns a line for each log file and each epoch.
-    fn listing(&self) -> io::Result<String> {
-        let mut text = String::new();
-        let logs = if_exists(java_dir::files(&self.log_dir, LOG))?;
-        for (first_zxid, _) in logs.unwrap_or_default() {
-            text += &format!("{LOG}.{first_zxid:x}\n");
+    fn listing(&self) -> io::Result<BTreeSet<String>> {
+        let mut lines = BTreeSet::new();
+        for first_zxid in self.logs()? {
+            lines.insert(format!("{LOG}.{first_zxid:x}"));
         }
         for name in [ACCEPTED_EPOCH, CURRENT_EPOCH] {
             if let Some(epoch) = if_exists(fs::read_to_string(self.snapshot_dir.join(name)))? {
-                text += &format!("{name} {}\n", epoch.trim());
+                lines.insert(format!("{name} {}", epoch.trim()));
             }
         }
-        Ok(text)
+        Ok(lines)
     }
+
+    /// Returns the zxids in the names of the log files, oldest first.
+    fn logs(&self) -> io::Result<Vec<u64>> {
+        let logs = if_exists(java_dir::files(&self.log_dir, LOG))?.unwrap_or_default();
+        Ok(logs.into_iter().map(|(first_zxid, _)| first_zxid).collect())
+    }
+
+    fn log_file(&self, first_zxid: u64) -> PathBuf {
+        self.log_dir.join(format!("{LOG}.{first_zxid:x}"))
+    }
+}
+
+/// Writes the record into `base`, which is our directory or will replace it.
+pub fn write_record(base: &Path, record: &Record) -> io::Result<()> {
+    write_durably(&base.join(RECORD), &record.to_string())
+}
+
+/// Returns the zxid of our own oldest snapshot.
+pub fn oldest_snapshot(paths: &DataPaths) -> io::Result<Option<Zxid>> {
+    let mut seqs = Vec::new();
+    for entry in if_exists(fs::read_dir(paths.snapshots()))?.into_iter().flatten() {
+        seqs.extend(snapshot::seq_of(&entry?.file_name().to_string_lossy()));
+    }
+    Ok(seqs.into_iter().min().map(Zxid::from_u64))
 }
 
 /// Writes the export mark into `base`, which is our directory or will replace it.
@@ -124,6 +248,14 @@ pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+/// Like [`if_exists`], for a log file. After root has imported it, the server's user need not be allowed to read it.
+fn if_readable<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
+        result => if_exists(result),
     }
 }
 

@@ -1,5 +1,8 @@
 //! `server --migrate` exchanges the data with a ZooKeeper in the same directories, and neither serves stale files.
 
+mod running;
+mod space;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +17,7 @@ use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
 const GUARD: &str = "log.7fffffffffffffff.ringkeeper-has-newer-data";
+const CONFLICT: &str = "each program may have writes that the other lacks";
 const FORWARD: Option<&str> = Some("from-zookeeper");
 const BACK: Option<&str> = Some("to-zookeeper");
 
@@ -36,11 +40,15 @@ impl Deployment {
         }
     }
 
-    fn configure(&mut self, kind: &Kind, direction: Option<&str>) {
-        let mut settings = Settings::new()
+    fn settings(&self) -> Settings {
+        Settings::new()
             .line("dataLogDir", self.log.path().display())
             .line("preAllocSize", 16)
-            .logged();
+            .logged()
+    }
+
+    fn configure(&mut self, kind: &Kind, direction: Option<&str>) {
+        let mut settings = self.settings();
         if let Some(direction) = direction {
             settings = settings.environment("RINGKEEPER_MIGRATE", direction);
         }
@@ -78,6 +86,17 @@ impl Deployment {
 
     fn guard(&self) -> PathBuf {
         self.log.path().join("version-2").join(GUARD)
+    }
+
+    fn record(&self) -> PathBuf {
+        self.server.data_dir().join("version-2/ringkeeper/zookeeper-files")
+    }
+
+    /// Returns the number of entries in `version-2` of dataDir whose names start with `prefix`.
+    fn count(&self, prefix: &str) -> usize {
+        let entries = fs::read_dir(self.server.data_dir().join("version-2")).expect("a server has run");
+        let names = entries.map(|entry| entry.expect("it is readable").file_name());
+        names.filter(|name| name.to_string_lossy().starts_with(prefix)).count()
     }
 
     /// Returns the contents of ZooKeeper's snapshots and logs.
@@ -134,11 +153,13 @@ fn zookeepers_writes_after_an_import_stop_the_server_until_an_operator_decides()
     deployment.serve(zookeeper, None);
     let data_dir = deployment.server.data_dir().display().to_string();
     ringkeeper(&["import", &data_dir], Some(&deployment.server.config_path())).expect_success("import");
+    deployment.serve(ours, None);
+    // ZooKeeper lacks that write.
+    deployment.written -= 1;
     deployment.serve(zookeeper, None);
 
-    let conflict = "each program may have writes that the other lacks";
-    deployment.assert_refuses(ours, None, conflict);
-    let error = deployment.assert_refuses(ours, FORWARD, conflict);
+    deployment.assert_refuses(ours, None, CONFLICT);
+    let error = deployment.assert_refuses(ours, FORWARD, CONFLICT);
 
     let (_, commands) = error.split_once("again, run: ").expect("the error has the commands");
     let (moves, _import) = commands.rsplit_once(" && ").expect("there are several");

@@ -1,0 +1,80 @@
+//! Finds where one of ZooKeeper's log files ends. Its length does not show that, because ZooKeeper preallocates it.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+
+use ids::Zxid;
+
+use super::replay::open_log;
+use crate::java_file::{FileError, HEADER_LEN, LogFile, log_header};
+use crate::txn;
+
+/// The end of the intact part of a log file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogEnd {
+    /// Where ZooKeeper would write its next entry.
+    pub offset_bytes: u64,
+    /// The last transaction before that, or zero if there is none.
+    pub last: Zxid,
+}
+
+/// Reads a log file up to its end, or to its first damage.
+///
+/// # Errors
+/// If a system call fails.
+pub fn log_end(path: &Path) -> io::Result<LogEnd> {
+    let mut end = LogEnd {
+        offset_bytes: HEADER_LEN as u64,
+        last: Zxid::ZERO,
+    };
+    let Some(mut log) = unless_damaged(LogFile::open(open_log(path)?))? else {
+        return Ok(end);
+    };
+    while let Some(entry) = unless_damaged(log.next_entry())?.flatten() {
+        if let Ok(txn) = txn::decode(entry, None) {
+            end.last = txn.zxid;
+        }
+        end.offset_bytes = log.end();
+    }
+    Ok(end)
+}
+
+/// Returns whether a complete entry begins at `offset_bytes` of a log file. Only that entry is read.
+///
+/// # Errors
+/// If a system call fails.
+pub fn has_entry_at(path: &Path, offset_bytes: u64) -> io::Result<bool> {
+    let mut file = File::open(path)?;
+    if offset_bytes >= file.metadata()?.len() {
+        return Ok(false);
+    }
+    file.seek(SeekFrom::Start(offset_bytes))?;
+
+    let header = log_header();
+    let mut log = LogFile::open(header.as_slice().chain(file)).expect("the header is our own");
+    let entry = unless_damaged(log.next_entry())?.flatten();
+    Ok(entry.is_some())
+}
+
+/// Returns the checksum of a log file's first entry, if it has one. It depends on the time of that transaction, so it
+/// distinguishes files with the same name.
+///
+/// # Errors
+/// If a system call fails.
+pub fn first_checksum(path: &Path) -> io::Result<Option<u32>> {
+    let Some(mut log) = unless_damaged(LogFile::open(File::open(path)?))? else {
+        return Ok(None);
+    };
+    let entry = unless_damaged(log.next_entry())?.flatten();
+    Ok(entry.map(|entry| simd_adler32::adler32(&entry)))
+}
+
+/// Turns an error about the contents of a file into `None`.
+fn unless_damaged<T>(result: Result<T, FileError>) -> io::Result<Option<T>> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(FileError::Io(error)) => Err(error),
+        Err(_) => Ok(None),
+    }
+}
