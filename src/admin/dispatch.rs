@@ -20,7 +20,9 @@ use crate::request_log::{self, Entry};
 use crate::restore::{self, PendingReply};
 use crate::route::{self, Route};
 use crate::tls::Peer;
-use crate::{AdminResponse, AdminState, HTML, HttpPort, commands, log, not_responding, page, query_status, snapshot};
+use crate::{
+    AdminResponse, AdminState, HTML, HttpPort, commands, log, log_start, not_responding, page, query_status, snapshot,
+};
 
 /// The state that the requests of one HTTP connection share.
 pub(super) struct Connection {
@@ -92,7 +94,7 @@ impl Connection {
                 let name_start = operators.command_url.len() + "/".len();
                 commands::unknown(&request.uri().path()[name_start..])
             }
-            Route::Snapshot | Route::Log if !operators.snapshot_enabled => {
+            Route::Snapshot | Route::Log | Route::LogStart if !operators.snapshot_enabled => {
                 let reason = "snapshots are disabled by admin.snapshot.enabled=false";
                 log_entry().failed(reason);
                 commands::failure(command_name(route), StatusCode::SERVICE_UNAVAILABLE, reason)
@@ -105,6 +107,11 @@ impl Connection {
             Route::Log => {
                 let response = log::answer(admin, query).await;
                 self.log_outcome_once(log_entry(), response.status);
+                response
+            }
+            Route::LogStart => {
+                let response = log_start::answer(admin, query).await;
+                log_outcome(&log_entry(), response.status);
                 response
             }
             Route::RestoreWithoutBody => {
@@ -158,6 +165,7 @@ fn command_name(route: Route) -> &'static str {
         Route::Command(command) => command.names[0],
         Route::Snapshot => "snapshot",
         Route::Log => "log",
+        Route::LogStart => "log_start",
         Route::Restore | Route::RestoreWithoutBody => "restore",
         Route::Balance(route) => route.name(),
         _ => "",

@@ -13,6 +13,7 @@ mod commands;
 mod dispatch;
 mod host_name;
 mod log;
+mod log_start;
 mod page;
 mod peers;
 mod request_log;

@@ -5,6 +5,7 @@
 //! sync=true      sync with the leader first. The response has `synced_at`: every write acknowledged before that
 //!                time (ms since 1970) is at or below `last_zxid`
 //! backup=7       identifies the caller; the log from `after` on is retained for it
+//! purge=pause    pause purging, because the caller is fetching old log (see `log_start`)
 //! ```
 //!
 //! A response is limited to the size of a learner's batch. The caller repeats the request until it has reached
@@ -30,7 +31,7 @@ use crate::{AdminResponse, AdminState, BYTES, not_responding, query_current_stat
 /// Timeout of a sync, unless a tick is longer. A leader hears from an idle Java follower only twice per tick.
 const SYNC_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// Timeout for reading a part of the log.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Handles an authorized request.
 pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
@@ -39,16 +40,15 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
 
 /// Builds the response. An error is the response to send instead.
 async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, AdminResponse> {
-    let parameter = |prefix| query.split('&').find_map(|pair| pair.strip_prefix(prefix));
-    let Some(Ok(after)) = parameter("after=0x").map(|zxid| u64::from_str_radix(zxid, 16)) else {
+    let Some(after) = zxid_parameter(query, "after=") else {
         let usage = "the parameter after must be a zxid, as in /log?after=0x5";
         return Err(AdminResponse::text(StatusCode::BAD_REQUEST, usage));
     };
-    let after = Zxid::from_u64(after);
-    let backup = parameter("backup=").and_then(|id| id.parse().ok()).unwrap_or(0);
+    let backup = backup_id(query);
+    pause_purging_if_asked(admin, query);
 
     let mut synced_at = None;
-    let upto = if parameter("sync=") == Some("true") {
+    let upto = if parameter(query, "sync=") == Some("true") {
         synced_at = Some(Now::read().wall.to_i64());
         sync(admin).await?
     } else {
@@ -77,6 +77,29 @@ async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, Admin
     Ok(response)
 }
 
+/// Returns the value of the parameter that begins with `prefix`, which is its name and `=`.
+pub(super) fn parameter<'q>(query: &'q str, prefix: &str) -> Option<&'q str> {
+    query.split('&').find_map(|pair| pair.strip_prefix(prefix))
+}
+
+/// Like [`parameter`], for a zxid.
+pub(super) fn zxid_parameter(query: &str, prefix: &str) -> Option<Zxid> {
+    let digits = parameter(query, prefix)?.strip_prefix("0x")?;
+    u64::from_str_radix(digits, 16).ok().map(Zxid::from_u64)
+}
+
+/// Pauses purging if the query has `purge=pause`.
+pub(super) fn pause_purging_if_asked(admin: &AdminState, query: &str) {
+    if parameter(query, "purge=") == Some("pause") {
+        admin.backups.purge_pause.renew(Now::read().instant);
+    }
+}
+
+/// Returns the id under which the log is retained for the caller.
+pub(super) fn backup_id(query: &str) -> u32 {
+    parameter(query, "backup=").and_then(|id| id.parse().ok()).unwrap_or(0)
+}
+
 /// Records how far `backup` has read, and returns the transactions in `range` as a log file.
 async fn read_log(admin: &AdminState, backup: u32, range: LogRange) -> Result<Vec<u8>, AdminResponse> {
     let position = BackupPosition {
@@ -100,7 +123,8 @@ async fn read_log(admin: &AdminState, backup: u32, range: LogRange) -> Result<Ve
     Ok(file)
 }
 
-async fn last_applied(admin: &AdminState) -> Result<Zxid, AdminResponse> {
+/// Returns the last zxid that is applied. Fails if this member has no leader.
+pub(super) async fn last_applied(admin: &AdminState) -> Result<Zxid, AdminResponse> {
     let report = query_current_status(admin, FourLetterCommand::Srvr).await;
     let report = report.ok_or_else(not_responding)?;
     if matches!(report.mode, Mode::Idle | Mode::ReadOnly) {

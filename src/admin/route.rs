@@ -22,6 +22,7 @@ pub(super) enum Route {
     UnknownCommand,
     Snapshot,
     Log,
+    LogStart,
     Restore,
     RestoreWithoutBody,
     Balance(BalanceRoute),
@@ -54,7 +55,7 @@ const fn post(path: &'static str, route: Route, access: Access) -> Entry {
 }
 
 /// Routes with a fixed path.
-static FIXED: [Entry; 12] = [
+static FIXED: [Entry; 13] = [
     get("/metrics", Route::Metrics, Public),
     get("/live", Route::Live, Public),
     get("/ready", Route::Ready, Public),
@@ -68,6 +69,7 @@ static FIXED: [Entry; 12] = [
     post("/page/node", Route::Page(PageRoute::Node), Data),
     post("/page/change", Route::Page(PageRoute::Change), Change),
     get("/log", Route::Log, Root),
+    get("/log/start", Route::LogStart, Root),
 ];
 
 /// Routes below `admin.commandURL` that are not in [`commands::ALL`].

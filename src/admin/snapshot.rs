@@ -102,14 +102,15 @@ fn try_admit(admin: &AdminState) -> bool {
 }
 
 /// A snapshot that is being sent.
-struct SnapshotDownload {
+pub(super) struct SnapshotDownload {
     reader: SnapshotReader<<OsDisk as storage::Disk>::Map>,
     digest: Option<RecordedDigest>,
     /// Length of the converted file.
     len: u64,
 }
 
-fn open(path: &Path) -> Result<SnapshotDownload, SnapshotError> {
+/// Opens a snapshot of this server, to send it.
+pub(super) fn open(path: &Path) -> Result<SnapshotDownload, SnapshotError> {
     let reader = SnapshotReader::open(&OsDisk::new(), path)?;
     let digest = parse_metadata(reader.metadata()).map_or(0, |(digest, _)| digest);
     let digest = RecordedDigest::of(Zxid::from_u64(reader.seq()), digest);
@@ -119,7 +120,7 @@ fn open(path: &Path) -> Result<SnapshotDownload, SnapshotError> {
 
 impl SnapshotDownload {
     /// Converts the file chunk by chunk, as the caller reads it.
-    fn body(self) -> super::Body {
+    pub(super) fn body(self) -> super::Body {
         let file = SnapshotFile::begin(Vec::new()).expect("writing to a Vec cannot fail");
         // The file is `None` after its last piece.
         let pieces = stream::try_unfold((self, Some(file)), |(mut download, file)| async move {

@@ -2,7 +2,8 @@
 //!
 //! Zxids cannot decide this: a wiped server reuses them, and a restore skips some. But a znode keeps its creation zxid
 //! and creation time through every restore, and no other history has the same pair. If any znode survives from an
-//! earlier timeline, the oldest znode of the new timeline is such a survivor, so only that one is looked up.
+//! earlier timeline, the oldest znode of the new timeline is such a survivor, so only that one is looked up. A
+//! timeline that starts before the previous one is recognized by a transaction that both have.
 //!
 //! Invariant: if no earlier timeline has that znode, the new timeline starts a new history, unless the previous
 //! timeline ended empty. A new history only keeps the earlier timelines from being pruned, and adds warnings. It never
@@ -13,10 +14,11 @@ use std::path::Path;
 use codec::java_dir::open;
 use codec::java_file::{FileError, read_snapshot};
 use codec::snapshot::Item;
+use ids::Zxid;
 use tree::txn::TxnOp;
 
 use crate::catalog::TimelineFiles;
-use crate::log_reader::LogReader;
+use crate::log_reader::{LogReader, end_of, txn_at};
 use crate::timeline::compression_suffix;
 
 /// The zxid and time of the transaction that created a znode.
@@ -32,6 +34,9 @@ pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
     let Some(previous) = earlier.last() else {
         return String::new();
     };
+    if includes(listing, previous) {
+        return previous.history().to_owned();
+    }
     if let Some(parent) = find_parent(listing, earlier) {
         return parent.history().to_owned();
     }
@@ -45,6 +50,19 @@ pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
         previous.dir.display()
     );
     listing.name.clone()
+}
+
+/// Returns whether `listing` starts before `other` and has all of its states, as after `backup --since`.
+pub fn includes(listing: &TimelineFiles, other: &TimelineFiles) -> bool {
+    let (Some(first), Some(other_first)) = (listing.snapshots.first(), other.snapshots.first()) else {
+        return false;
+    };
+    first.zxid < other_first.zxid && have_same_txn(listing, other, end_of(other))
+}
+
+/// Returns whether both timelines have the same transaction with this zxid, and therefore the same state after it.
+pub fn have_same_txn(listing: &TimelineFiles, other: &TimelineFiles, zxid: Zxid) -> bool {
+    txn_at(listing, zxid).is_some_and(|txn| txn_at(other, zxid) == Some(txn))
 }
 
 /// Returns the newest of the `earlier` timelines that contains the oldest znode of `listing`.

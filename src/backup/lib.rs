@@ -18,11 +18,12 @@
 //! Writing: `runner` decides what to fetch and from which `source` server. `timeline` writes the files, and `store`
 //! manages the directory. `repair` checks a backup before it is continued, and `continuity` checks a server's log
 //! against a snapshot. `history` decides whether two timelines are related, `prune` removes old files, and `private`
-//! sets file modes.
+//! sets file modes. `start` decides whether a timeline reaches back far enough.
 //!
 //! Reading: `catalog` lists the files that should exist according to the `manifest`. `log_reader` and `replay` build a
 //! checked tree from them, or fail with an error from `damage`. `point_in_time` resolves a zxid or time to a state,
-//! `state` loads that state for a restore or for `browse`, and `verify` checks all states.
+//! `state` loads that state for a restore or for `browse`, and `verify` checks all states. `deletions` searches
+//! the log for deleted znodes.
 //!
 //! `admin_client` is the HTTP client for admin ports, and `admin_request` reads whole responses with it.
 
@@ -33,6 +34,7 @@ pub mod browse;
 mod catalog;
 mod continuity;
 mod damage;
+pub mod deletions;
 mod history;
 mod log_reader;
 pub mod manifest;
@@ -43,6 +45,7 @@ mod repair;
 mod replay;
 pub mod runner;
 pub mod source;
+pub mod start;
 pub mod state;
 pub mod store;
 pub mod timeline;

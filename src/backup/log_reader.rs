@@ -261,6 +261,13 @@ impl OpenLog {
     }
 }
 
+/// Returns the transaction `zxid`, unless the timeline's log lacks it or is damaged there.
+pub fn txn_at(listing: &TimelineFiles, zxid: Zxid) -> Option<Txn> {
+    let previous = Zxid::from_u64(zxid.to_u64().checked_sub(1)?);
+    let txn = LogReader::after(listing, previous).next_txn().ok()??;
+    (txn.zxid == zxid).then_some(txn)
+}
+
 /// Returns the newest zxid of a timeline. Damage is not reported here, but when that state is read.
 pub fn end_of(listing: &TimelineFiles) -> Zxid {
     for (index, log) in listing.logs.iter().enumerate().rev() {

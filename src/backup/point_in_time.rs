@@ -14,6 +14,7 @@ use jiff::{Span, Timestamp, Zoned};
 
 use crate::catalog::{BackupFile, Catalog, TimelineFiles, read_consistently};
 use crate::damage::{DamagedFile, restore_command};
+use crate::history::have_same_txn;
 use crate::log_reader::{LogReader, end_of};
 
 /// Selects a state of a backup.
@@ -86,7 +87,7 @@ pub fn format_time(time_ms: i64) -> String {
 }
 
 /// Formats a time with milliseconds, in a form that parses as a [`PointInTime`].
-fn format_time_exact(time_ms: i64) -> String {
+pub fn format_time_exact(time_ms: i64) -> String {
     format_local(time_ms, "%Y-%m-%dT%H:%M:%S%.3f%:z")
 }
 
@@ -214,7 +215,7 @@ fn choose_timeline<'t>(timelines: &[&'t TimelineFiles], zxid: Zxid) -> Option<&'
     let mut matching = timelines.iter().filter(|timeline| may_contain(timeline, zxid));
     let timeline = matching.next()?;
     // A wiped server reuses zxids, so another timeline may have a different state with the same zxid. Warn about that.
-    if let Some(other) = matching.find(|other| zxid < other.recorded_end()) {
+    if let Some(other) = matching.find(|other| zxid < other.recorded_end() && !have_same_txn(timeline, other, zxid)) {
         let used = timeline.dir.display();
         let other = other.dir.display();
         tracing::warn!(
@@ -247,8 +248,10 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
     let previous = begun_count.checked_sub(2);
     let next = Some(begun_count);
     let candidates = [current, previous, next];
+    // `backup --since` begins a timeline with a much older snapshot.
+    let reaching_back = (begun_count + 1..timelines.len()).filter(|&index| taken_ms(&timelines[index]) <= time);
     let mut first_damage = None;
-    for index in candidates.into_iter().flatten() {
+    for index in candidates.into_iter().flatten().chain(reaching_back) {
         let Some(timeline) = timelines.get(index) else {
             continue;
         };
@@ -263,19 +266,22 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
     }
 
     // No timeline covers the time: it is either in a gap, or before the first one.
-    let taken_ms = |timeline: &TimelineFiles| {
-        timeline
-            .snapshots
-            .first()
-            .map_or(timeline.begun_ms, BackupFile::taken_ms)
-    };
     let has_started = |timeline: &TimelineFiles| {
         taken_ms(timeline) <= time || complete_until(timeline).is_some_and(|until| until < time)
     };
     match timelines[..begun_count].iter().rposition(has_started) {
         Some(index) => Err(uncovered(timelines, index, &format_time_exact(time))),
-        None => Err(FindError::BeforeStart(format_time_exact(taken_ms(&timelines[0])))),
+        None => {
+            let start = timelines.iter().map(taken_ms).min().unwrap_or_default();
+            Err(FindError::BeforeStart(format_time_exact(start)))
+        }
     }
+}
+
+/// Returns when a timeline's first snapshot was taken.
+fn taken_ms(timeline: &TimelineFiles) -> i64 {
+    let first = timeline.snapshots.first();
+    first.map_or(timeline.begun_ms, BackupFile::taken_ms)
 }
 
 /// Returns the error for a point after the end of the timeline at `index`.

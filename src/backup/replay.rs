@@ -95,6 +95,11 @@ impl<'l> Replay<'l> {
 
     /// Applies the transactions up to `upto`. Returns false if the log ends before that.
     pub fn advance(&mut self, upto: Zxid) -> Result<bool, DamagedFile> {
+        self.advance_with(upto, |_, _| {})
+    }
+
+    /// Like [`advance`](Replay::advance). Calls `observe` with each transaction, and the tree before it.
+    pub fn advance_with(&mut self, upto: Zxid, mut observe: impl FnMut(&Tree, &Txn)) -> Result<bool, DamagedFile> {
         while self.reached < upto {
             let next = match self.peeked.take() {
                 Some(txn) => Some(txn),
@@ -108,7 +113,10 @@ impl<'l> Replay<'l> {
                     self.peeked = Some(txn);
                     break;
                 }
-                Some(txn) => self.apply(&txn)?,
+                Some(txn) => {
+                    observe(&self.tree, &txn);
+                    self.apply(&txn)?;
+                }
             }
         }
         Ok(true)

@@ -5,7 +5,7 @@
 //! 1. Checks the end of the backup.
 //!
 //! 2. Picks the first up-to-date server that can continue the last timeline. If there is none, it begins a new timeline
-//!    from the first up-to-date server.
+//!    from the first up-to-date server. With `--since`, the first round may begin one at a past state (`reach_back`).
 //!
 //! 3. Fetches a snapshot if one is due, then the log, and updates the manifest.
 //!
@@ -14,30 +14,29 @@
 //! Invariant: a round succeeds only with a server that is in contact with its leader. A failed round loses nothing, and
 //! the next one continues where it stopped.
 
+mod log;
+mod reach_back;
+
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::time::{Duration, Instant, SystemTime};
+use std::path::Path;
+use std::time::{Instant, SystemTime};
 
 use ids::Zxid;
 use jiff::Span;
-use tokio::time::sleep;
-use tuning::cgroup::memory_bytes;
 use zab::restored::EPOCH_GAP;
 
-use crate::continuity::continues_snapshot;
 use crate::damage::DamagedFile;
 use crate::point_in_time::time_ago;
 use crate::prune::is_full;
 use crate::repair::{self, BackupEnd};
-use crate::source::{LogChunk, LogResponse, SourceError, SourceServer};
+use crate::source::{SourceError, SourceServer};
+use crate::start::{Since, StartState};
 use crate::store::BackupStore;
-use crate::timeline::{Timeline, TimelineEntry, entries};
+use crate::timeline::Timeline;
+use log::{can_continue, catch_up};
 
-/// The maximum number of times to poll again a server that lags behind the backup and cannot confirm that it is up to
-/// date.
-const CATCH_UP_POLLS_MAX: u32 = 30;
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pruning reads whole files, so the next prune waits this many times as long as the last one took.
 const PRUNE_PAUSE_FACTOR: u32 = 20;
 
@@ -94,6 +93,8 @@ pub struct BackupRunner {
     is_snapshot_only: bool,
     /// See [`allow_older`](BackupRunner::allow_older).
     allows_older: bool,
+    /// See [`reach_back_to`](BackupRunner::reach_back_to). `None` after the first round that has fetched something.
+    since: Option<Since>,
     /// The damage that [`take_damage`](BackupRunner::take_damage) has not returned yet.
     damage: Vec<DamagedFile>,
     snapshot_every: Span,
@@ -113,6 +114,7 @@ impl BackupRunner {
             is_source_verified: false,
             is_snapshot_only: false,
             allows_older: false,
+            since: None,
             damage: Vec::new(),
             snapshot_every,
             keep,
@@ -135,6 +137,19 @@ impl BackupRunner {
     /// Allows a new timeline from a server whose last zxid is below the backup's.
     pub fn allow_older(&mut self) {
         self.allows_older = true;
+    }
+
+    /// Makes the next successful round fetch every state from `since` on, or as many of them as a server has.
+    pub fn reach_back_to(&mut self, since: Since) {
+        self.since = Some(since);
+    }
+
+    /// Returns the state from which the backup has no gap, or `None` if it is empty.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn start(&self) -> io::Result<Option<StartState>> {
+        self.store.start()
     }
 
     /// Returns the damage that has been found in the backup since the last call.
@@ -187,6 +202,9 @@ impl BackupRunner {
             }
         };
         let round = self.fetch(&mut backup_end).await;
+        if round.is_ok() {
+            self.since = None;
+        }
         if !matches!(round, Err(BackupRoundError::Io(_))) {
             self.backup_end = Some(backup_end);
         }
@@ -196,6 +214,12 @@ impl BackupRunner {
     /// Fetches what is new from the first server that can continue the last timeline. A new timeline leaves a gap, so
     /// one is begun only after every server was tried.
     async fn fetch(&mut self, backup_end: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
+        if let Some(since) = self.since
+            && let Some(round) = self.reach_back(since, backup_end).await?
+        {
+            return Ok(round);
+        }
+
         let mut failures = Vec::new();
         let mut working = Vec::new();
         for index in 0..self.sources.len() {
@@ -211,19 +235,13 @@ impl BackupRunner {
                 Err(error) => failures.push(self.drop_source(index, error)?),
             }
         }
-        if failures.len() == 1 {
-            let (_, error) = failures.remove(0);
-            return Err(error.into());
-        }
-        Err(BackupRoundError::AllSources(failures))
+        Err(all_failed(failures))
     }
 
     /// Makes the server of a successful round the first choice.
     fn prefer_source(&mut self, index: usize, round: BackupRound, failures: &[(String, SourceError)]) -> BackupRound {
         if index > 0 {
-            for (address, error) in failures {
-                tracing::warn!("cannot use {address}: {error}");
-            }
+            warn_of(failures);
             tracing::warn!("switched to the server {}", self.sources[index].address());
         }
         self.sources.rotate_left(index);
@@ -312,33 +330,19 @@ impl BackupRunner {
             Err(error) => return Err(error.into()),
         };
 
-        // Reject a server whose last zxid is below the backup's. Accepting it could make an empty or unrelated tree the
-        // newest state. A restored server is not affected: it continues at a higher zxid, and until its first write a
-        // member is recognized by its epoch.
         let epoch = source.epoch();
-        let reject_older = |server: Zxid| match backup_last {
-            Some(backup) if server < backup && !is_just_restored(server, epoch) && !self.allows_older => {
-                Err(SourceError::Older { server, backup })
-            }
-            _ => Ok(()),
-        };
+        let zxid_min = backup_last.filter(|_| !self.allows_older);
         if let Some(server_last) = server_last {
-            reject_older(server_last)?;
+            reject_older(server_last, epoch, zxid_min)?;
         }
 
         let fetch = async |file: &mut File| -> Result<Zxid, BackupRoundError> {
             let zxid = source.snapshot(file).await?;
-            reject_older(zxid)?;
+            reject_older(zxid, epoch, zxid_min)?;
             Ok(zxid)
         };
         let timeline = Timeline::begin(&received, fetch).await?;
-        let dir = self.store.rename_received(&received)?;
-        let timeline = backup_end.timeline.insert(timeline.moved(&dir));
-        self.store.record(timeline, None)?;
-        if let Some(name) = backup_end.unusable.take() {
-            set_aside_timeline(&self.store, &name)?;
-        }
-        backup_end.needs_snapshot = false;
+        let timeline = adopt(&self.store, timeline, &received, backup_end)?;
 
         let mut round = fetch_first_log(source, timeline, &self.store).await?;
         round.is_new_timeline = backup_last.is_some();
@@ -358,6 +362,51 @@ impl BackupRunner {
         self.prune_at = Instant::now() + started.elapsed() * PRUNE_PAUSE_FACTOR;
         Ok(pruned?.len())
     }
+}
+
+/// Returns the error for a round in which every server has failed.
+fn all_failed(mut failures: Vec<(String, SourceError)>) -> BackupRoundError {
+    if failures.len() == 1 {
+        let (_, error) = failures.remove(0);
+        return error.into();
+    }
+    BackupRoundError::AllSources(failures)
+}
+
+/// Logs the servers that have failed in a round that another one has completed.
+fn warn_of(failures: &[(String, SourceError)]) {
+    for (address, error) in failures {
+        tracing::warn!("cannot use {address}: {error}");
+    }
+}
+
+/// Rejects a server whose last zxid is below the backup's. Accepting it could make an empty or unrelated tree the newest
+/// state. A restored server is not affected: it continues at a higher zxid, and until its first write a member is
+/// recognized by its `epoch`.
+fn reject_older(server: Zxid, epoch: Option<u32>, backup_last: Option<Zxid>) -> Result<(), SourceError> {
+    match backup_last {
+        Some(backup) if server < backup && !is_just_restored(server, epoch) => {
+            Err(SourceError::Older { server, backup })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Makes the timeline in the directory `received` the last one of the backup.
+fn adopt<'e>(
+    store: &BackupStore,
+    timeline: Timeline,
+    received: &Path,
+    backup_end: &'e mut BackupEnd,
+) -> io::Result<&'e mut Timeline> {
+    let dir = store.rename_received(received)?;
+    let timeline = backup_end.timeline.insert(timeline.moved(&dir));
+    store.record(timeline, None)?;
+    if let Some(name) = backup_end.unusable.take() {
+        set_aside_timeline(store, &name)?;
+    }
+    backup_end.needs_snapshot = false;
+    Ok(timeline)
 }
 
 /// Sets aside a damaged timeline that a new one has replaced.
@@ -425,107 +474,4 @@ async fn add_snapshot(
 /// therefore attributed to a restore.
 fn is_just_restored(last: Zxid, epoch: Option<u32>) -> bool {
     epoch.is_some_and(|epoch| epoch.saturating_sub(last.epoch().to_u32()) > EPOCH_GAP / 2)
-}
-
-fn previous(zxid: Zxid) -> Zxid {
-    Zxid::from_u64(zxid.to_u64().saturating_sub(1))
-}
-
-/// Returns whether the server has the timeline's last transaction, byte for byte. If the timeline has none, returns
-/// whether the server's log continues the last snapshot.
-async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<bool, BackupRoundError> {
-    let after = timeline.last().map_or(timeline.snapshot(), |last| previous(last.zxid));
-    let chunk = log_when_caught_up(source, after, timeline.end()).await?;
-
-    let mut first: Option<TimelineEntry> = None;
-    let read = entries(&chunk.file[..], |entry| {
-        first.get_or_insert(entry);
-        Ok(())
-    });
-    read.map_err(|error| SourceError::Refused(format!("its log is damaged: {error}")))?;
-
-    match (timeline.last(), first) {
-        (Some(last), first) => Ok(first.as_ref() == Some(last) && chunk.last >= timeline.end()),
-        // Every history that starts with transaction 1 continues the empty tree.
-        (None, Some(first)) if after == Zxid::ZERO && first.zxid.to_u64() == 1 => Ok(true),
-        (None, Some(_)) => {
-            let Some((_, path)) = timeline.snapshots()?.pop() else {
-                return Ok(false);
-            };
-            Ok(continues_snapshot(&path, after, &chunk.file, memory_bytes()))
-        }
-        // There is no transaction to compare, so the server must be unchanged since the only snapshot.
-        (None, None) => Ok(chunk.last == after && timeline.snapshots()?.len() == 1),
-    }
-}
-
-/// Fetches the log after `after`. A server that cannot sync with its leader gets some time to reach `backup_end`.
-async fn log_when_caught_up(source: &mut SourceServer, after: Zxid, backup_end: Zxid) -> Result<LogChunk, SourceError> {
-    let mut polls = 0;
-    loop {
-        let response = source.synced_log(after).await?;
-        let may_lag = response.synced_at_ms.is_none() && response.chunk.last < backup_end;
-        if !may_lag || polls == CATCH_UP_POLLS_MAX {
-            return Ok(response.chunk);
-        }
-        sleep(CATCH_UP_POLL_INTERVAL).await;
-        polls += 1;
-    }
-}
-
-/// Fetches the log up to the leader's current end, and records it. Returns the number of transactions.
-///
-/// A timeline's log starts with the last transaction of its first snapshot, so that [`can_continue`] has a transaction
-/// to compare.
-async fn catch_up(
-    source: &mut SourceServer,
-    timeline: &mut Timeline,
-    store: &BackupStore,
-) -> Result<u64, BackupRoundError> {
-    let response = match timeline.last() {
-        Some(last) => source.synced_log(last.zxid).await?,
-        None => log_from_first_snapshot(source, timeline).await?,
-    };
-    let LogResponse {
-        mut chunk,
-        synced_at_ms,
-    } = response;
-
-    let target = chunk.last;
-    let mut txns = 0;
-    loop {
-        let fetched = timeline.append(&chunk.file).map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => SourceError::Refused(format!("its log is damaged: {error}")).into(),
-            _ => BackupRoundError::Io(error),
-        })?;
-        txns += fetched;
-        match timeline.last() {
-            Some(last) if fetched > 0 && last.zxid < target => chunk = source.log(last.zxid).await?,
-            _ => break,
-        }
-    }
-
-    // A zxid with counter 0 marks the start of an epoch, and has no transaction.
-    let is_complete = timeline.end() >= target || target.counter() == 0;
-    store.record(timeline, synced_at_ms.filter(|_| is_complete))?;
-    if synced_at_ms.is_some() && !is_complete {
-        return Err(SourceError::Refused(format!("its log ends with {}, before {target}", timeline.end())).into());
-    }
-    Ok(txns)
-}
-
-/// Fetches the start of the log for a timeline that has no transaction yet, but may already have a second snapshot.
-async fn log_from_first_snapshot(
-    source: &mut SourceServer,
-    timeline: &Timeline,
-) -> Result<LogResponse, BackupRoundError> {
-    let first = match timeline.snapshots()?.first() {
-        Some((zxid, _)) => Zxid::from_u64(*zxid),
-        None => timeline.snapshot(),
-    };
-    match source.synced_log(previous(first)).await {
-        // The server lacks the snapshot's own transaction, but may have the later ones.
-        Err(SourceError::Gone) => Ok(source.synced_log(first).await?),
-        response => Ok(response?),
-    }
 }

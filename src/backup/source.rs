@@ -16,6 +16,7 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use crate::admin_client::{AdminClient, RESPONSE_TIMEOUT, read_body};
+use crate::start::{Since, StartState};
 
 /// Timeout while the server writes the requested snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -26,6 +27,9 @@ const RATE_LIMIT_RETRIES_MAX: u32 = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of characters of a server's error text that are reported.
 const REASON_LEN_MAX: usize = 500;
+
+/// The route that provides past states.
+const START_PATH: &str = "/log/start";
 
 /// The advice for [`Denial::Credentials`].
 const CREDENTIALS_HINT: &str = ". A backup needs all permissions on the node /: check the user and password in \
@@ -47,6 +51,23 @@ pub enum SourceError {
     /// The server does not provide its log. ZooKeeper never does.
     #[error("the server does not provide its log: ZooKeeper can only be backed up by snapshots")]
     NoLog,
+    /// The server does not provide its older snapshots.
+    #[error(
+        "the server does not provide its past states, which --since needs: it runs ZooKeeper, or Ringkeeper 0.4.0 or \
+         earlier. Copy its data directories now, before it purges them. Then upgrade it, or select another member"
+    )]
+    NoPastStates,
+    /// A past state, or the log after it, could not be fetched.
+    #[error(
+        "cannot fetch the states from {start} on: {cause}. Run the command again. If that fails too, select another \
+         member, or pass a --since that starts at another snapshot"
+    )]
+    PastState {
+        /// The zxid of the first state.
+        start: Zxid,
+        /// The request that failed.
+        cause: Box<SourceError>,
+    },
     /// The server limits the rate of snapshots.
     #[error("the server limits the rate of snapshots: see its admin.rateLimiterIntervalInMS")]
     Busy,
@@ -121,6 +142,13 @@ enum Freshness {
     Synced,
 }
 
+/// Whether a request keeps the server from purging its old files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purging {
+    Allowed,
+    Paused,
+}
+
 /// A connection to the admin port of a server that is backed up.
 pub struct SourceServer {
     client: AdminClient,
@@ -128,6 +156,7 @@ pub struct SourceServer {
     backup_id: u32,
     /// The epoch from the last response to a log request.
     epoch: Option<u32>,
+    purging: Purging,
 }
 
 impl SourceServer {
@@ -151,6 +180,7 @@ impl SourceServer {
             client: client.with_authorization(authorization),
             backup_id: 0,
             epoch: None,
+            purging: Purging::Allowed,
         })
     }
 
@@ -174,9 +204,22 @@ impl SourceServer {
         self.backup_id = id;
     }
 
+    /// Sets whether later requests pause the server's purging.
+    pub(super) fn set_purging(&mut self, purging: Purging) {
+        self.purging = purging;
+    }
+
     /// Closes the connection. The next request opens a new one, which may reach a different server.
     pub(super) fn disconnect(&mut self) {
         self.client.disconnect();
+    }
+
+    /// Returns the parameters that decide which files the server retains for this backup.
+    fn retention(&self) -> String {
+        match self.purging {
+            Purging::Allowed => format!("backup={}", self.backup_id),
+            Purging::Paused => format!("backup={}&purge=pause", self.backup_id),
+        }
     }
 
     /// Sends a GET request. Any status other than 200 becomes an error.
@@ -195,6 +238,7 @@ impl SourceServer {
         self.disconnect();
         Err(match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => SourceError::Denied(message),
+            StatusCode::NOT_FOUND if path.starts_with(START_PATH) => SourceError::NoPastStates,
             StatusCode::NOT_FOUND if path.starts_with("/log") => SourceError::NoLog,
             StatusCode::TOO_MANY_REQUESTS => SourceError::Busy,
             _ => SourceError::Refused(message),
@@ -218,6 +262,35 @@ impl SourceServer {
         let zxid = last_zxid(&response)?;
         copy_body(response.into_body(), target).await?;
         Ok(zxid)
+    }
+
+    /// Returns the server's newest retained state at or before `since`, or else its oldest one.
+    pub(super) async fn find_start(&mut self, since: Since) -> Result<StartState, SourceError> {
+        let limit = match since {
+            Since::Zxid(zxid) => format!("zxid={zxid}"),
+            Since::Time(time_ms) => format!("time_ms={time_ms}"),
+        };
+        let path = format!("{START_PATH}?{limit}&streaming=false&{}", self.retention());
+        let response = self.get(&path, RESPONSE_TIMEOUT).await?;
+        let start = start_state(&response)?;
+        read_body(response).await.map_err(SourceError::Away)?;
+        Ok(start)
+    }
+
+    /// Writes the snapshot of a state that [`find_start`](SourceServer::find_start) has returned to `target`.
+    pub(super) async fn past_snapshot(
+        &mut self,
+        zxid: Zxid,
+        target: &mut impl Write,
+    ) -> Result<StartState, SourceError> {
+        let path = format!("{START_PATH}?zxid={zxid}&{}", self.retention());
+        let response = self.get(&path, RESPONSE_TIMEOUT).await?;
+        let start = start_state(&response)?;
+        if start.zxid > zxid {
+            return Err(SourceError::Gone);
+        }
+        copy_body(response.into_body(), target).await?;
+        Ok(start)
     }
 
     /// Fetches the transactions after `after`, as many as fit into one response.
@@ -245,7 +318,7 @@ impl SourceServer {
     async fn request_log(&mut self, after: Zxid, freshness: Freshness) -> Result<LogResponse, SourceError> {
         self.epoch = None;
         let sync = freshness == Freshness::Synced;
-        let path = format!("/log?after={after}&sync={sync}&backup={}", self.backup_id);
+        let path = format!("/log?after={after}&sync={sync}&{}", self.retention());
         let response = self.get(&path, LOG_TIMEOUT).await?;
 
         let last = last_zxid(&response)?;
@@ -301,6 +374,15 @@ fn last_zxid(response: &Response<Incoming>) -> Result<Zxid, SourceError> {
     }
     let problem = "the response has no last_zxid header, so this is another service; use the admin port";
     Err(SourceError::Refused(problem.to_owned()))
+}
+
+/// Returns the past state that the headers of a response describe.
+fn start_state(response: &Response<Incoming>) -> Result<StartState, SourceError> {
+    let zxid = last_zxid(response)?;
+    match header(response, "time_ms").and_then(|time| time.parse().ok()) {
+        Some(time_ms) => Ok(StartState { zxid, time_ms }),
+        None => Err(SourceError::Refused("the response has no time_ms header".to_owned())),
+    }
 }
 
 /// Extracts the error text of a response: the `error` field of a JSON body, a plain first line, or else the status.

@@ -17,6 +17,7 @@ pub use crate::catalog::{TimelineDir, is_timeline, timelines};
 use crate::damage::{DamagedFile, invalid};
 use crate::log_reader::end_of;
 use crate::manifest::{self, Manifest, TIMELINE_NAME};
+use crate::start::StartState;
 use crate::timeline::{Timeline, clear_receiving};
 use crate::{history, private, prune, repair};
 
@@ -145,6 +146,14 @@ impl BackupStore {
     /// The directory cannot be read.
     pub fn end(&self) -> io::Result<Option<Zxid>> {
         Ok(self.catalog()?.timelines.last().map(end_of))
+    }
+
+    /// Returns the first state of the newest timeline, from which the backup has no gap.
+    pub(super) fn start(&self) -> io::Result<Option<StartState>> {
+        let Some(newest) = self.catalog()?.timelines.pop() else {
+            return Ok(None);
+        };
+        Ok(newest.snapshots.first().map(|first| StartState::at(&newest, first)))
     }
 
     /// Returns the backup directory.

@@ -185,11 +185,12 @@ impl Timeline {
 
     /// Updates the timeline's path after its directory was renamed to `dir`.
     #[must_use]
-    pub fn moved(self, dir: &Path) -> Timeline {
-        Timeline {
-            dir: dir.join(VERSION_DIR),
-            ..self
+    pub fn moved(mut self, dir: &Path) -> Timeline {
+        self.dir = dir.join(VERSION_DIR);
+        if let Some(tail) = &mut self.tail {
+            tail.path = self.dir.join(tail.path.file_name().unwrap_or_default());
         }
+        self
     }
 
     /// Returns the last transaction in the log.

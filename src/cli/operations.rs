@@ -30,6 +30,10 @@ pub use specs::{COMMANDS, CommandSpec};
 /// Every command accepts this option.
 const HELP: OptionSpec = flag("help");
 const OPTIONS_HINT: &str = "put -- before a value that starts with a dash; --help lists the options";
+/// `ringkeeper cli` runs `deletions` before it starts a shell, because that command needs no session.
+const DELETIONS_USAGE: &str = "deletions searches the whole log of a backup, and takes no point in time. Run it outside \
+                               the shell, as in `ringkeeper cli --backup DIR deletions /config`. Without a backup, first \
+                               run `ringkeeper backup --since 1h DIR`";
 
 /// Runs one command. `history`, `redo` and `quit` are handled by the shell instead.
 ///
@@ -76,6 +80,7 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
             ensemble::version(cli);
             Ok(())
         }
+        "deletions" => Err(DELETIONS_USAGE.into()),
         "help" => help(cli, args.words.first()),
         _ => Box::pin(execute_remote(cli, command.name, &args, acls)).await,
     }

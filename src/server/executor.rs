@@ -61,6 +61,7 @@ use crate::link::configure::server_link_settings;
 use crate::link::links::Links;
 use crate::link::messages::{HeartbeatEnds, LinkEnds};
 use crate::log::backup_source::serve_log_ranges;
+use crate::log::backup_start::serve_starts;
 use crate::log::downgrade::leave_gapped_segments;
 use crate::log::pacer::Pacer;
 use crate::log::scrub::Scrubber;
@@ -328,6 +329,8 @@ impl<H: Host> ExecutorState<H> {
         }
 
         runtime::spawn(serve_log_ranges(Rc::clone(&store), context.backups.log.clone())).detach();
+        let starts = context.backups.starts.clone();
+        runtime::spawn(serve_starts(disk.clone(), Rc::clone(&store), starts)).detach();
         let positions = context.backups.positions.clone();
         let held_max_bytes = u64::from(storage.backup_log_max_mib) << 20;
         runtime::spawn(backup_retention::hold_log(Rc::clone(&log), positions, held_max_bytes)).detach();

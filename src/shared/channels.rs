@@ -8,6 +8,8 @@ use runtime::request_channel::RequestChannel;
 use tree::acl::{Acl, Identity};
 use tree::stat::Stat;
 
+use crate::purge_pause::PurgePause;
+
 /// A request to view a node.
 #[derive(Clone, Debug)]
 pub struct NodeQuery {
@@ -62,6 +64,39 @@ pub struct BackupChannels {
     pub barriers: RequestChannel<(), Zxid>,
     /// Reports how far a backup has read, so that the server keeps the transactions that the backup still needs.
     pub positions: RequestChannel<BackupPosition, ()>,
+    /// Requests a past state at which a backup can start. An error is the reason why there is none.
+    pub starts: RequestChannel<StartQuery, Result<BackupStart, String>>,
+    /// Keeps old files while a backup fetches them.
+    pub purge_pause: PurgePause,
+}
+
+/// A request for the newest retained state within `limit`, or else the oldest one.
+#[derive(Clone, Copy, Debug)]
+pub struct StartQuery {
+    /// The latest state that is early enough.
+    pub limit: StartLimit,
+    /// The last transaction known to be committed.
+    pub upto: Zxid,
+}
+
+/// The point from which a backup wants every state.
+#[derive(Clone, Copy, Debug)]
+pub enum StartLimit {
+    /// The state after this transaction.
+    Zxid(Zxid),
+    /// The state at this time, in ms since 1970.
+    TimeMs(i64),
+}
+
+/// A past state that the log continues.
+#[derive(Clone, Debug)]
+pub struct BackupStart {
+    /// The state's last transaction.
+    pub zxid: Zxid,
+    /// The earliest time at which the state is known to have been current, in ms since 1970.
+    pub time_ms: i64,
+    /// The state's snapshot, or `None` for the empty tree before the first transaction.
+    pub snapshot: Option<PathBuf>,
 }
 
 /// A range of the log that a backup requests.

@@ -16,6 +16,7 @@ pub mod disk_space;
 mod durable_report;
 mod log_pressure;
 mod observations;
+pub mod purge_pause;
 pub mod replica_progress;
 pub mod scrubbing;
 pub mod shedding;

@@ -9,3 +9,4 @@ mod java_data;
 mod migration;
 mod ownership;
 mod restored_ensemble;
+mod since;

@@ -251,6 +251,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         arg_count: 2..=2,
     },
     CommandSpec {
+        name: "deletions",
+        usage: "path",
+        about: "with --backup, list when znodes at or below a path were deleted, by which session, and the state before",
+        options: &[],
+        arg_count: 1..=1,
+    },
+    CommandSpec {
         name: "diff",
         usage: "path1 path2",
         about: "compare two subtrees: - only in the first, + only in the second, ~ different",

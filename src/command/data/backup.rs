@@ -3,6 +3,8 @@
 //! The work is done in rounds. A round fetches what the backup still lacks from one server: a snapshot if one is
 //! needed, and the new transactions. The command runs one round, or with `--follow` one after another.
 
+mod since;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,6 +14,7 @@ use backup::admin_client::AdminClient;
 use backup::point_in_time::time_ago;
 use backup::runner::{BackupRound, BackupRoundError, BackupRunner};
 use backup::source::{SourceError, SourceServer};
+use backup::start::Since;
 use backup::store::{BackupStore, is_timeline};
 use clap::Args;
 use jiff::Span;
@@ -43,13 +46,15 @@ const AFTER_DAMAGE: &str = "the backup was damaged. It now has the newest state 
 /// ZooKeeper 3.9 can be backed up too. It does not provide its log, so each run takes a new snapshot.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exits with 1 if no server is in contact with a leader, or if damage was found in the backup.
+    after_help = "Exits with 1 if no server is in contact with a leader, if damage was found in the backup, or if the backup does not reach back as far as --since.
 
 Examples:
   ringkeeper backup /backup/zookeeper
       Back up the server on this host once
   ringkeeper backup --follow --keep 30d --auth-file /etc/ringkeeper/backup.auth --server one.example:2181,two.example:2181 /backup/zookeeper
       Back up continuously from any available member, and keep every state of the last 30 days
+  ringkeeper backup --since 1h --all rescue
+      Fetch every state of the last hour, for example after znodes were deleted by mistake
   ringkeeper verify /backup/zookeeper
       Check that the backup can be restored
   ringkeeper restore --at 2026-12-21T14:00Z /backup/zookeeper /etc/ringkeeper/zoo.cfg
@@ -72,6 +77,10 @@ pub struct Arguments {
     /// Keep running, and fetch new transactions every second.
     #[arg(long)]
     follow: bool,
+    /// Also fetch the past states from this point on, as far as a server still has them: an age such as 1h, a time such
+    /// as 2026-12-21T14:00, or a zxid. The member that reaches back far enough, or else furthest, is used.
+    #[arg(long, value_name = "TIME", value_parser = since::parse)]
+    since: Option<Since>,
     /// Retention period, as in 30d or 12h. Files that are only needed for older states are removed. By default, nothing
     /// is removed.
     #[arg(long, value_name = "DURATION", value_parser = age)]
@@ -85,7 +94,7 @@ pub struct Arguments {
     allow_older: bool,
     /// Instead of taking a backup, discard a damaged or missing timeline, or a file and the older states that depend on
     /// it. They are moved to DIR/damaged and removed from the manifest.
-    #[arg(long, value_name = "TIMELINE|FILE", conflicts_with_all = ["follow", "keep"])]
+    #[arg(long, value_name = "TIMELINE|FILE", conflicts_with_all = ["follow", "keep", "since"])]
     set_aside: Option<PathBuf>,
 }
 
@@ -116,6 +125,11 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 }
 
 async fn run_backup(arguments: &Arguments) -> ExitCode {
+    if let (Some(since), Some(keep)) = (arguments.since, arguments.keep)
+        && let Err(error) = since::check_keep(since, keep)
+    {
+        return fail(Exit::Configuration, error);
+    }
     if let Err(error) = check_dir(arguments) {
         return fail(Exit::DataDirectory, error);
     }
@@ -145,14 +159,14 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     }
 
     match build_runner(arguments, clients, store) {
-        Ok(mut runner) if arguments.follow => follow(&mut runner).await,
-        Ok(mut runner) => run_once(&mut runner).await,
+        Ok(mut runner) if arguments.follow => follow(&mut runner, arguments.since).await,
+        Ok(mut runner) => run_once(&mut runner, arguments.since).await,
         Err(error) => fail(Exit::Configuration, error),
     }
 }
 
 /// Runs one round, and prints its summary. Damage in the backup is a failure, even if the round has repaired it.
-async fn run_once(runner: &mut BackupRunner) -> ExitCode {
+async fn run_once(runner: &mut BackupRunner, since: Option<Since>) -> ExitCode {
     let round = runner.round().await;
     let damage = runner.take_damage();
     for damaged in &damage {
@@ -162,6 +176,11 @@ async fn run_once(runner: &mut BackupRunner) -> ExitCode {
     match round {
         Ok(round) => print_summary(&round),
         Err(error) => return fail(Exit::Unexpected, error),
+    }
+    if let Some(since) = since
+        && let Err(error) = since::report(runner, since, |start| outln!("since      {start}"))
+    {
+        return fail(Exit::Unexpected, error);
     }
 
     if damage.is_empty() {
@@ -218,12 +237,15 @@ fn build_runner(
     if arguments.allow_older {
         runner.allow_older();
     }
+    if let Some(since) = arguments.since {
+        runner.reach_back_to(since);
+    }
     Ok(runner)
 }
 
 /// Runs rounds until the process is killed, which loses nothing that was fetched. A repeated error is logged once, and
 /// so is the recovery from it.
-async fn follow(runner: &mut BackupRunner) -> ! {
+async fn follow(runner: &mut BackupRunner, mut since: Option<Since>) -> ! {
     let mut logged_error = None;
     loop {
         let round = runner.round().await;
@@ -237,6 +259,12 @@ async fn follow(runner: &mut BackupRunner) -> ! {
                     tracing::info!(last = %round.last, "the backup is up to date again");
                 }
                 log(&round);
+                if let Some(since) = since.take()
+                    && let Err(error) =
+                        since::report(runner, since, |start| tracing::info!("the backup starts at {start}"))
+                {
+                    tracing::error!("{error}");
+                }
                 ROUND_PAUSE
             }
             Err(error) => {
@@ -249,7 +277,12 @@ async fn follow(runner: &mut BackupRunner) -> ! {
                     error,
                     BackupRoundError::Io(_) | BackupRoundError::Source(SourceError::Older { .. })
                 );
-                if needs_operator { RETRY_PAUSE } else { ROUND_PAUSE }
+                // Each attempt to fetch past states may transfer a whole snapshot.
+                if needs_operator || since.is_some() {
+                    RETRY_PAUSE
+                } else {
+                    ROUND_PAUSE
+                }
             }
         };
         sleep(pause).await;

@@ -1,6 +1,7 @@
 //! `cli`: reads and changes znodes, like zkCli.
 
 mod backup_states;
+mod deletions;
 pub mod late_options;
 
 use std::io::{self, IsTerminal};
@@ -42,7 +43,9 @@ Examples:
   ringkeeper cli --backup /backup/zookeeper get /config/shop @2026-12-21T14:00
       Print a znode as it was at that time; a zxid or an age such as @90m also works
   ringkeeper cli --backup /backup/zookeeper diff /config @2h @newest
-      Show what has changed in the last two hours"
+      Show what has changed in the last two hours
+  ringkeeper cli --backup /backup/zookeeper deletions /config
+      List when /config or its descendants were deleted, and by which session"
 )]
 pub struct Arguments {
     #[command(flatten)]
@@ -112,6 +115,9 @@ fn start(arguments: &Arguments) -> Result<ExitCode, CommandError> {
         mut words,
     } = parse_zkcli_options(arguments)?;
     if let Some(backups) = &arguments.backup {
+        if let Some(path) = deletions::parse(&words) {
+            return deletions::run(backups, path, arguments.json);
+        }
         let browser = BackupBrowser::new().map_err(CommandError::other)?;
         client.auth = Some(Auth {
             scheme: SCHEME.to_owned(),

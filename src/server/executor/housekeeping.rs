@@ -23,6 +23,7 @@ use runtime::clock::{self, Now};
 use runtime::request_channel::RequestChannel;
 use runtime::sleep;
 use shared::Shared;
+use shared::purge_pause::PurgePause;
 use storage::Disk as _;
 use tree::reaper::ReaperSweep;
 use tree::tree::Tree;
@@ -83,6 +84,8 @@ pub struct Housekeeping<H> {
     has_written: Rc<Cell<bool>>,
     /// Holds the scrubber's requests and findings.
     shared: Arc<Shared>,
+    /// Set by a backup that fetches old files.
+    purge_pause: PurgePause,
     stop: Stop,
     host: PhantomData<H>,
 }
@@ -101,6 +104,7 @@ impl<H: Host> Housekeeping<H> {
             snapshot_requests: RefCell::default(),
             has_written: Rc::default(),
             shared: Arc::clone(&context.shared),
+            purge_pause: context.backups.purge_pause.clone(),
             stop: context.stop.clone(),
             host: PhantomData,
         });
@@ -219,7 +223,8 @@ impl<H: Host> Housekeeping<H> {
             self.take_snapshot().await;
 
             let purge = self.config().local.storage.retention.purge;
-            if runtime::since(purged_at) >= config::purge_interval(purge, &self.added.get()) {
+            let is_due = runtime::since(purged_at) >= config::purge_interval(purge, &self.added.get());
+            if is_due && !self.purge_pause.is_active(runtime::now()) {
                 self.purge().await;
                 purged_at = runtime::now();
             }

@@ -48,7 +48,7 @@ const PATHS: [(Level, &str); 4] = [
         Root,
         "GET /log, GET /commands/snapshot, GET /commands/snap, POST /commands/restore, POST /commands/rest, \
          POST /commands/shed_connections, POST /commands/shed, POST /commands/drain, POST /commands/undrain, \
-         POST /commands/rebalance",
+         POST /commands/rebalance, GET /log/start",
     ),
 ];
 
