@@ -10,6 +10,7 @@
 //! causes a server to be rejected.
 
 use std::path::Path;
+use std::slice;
 
 use codec::java_dir::open;
 use codec::java_file::{FileError, read_snapshot};
@@ -57,7 +58,15 @@ pub fn includes(listing: &TimelineFiles, other: &TimelineFiles) -> bool {
     let (Some(first), Some(other_first)) = (listing.snapshots.first(), other.snapshots.first()) else {
         return false;
     };
-    first.zxid < other_first.zxid && have_same_txn(listing, other, end_of(other))
+    if first.zxid >= other_first.zxid {
+        return false;
+    }
+    let end = end_of(other);
+    if !other.logs.is_empty() {
+        return have_same_txn(listing, other, end);
+    }
+    // `other` has no transaction to compare, for example because its member had just received the leader's snapshot.
+    txn_at(listing, end).is_some() && find_parent(other, slice::from_ref(listing)).is_some()
 }
 
 /// Returns whether both timelines have the same transaction with this zxid, and therefore the same state after it.

@@ -215,7 +215,7 @@ impl BackupRunner {
     /// one is begun only after every server was tried.
     async fn fetch(&mut self, backup_end: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
         if let Some(since) = self.since
-            && let Some(round) = self.reach_back(since, backup_end).await?
+            && let Some(round) = Box::pin(self.reach_back(since, backup_end)).await?
         {
             return Ok(round);
         }

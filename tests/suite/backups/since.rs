@@ -10,7 +10,7 @@ use support::client::Session;
 use support::command::Finished;
 use support::ensemble::{self, Ensemble};
 use support::http::get_as;
-use support::server::{Kind, Server, Settings, free_address};
+use support::server::{Kind, Server, Settings, free_address, listen_when_free};
 use support::transcript::Transcript;
 use support::wait::until;
 use support::wire::ANY_VERSION;
@@ -63,6 +63,16 @@ fn purge_beginning(server: &Server, admin: SocketAddr) {
     server.wait_for_log("log purged");
 }
 
+/// Kills the three members, and starts them again.
+fn restart_all(ensemble: &mut Ensemble) {
+    ensemble.kill_and_wait_for_ports(&[0, 1, 2]);
+    for index in 0..3 {
+        drop(listen_when_free(ensemble.admin_address(index)));
+        ensemble.spawn(index);
+    }
+    ensemble.wait_until_all_serve();
+}
+
 fn backup_since(since: &str, servers: impl ToString, dir: &Path) -> Finished {
     ringkeeper(
         &["backup", "--since", since, "--server", &servers.to_string()],
@@ -105,11 +115,7 @@ fn the_documented_commands_bring_back_a_subtree_with_its_acls() {
     // Each znode goes in a transaction of its own. The log then continues through a snapshot and a new epoch.
     cli("deleteall -b 1 /config");
     take_snapshot(&mut ensemble.session(0), ensemble.admin_address(0));
-    ensemble.kill_and_wait_for_ports(&[0, 1, 2]);
-    for index in 0..3 {
-        ensemble.spawn(index);
-    }
-    ensemble.wait_until_all_serve();
+    restart_all(&mut ensemble);
 
     let mut transcript = Transcript::section(binary(), "operating/data-problems.md", "Getting deleted znodes back")
         .on(&ensemble)
@@ -143,6 +149,7 @@ fn a_backup_starts_at_the_newest_snapshot_before_the_time_or_reports_that_it_can
     session.delete("/a", ANY_VERSION).expect("the server serves");
     take_snapshot(&mut session, admin);
     server.kill();
+    drop(listen_when_free(admin));
     server.restart();
 
     let backups = server.directory().join("backups");
@@ -207,7 +214,7 @@ fn the_member_that_reaches_further_back_is_used() {
     let kinds = [under_test(), under_test(), under_test()];
     let settings = ensemble::Settings::new().admin_port();
     let ensemble = Ensemble::start(&kinds, settings.each(|member| with_small_segments(member).logged()));
-    let mut session = ensemble.session(0);
+    let mut session = long_session(ensemble.address(0));
     session.create("/a", b"early", PERSISTENT).expect("the server serves");
     let then = moment();
     session.delete("/a", ANY_VERSION).expect("the server serves");
@@ -222,6 +229,34 @@ fn the_member_that_reaches_further_back_is_used() {
         cli_on_backup(backups.path(), &format!("get /a @{then}")).stdout,
         "early\n"
     );
+}
+
+/// The first timeline has no transaction by which to recognize the second, which was taken for another ensemble's.
+#[test]
+fn a_backup_of_a_replaced_member_is_extended_from_another() {
+    let kinds = [under_test(), under_test(), under_test()];
+    let mut ensemble = Ensemble::start(&kinds, ensemble::Settings::new().admin_port());
+    // A leader sends its snapshot if the log is long, and is not in its memory.
+    fill_segments(&mut ensemble.session(0));
+    restart_all(&mut ensemble);
+    let leader = ensemble.wait_for_leader();
+    let replaced = (leader + 1) % 3;
+    let intact = (leader + 2) % 3;
+    take_snapshot(
+        &mut long_session(ensemble.address(leader)),
+        ensemble.admin_address(leader),
+    );
+    ensemble.kill_and_wait_for_ports(&[replaced]);
+    drop(listen_when_free(ensemble.admin_address(replaced)));
+    ensemble.wipe(replaced);
+    ensemble.spawn(replaced);
+    ensemble.wait_until_all_serve();
+
+    let backups = TempDir::new().expect("a temporary directory can be made");
+    let short = backup_since("1h", ensemble.admin_address(replaced), backups.path());
+    assert_exit(&short, 1, "does not reach back");
+    let whole = backup_since("1h", ensemble.admin_address(intact), backups.path()).expect_success("a backup");
+    assert_eq!(whole.stderr, "");
 }
 
 #[test]

@@ -32,7 +32,8 @@ pub(super) enum ReachError {
     Empty,
     #[error(
         "the backup does not reach back to {0}, because no server that was used has older files. It has every state \
-         from {1} on. Another member may reach further: select them all with --all or --server"
+         from {1} on. If other members were not used, select them with --all or --server, because they may reach \
+         further"
     )]
     Short(String, String),
 }
