@@ -9,6 +9,7 @@
 //! - [`retention`]: a server keeps the snapshots and the log that a restart may fall back to.
 //! - [`list_versions`]: a serving member uses the member lists of its own history.
 //! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
+//! - [`contact`]: a member answers only within `syncLimit` after it has heard a leader or a quorum.
 //! - [`succession`]: a full leader is replaced, and a successor is reachable.
 //! - [`shortages`] has the times at which servers refuse writes, and [`volumes`] those at which their volumes are full.
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
@@ -23,6 +24,7 @@
 
 pub mod alarms;
 pub mod clients;
+pub mod contact;
 pub mod contents;
 pub mod damage;
 pub mod event;

@@ -110,7 +110,9 @@ impl Chores {
     fn log_end_at_snapshot(&mut self, member: NodeId, disk: OnDisk) -> Zxid {
         let recorded = self.at_snapshot.entry(member).or_insert(disk);
         let is_truncated = disk.durable.last < recorded.durable.last;
-        if recorded.snapshot() < disk.snapshot() {
+        // A leader's snapshot does not end the pause after the member's own has failed.
+        let is_own = recorded.durable.epochs.generation == disk.durable.epochs.generation;
+        if is_own && recorded.snapshot() < disk.snapshot() {
             self.awaiting_retry &= !only(member);
         }
         if recorded.snapshot() != disk.snapshot() || is_truncated {

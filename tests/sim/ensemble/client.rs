@@ -326,7 +326,9 @@ impl Client {
     }
 
     fn is_in_lull(&self, context: &Context<'_, Process>) -> bool {
-        self.setup.workload.lull.contains(&context.world_time())
+        let workload = &self.setup.workload;
+        let now = context.world_time();
+        workload.lull.contains(&now) || (context.id().is_multiple_of(2) && workload.partial_lull.contains(&now))
     }
 
     fn may_reconnect(&self) -> bool {

@@ -14,44 +14,42 @@ use crate::stream::StreamId;
 /// Decodes what one member sends to the others in elections.
 #[derive(Default)]
 pub struct ElectionTap {
-    streams: BTreeMap<StreamId, Sent>,
+    streams: BTreeMap<StreamId, Frames>,
 }
 
-/// The unprocessed bytes of one connection.
-struct Sent {
+/// Splits one direction of an election connection into frames.
+#[derive(Default)]
+pub(super) struct Frames {
+    /// The unprocessed bytes.
     bytes: Vec<u8>,
     /// Whether they begin with the initial message, which only the side that dials sends.
     has_initial_message: bool,
 }
 
+/// Returns whether members listen for elections on `port`, before or after they have moved their ports.
+pub(super) fn is_election_port(port: u16) -> bool {
+    [ELECTION_PORT, ELECTION_PORT + PORT_SHIFT].contains(&port)
+}
+
 impl ElectionTap {
     /// Follows a connection that the member opens, if `port` is an election port.
     pub fn on_dial(&mut self, stream: StreamId, port: u16) {
-        self.on_accepted(stream, port);
-        if let Some(sent) = self.streams.get_mut(&stream) {
-            sent.has_initial_message = true;
+        if is_election_port(port) {
+            self.streams.insert(stream, Frames::of_dialer());
         }
     }
 
     /// Follows a connection that has arrived, if `port` is an election port.
     pub fn on_accepted(&mut self, stream: StreamId, port: u16) {
-        if [ELECTION_PORT, ELECTION_PORT + PORT_SHIFT].contains(&port) {
-            let sent = Sent {
-                bytes: Vec::new(),
-                has_initial_message: false,
-            };
-            self.streams.insert(stream, sent);
+        if is_election_port(port) {
+            self.streams.insert(stream, Frames::default());
         }
     }
 
     /// Processes bytes that the member sends on any connection. Returns an event if they complete a vote.
     pub fn on_send(&mut self, stream: StreamId, bytes: &[u8]) -> Option<CheckEvent> {
-        let sent = self.streams.get_mut(&stream)?;
-        sent.bytes.extend_from_slice(bytes);
-        sent.skip_initial_message()?;
-
         let mut has_voted = false;
-        while let Some(body) = sent.next_frame() {
+        for body in self.streams.get_mut(&stream)?.push(bytes) {
             let wire = decode_notification(&body).expect("members send valid notifications");
             has_voted |= to_notification(&wire).as_ref().is_some_and(is_vote);
         }
@@ -64,7 +62,24 @@ impl ElectionTap {
     }
 }
 
-impl Sent {
+impl Frames {
+    /// Creates the state for the bytes of the side that has dialled.
+    pub(super) fn of_dialer() -> Frames {
+        Frames {
+            bytes: Vec::new(),
+            has_initial_message: true,
+        }
+    }
+
+    /// Adds bytes, and returns the bodies of the frames that they complete.
+    pub(super) fn push(&mut self, bytes: &[u8]) -> Vec<Vec<u8>> {
+        self.bytes.extend_from_slice(bytes);
+        if self.skip_initial_message().is_none() {
+            return Vec::new();
+        }
+        std::iter::from_fn(|| self.next_frame()).collect()
+    }
+
     /// Drops the initial message, if there is one. Returns `None` if it is incomplete.
     fn skip_initial_message(&mut self) -> Option<()> {
         if self.has_initial_message {

@@ -105,6 +105,43 @@ pub fn isolate_for_long(random: &mut Random, plan: &mut FaultPlan, params: &RunP
     plan.quiet_from = plan.quiet_from.max(end + RETURN_TIME);
 }
 
+/// After the other faults, fills the disk of one server or of all. Then cuts one that stays full off from the others,
+/// for longer than `syncLimit`. Its log takes no packets, so only their arrival shows whether it still has a leader.
+pub fn isolate_full_server(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+    /// The time in which the members and the clients recover from the other faults.
+    const RECOVERY_TIME: Micros = SECOND;
+    /// The time for which the clients write before the cut, so that the log uses up its segments.
+    const FILLING_TIME: Range<Micros> = 300 * MILLI..2000 * MILLI;
+    const CUT_DURATION: Micros = 1600 * MILLI;
+    /// The percentage of cases in which the other disks are full too, until the cut.
+    const ALL_FULL_PERCENT: usize = 50;
+
+    let servers = params.setup.servers;
+    let node = random.below(servers);
+    let begin = plan.quiet_from + RECOVERY_TIME;
+    let cut_at = begin + random.micros_in(FILLING_TIME);
+    let end = cut_at + CUT_DURATION;
+    plan.add(begin, end, Fault::FullDisk { node });
+    plan.add(cut_at, end, Fault::isolate(only(node), servers));
+    if random.chance(ALL_FULL_PERCENT) {
+        for other in (0..servers).filter(|other| *other != node) {
+            plan.add(begin, cut_at, Fault::FullDisk { node: other });
+        }
+    }
+    plan.quiet_from = end;
+}
+
+/// Suits the workload to [`isolate_full_server`], if `plan` has its faults. Some clients fill the log. The others only
+/// ping, as the holder of a lock does, because a full server disconnects a client that writes.
+pub fn prepare_full_server(plan: &FaultPlan, setup: &mut Setup) {
+    let mut faults = plan.faults.iter();
+    if let Some(full) = faults.find(|planned| matches!(planned.fault, Fault::FullDisk { .. })) {
+        setup.deployment.segment_kib = 64;
+        setup.workload.fill_log();
+        setup.workload.partial_lull = full.begin..full.end;
+    }
+}
+
 /// Wipes one voter or observer after the other faults, when all other members are in sync and remain so.
 pub fn wipe(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     /// The time in which all members catch up after the other faults.

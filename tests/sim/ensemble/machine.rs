@@ -9,6 +9,7 @@
 
 pub mod sockets;
 pub mod threads;
+pub mod transfers;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -160,7 +161,7 @@ impl Machine {
     }
 
     /// Returns the monotonic clock as the running thread sees it.
-    fn steady(&self) -> Micros {
+    pub fn steady(&self) -> Micros {
         self.step_began.get() + self.step_delay.get() + self.step_work.get().units() * self.unit_cost
     }
 }

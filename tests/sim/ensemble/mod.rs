@@ -19,6 +19,7 @@
 
 pub mod checker;
 pub mod client;
+pub mod contact_tap;
 pub mod convert;
 pub mod deployment;
 pub mod directed;

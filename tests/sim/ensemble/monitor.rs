@@ -22,6 +22,7 @@ use server::replica::member::Member;
 use tree::tree::Tree;
 use tree::txn::Txn;
 
+use super::contact_tap::ContactTap;
 use super::machine::{Machine, Output};
 use super::operator::SharedOperator;
 use super::remedy::Backup;
@@ -59,6 +60,8 @@ pub struct ServerMonitor {
     rejoins_slowly: bool,
     is_standalone: bool,
     may_be_damaged: bool,
+    /// `None` on a standalone server.
+    contact: Option<RefCell<ContactTap>>,
     state: RefCell<State>,
 }
 
@@ -163,7 +166,9 @@ enum Divergence {
 impl ServerMonitor {
     /// Creates the monitor of the server on `machine`.
     pub fn new(machine: Rc<Machine>, setup: &Setup) -> ServerMonitor {
+        let is_member = !setup.deployment.is_standalone;
         ServerMonitor {
+            contact: is_member.then(|| RefCell::new(ContactTap::new(machine.node, setup))),
             is_standalone: setup.deployment.is_standalone,
             has_slow_work: setup.has_slow_work,
             rejoins_slowly: setup.has_slow_work && setup.proxies.as_ref().is_none_or(|proxies| !proxies.is_seamless),
@@ -235,6 +240,20 @@ impl ServerMonitor {
     /// Begins or ends [`Fault::CorruptTree`](crate::faults::Fault::CorruptTree).
     pub fn set_tree_corrupt(&self, is_corrupt: bool) {
         self.state.borrow_mut().is_tree_corrupt = is_corrupt;
+    }
+
+    /// Checks the answers that the server has written to its sockets since the last call.
+    ///
+    /// # Panics
+    /// If one is late.
+    pub fn check_contact(&self) {
+        let Some(contact) = &self.contact else { return };
+        let transfers = self.machine.sockets.borrow_mut().take_transfers();
+        for transfer in transfers {
+            if let Err(violation) = contact.borrow_mut().on_transfer(&transfer) {
+                panic!("{violation}");
+            }
+        }
     }
 
     fn report(&self, event: CheckEvent) {
@@ -389,6 +408,10 @@ impl ServerMonitor {
         }
 
         let Some(member) = replica.member() else { return };
+        if let Some(contact) = &self.contact {
+            let config = member.peer().config();
+            contact.borrow_mut().set_config(self.machine.steady(), config);
+        }
         state.check_new_term(member);
         self.delay_rejoin(&mut state, member);
         state.check_leaves_term(member);

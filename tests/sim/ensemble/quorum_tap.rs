@@ -7,6 +7,7 @@ use proto::quorum::payload::{Capabilities, LearnerInfo, RequestData};
 use proto::quorum::{Decoder, Limits, RawPacket, encode_head, kind};
 use zab::message::Packet;
 
+use super::{PORT_SHIFT, QUORUM_PORT};
 use crate::check::event::{CheckEvent, Promise};
 use crate::model::Zxid;
 use crate::network::NodeId;
@@ -234,6 +235,11 @@ impl QuorumTap {
         self.acknowledged = zxid;
         CheckEvent::Acknowledged(zxid as Zxid)
     }
+}
+
+/// Returns whether a leader listens on `port`, before or after it has moved its ports.
+pub(super) fn is_quorum_port(port: u16) -> bool {
+    [QUORUM_PORT, QUORUM_PORT + PORT_SHIFT].contains(&port)
 }
 
 /// Returns a learner's first packet as version 0.2.0 sends it, or `None` if `bytes` is not exactly such a packet.

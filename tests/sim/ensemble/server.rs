@@ -22,9 +22,9 @@ use super::machine::SimHost;
 use super::monitor::ServerMonitor;
 use super::operator::Start;
 use super::program::{Program, Tap};
-use super::quorum_tap::{self, QuorumTap};
+use super::quorum_tap::{self, QuorumTap, is_quorum_port};
 use super::volume::{VolumeTap, healing_bytes};
-use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, ServerBug, Setup, log_capture, remedy};
+use super::{Process, Report, ServerBug, Setup, log_capture, remedy};
 use crate::check::event::{CheckEvent, Chore};
 use crate::check::progress::silence_max;
 use crate::faults::Fault;
@@ -406,10 +406,6 @@ impl ServerTap {
     }
 }
 
-fn is_quorum_port(port: u16) -> bool {
-    [QUORUM_PORT, QUORUM_PORT + PORT_SHIFT].contains(&port)
-}
-
 fn report_need(chore: Chore, is_needed: bool, context: &mut Context<'_, Process>) {
     context.report(Report::Check(CheckEvent::Needs { chore, is_needed }));
 }
@@ -417,6 +413,7 @@ fn report_need(chore: Chore, is_needed: bool, context: &mut Context<'_, Process>
 impl Tap for ServerTap {
     fn after_threads(&mut self, context: &mut Context<'_, Process>) {
         context.disk().check_published();
+        self.monitor.check_contact();
         self.read_files(context);
         self.volume.report_free_space(context);
         if self.monitor.follows() && !self.may_lose_files {

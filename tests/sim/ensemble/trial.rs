@@ -13,8 +13,8 @@ use super::client::workload::Workload;
 use super::deployment::Deployment;
 use super::directed::DirectedRun;
 use super::extra_faults::{
-    DamageStyle, corrupt_trees, delay_joiners, interrupt_file_changes, isolate_for_long, replace_observers,
-    restart_all, wipe,
+    DamageStyle, corrupt_trees, delay_joiners, interrupt_file_changes, isolate_for_long, isolate_full_server,
+    prepare_full_server, replace_observers, restart_all, wipe,
 };
 use super::operator::Operator;
 use super::{Process, ServerBug, Setup, features, line, log_capture};
@@ -90,6 +90,8 @@ const WIPE_PERCENT: usize = 10;
 const CORRUPT_TREES_PERCENT: usize = 30;
 /// The percentage of suitable runs in which one server is cut off for long.
 const LONG_ISOLATION_PERCENT: usize = 30;
+/// The percentage of suitable runs in which a server is cut off while its disk is full.
+const FULL_ISOLATION_PERCENT: usize = 25;
 
 /// Runs ensembles with random clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
@@ -282,6 +284,10 @@ impl EnsembleTrial {
         matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos)
     }
 
+    fn cuts_links(&self) -> bool {
+        matches!(self.profile, Profile::Partitions | Profile::Isolation)
+    }
+
     /// Draws the faults of a run with these parameters.
     pub fn draw_plan(&self, random: &mut Random, params: &RunParams) -> FaultPlan {
         let servers = params.setup.servers;
@@ -376,9 +382,10 @@ impl Trial for EnsembleTrial {
         if may_corrupt_trees && random.chance(CORRUPT_TREES_PERCENT) {
             corrupt_trees(&mut random, &mut plan, &params);
         }
-        let cuts_links = matches!(self.profile, Profile::Partitions | Profile::Isolation);
-        if cuts_links && random.chance(LONG_ISOLATION_PERCENT) {
+        if self.cuts_links() && random.chance(LONG_ISOLATION_PERCENT) {
             isolate_for_long(&mut random, &mut plan, &params);
+        } else if self.cuts_links() && random.chance(FULL_ISOLATION_PERCENT) {
+            isolate_full_server(&mut random, &mut plan, &params);
         }
         plan
     }
@@ -439,6 +446,10 @@ impl EnsembleTrial {
             setup.deployment.segment_kib = 64;
             setup.workload.large_writer_percent = 100;
             setup.workload.eager_percent = 40;
+        }
+
+        if self.cuts_links() {
+            prepare_full_server(plan, setup);
         }
 
         // In `members`, a replaced server's old directory stays on its volume. In `rolling` and `lasting`, the members

@@ -14,6 +14,7 @@ mod stream;
 mod applications;
 mod client_limits;
 mod closing;
+mod contact;
 mod data_limit;
 mod digests;
 mod disk_space;

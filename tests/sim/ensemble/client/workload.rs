@@ -92,6 +92,8 @@ pub struct Workload {
     /// The time in which clients mostly ping. Traffic would hide work that waits for the next request, and faults
     /// would never meet an idle ensemble.
     pub lull: Range<Micros>,
+    /// A further lull, for every second client.
+    pub partial_lull: Range<Micros>,
     /// The percentage of bursts that consist of writes to one znode and its parent.
     pub series_percent: usize,
     /// The percentage of requests that are reconfigs, if membership is dynamic.
@@ -244,6 +246,7 @@ impl Default for Workload {
             late_close_percent: 0,
             return_percent: 20,
             lull: 0..0,
+            partial_lull: 0..0,
             series_percent: 0,
             silence_permille: 0,
             last_ping_percent: 0,

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use runtime::environment::{SimulatedListener, SimulatedStream};
 
+use super::transfers::{Direction, Transfer};
 use super::{Machine, Output, current, with_current};
 use crate::ensemble::node_at;
 use crate::network::NodeId;
@@ -60,6 +61,8 @@ pub struct Sockets {
     last_id: u64,
     streams: BTreeMap<SocketId, Socket>,
     listeners: BTreeMap<SocketAddr, Backlog>,
+    /// The reads and writes that have not been taken, if they are recorded.
+    transfers: Option<Vec<Transfer>>,
 }
 
 #[derive(Default)]
@@ -79,6 +82,8 @@ struct Socket {
     received: VecDeque<u8>,
     /// The bytes that were written and have not arrived.
     unsent_len: usize,
+    /// Whether the last write has found the send buffer full, or has filled it.
+    was_full: bool,
     resets_on_drop: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -122,7 +127,13 @@ impl Sockets {
             last_id: 0,
             streams: BTreeMap::new(),
             listeners: BTreeMap::new(),
+            transfers: None,
         }
+    }
+
+    /// Takes the reads and writes since the last call. They are recorded only after the first call.
+    pub fn take_transfers(&mut self) -> Vec<Transfer> {
+        self.transfers.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Queues a connection that has arrived at `local`. Returns `None` if the process does not listen there.
@@ -186,6 +197,7 @@ impl Sockets {
             has_received_end: false,
             received: VecDeque::new(),
             unsent_len: 0,
+            was_full: false,
             resets_on_drop: false,
             reader: None,
             writer: None,
@@ -313,6 +325,26 @@ impl Stream {
             act(streams.get_mut(&self.id).expect("it exists as long as its handle"))
         })
     }
+
+    /// Records a read or a write, if the process's transfers are recorded.
+    fn record(&self, direction: Direction, bytes: &[u8]) {
+        current(|machine| {
+            let sockets = &mut *machine.sockets.borrow_mut();
+            let socket = &sockets.streams[&self.id];
+            if let Some(transfers) = &mut sockets.transfers
+                && !bytes.is_empty()
+            {
+                transfers.push(Transfer {
+                    socket: self.id,
+                    local: socket.local,
+                    peer: socket.peer,
+                    at: machine.steady(),
+                    direction,
+                    bytes: bytes.to_vec(),
+                });
+            }
+        });
+    }
 }
 
 /// Concatenates `slices`, up to `len_max` bytes.
@@ -338,7 +370,7 @@ impl SimulatedStream for Stream {
     }
 
     fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        self.with_socket(|socket| match socket.state {
+        let result = self.with_socket(|socket| match socket.state {
             _ if !socket.received.is_empty() => Poll::Ready(io::Read::read(&mut socket.received, buffer)),
             _ if socket.has_received_end => Poll::Ready(Ok(0)),
             State::Connecting | State::Open => {
@@ -347,16 +379,22 @@ impl SimulatedStream for Stream {
             }
             State::ShutDown => Poll::Ready(Ok(0)),
             State::Ended(why) => Poll::Ready(Err(error_of(why))),
-        })
+        });
+        if let Poll::Ready(Ok(len)) = result {
+            self.record(Direction::Read, &buffer[..len]);
+        }
+        result
     }
 
     fn poll_write(&self, waker: Option<&Waker>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let send_buffer_len = current(|machine| machine.sockets.borrow().send_buffer_len);
-        self.with_socket(|socket| match socket.state {
+        let was_full = self.with_socket(|socket| socket.was_full);
+        let accepted = self.with_socket(|socket| match socket.state {
             State::Connecting | State::ShutDown => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             State::Ended(why) => Poll::Ready(Err(error_of(why))),
             State::Open if socket.has_sent_end => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             State::Open if socket.unsent_len >= send_buffer_len => {
+                socket.was_full = true;
                 if let Some(waker) = waker {
                     socket.writer = Some(waker.clone());
                 }
@@ -364,11 +402,22 @@ impl SimulatedStream for Stream {
             }
             State::Open => {
                 let bytes = gather(slices, send_buffer_len - socket.unsent_len);
-                let len = bytes.len();
-                socket.unsent_len += len;
-                current(|machine| machine.output(Output::Socket(SocketOp::Send(self.id, bytes))));
-                Poll::Ready(Ok(len))
+                socket.unsent_len += bytes.len();
+                socket.was_full = socket.unsent_len >= send_buffer_len;
+                Poll::Ready(Ok(bytes))
             }
+        });
+
+        accepted.map_ok(|bytes| {
+            let len = bytes.len();
+            let direction = if was_full {
+                Direction::WriteRest
+            } else {
+                Direction::Write
+            };
+            self.record(direction, &bytes);
+            current(|machine| machine.output(Output::Socket(SocketOp::Send(self.id, bytes))));
+            len
         })
     }
 
