@@ -185,12 +185,6 @@ impl<D: Disk> ServerLog<D> {
         }
     }
 
-    /// Returns whether [`room`](ServerLog::room) is `Out`. This is faster while the disk has space.
-    pub fn is_out_of_room(&self) -> bool {
-        let is_short_of_space = self.is_disk_full.get() || self.log.borrow().is_low_on_space();
-        is_short_of_space && self.room() == LogRoom::Out
-    }
-
     /// Records whether the next segment currently cannot be created.
     pub fn set_disk_full(&self, is_full: bool) {
         self.is_disk_full.set(is_full);

@@ -50,7 +50,7 @@ use ids::{Millis, SessionId, Zxid};
 use metrics::{Counter, Metrics};
 use runtime::clock::Now;
 use runtime::notify::Notify;
-use shared::Shared;
+use shared::{LogRoom, Shared};
 use tree::prep::PrepSettings;
 use tree::reaper::ReaperSweep;
 use tree::tree::Tree;
@@ -501,7 +501,7 @@ impl Replica {
     #[inline]
     fn can_close_expired(&self) -> bool {
         let has_expired = self.state.sequencer().is_some_and(Sequencer::has_expired);
-        has_expired && !self.state.is_paused() && self.db.has_room()
+        has_expired && !self.state.is_paused() && self.db.room() == LogRoom::Free
     }
 
     /// Whether the log must catch up before more is read from clients.

@@ -4,7 +4,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-/// Whether the log can take the next write.
+/// Whether the log can take the next write. The server's log computes it, and the replica adds its own reasons to reject
+/// writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum LogRoom {
@@ -12,8 +13,19 @@ pub enum LogRoom {
     Free,
     /// The log will have room after a sync, or once a new segment is ready. Writes wait.
     Soon,
-    /// The disk has no space for another segment. Writes are rejected.
+    /// The disk has no space for another segment, or the replica waits for the space of a quorum. Writes are rejected.
     Out,
+    /// The replica gives the log no more writes, because the server is stopping.
+    Closed,
+}
+
+impl LogRoom {
+    const ALL: [LogRoom; 4] = [Self::Free, Self::Soon, Self::Out, Self::Closed];
+
+    /// Whether a write is rejected, instead of being ordered now or later.
+    pub fn rejects_writes(self) -> bool {
+        matches!(self, LogRoom::Out | LogRoom::Closed)
+    }
 }
 
 /// The backpressure from the log. At first, the log has room and is not behind.
@@ -45,11 +57,7 @@ impl LogPressure {
 
     /// Returns whether the log could take writes when it last checked.
     pub fn room(&self) -> LogRoom {
-        match self.room.load(Ordering::Relaxed) {
-            room if room == LogRoom::Free as u8 => LogRoom::Free,
-            room if room == LogRoom::Soon as u8 => LogRoom::Soon,
-            _ => LogRoom::Out,
-        }
+        LogRoom::ALL[usize::from(self.room.load(Ordering::Relaxed))]
     }
 
     /// Publishes whether the log can take writes, and returns whether that has changed.

@@ -414,7 +414,7 @@ fn check_global_close(requests: &Requests<'_>, session: SessionId) -> Result<(),
     if !requests.db.tree().borrow().has_session(session) {
         return Err(Refusal::NoSuchSession);
     }
-    if state.leads() && requests.db.refuses_writes() {
+    if state.leads() && requests.db.room().rejects_writes() {
         return Err(Refusal::LeaderRefusesWrites);
     }
     let may_close = state.leads() || state.follows_zookeeper();

@@ -191,21 +191,19 @@ impl Database {
         self.space_wait = wait;
     }
 
-    /// Whether the server accepts writes and the log has room now. Writes that the server issues itself, such as the
-    /// close of an expired session, are postponed until this is true.
-    pub fn has_room(&self) -> bool {
-        self.is_accepting && self.space_wait.is_none() && self.log.room() == LogRoom::Free
-    }
-
-    /// Whether the log is temporarily unable to take writes.
-    pub fn lacks_room(&self) -> bool {
-        self.is_accepting && self.log.room() == LogRoom::Soon
-    }
-
-    /// Whether writes must be rejected. A log on another executor may have become temporarily full since `lacks_room`
-    /// was checked; the write is then ordered anyway and waits at the log.
-    pub fn refuses_writes(&self) -> bool {
-        !self.is_accepting || self.space_wait.is_some() || self.log.is_out_of_room()
+    /// Returns what happens to the next write. Those that the server issues itself, such as the close of an expired
+    /// session, are postponed until this is `Free`.
+    ///
+    /// A log on another executor may have become full since it last reported. A write is then ordered anyway, and waits
+    /// at the log.
+    #[inline]
+    pub fn room(&self) -> LogRoom {
+        match self.log.room() {
+            LogRoom::Out => LogRoom::Out,
+            _ if self.space_wait.is_some() => LogRoom::Out,
+            _ if !self.is_accepting => LogRoom::Closed,
+            room => room,
+        }
     }
 
     /// Whether too many bytes wait for a sync. The bound is a quarter of the log's own, so that requests already

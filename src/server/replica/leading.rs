@@ -20,6 +20,7 @@ use proto::record as wire;
 use proto::record::ReconfigRequest;
 use runtime::clock::Now;
 use runtime::work::{self, Slice};
+use shared::LogRoom;
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::java::{crashes_java, misuses_quota_node};
@@ -311,7 +312,7 @@ impl Leading<'_> {
     /// tries the next server.
     #[inline]
     pub fn reject_if_unavailable(&self, reply_to: ReplyTo) -> bool {
-        let is_rejected = self.db.refuses_writes();
+        let is_rejected = self.db.room().rejects_writes();
         if is_rejected && self.db.is_accepting() {
             Probe::FullDiskRejectsWrite.reach();
             self.frontends.refuse(reply_to, Code::SystemError);
@@ -340,7 +341,7 @@ impl Leading<'_> {
     /// Ends the sessions that have timed out by `horizon`, if the log has room.
     pub fn expire(&mut self, horizon: Millis) {
         let mut due = Vec::new();
-        if self.has_room() {
+        if self.may_log() {
             self.sequencer.tracker.expire(horizon, &mut due);
         }
         self.metrics.count(Counter::StaleSessionsExpired, due.len() as u64);
@@ -426,7 +427,7 @@ impl Leading<'_> {
 
         self.sequencer.expired.extend(sessions);
         self.close_expired();
-        if self.sequencer.has_expired() && self.has_room() {
+        if self.sequencer.has_expired() && self.may_log() {
             self.db.backlog().notify();
         }
     }
@@ -472,11 +473,11 @@ impl Leading<'_> {
 
     /// Whether the server may order a write of its own now. If not, the caller can retry later.
     fn may_order(&self) -> bool {
-        self.has_room() && !self.sequencer.is_preparing()
+        self.may_log() && !self.sequencer.is_preparing()
     }
 
-    fn has_room(&self) -> bool {
-        !self.is_paused && self.db.has_room()
+    fn may_log(&self) -> bool {
+        !self.is_paused && self.db.room() == LogRoom::Free
     }
 
     fn session_state(&self, session: SessionId) -> SessionState {

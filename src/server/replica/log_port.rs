@@ -34,8 +34,6 @@ pub trait DirectLog {
     fn append_or_queue(&self, zxid: Zxid, entry: &[u8]);
     /// See [`ServerLog::room`].
     fn room(&self) -> LogRoom;
-    /// See [`ServerLog::is_out_of_room`].
-    fn is_out_of_room(&self) -> bool;
     /// Appends an entry and returns true, unless the log has no space for it.
     fn try_append(&self, zxid: Zxid, entry: &[u8]) -> bool;
 }
@@ -47,10 +45,6 @@ impl<D: Disk> DirectLog for ServerLog<D> {
 
     fn room(&self) -> LogRoom {
         self.room()
-    }
-
-    fn is_out_of_room(&self) -> bool {
-        self.is_out_of_room()
     }
 
     fn try_append(&self, zxid: Zxid, entry: &[u8]) -> bool {
@@ -200,14 +194,6 @@ impl LogPort {
         }
     }
 
-    /// Returns whether [`room`](LogPort::room) is `Out`.
-    pub fn is_out_of_room(&self) -> bool {
-        match &self.route {
-            Route::Standalone(log) => log.is_out_of_room(),
-            Route::Mailbox | Route::Member { .. } => self.shared.log_pressure.room() == LogRoom::Out,
-        }
-    }
-
     /// Whether the mailbox to the log is full.
     pub fn is_full(&self) -> bool {
         self.to_log.is_full()
@@ -276,10 +262,6 @@ mod tests {
             } else {
                 LogRoom::Soon
             }
-        }
-
-        fn is_out_of_room(&self) -> bool {
-            false
         }
 
         fn try_append(&self, zxid: Zxid, _: &[u8]) -> bool {

@@ -21,9 +21,9 @@ impl Replica {
         format!("{state}, {txns} transactions in flight, {held} messages waiting for room in the log, {progress}")
     }
 
-    /// Whether the log refuses writes for lack of space.
-    pub fn is_out_of_room(&self) -> bool {
-        self.db.log().is_out_of_room()
+    /// Returns whether this server's own log can take the next write.
+    pub fn log_room(&self) -> LogRoom {
+        self.db.log().room()
     }
 
     /// Sends the replica's part of a status query to the frontend that started it, and asks every frontend for its own.
@@ -34,7 +34,7 @@ impl Replica {
             metrics: command.needs_metrics().then(|| self.metrics.clone()),
             local_sessions: locals.map_or(0, SessionTracker::len),
             outstanding: self.outstanding(),
-            has_room: self.db.log().room() != LogRoom::Out && self.db.space_wait().is_none(),
+            has_room: self.db.room() != LogRoom::Out,
             ensemble,
             expiries: self.tracker(SessionScope::Global).map(|_| Vec::new()),
             local_expiries: locals.map(|_| Vec::new()),

@@ -352,7 +352,7 @@ impl Requests<'_> {
     /// first.
     fn write_as_local(&mut self, write: Write) {
         let session = write.session;
-        let is_refused_anyway = self.state.leads() && self.db.refuses_writes();
+        let is_refused_anyway = self.state.leads() && self.db.room().rejects_writes();
         let is_owner = self.clients.sessions.is_owner(session, write.reply_to.origin);
         if is_owner && !is_refused_anyway && makes_ephemeral(&write) {
             match self.clients.sessions.locals_mut().upgrade(session) {

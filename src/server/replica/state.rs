@@ -2,6 +2,7 @@
 
 use ids::{Epoch, Zxid};
 use metrics::{Counter, Metrics};
+use shared::LogRoom;
 use tree::txn::Txn;
 
 use super::clients::Clients;
@@ -123,7 +124,7 @@ impl ReplicaState {
     /// Whether client requests must be held: for a new leader, for an earlier write, or for room in the log.
     #[inline]
     pub fn must_hold(&self, db: &Database) -> bool {
-        self.is_paused() || self.is_preparing() || (self.leads() && db.lacks_room())
+        self.is_paused() || self.is_preparing() || (self.leads() && db.room() == LogRoom::Soon)
     }
 
     /// Called when the tree has the transactions up to `upto`.

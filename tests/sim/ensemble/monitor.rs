@@ -19,6 +19,7 @@ use server::executor::turn::inspector::Inspector;
 use server::mailbox::messages::ConnId;
 use server::replica::Replica;
 use server::replica::member::Member;
+use shared::LogRoom;
 use tree::tree::Tree;
 use tree::txn::Txn;
 
@@ -318,7 +319,8 @@ impl ServerMonitor {
 
     /// Reports that the log begins or ceases to refuse writes for lack of space.
     fn report_room(&self, state: &mut State, replica: &Replica) {
-        let was_out_of_room = std::mem::replace(&mut state.is_out_of_room, replica.is_out_of_room());
+        let is_out_of_room = replica.log_room() == LogRoom::Out;
+        let was_out_of_room = std::mem::replace(&mut state.is_out_of_room, is_out_of_room);
         match (was_out_of_room, state.is_out_of_room) {
             (false, true) => self.report(CheckEvent::LacksSpace),
             (true, false) => self.report(CheckEvent::HasSpace),

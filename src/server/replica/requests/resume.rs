@@ -286,7 +286,7 @@ impl Requests<'_> {
         let is_by_client = resumption.moved_after.is_none();
         // Only another member can keep the old connection open without this leader's knowledge.
         let may_have_stale_owner = previous != Some(owner) && !matches!(previous, Some(Owner::Here(_)));
-        let needs_fence = may_have_stale_owner || (is_by_client && !self.db.refuses_writes());
+        let needs_fence = may_have_stale_owner || (is_by_client && !self.db.room().rejects_writes());
         if !needs_fence {
             if is_by_client {
                 self.remember_resume(session);
@@ -311,7 +311,7 @@ impl Requests<'_> {
 
         let has_proxy = self.db.shared().observations.has_proxy();
         let may_be_proxied = has_proxy || !self.clients.sessions.has_created(session);
-        if may_be_proxied && !self.db.refuses_writes() {
+        if may_be_proxied && !self.db.room().rejects_writes() {
             self.order_fence(session, Xid::new(STANDALONE_CXID));
         }
     }

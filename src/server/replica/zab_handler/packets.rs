@@ -331,7 +331,7 @@ impl ZabHandler<'_> {
         };
         // During a handover, local requests are held but forwarded ones are still processed.
         let local_requests_wait = !self.clients.held.is_empty() && !term.is_paused;
-        self.db.lacks_room() || self.db.log().is_full() || local_requests_wait
+        self.db.room() == LogRoom::Soon || self.db.log().is_full() || local_requests_wait
     }
 
     /// Whether a connection's next packet must wait, for the protocol or for room in the log.

@@ -5,6 +5,7 @@
 //! and keeps its term, so that reads continue.
 
 use ids::Millis;
+use shared::LogRoom;
 
 use super::priority;
 use crate::replica::clients::Clients;
@@ -51,12 +52,13 @@ pub(super) fn update_wait(
 
 /// Tells the peer whether writes wait for the local log. Call it before the peer's tick.
 pub(super) fn report_log(member: &mut Member, db: &Database) {
-    if db.lacks_room() || db.is_behind() || db.log().is_full() {
+    let waits_for_room = db.room() == LogRoom::Soon;
+    if waits_for_room || db.is_behind() || db.log().is_full() {
         member.input(|peer, clock, _| peer.on_writes_waiting(clock));
     }
 
     // If space is short, the log may wait for a snapshot that frees some, which a healthy disk can take long for.
-    if db.lacks_room() && !db.snapshots().space.is_short.get() {
+    if waits_for_room && !db.snapshots().space.is_short.get() {
         member.input(|peer, clock, out| peer.on_log_blocked(clock, out));
     } else {
         member.input(|peer, _, _| peer.on_log_unblocked());

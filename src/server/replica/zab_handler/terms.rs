@@ -13,6 +13,7 @@ use codec::quorum::PeerPacket;
 use ids::Zxid;
 use probe::Probe;
 use proto::quorum::payload::Capabilities;
+use shared::LogRoom;
 use status::roles::Mode;
 use zab::origin::EnsembleId;
 use zab::outbox::ServingState;
@@ -121,7 +122,7 @@ impl ZabHandler<'_> {
     /// Disconnects the clients that a handover holds, if this member cannot join the successor for lack of space.
     fn drop_held_clients_without_room(&mut self) {
         let is_between_terms = self.member.serving_state() == ServingState::HandingOver;
-        if is_between_terms && self.state.is_paused() && self.db.log().is_out_of_room() {
+        if is_between_terms && self.state.is_paused() && self.db.log().room() == LogRoom::Out {
             tracing::info!("closing the clients' connections: this member lacks the disk space to follow a leader");
             self.while_looking(|waiting| waiting.drop_clients());
         }
