@@ -105,6 +105,8 @@ probes! {
     LeaderSendsLogFromDisk,
     /// A learner reports that data is arriving which it cannot acknowledge yet.
     LearnerReportsProgress,
+    /// A learner whose disk is full holds a packet of its leader, and reads on.
+    FullLearnerHoldsPacket,
     /// An observer must retry, because too many learners are synchronizing.
     SyncLimitRejectsObserver,
     /// A learner cannot truncate its log to match the leader's, and requests a snapshot next.
@@ -153,6 +155,8 @@ probes! {
     SuspendedRequestRepeated,
     /// A session's wait for the next leader reaches its deadline.
     SuspendedClientTimesOut,
+    /// A frontend closes a connection, because its member's lease has ended.
+    LeaseEndsConnection,
     /// Suspended clients are disconnected, because the leader is unchanged.
     SuspensionEndsUnderSameLeader,
     /// Suspended clients are disconnected, because there may have been another leader in between.

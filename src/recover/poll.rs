@@ -293,7 +293,7 @@ impl<'l> VoterPoll<'l> {
                 self.connections.insert(socket, Connection::default());
             }
             FromLink::Opened(socket) => self.on_opened(socket),
-            FromLink::Bytes(socket, bytes) => self.on_bytes(socket, &bytes),
+            FromLink::Bytes(socket, bytes, _) => self.on_bytes(socket, &bytes),
             FromLink::Advanced(_) => {}
             FromLink::Drained(socket) => self.drive(|conns, out| conns.on_written(conn_of(socket), out)),
             FromLink::Closed { socket, reason } => self.on_closed(socket, reason),

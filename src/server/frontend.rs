@@ -26,6 +26,7 @@ pub mod four_letter;
 mod from_replica;
 mod handshake;
 pub mod inspect;
+mod lease;
 mod output;
 pub mod pipeline;
 pub mod read;
@@ -136,7 +137,7 @@ impl Frontend {
             intake: Intake::new(&context),
             budget: MemoryBudget::new(&context),
             shortage: Shortage::default(),
-            output: Output::new(&context.wakeups),
+            output: Output::new(&context),
             schedule: ReplySchedule::default(),
             lists: SharedLists::default(),
             stats: ReplyStats::default(),
@@ -294,7 +295,7 @@ impl Frontend {
     }
 
     /// Keeps the sessions of paused connections alive. While memory is short, closes stalled connections.
-    /// Also applies limits that have changed, and closes connections if the replica is stalled.
+    /// Also applies limits that have changed, and closes connections if the replica is stalled or the lease has ended.
     pub fn check_connections(&mut self, now: Now) {
         if let Some(limits) = self.context.shared.client_limits.get() {
             self.budget.set_limit(limits.connection_bytes, self.context.count);
@@ -302,6 +303,12 @@ impl Frontend {
         }
         self.check_watch_budget();
         self.replica_stall.check(&mut self.conns, &mut self.context);
+        // Suspended clients get no answers, and have deadlines of their own.
+        if self.context.serves_clients() && !self.output.lease.may_answer() {
+            for conn in self.conns.iter_mut() {
+                self.output.lease.close(conn);
+            }
+        }
 
         self.lists.drop_unused();
         self.schedule.pass_overdraft(&self.conns, &self.budget);

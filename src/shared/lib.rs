@@ -14,6 +14,7 @@ mod counters;
 pub mod data_limit;
 pub mod disk_space;
 mod durable_report;
+mod lease;
 mod log_pressure;
 mod observations;
 pub mod purge_pause;
@@ -31,6 +32,7 @@ pub use counters::{Counters, PlainConnections};
 use data_limit::DataLimit;
 use disk_space::DiskSpace;
 pub use durable_report::DurableReport;
+pub use lease::MemberLease;
 pub use log_pressure::{LogPressure, LogRoom};
 pub use observations::Observations;
 use replica_progress::ReplicaProgress;
@@ -42,6 +44,8 @@ use shedding::Shedding;
 pub struct Shared {
     /// Whether the log keeps up, and has room.
     pub log_pressure: LogPressure,
+    /// Until when a member may answer its clients.
+    pub lease: MemberLease,
     /// The totals over all client connections.
     pub connections: ConnectionCounts,
     /// Counters that belong to no single role.
@@ -70,6 +74,7 @@ impl Shared {
     pub fn new(frontend_count: usize, trace_mask: i64) -> Shared {
         Shared {
             log_pressure: LogPressure::default(),
+            lease: MemberLease::default(),
             connections: ConnectionCounts::new(frontend_count),
             counters: Counters::default(),
             observations: Observations::default(),

@@ -4,8 +4,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-/// Whether the log can take the next write. The server's log computes it, and the replica adds its own reasons to reject
-/// writes.
+/// Whether the log can take the next write. The server's log computes it, and the replica adds its own reasons to
+/// reject writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum LogRoom {

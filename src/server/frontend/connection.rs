@@ -171,6 +171,11 @@ impl Conn {
         self.reader.notify();
     }
 
+    /// Returns whether a handshake has been accepted, even if it has not been answered yet.
+    pub fn has_asked_for_session(&self) -> bool {
+        self.session.is_negotiated()
+    }
+
     /// Closes the connection without a reply.
     pub fn close(&mut self) {
         self.phase = Phase::Closing;

@@ -310,6 +310,7 @@ impl Frontend {
     /// member.
     fn set_mode(&mut self, mode: Mode, now: Now) {
         self.context.is_suspended = false;
+        self.output.lease.set_mode(mode);
         if self.context.mode != mode {
             self.context.mode = mode;
             self.context.mode_since = now.monotonic;

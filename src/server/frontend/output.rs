@@ -1,10 +1,11 @@
 //! Sends the replies and notifications that a turn has added to the connections' outboxes.
 //!
 //! Invariant: a connection with unflushed notifications is queued here. An audit line is written before the reply that
-//! it describes is sent.
+//! it describes is sent. Nothing is flushed to a session after the lease has ended.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::{iter, mem};
 
 use metrics::{Latency, Metrics};
@@ -15,7 +16,8 @@ use super::auth::audit::Auditor;
 use super::connection::Conn;
 use super::connection::budget::MemoryBudget;
 use super::connection::table::ConnTable;
-use super::context::Wakeups;
+use super::context::{Context, Wakeups};
+use super::lease::LeaseCheck;
 use crate::mailbox::messages::ConnId;
 
 /// Maximum bytes of unsent notifications for one client. Beyond this it is disconnected, even if the memory budget is
@@ -30,7 +32,6 @@ pub const FLUSH_TURN_MAX: usize = 128;
 const SENT_TOGETHER_MIN: usize = 4;
 
 /// The connections that have something to send.
-#[derive(Default)]
 pub struct Output {
     /// Connections to flush at the end of this turn or a following one.
     dirty: VecDeque<ConnId>,
@@ -47,14 +48,22 @@ pub struct Output {
     sending: BTreeMap<u32, ConnId>,
     wakeups: Rc<Wakeups>,
     pub audit: Auditor,
+    pub lease: LeaseCheck,
 }
 
 impl Output {
     /// Creates the state of a frontend that has nothing to send.
-    pub fn new(wakeups: &Rc<Wakeups>) -> Output {
+    pub fn new(context: &Context) -> Output {
         Output {
-            wakeups: Rc::clone(wakeups),
-            ..Output::default()
+            dirty: VecDeque::new(),
+            chosen: Vec::new(),
+            unflushed_bytes: 0,
+            copied_bytes: 0,
+            visits: 0,
+            sending: BTreeMap::new(),
+            wakeups: Rc::clone(&context.wakeups),
+            audit: Auditor::default(),
+            lease: LeaseCheck::new(Arc::clone(&context.shared)),
         }
     }
 
@@ -129,7 +138,7 @@ impl Output {
         let started = runtime::now();
         let mut chosen = mem::take(&mut self.chosen);
         chosen.extend(iter::from_fn(|| next(&mut self.dirty)).take(FLUSH_TURN_MAX));
-        if chosen.len() >= SENT_TOGETHER_MIN {
+        if chosen.len() >= SENT_TOGETHER_MIN && self.lease.may_answer() {
             let connections = chosen.iter().filter_map(|id| conns.peek(*id)?.link().connection());
             Connection::send_together(connections);
         }
@@ -161,6 +170,9 @@ impl Output {
         self.audit.write();
         self.forget(conn);
         work::charge(1);
+        if !self.lease.may_answer() {
+            self.lease.close(conn);
+        }
         match conn.link().try_flush() {
             Ok(Flushed::All) => {
                 conn.on_flushed(&self.wakeups);

@@ -30,6 +30,7 @@ use futures_lite::future;
 use net::buffer::{Blocks, Pool, ReceiveBuffer};
 use net::conn::Connection;
 use process::signals::Stop;
+use runtime::clock;
 use runtime::notify::Notify;
 
 use super::counts::{Counts, Slot};
@@ -377,7 +378,8 @@ impl Links {
     fn forward_received(&self, socket: &Socket, received: Bytes) {
         if !received.is_empty() {
             socket.add_in_flight(received.len());
-            self.to_replica.post(FromLink::Bytes(socket.id, received));
+            self.to_replica
+                .post(FromLink::Bytes(socket.id, received, clock::monotonic()));
         }
         self.to_replica.dispatch();
     }
@@ -417,7 +419,7 @@ impl Links {
     async fn serve(&self, socket: &Socket) {
         loop {
             match socket.read(&self.blocks, || self.to_replica.is_full()).await {
-                ReadOutcome::Bytes(bytes) => self.report(FromLink::Bytes(socket.id, bytes)),
+                ReadOutcome::Bytes(bytes) => self.report(FromLink::Bytes(socket.id, bytes, clock::monotonic())),
                 ReadOutcome::Lost(reason) => {
                     self.on_lost(socket.id, reason);
                     return socket.connection.close();

@@ -188,8 +188,8 @@ pub enum FromLink {
     },
     /// An outgoing connection is established.
     Opened(SocketId),
-    /// Bytes were received.
-    Bytes(SocketId, Bytes),
+    /// Bytes were read from the socket, at this monotonic time.
+    Bytes(SocketId, Bytes, Millis),
     /// All queued bytes have been sent. Reported after each turn with a `Send`, or later, when the socket has accepted
     /// the rest.
     Drained(SocketId),
@@ -216,7 +216,7 @@ impl Weigh for ToLink {
 impl Weigh for FromLink {
     fn weight_bytes(&self) -> usize {
         match self {
-            FromLink::Bytes(_, bytes) => bytes.len(),
+            FromLink::Bytes(_, bytes, _) => bytes.len(),
             _ => 0,
         }
     }

@@ -196,7 +196,7 @@ impl Member {
         let mut all = Vec::with_capacity(len);
         while all.len() < len {
             match self.recv_skipping_drained().await {
-                FromLink::Bytes(socket, bytes) if socket == expected => {
+                FromLink::Bytes(socket, bytes, _) if socket == expected => {
                     self.acknowledge(socket, bytes.len());
                     all.extend_from_slice(&bytes);
                 }

@@ -7,6 +7,7 @@
 //! when the actions are executed, so the handler would still act in the old term.
 
 pub(super) mod connections;
+mod contact;
 mod reconfig;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codec::members::read_config;
-use codec::quorum::PeerPacket;
+use codec::quorum::{Direction, PeerPacket};
 use config::LocalSessions;
 use data_dir::snapshot::config_in_tree;
 use ids::{Millis, SessionId, Sid, Zxid};
@@ -39,6 +40,7 @@ use zab::settings::ZabLimits;
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use connections::QuorumConnections;
+use contact::Contact;
 pub(super) use reconfig::SaveUrgency;
 
 /// The most that the protocol's clock advances between two readings. A longer gap means that this process was paused
@@ -106,6 +108,7 @@ pub struct Member {
     /// The protocol's clock, which counts only time in which this member was running.
     clock: Millis,
     clock_read_at: Now,
+    contact: Contact,
     config: Arc<EnsembleConfig>,
     /// The configuration as stored in `/zookeeper/config`.
     config_text: Arc<str>,
@@ -155,8 +158,11 @@ impl Member {
             .config
             .member(parts.me)
             .expect("the initial configuration contains this server");
+        let contact = Contact::new(parts.limits.sync_ms, now);
+        shared.lease.set_end(contact.lease_end());
         Member {
             peer,
+            contact,
             actions: VecDeque::new(),
             new_actions: 0,
             outbox: Outbox::new(),
@@ -240,6 +246,49 @@ impl Member {
         let passed = now.monotonic.to_i64() - self.clock_read_at.monotonic.to_i64();
         self.clock = self.clock.plus(passed.clamp(0, CLOCK_STEP_MAX_MS));
         self.clock_read_at = now;
+        self.contact.on_running(now.monotonic);
+    }
+
+    /// Whether this member may answer its clients, as of the last reading of the clock.
+    pub(super) fn has_lease(&self) -> bool {
+        self.clock_read_at.monotonic < self.contact.lease_end()
+    }
+
+    /// Renews the lease with bytes that the member at the other end of `link` has sent, on any connection.
+    pub(super) fn on_contact(&mut self, link: LinkId, received_at: Millis) {
+        let Some(connection) = self.connections.on_link(link) else {
+            return;
+        };
+        let me = self.peer.me();
+        let electorate = self.peer.electorate();
+        match (connection.direction, connection.sid) {
+            (Direction::FromLeader, _) => self.contact.on_leader(received_at),
+            (Direction::FromLearner, Some(sid)) if electorate.is_voter(sid) => {
+                self.contact.on_follower(sid, received_at, |was_heard| {
+                    electorate.is_quorum(|sid| sid == me || was_heard(sid))
+                });
+            }
+            (Direction::FromLearner, _) => return,
+        }
+        self.publish_lease();
+    }
+
+    /// Adapts the lease to the peer's member lists, which have changed.
+    pub(super) fn update_lease(&mut self) {
+        let electorate = self.peer.electorate();
+        let is_own_quorum = electorate.is_quorum(|sid| sid == self.me());
+        let is_voter = |sid| electorate.is_voter(sid);
+        self.contact
+            .on_members(is_own_quorum, is_voter, self.clock_read_at.monotonic);
+        self.publish_lease();
+    }
+
+    /// Publishes the end of the lease if it has changed. Every write would invalidate the frontends' caches.
+    fn publish_lease(&self) {
+        let ends_at = self.contact.lease_end();
+        if self.shared.lease.ends_at() != ends_at {
+            self.shared.lease.set_end(ends_at);
+        }
     }
 
     /// Returns how long the peer's timers allow this member to sleep.

@@ -287,6 +287,7 @@ impl ZabHandler<'_> {
             Action::Members { committed, proposed } => {
                 member.save_committed_config(self.db.log(), SaveUrgency::IfRoom);
                 member.set_config(&committed);
+                member.update_lease();
                 zab.election.drive(member, |manager, clock, out| {
                     manager.on_config(&committed, proposed.as_deref(), clock, out);
                 });

@@ -192,9 +192,8 @@ impl LearnerHandler {
         self.unanswered_since = None;
     }
 
-    /// Restarts its timeouts, because the packets that it must answer come after data that is still arriving.
+    /// Restarts the timeouts for its answers, because those come after data that is still arriving.
     pub(super) fn on_progress(&mut self, now: Millis) {
-        self.on_heard(now);
         self.progress_at = now;
         self.round_waiting_since = None;
         // Until UPTODATE reaches the learner, it has no clients that could read stale data.

@@ -16,7 +16,7 @@ pub enum ProgressSource {
     Learner,
     /// The link has accepted more data. This is the only source for a learner that runs ZooKeeper or an older release.
     Link,
-    /// The learner's answers may be among its packets that the leader cannot read yet.
+    /// The learner's answers may be among its packets that the leader cannot handle yet. This excuses no silence.
     Unread,
 }
 
@@ -35,6 +35,7 @@ impl Leader {
             handler.commit_lag = Lag::default();
             return;
         }
+        handler.on_heard(now);
 
         if self.phase == Phase::Syncing && self.advances_quorum(link) {
             self.deadline = now.plus(self.limits.init_ms);

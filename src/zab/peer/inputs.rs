@@ -48,8 +48,8 @@ impl Peer {
         self.after_input(now, out);
     }
 
-    /// Records that the silence on `link` is not the fault of the peer, for example because this member does not read
-    /// the link while its log is full. The peer's timeout starts again.
+    /// Records that the silence on `link` is not the fault of the peer, for example because this member has stopped
+    /// reading the link. The peer's timeout starts again.
     pub fn on_read_paused(&mut self, link: LinkId, now: Millis) {
         if let Some(leader) = self.mode.leader_mut() {
             leader.on_read_paused(link, now);
@@ -58,8 +58,8 @@ impl Peer {
         }
     }
 
-    /// Records that bytes have arrived on `link`, but cannot be passed to `on_packet` yet. The peer has answered, even
-    /// if they belong to its first packet.
+    /// Records that bytes have arrived on `link`, which may not reach `on_packet` for a while. The peer has answered,
+    /// even if they belong to its first packet.
     pub fn on_bytes_waiting(&mut self, link: LinkId, now: Millis) {
         if let PeerMode::Learning { learner, joining } = &mut self.mode
             && learner.link() == link

@@ -12,6 +12,7 @@ use sim::schedule::{MILLI, Micros, SECOND};
 const VALUE: [u8; 10_000] = [7; 10_000];
 /// More writes of [`VALUE`] than fit into the segments that a log has allocated.
 const WRITES_MAX: usize = 30;
+const LARGE_VALUE_LEN: usize = 100_000;
 const PING_INTERVAL: Micros = 200 * MILLI;
 /// The time in which a learner that reads its link notices that the leader is silent, with a margin.
 const SUSPICION_MAX: Micros = SECOND;
@@ -23,6 +24,19 @@ fn start(seed: Seed, settings: Settings<'_>) -> SimEnsemble {
         ..settings
     };
     let ensemble = SimEnsemble::start(seed, 3, settings);
+    ensemble.create(0, "/v", b"");
+    ensemble
+}
+
+/// Starts three voters with the znode `/v`, whose leader sends megabytes of proposals without waiting for a commit.
+fn start_for_large_values(seed: Seed) -> SimEnsemble {
+    let settings = Settings {
+        request_len_max: Some(128 << 10),
+        ..Settings::default()
+    };
+    let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
+    ensemble.change_setup(|setup| setup.deployment.limits.history_bytes = 64 << 20);
+    ensemble.restart(&ensemble.all());
     ensemble.create(0, "/v", b"");
     ensemble
 }
@@ -115,21 +129,14 @@ fn a_follower_that_stays_full_and_is_cut_off_stops_answering_when_the_others_hav
 #[test]
 fn a_full_follower_hears_its_leader_behind_megabytes_of_proposals() {
     for_seeds(2, |seed| {
-        let settings = Settings {
-            request_len_max: Some(128 << 10),
-            ..Settings::default()
-        };
-        let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
-        ensemble.change_setup(|setup| setup.deployment.limits.history_bytes = 64 << 20);
-        ensemble.restart(&ensemble.all());
-        ensemble.create(0, "/v", b"");
+        let mut ensemble = start_for_large_values(seed);
         let [leader, follower, other] = ensemble.roles();
         let mut reader = ensemble.session(follower);
         ensemble.kill(&[other]);
         let before = ensemble.status();
 
         let full = ensemble.inject(Fault::FullDisk { node: follower });
-        propose(&ensemble, leader, &vec![7; 100_000], 60);
+        propose(&ensemble, leader, &vec![7; LARGE_VALUE_LEN], 60);
         assert_answers(&ensemble, &mut reader, SYNC_LIMIT + 2 * SECOND);
         assert_eq!(ensemble.status(), before);
 
@@ -139,9 +146,31 @@ fn a_full_follower_hears_its_leader_behind_megabytes_of_proposals() {
         assert_eq!(ensemble.status(), before);
 
         ensemble.inject(Fault::FullDisk { node: follower });
-        propose(&ensemble, leader, &vec![7; 100_000], 60);
+        propose(&ensemble, leader, &vec![7; LARGE_VALUE_LEN], 60);
         ensemble.isolate(follower);
         assert!(answered_for(&ensemble, &mut reader) < SUSPICION_MAX);
+    });
+}
+
+/// The follower holds as much as it may, and its link reads no more. It then cannot tell whether the leader is silent.
+#[test]
+fn a_follower_that_has_stopped_reading_its_link_leaves_when_its_lease_ends() {
+    for_seeds(1, |seed| {
+        let ensemble = start_for_large_values(seed);
+        let [leader, follower, _] = ensemble.roles();
+        let mut writer = ensemble.session(leader);
+        let mut reader = ensemble.session(follower);
+
+        ensemble.inject(Fault::FullDisk { node: follower });
+        let value = vec![7; LARGE_VALUE_LEN];
+        for _ in 0..220 {
+            writer.set("/v", &value, ANY_VERSION).expect("a quorum has space");
+        }
+        ensemble.isolate(follower);
+        let took = answered_for(&ensemble, &mut reader);
+        assert!((SUSPICION_MAX..SYNC_LIMIT).contains(&took), "it answered for {took} us");
+        ensemble.run_for(SUSPICION_MAX);
+        assert!(!ensemble.status()[follower].is_serving);
     });
 }
 

@@ -335,3 +335,8 @@ fn a_batch_that_replaces_a_torn_header_counts_as_durable() {
     assert_passes(&KeeperTrial::new(Profile::Members, None), [9_409_391]);
     assert_passes(&ProxyTrial::new(Profile::Elections, None), [9_414_247]);
 }
+
+#[test]
+fn a_full_member_that_is_cut_off_stops_answering() {
+    assert_passes(&ensemble(Profile::Partitions), [1000, 1093]);
+}

@@ -14,7 +14,8 @@ const TOUCHES_PER_TIMEOUT: i64 = 64;
 /// The session of one connection.
 pub(super) struct ClientSession {
     id: SessionId,
-    timeout_ms: i32,
+    /// `None` until a handshake has been accepted.
+    timeout_ms: Option<i32>,
     knows_read_only: bool,
     /// The time from which a touch is reported again.
     next_touch: Millis,
@@ -25,7 +26,7 @@ impl ClientSession {
     pub fn new() -> ClientSession {
         ClientSession {
             id: SessionId::NONE,
-            timeout_ms: 0,
+            timeout_ms: None,
             knows_read_only: false,
             next_touch: Millis::new(i64::MIN),
         }
@@ -33,7 +34,7 @@ impl ClientSession {
 
     /// Stores what the response to `handshake` depends on.
     pub fn negotiate(&mut self, handshake: &ConnectRequest<'_>, timeout_ms: i32) {
-        self.timeout_ms = timeout_ms;
+        self.timeout_ms = Some(timeout_ms);
         self.knows_read_only = handshake.read_only.is_some();
     }
 
@@ -47,9 +48,14 @@ impl ClientSession {
         self.id
     }
 
-    /// Returns the negotiated timeout.
+    /// Returns whether a handshake has been accepted.
+    pub fn is_negotiated(&self) -> bool {
+        self.timeout_ms.is_some()
+    }
+
+    /// Returns the negotiated timeout, or 0 before the handshake.
     pub fn timeout_ms(&self) -> i32 {
-        self.timeout_ms
+        self.timeout_ms.unwrap_or(0)
     }
 
     /// Returns whether the handshake had the readOnly field.
@@ -63,7 +69,7 @@ impl ClientSession {
         if now < self.next_touch {
             return false;
         }
-        self.next_touch = next_touch_interval(now, self.timeout_ms.into(), tick_time_ms);
+        self.next_touch = next_touch_interval(now, self.timeout_ms().into(), tick_time_ms);
         true
     }
 }

@@ -81,7 +81,7 @@ fn no_more_is_read_than_the_replica_takes() {
         left.send(dialled, vec![7; FLOOD_BYTES]);
         let mut in_flight = 0;
         while let Some(received) = right.recv_within(SILENCE).await {
-            let FromLink::Bytes(_, bytes) = received else {
+            let FromLink::Bytes(_, bytes, _) = received else {
                 panic!("{received:?}")
             };
             in_flight += bytes.len();
@@ -95,7 +95,7 @@ fn no_more_is_read_than_the_replica_takes() {
         right.acknowledge(accepted, 10);
         let received = right.recv().await;
         assert!(
-            matches!(&received, FromLink::Bytes(_, bytes) if bytes.len() == 10),
+            matches!(&received, FromLink::Bytes(_, bytes, _) if bytes.len() == 10),
             "{received:?}"
         );
         right.expect_nothing().await;
@@ -184,7 +184,7 @@ async fn run_slow_replica(to_link: MailboxEnds<ToLink>, from_link: MailboxEnds<F
     let mut total = 0;
     while total < FLOODING_PEERS * UNREAD_MAX_BYTES {
         for message in from_link.receive().await.unwrap() {
-            let FromLink::Bytes(socket, bytes) = message else {
+            let FromLink::Bytes(socket, bytes, _) = message else {
                 continue;
             };
             let len = bytes.len();

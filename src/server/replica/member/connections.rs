@@ -29,7 +29,7 @@ use crate::link::LinkError;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::link::stalls::StallFilter;
 use crate::mailbox::Outlet;
-use held::HeldRequests;
+use held::HeldPackets;
 use outgoing::{SendQueue, SharedProposals};
 use receipts::Receipts;
 
@@ -68,8 +68,8 @@ pub struct QuorumConnection {
     pub stalls: StallFilter,
     /// The link's report that this blocked connection has closed, while its snapshot is being stored.
     pub postponed_close: Option<FromLink>,
-    /// The learner's requests that wait for the leader's log.
-    pub held: HeldRequests,
+    /// The packets that wait for room in the log.
+    pub held: HeldPackets,
     decoder: Decoder,
     /// Bytes received but not yet examined.
     incoming: BytesMut,
@@ -178,7 +178,7 @@ impl QuorumConnections {
             progress_due_at: None,
             is_raw: false,
             capabilities: Capabilities::default(),
-            held: HeldRequests::default(),
+            held: HeldPackets::default(),
             decoder: Decoder::new(self.limits),
             incoming: BytesMut::new(),
             decoding: Bytes::new(),
@@ -433,6 +433,11 @@ impl QuorumConnection {
     /// Returns the number of received bytes that have not been decoded.
     pub fn buffered_len(&self) -> usize {
         self.decoding.len() + self.incoming.len()
+    }
+
+    /// Whether so many received bytes wait that the link role reads no more.
+    pub fn is_reading_stopped(&self) -> bool {
+        self.receipts.is_window_full()
     }
 
     /// Returns the least length of the packet that is being decoded.

@@ -97,7 +97,7 @@ impl ElectionPort {
         use FromLink::{Accepted, Advanced, Bytes, Closed, Drained, Opened};
         match message {
             Accepted { member_port, .. } => *member_port == MemberPort::Election,
-            Opened(id) | Bytes(id, _) | Drained(id) | Advanced(id) | Closed { socket: id, .. } => {
+            Opened(id) | Bytes(id, ..) | Drained(id) | Advanced(id) | Closed { socket: id, .. } => {
                 self.connections.contains_key(id)
             }
         }
@@ -109,7 +109,7 @@ impl ElectionPort {
         match message {
             FromLink::Accepted { socket, from, .. } => self.on_accepted(member, socket, from),
             FromLink::Opened(socket) => self.on_opened(member, socket),
-            FromLink::Bytes(socket, bytes) => {
+            FromLink::Bytes(socket, bytes, _) => {
                 let len = bytes.len();
                 member.link().post(ToLink::Taken { socket, len });
                 self.connections.get_mut(&socket)?.received.extend_from_slice(&bytes);

@@ -119,10 +119,11 @@ impl Heartbeats {
 
     /// Handles a heartbeat that `from` sent during `stall`. `term` is the leader and the epoch that the heartbeat
     /// names.
-    pub fn on_heartbeat(&self, member: &mut Member, from: Sid, term: (Sid, Epoch), stall: Millis) {
+    pub fn on_heartbeat(&self, member: &mut Member, from: Sid, term: (Sid, Epoch), stall: Millis, received_at: Millis) {
         if current_term(member) == Some(term)
             && let Some((_, link)) = partners(member).into_iter().find(|(sid, _)| *sid == from)
         {
+            member.on_contact(link, received_at);
             self.postpone_suspicion(member, link, Stalled::Partner, stall);
         }
     }

@@ -9,16 +9,19 @@
 //! packets, so that a full log cannot hide the loss of the leader. The exception is a snapshot that is being stored.
 //!
 //! A leader whose log has no room *holds* a learner's requests and reads on, because acknowledgements and pongs need no
-//! room. It blocks the connection only when it holds too much.
+//! room. A learner whose disk is full holds its leader's packets in the same way, and answers the pings among them.
+//! Either blocks the connection only when it holds too much.
 //!
-//! Any received bytes show that the peer is alive, so a large packet is not mistaken for silence. If the leader's pings
-//! are stuck after such a packet, or after proposals for which the log has no room, this member sends it unsolicited
-//! pongs.
+//! Only bytes that arrive are contact, whether or not they can be handled. A large packet is therefore not mistaken for
+//! silence, and a blocked connection is not mistaken for a live peer. If the leader's pings are stuck after such a
+//! packet, or on a blocked connection, this member sends it unsolicited pongs.
 
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use codec::quorum::{Direction, PeerPacket};
-use ids::Sid;
+use ids::{Millis, Sid};
+use probe::Probe;
 use proto::record::ControlEnvelope;
 use shared::LogRoom;
 use zab::leader::ProgressSource;
@@ -59,15 +62,7 @@ impl ZabHandler<'_> {
                 }
                 self.drive(|peer, clock, out| peer.on_connected(link, clock, out));
             }
-            FromLink::Bytes(socket, bytes) => {
-                let clock = self.member.clock();
-                let Some(connection) = self.member.connections.get_mut(socket) else {
-                    return;
-                };
-                connection.receive(&bytes);
-                connection.stalls.on_received(clock);
-                self.process(socket);
-            }
+            FromLink::Bytes(socket, bytes, received_at) => self.on_bytes(socket, &bytes, received_at),
             FromLink::Drained(socket) => {
                 let Some(&mut QuorumConnection { link, .. }) = self.member.connections.get_mut(socket) else {
                     return;
@@ -192,7 +187,26 @@ impl ZabHandler<'_> {
         }
     }
 
+    /// Handles bytes that have arrived on a quorum connection.
+    fn on_bytes(&mut self, socket: SocketId, bytes: &Bytes, received_at: Millis) {
+        let clock = self.member.clock();
+        let Some(connection) = self.member.connections.get_mut(socket) else {
+            return;
+        };
+        connection.receive(bytes);
+        connection.stalls.on_received(clock);
+
+        let link = connection.link;
+        self.member.on_contact(link, received_at);
+        self.member.input(|peer, clock, _| peer.on_bytes_waiting(link, clock));
+        self.process(socket);
+    }
+
     fn on_election_message(&mut self, message: FromLink) {
+        let received_at = match message {
+            FromLink::Bytes(.., received_at) => received_at,
+            _ => self.now.monotonic,
+        };
         let readable = self.zab.election.on_link(self.member, message);
         self.run_actions();
         let Some(socket) = readable else { return };
@@ -201,7 +215,9 @@ impl ZabHandler<'_> {
             match received {
                 Received::Introduction(sid) => self.zab.redial.on_introduced(sid),
                 Received::Heartbeat { from, term, stall } => {
-                    self.zab.heartbeats.on_heartbeat(self.member, from, term, stall);
+                    self.zab
+                        .heartbeats
+                        .on_heartbeat(self.member, from, term, stall, received_at);
                 }
                 Received::Other => {}
             }
@@ -285,22 +301,19 @@ impl ZabHandler<'_> {
                 is_raw,
                 ..
             } = *connection;
-            let holds_too_much = connection.held.is_full() && self.must_hold_requests();
-            if holds_too_much {
-                self.member
-                    .input(|peer, clock, _| peer.on_progress(link, ProgressSource::Unread, clock));
-            }
+            let holds_too_much = connection.held.is_full() && self.must_hold(direction);
             if holds_too_much || self.is_blocked(link, direction, is_raw) {
                 self.retry_later(socket);
+                self.excuse_blocked(socket, link, holds_too_much);
                 if direction == Direction::FromLeader {
                     self.zab.redial.on_reply();
                 }
-                return self.keep_alive(link);
+                return self.send_unsolicited_pong(link);
             }
             let has_read = if is_raw {
                 self.read_snapshot(link)
             } else {
-                self.read_packet(socket, link)
+                self.read_packet(socket, link, direction)
             };
             if !has_read {
                 let connection = self.member.connections.get_mut(socket);
@@ -310,7 +323,7 @@ impl ZabHandler<'_> {
                 let is_mid_packet = self.member.connections.acknowledge(socket);
                 if is_mid_packet {
                     arrivals::on_partial_packet(self.member, link);
-                    self.keep_alive(link);
+                    self.send_unsolicited_pong(link);
                 }
                 return;
             }
@@ -321,6 +334,14 @@ impl ZabHandler<'_> {
     fn retry_later(&mut self, socket: SocketId) {
         if !self.zab.blocked.contains(&socket) {
             self.zab.blocked.push(socket);
+        }
+    }
+
+    /// Whether the packets from `direction` that need the log are held, so that those after them can be read.
+    fn must_hold(&self, direction: Direction) -> bool {
+        match direction {
+            Direction::FromLeader => self.member.leader_link().is_some() && self.db.log().room() == LogRoom::Out,
+            Direction::FromLearner => self.must_hold_requests(),
         }
     }
 
@@ -346,6 +367,7 @@ impl ZabHandler<'_> {
 
         let log = self.db.log();
         match (direction, &*self.state) {
+            (Direction::FromLeader, _) if self.must_hold(direction) => false,
             (Direction::FromLeader, _) => {
                 log.room() != LogRoom::Free || log.is_full() || self.db.is_log_backlog_too_large()
             }
@@ -355,10 +377,32 @@ impl ZabHandler<'_> {
         }
     }
 
-    /// Keeps a connection alive while its input cannot be handled. The peer is not treated as silent, and if it is our
-    /// leader, it gets a pong.
-    fn keep_alive(&mut self, link: LinkId) {
-        self.drive(|peer, clock, _| peer.on_bytes_waiting(link, clock));
+    /// Whether the peer on a blocked connection may be silent without being suspected.
+    ///
+    /// A member that is still joining may be the one that owes the next packet, and the lease alone limits how long it
+    /// answers the clients of a handover. A member in a term expects pings or pongs, unless the link role has stopped
+    /// reading. Even then it waits only while it has its lease.
+    fn may_excuse_silence(&mut self, socket: SocketId) -> bool {
+        if !self.state.is_serving() {
+            return true;
+        }
+        let connection = self.member.connections.get_mut(socket);
+        connection.is_some_and(|connection| connection.is_reading_stopped()) && self.member.has_lease()
+    }
+
+    /// Restarts the timeouts that a blocked connection explains. This never renews the lease.
+    fn excuse_blocked(&mut self, socket: SocketId, link: LinkId, holds_too_much: bool) {
+        if holds_too_much {
+            self.member
+                .input(|peer, clock, _| peer.on_progress(link, ProgressSource::Unread, clock));
+        }
+        if self.may_excuse_silence(socket) {
+            self.member.input(|peer, clock, _| peer.on_read_paused(link, clock));
+        }
+    }
+
+    /// Sends a pong if `link` leads to this member's leader, whose pings cannot be handled yet.
+    fn send_unsolicited_pong(&mut self, link: LinkId) {
         let clock = self.member.clock();
         let last = self.member.peer().history().last();
         if self.member.leader_link() == Some(link)
@@ -390,8 +434,8 @@ impl ZabHandler<'_> {
     }
 
     /// Handles or holds the next packet. Returns false if there is none.
-    fn read_packet(&mut self, socket: SocketId, link: LinkId) -> bool {
-        let must_hold = self.must_hold_requests();
+    fn read_packet(&mut self, socket: SocketId, link: LinkId, direction: Direction) -> bool {
+        let must_hold = self.must_hold(direction);
         let Some(connection) = self.member.connections.get_mut(socket) else {
             return false;
         };
@@ -405,7 +449,8 @@ impl ZabHandler<'_> {
 
         let buffered_len = connection.buffered_len();
         match connection.next_packet() {
-            Ok(Some(packet)) if must_hold && connection.held.applies_to(&packet) => {
+            Ok(Some(packet)) if must_hold && connection.held.applies_to(&packet, direction) => {
+                Probe::FullLearnerHoldsPacket.reach_if(direction == Direction::FromLeader);
                 let encoded_len = buffered_len - connection.buffered_len();
                 connection.held.push(packet, encoded_len);
             }

@@ -86,7 +86,7 @@ impl Probes {
         match message {
             FromLink::Accepted { .. } => false,
             FromLink::Opened(socket)
-            | FromLink::Bytes(socket, _)
+            | FromLink::Bytes(socket, ..)
             | FromLink::Drained(socket)
             | FromLink::Advanced(socket)
             | FromLink::Closed { socket, .. } => self.dials.contains_key(socket),

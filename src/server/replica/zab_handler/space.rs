@@ -1,8 +1,8 @@
 //! Decides at each tick what a member does about a log without room, its own or that of another member.
 //!
-//! A learner without space reads nothing from its leader, so it disconnects each client that needs an answer from there.
-//! It stays with the leader, which knows whether the quorum needs it. A leader whose quorum lacks space refuses writes
-//! and keeps its term, so that reads continue.
+//! A learner without space handles only its leader's pings, so it disconnects each client that needs an answer from
+//! there. While they arrive, it stays with the leader, which knows whether the quorum needs it. A leader whose quorum
+//! lacks space refuses writes and keeps its term, so that reads continue.
 
 use ids::Millis;
 use shared::LogRoom;

@@ -100,7 +100,7 @@ impl ZabHandler<'_> {
             priority::give_way_if_due(self.member, &mut self.zab.probes, &self.zab.shared, self.metrics);
             self.run_actions();
         }
-        self.drop_held_clients_without_room();
+        self.drop_held_clients_if_stuck();
     }
 
     /// Starts or refuses the requested transfers of leadership for which the voters have probed the successor.
@@ -119,13 +119,25 @@ impl ZabHandler<'_> {
         self.run_actions();
     }
 
-    /// Disconnects the clients that a handover holds, if this member cannot join the successor for lack of space.
-    fn drop_held_clients_without_room(&mut self) {
+    /// Disconnects the clients that a handover holds, if this member cannot join the successor for lack of space, or
+    /// may not answer them any more.
+    fn drop_held_clients_if_stuck(&mut self) {
         let is_between_terms = self.member.serving_state() == ServingState::HandingOver;
-        if is_between_terms && self.state.is_paused() && self.db.log().room() == LogRoom::Out {
-            tracing::info!("closing the clients' connections: this member lacks the disk space to follow a leader");
-            self.while_looking(|waiting| waiting.drop_clients());
+        if !is_between_terms || !self.state.is_paused() {
+            return;
         }
+
+        if self.db.log().room() == LogRoom::Out {
+            tracing::info!("closing the clients' connections: this member lacks the disk space to follow a leader");
+        } else if !self.member.has_lease() {
+            tracing::warn!(
+                "closing the clients' connections: this member has heard neither a leader nor a quorum for syncLimit \
+                 during a handover; check its disk and its network"
+            );
+        } else {
+            return;
+        }
+        self.while_looking(|waiting| waiting.drop_clients());
     }
 
     /// Starts holding client requests, because the leader is about to hand over.

@@ -1,30 +1,34 @@
-//! A learner's requests that the leader has read but cannot order yet. Holding them lets the leader read the
-//! acknowledgements and pongs that follow them.
+//! The packets that a member has read, but for which its log has no room. Holding a learner's requests lets the leader
+//! read the acknowledgements and pongs that follow them. Holding the leader's packets lets a learner read its pings.
 //!
 //! Invariant: the packets leave in the order in which they arrived, and exceed [`HELD_MAX_BYTES`] by at most one.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use codec::quorum::PeerPacket;
+use codec::quorum::{Direction, PeerPacket};
+use zab::leader::ROUND_MARK;
 use zab::message::Packet;
 
-/// The memory from which a learner's connection is no longer read. That is twice the writes that a frontend forwards
-/// with the default settings before it waits for their results.
+/// The memory from which a connection is no longer read. That is twice the writes that a frontend forwards
+/// with the default settings before it waits for their results, and what a leader proposes while it waits for space.
 const HELD_MAX_BYTES: usize = 16 << 20;
 
 /// The held packets of one connection.
 #[derive(Debug, Default)]
-pub struct HeldRequests {
+pub struct HeldPackets {
     /// Each packet with the memory that it takes.
     packets: VecDeque<(PeerPacket, usize)>,
     bytes: usize,
 }
 
-impl HeldRequests {
-    /// Whether `packet` must wait while the leader cannot order requests.
-    pub fn applies_to(&self, packet: &PeerPacket) -> bool {
+impl HeldPackets {
+    /// Whether `packet` must wait while the log has no room.
+    pub fn applies_to(&self, packet: &PeerPacket, direction: Direction) -> bool {
         match packet {
+            // Unlike a heartbeat, a confirmation round keeps its position among the proposals.
+            PeerPacket::Zab(Packet::Ping { last }) => last.to_u64() & ROUND_MARK != 0,
+            _ if direction == Direction::FromLeader => true,
             PeerPacket::Request(_) | PeerPacket::Revalidate { .. } => true,
             // PAUSED promises that no request follows.
             PeerPacket::Zab(Packet::Paused) => !self.is_empty(),
@@ -67,7 +71,7 @@ impl HeldRequests {
 
 #[cfg(test)]
 mod tests {
-    use ids::SessionId;
+    use ids::{SessionId, Zxid};
 
     use super::*;
 
@@ -79,17 +83,27 @@ mod tests {
             moved_after: None,
         };
         let paused = PeerPacket::Zab(Packet::Paused);
-        let mut held = HeldRequests::default();
-        assert!(!held.applies_to(&paused));
+        let mut held = HeldPackets::default();
+        assert!(!held.applies_to(&paused, Direction::FromLearner));
 
         held.push(request(1), HELD_MAX_BYTES / 2);
-        assert!(held.applies_to(&paused));
-        assert!(!held.applies_to(&PeerPacket::Progress));
+        assert!(held.applies_to(&paused, Direction::FromLearner));
+        assert!(!held.applies_to(&PeerPacket::Progress, Direction::FromLearner));
         assert!(!held.is_full());
         held.push(request(2), HELD_MAX_BYTES / 2);
         assert!(held.is_full());
 
         assert_eq!(held.pop(), Some(request(1)));
         assert!(!held.is_full());
+    }
+
+    #[test]
+    fn of_the_leaders_packets_only_heartbeats_overtake() {
+        let is_held = |packet| HeldPackets::default().applies_to(&PeerPacket::Zab(packet), Direction::FromLeader);
+        let zxid = Zxid::from_u64(1);
+        let round = Zxid::from_u64(ROUND_MARK | 1);
+        assert!(!is_held(Packet::Ping { last: zxid }));
+        assert!(is_held(Packet::Ping { last: round }));
+        assert!(is_held(Packet::Commit { zxid }));
     }
 }

@@ -35,6 +35,11 @@ impl Receipts {
         len
     }
 
+    /// Whether the link role has as many bytes in flight as it may.
+    pub(super) fn is_window_full(&self) -> bool {
+        self.unhandled_bytes + self.handled_bytes >= UNREAD_MAX_BYTES
+    }
+
     /// Returns the number of bytes to report, if there are enough.
     pub(super) fn take_report(&mut self) -> Option<usize> {
         if self.handled_bytes < REPORT_MIN_BYTES {

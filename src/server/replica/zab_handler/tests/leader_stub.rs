@@ -156,8 +156,10 @@ impl Harness {
         let unencoded = codec::quorum::encode_around(&PeerPacket::Zab(packet), usize::MAX, &mut bytes);
         assert!(unencoded.is_none());
         let now = self.now();
-        self.replica
-            .on_link([FromLink::Bytes(self.leader_socket(), bytes.into())].into_iter(), now);
+        self.replica.on_link(
+            [FromLink::Bytes(self.leader_socket(), bytes.into(), now.monotonic)].into_iter(),
+            now,
+        );
         self.settle();
     }
 
