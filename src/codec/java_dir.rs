@@ -22,7 +22,7 @@ use crate::java_file::{FileError, RecordedDigest, read_snapshot};
 use crate::progress::ProgressReader;
 use crate::snappy::Snappy;
 use crate::snapshot::Item;
-pub use log_end::{LogEnd, first_checksum, has_entry_at, log_end};
+pub use log_end::{LogEnd, first_checksum, fuzz_log_end, has_entry_at, log_end};
 use replay::Replay;
 pub use stopped::{LogDir, Tolerance, read_stopped};
 

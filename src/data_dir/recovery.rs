@@ -51,6 +51,7 @@ use dir_check::{DirCheck, DirMismatch, ShortLog};
 pub use foreign::{guard_export, refuse_foreign_data, refuse_stale_data};
 use generation::{RecoveryStats, StoreOptions};
 use identity::{Identity, IdentityFile};
+pub use zookeeper_files::fuzz_zookeeper_files;
 
 /// Locks the directories against other servers until the returned locks are dropped.
 ///

@@ -1,13 +1,13 @@
 //! Finds where one of ZooKeeper's log files ends. Its length does not show that, because ZooKeeper preallocates it.
 
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io::{self, Cursor, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use ids::Zxid;
 
 use super::replay::open_log;
-use crate::java_file::{FileError, HEADER_LEN, LogFile, log_header};
+use crate::java_file::{FileError, HEADER_LEN, LogFile, log_header, push_log_entry};
 use crate::txn;
 
 /// The end of the intact part of a log file.
@@ -24,11 +24,15 @@ pub struct LogEnd {
 /// # Errors
 /// If a system call fails.
 pub fn log_end(path: &Path) -> io::Result<LogEnd> {
+    find_end(open_log(path)?)
+}
+
+fn find_end(file: impl Read) -> io::Result<LogEnd> {
     let mut end = LogEnd {
         offset_bytes: HEADER_LEN as u64,
         last: Zxid::ZERO,
     };
-    let Some(mut log) = unless_damaged(LogFile::open(open_log(path)?))? else {
+    let Some(mut log) = unless_damaged(LogFile::open(file))? else {
         return Ok(end);
     };
     while let Some(entry) = unless_damaged(log.next_entry())?.flatten() {
@@ -45,8 +49,11 @@ pub fn log_end(path: &Path) -> io::Result<LogEnd> {
 /// # Errors
 /// If a system call fails.
 pub fn has_entry_at(path: &Path, offset_bytes: u64) -> io::Result<bool> {
-    let mut file = File::open(path)?;
-    if offset_bytes >= file.metadata()?.len() {
+    entry_begins_at(File::open(path)?, offset_bytes)
+}
+
+fn entry_begins_at(mut file: impl Read + Seek, offset_bytes: u64) -> io::Result<bool> {
+    if offset_bytes >= file.seek(SeekFrom::End(0))? {
         return Ok(false);
     }
     file.seek(SeekFrom::Start(offset_bytes))?;
@@ -70,11 +77,46 @@ pub fn first_checksum(path: &Path) -> io::Result<Option<u32>> {
     Ok(entry.map(|entry| simd_adler32::adler32(&entry)))
 }
 
+/// Fuzz target: finds the end of a log file that consists of a header and `bytes`, and appends an entry there.
+///
+/// # Panics
+/// If an entry is found at the end, or the appended one is not. Either is a bug.
+pub fn fuzz_log_end(bytes: &[u8]) {
+    let end_of = |file: &[u8]| find_end(file).expect("memory is readable").offset_bytes;
+    let has_entry = |file: &[u8], offset| entry_begins_at(Cursor::new(file), offset).expect("memory is readable");
+
+    let mut file = [log_header().as_slice(), bytes].concat();
+    let end = end_of(&file);
+    assert!(end <= file.len() as u64);
+    assert!(!has_entry(&file, end));
+
+    // This also passes the bytes to the decoder of transactions, with a valid checksum.
+    file.truncate(end as usize);
+    push_log_entry(&[bytes, b"\0"].concat(), &mut file);
+    assert!(has_entry(&file, end));
+    assert_eq!(end_of(&file), file.len() as u64);
+}
+
 /// Turns an error about the contents of a file into `None`.
 fn unless_damaged<T>(result: Result<T, FileError>) -> io::Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(FileError::Io(error)) => Err(error),
         Err(_) => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testdata;
+
+    #[test]
+    fn a_write_at_the_end_is_found_wherever_the_log_was_torn() {
+        for file in testdata::log_files() {
+            for len in HEADER_LEN..file.len().min(400) {
+                fuzz_log_end(&file[HEADER_LEN..len]);
+            }
+        }
     }
 }

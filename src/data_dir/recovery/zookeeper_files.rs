@@ -25,7 +25,7 @@ use storage::{OsDisk, snapshot};
 use super::data_paths::DataPaths;
 use super::identity::Identity;
 use record::LogPosition;
-pub use record::Record;
+pub use record::{Record, fuzz_zookeeper_files};
 
 const RECORD: &str = "zookeeper-files";
 const EXPORT_MARK: &str = "exported";

@@ -22,6 +22,7 @@ pub fn write_seeds() {
     write("fuzz_config_text", &ensemble_configs());
     write("fuzz_peer_packet", &captures("proto/testdata/"));
     write("fuzz_txn", &txns());
+    write("fuzz_log_end", &txns());
     write("fuzz_snapshot", &snapshots());
 
     write("fuzz_x509_name", &subjects());

@@ -11,6 +11,7 @@ const MANIFEST: &str = concat!(
     r#""snapshots":{"snapshot.5":{"len":1,"crc32":2,"taken_ms":3}},"#,
     r#""logs":{"log.5":{"len":100,"last_zxid":9}}}}"#,
 );
+const ZOOKEEPER_FILES: &str = "acceptedEpoch 2\ncurrentEpoch 2\nlog.1\nend log.1 77\nfirst ff\nexport 2a\n";
 const X500_NAMES: [&str; 2] = [r#"CN="x,y" ,O="a\"b""#, "1.2.840.113549.1.9.1=#160161+C=D\\20E"];
 const KRB5_CONF: &str = "[libdefaults]\ndefault_realm = A\nb = {\n}\n";
 const AUTH_TO_LOCAL: &str = "RULE:[1:$1@$0](.*@A)s/(.*)@A/$1_x/g DEFAULT\nalice@A\nzk/host@B";
@@ -45,6 +46,7 @@ pub fn write_seeds() {
     write("fuzz_quota_text", &quotas());
     write("fuzz_proxy_config", &[PROXY_CONFIG]);
     write("fuzz_manifest", &[MANIFEST]);
+    write("fuzz_zookeeper_files", &[ZOOKEEPER_FILES]);
     write("fuzz_x500_name", &X500_NAMES);
     write("fuzz_krb5_conf", &[KRB5_CONF]);
     write("fuzz_auth_to_local", &[AUTH_TO_LOCAL]);

@@ -78,6 +78,18 @@ impl fmt::Display for Record {
     }
 }
 
+/// Fuzz target: parses a record, and checks that it is the same after it has been written and parsed again.
+///
+/// # Panics
+/// If it is not. That is a bug.
+pub fn fuzz_zookeeper_files(bytes: &[u8]) {
+    // The server writes no carriage return, and one at the end of a line would be read as part of the line break.
+    let text = String::from_utf8_lossy(bytes).replace('\r', "");
+    let record = Record::parse(&text);
+    assert_eq!(Record::parse(&record.to_string()), record);
+    assert_eq!(Record::parse(&text.replace('\n', "\r\n")), record);
+}
+
 fn parse_end(line: &str) -> Option<LogPosition> {
     let (file, offset) = line.strip_prefix(END_PREFIX)?.split_once(' ')?;
     Some(LogPosition {
