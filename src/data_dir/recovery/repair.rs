@@ -236,8 +236,8 @@ impl<D: Disk> DirRepair<'_, D> {
             Err(_) if has_no_log && snapshot_zxid == Zxid::ZERO => return Err(no_data(self.advice.config)),
             Err(error) if has_no_log || matches!(error, OpenError::NoLog { .. }) => {
                 tracing::info!(
-                    "the data was restored, or the loss of its log has already been accepted. There is no log to \
-                     repair, and the server can be started"
+                    "the data was restored or imported, or the loss of its log has already been accepted. There is no \
+                     log to repair, and the server can be started"
                 );
                 return Ok(RepairOutcome::Sound);
             }
