@@ -12,9 +12,9 @@
 use std::path::Path;
 use std::{fs, io};
 
-use codec::java_dir::{ImportedState, MemberEpochs, UnreadableData, has_files};
+use codec::java_dir::{CURRENT_EPOCH, ImportedState, MemberEpochs, UnreadableData, has_files, version_dir};
 use config::{Config, Membership};
-use ids::{Epoch, Zxid};
+use ids::{Epoch, Sid, Zxid};
 use process::error::RunError;
 use storage::{Disk, OsDisk, Register, RegisterError, SnapshotError, SnapshotWriter, Snapshots};
 use tree::tree::{Tree, TreeOptions};
@@ -127,8 +127,37 @@ pub async fn prepare(
     if is_import && shares_directories {
         let recorded = record.and_then(|record| write_record(&unfinished.base, &record));
         recorded.map_err(|error| cannot("record ZooKeeper's files in", &unfinished, &error))?;
+
+        if let Some(member) = unconfigured_member(config) {
+            write_member(&OsDisk::new(), &unfinished, member, state.epochs).await?;
+        }
     }
     Ok(state)
+}
+
+/// Returns the id of the member whose ZooKeeper files are in the directories of a standalone server. Its `zoo.cfg` may
+/// have lost its `server.N` lines.
+fn unconfigured_member(config: &Config) -> Option<Sid> {
+    let data_dir = &config.local.data_dir;
+    // Only a member has this file.
+    let has_epoch = version_dir(data_dir).join(CURRENT_EPOCH).exists();
+    if config.membership.is_some() || !has_epoch {
+        return None;
+    }
+    let text = fs::read_to_string(data_dir.join("myid")).ok()?;
+    let id = text.split_whitespace().next()?;
+    id.parse().ok().map(Sid::new)
+}
+
+/// Marks imported data as that of `member`, so that it cannot rejoin with the writes of a standalone run.
+async fn write_member(disk: &impl Disk, paths: &DataPaths, member: Sid, epochs: MemberEpochs) -> Result<(), RunError> {
+    write_epochs(disk, paths, imported_epochs(epochs)).await?;
+    let mut identity_file = IdentityFile::open(disk, paths.identity()).await?;
+    let identity = Identity {
+        member: Some(member),
+        ..identity_file.identity.clone().unwrap_or_default()
+    };
+    identity_file.save(disk, identity).await
 }
 
 /// Creates the empty temporary directory for a new state.
@@ -224,12 +253,7 @@ fn first_new_zxid(config: &Config, tree: &Tree, history: History) -> Zxid {
 /// that is restored late would have a higher epoch than its leader, and could not follow.
 fn member_epochs(membership: &Membership, tree: &Tree, history: History) -> Epochs {
     let Some(original) = history.restored_from else {
-        // ZooKeeper stores no ensemble id: the next leader provides it.
-        return Epochs {
-            accepted: history.epochs.accepted,
-            current: history.epochs.current,
-            origin: DataOrigin::Unknown,
-        };
+        return imported_epochs(history.epochs);
     };
 
     let unused_epoch = first_unused_zxid(original.last_zxid).epoch();
@@ -238,6 +262,15 @@ fn member_epochs(membership: &Membership, tree: &Tree, history: History) -> Epoc
     let list_epoch = Zxid::from_u64(membership.version).epoch();
     let highest_epoch = history.epochs.accepted.max(unused_epoch).max(list_epoch);
     restored_epochs(tree, highest_epoch)
+}
+
+fn imported_epochs(epochs: MemberEpochs) -> Epochs {
+    Epochs {
+        accepted: epochs.accepted,
+        current: epochs.current,
+        // ZooKeeper stores no ensemble id: the next leader provides it.
+        origin: DataOrigin::Unknown,
+    }
 }
 
 async fn write_epochs(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Result<(), RunError> {

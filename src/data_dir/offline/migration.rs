@@ -209,14 +209,6 @@ fn remove_dir(dir: &Path) -> Result<(), RunError> {
 fn read_in_place(config: &Config, options: TreeOptions) -> Result<ImportedState, UnreadableData> {
     let local = &config.local;
     tracing::info!(dir = %local.data_dir.display(), "importing ZooKeeper's data");
-    // Only a member has this file.
-    let epoch_file = java_dir::version_dir(&local.data_dir).join(java_dir::CURRENT_EPOCH);
-    if config.membership.is_none() && epoch_file.exists() {
-        tracing::warn!(
-            "this standalone server imports the data of an ensemble member, and its writes will not be replicated; if \
-             zoo.cfg has lost its server.N lines, stop it"
-        );
-    }
 
     let logs = java_dir::files(&java_dir::version_dir(&local.data_log_dir), java_dir::LOG);
     let has_log = logs.is_ok_and(|logs| !logs.is_empty());

@@ -9,12 +9,17 @@ use support::server::{Server, Settings};
 use support::wire::create_mode::PERSISTENT;
 
 use super::{create_znode, has_znode, recover, settings, spawn_until_looking, start, state_dir};
+use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
 /// Runs a standalone server on the data of a stopped member, and creates `path` there.
 fn write_alone(ensemble: &Ensemble, index: usize, path: &str) {
     let data_dir = ensemble.member(index).data_dir();
-    let mut server = Server::start(&under_test(), Settings::new().line("dataDir", data_dir.display()));
+    write_with(Settings::new().line("dataDir", data_dir.display()), path);
+}
+
+fn write_with(settings: Settings, path: &str) {
+    let mut server = Server::start(&under_test(), settings);
     Session::open(server.address())
         .create(path, b"", PERSISTENT)
         .expect("it serves");
@@ -72,4 +77,26 @@ fn the_operator_chooses_among_members_that_have_all_written_alone_and_can_read_w
     ensemble.restart(0);
     let copy = serve_copy(&state_dir(&ensemble, 0).join("standalone-0"));
     assert!(Session::open(copy.address()).exists("/again", false).is_ok());
+}
+
+/// Regression: a standalone server imported a member's files as its own. As a member, it then had other transactions
+/// than the ensemble under the same zxids.
+#[test]
+fn a_member_that_was_standalone_when_it_imported_zookeepers_files_fetches_the_state() {
+    let mut ensemble = start(3, settings());
+    let index = (ensemble.wait_for_leader() + 1) % 3;
+    ensemble.terminate(index);
+
+    // Leave only the files of a ZooKeeper member.
+    let data_dir = ensemble.member(index).data_dir().display().to_string();
+    let config = ensemble.member(index).config_path().display().to_string();
+    ringkeeper(&["export", &config, &data_dir], None).expect_success("export");
+    fs::remove_dir_all(state_dir(&ensemble, index)).expect("the test owns the directory");
+
+    let migrating = Settings::new().environment("RINGKEEPER_MIGRATE", "from-zookeeper");
+    write_with(migrating.line("dataDir", &data_dir), "/own");
+    create_znode(&ensemble, (index + 1) % 3, "/acknowledged");
+    ensemble.restart(index);
+    assert!(has_znode(&ensemble, index, "/acknowledged"));
+    assert!(!has_znode(&ensemble, index, "/own"));
 }
