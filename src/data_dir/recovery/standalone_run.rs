@@ -51,15 +51,16 @@ pub async fn has_own_writes(disk: &impl Disk, config: &Config, paths: &DataPaths
         return false;
     };
 
-    // Without a current epoch, its vote loses against that of every member that has had a leader.
-    let has_had_leader = epochs.current.to_u32() > 0;
+    // A standalone server that is becoming an ensemble has no current epoch. A member that was restored from a
+    // standalone server's backup has none either, but shares its state with the other restored members.
+    let shares_history = epochs.current.to_u32() > 0 || epochs.seed().is_some();
     // The operator has chosen this log with `recover`.
     let is_survivor = epochs.seed().is_some_and(EnsembleId::is_recovered);
     // No other member can have committed a write meanwhile.
     let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
     let is_quorum_alone = members.verifier().is_quorum(|sid| sid == membership.my_id);
 
-    has_had_leader && !is_survivor && !is_quorum_alone && !is_log_unchanged(disk, paths).await
+    shares_history && !is_survivor && !is_quorum_alone && !is_log_unchanged(disk, paths).await
 }
 
 /// Durably marks the current generation, so that its files are moved aside instead of removed when it is replaced.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use support::client::Session;
 use support::ensemble::Ensemble;
-use support::server::{Server, Settings};
+use support::server::{Server, Settings, free_address};
 use support::wire::create_mode::PERSISTENT;
 
 use super::{create_znode, has_znode, recover, settings, spawn_until_looking, start, state_dir};
@@ -99,4 +99,28 @@ fn a_member_that_was_standalone_when_it_imported_zookeepers_files_fetches_the_st
     ensemble.restart(index);
     assert!(has_znode(&ensemble, index, "/acknowledged"));
     assert!(!has_znode(&ensemble, index, "/own"));
+}
+
+/// Regression: if the backup was that of a standalone server, the member rejoined, and its own writes were deleted.
+#[test]
+fn a_restored_member_that_has_written_alone_before_its_first_leader_exits() {
+    let admin = free_address();
+    let original = Server::start(&under_test(), Settings::new().admin_port(admin));
+    let created = Session::open(original.address()).create("/kept", b"", PERSISTENT);
+    created.expect("it serves");
+    let backup = original.directory().join("backup").display().to_string();
+    ringkeeper(&["backup", "--server", &admin.to_string(), &backup], None).expect_success("backup");
+
+    let mut ensemble = Ensemble::prepare(&vec![under_test(); 3], settings());
+    // A start writes the member's zoo.cfg and myid.
+    spawn_until_looking(&mut ensemble, 0);
+    ensemble.kill(0);
+    fs::remove_dir_all(state_dir(&ensemble, 0)).expect("the test owns the directory");
+    let member_config = ensemble.member(0).config_path();
+    ringkeeper(&["restore", &backup], Some(&member_config)).expect_success("restore");
+    write_alone(&ensemble, 0, "/own");
+
+    ensemble.spawn(0);
+    assert_eq!(ensemble.wait_for_exit(0), Some(3));
+    assert!(ensemble.logs().contains("has run standalone"));
 }
