@@ -221,11 +221,22 @@ impl Accepted {
 /// # Errors
 /// The error of the last attempt.
 pub async fn retry_while_in_use<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    retry_while_in_use_with(runtime::sleep, bind).await
+}
+
+/// Like [`retry_while_in_use`], for a thread that is not an executor. `sleep` is the timer of its runtime.
+///
+/// # Errors
+/// The error of the last attempt.
+pub async fn retry_while_in_use_with<T, S: Future<Output = ()>>(
+    sleep: impl Fn(Duration) -> S,
+    bind: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
     let deadline = runtime::now() + BIND_RETRY_TIMEOUT;
     loop {
         match bind() {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && runtime::now() < deadline => {
-                runtime::sleep(BIND_RETRY_PAUSE).await;
+                sleep(BIND_RETRY_PAUSE).await;
             }
             bound => return bound,
         }

@@ -37,6 +37,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue, STRICT_TRANSPORT_SECURITY};
 use hyper::{Response, StatusCode};
+use net::listener::{bind_std, retry_while_in_use_with};
 use process::reload::Reloads;
 use process::signals::Stop;
 use runtime::request_channel::RequestChannel;
@@ -228,28 +229,35 @@ pub fn own_address(local: &LocalSettings) -> Address {
     }
 }
 
+/// A configured port.
+struct Port {
+    endpoint: Endpoint,
+    address: SocketAddr,
+    /// The result of the first attempt to listen on it.
+    bound: io::Result<TcpListener>,
+}
+
 /// Listens on the configured ports. If a port cannot be bound, the server continues without it.
+///
+/// A port that is in use is retried on the admin thread, so the server's start never waits for it.
 pub fn start(admin: AdminState) {
-    let mut listeners = Vec::new();
+    let mut ports = Vec::new();
     for endpoint in Endpoint::ALL {
-        let Some(address) = endpoint.address(&admin) else {
-            continue;
-        };
-        match net::listener::bind_std(address) {
-            Ok(listener) => listeners.push((endpoint, listener)),
-            Err(error) => tracing::warn!(
-                "cannot listen on {address} for HTTP: {error}. The server continues without this port; {}",
-                endpoint.bind_advice()
-            ),
+        if let Some(address) = endpoint.address(&admin) {
+            ports.push(Port {
+                endpoint,
+                address,
+                bound: bind_std(address),
+            });
         }
     }
-    if listeners.is_empty() && rebalance_rate(&admin.config).is_none() {
+    if ports.is_empty() && rebalance_rate(&admin.config).is_none() {
         return;
     }
 
     let spawn_result = thread::Builder::new()
         .name("http".to_owned())
-        .spawn(|| run(Arc::new(admin), listeners));
+        .spawn(|| run(Arc::new(admin), ports));
     if let Err(error) = spawn_result {
         tracing::warn!("cannot start the HTTP thread: {error}");
     }
@@ -264,7 +272,7 @@ fn rebalance_rate(config: &Config) -> Option<Rate> {
 }
 
 /// The body of the admin thread.
-fn run(admin: Arc<AdminState>, listeners: Vec<(Endpoint, TcpListener)>) {
+fn run(admin: Arc<AdminState>, ports: Vec<Port>) {
     // If this fails, the thread keeps its normal priority, which is harmless.
     let _ = rustix::process::nice(NICENESS);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -274,29 +282,52 @@ fn run(admin: Arc<AdminState>, listeners: Vec<(Endpoint, TcpListener)>) {
 
     runtime.block_on(async {
         let mut tasks = Vec::new();
-        if listeners.iter().any(|(endpoint, _)| *endpoint == Endpoint::Admin) {
-            tasks.push(tokio::spawn(access::warn_if_exposed(Arc::clone(&admin))));
-            tasks.push(tokio::spawn(page::history::poll_server(Arc::clone(&admin))));
-            tasks.push(tokio::spawn(balance::drain::run(Arc::clone(&admin))));
-        }
         if let Some(rate) = rebalance_rate(&admin.config) {
             tasks.push(tokio::spawn(balance::rebalance::run(Arc::clone(&admin), rate)));
         }
-        for (endpoint, listener) in listeners {
-            match tokio::net::TcpListener::from_std(listener) {
-                Ok(listener) => tasks.push(tokio::spawn(accept(Arc::clone(&admin), endpoint, listener))),
-                Err(error) => tracing::warn!("cannot serve HTTP requests: {error}"),
-            }
+        for port in ports {
+            tasks.push(tokio::spawn(serve_port(Arc::clone(&admin), port)));
         }
 
         for task in tasks {
-            // The tasks run until the process exits.
+            // The tasks run until the process exits, unless their port cannot be bound.
             let _ = task.await;
         }
     });
 }
 
-async fn accept(admin: Arc<AdminState>, endpoint: Endpoint, listener: tokio::net::TcpListener) {
+/// Returns the listener of a port. The sockets of a process that was just killed may still be open, so a port that is in
+/// use is retried.
+async fn listen(port: Port) -> io::Result<tokio::net::TcpListener> {
+    let address = port.address;
+    let listener = match port.bound {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+            tracing::info!("the HTTP address {address} is in use; retrying");
+            retry_while_in_use_with(sleep, || bind_std(address)).await?
+        }
+        bound => bound?,
+    };
+    tokio::net::TcpListener::from_std(listener)
+}
+
+/// Accepts the connections of a port, or logs why that is impossible.
+async fn serve_port(admin: Arc<AdminState>, port: Port) {
+    let Port { endpoint, address, .. } = port;
+    let listener = match listen(port).await {
+        Ok(listener) => listener,
+        Err(error) => {
+            return tracing::warn!(
+                "cannot listen on {address} for HTTP: {error}. The server continues without this port; {}",
+                endpoint.bind_advice()
+            );
+        }
+    };
+
+    if endpoint == Endpoint::Admin {
+        tokio::spawn(access::warn_if_exposed(Arc::clone(&admin)));
+        tokio::spawn(page::history::poll_server(Arc::clone(&admin)));
+        tokio::spawn(balance::drain::run(Arc::clone(&admin)));
+    }
     http_server::accept(listener, |stream, peer| {
         serve(Arc::clone(&admin), endpoint, stream, peer)
     })

@@ -38,9 +38,9 @@ pub struct Monitored {
 
 /// Listens on the first of `addresses` that works, and serves it until the process exits.
 pub fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<()> {
-    let listener = bind_first(addresses);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener?) })?;
+    let bind = || bind_first(addresses).and_then(tokio::net::TcpListener::from_std);
+    let listener = runtime.block_on(net::listener::retry_while_in_use_with(tokio::time::sleep, bind))?;
     let accept = http_server::accept(listener, move |stream, _| serve(stream, Arc::clone(&monitored)));
     thread::Builder::new()
         .name("http".to_owned())

@@ -10,7 +10,7 @@ use support::client::Session;
 use support::command::Finished;
 use support::ensemble::{self, Ensemble};
 use support::http::get_as;
-use support::server::{Kind, Server, Settings, free_address, listen_when_free};
+use support::server::{Kind, Server, Settings, free_address};
 use support::transcript::Transcript;
 use support::wait::until;
 use support::wire::ANY_VERSION;
@@ -67,7 +67,6 @@ fn purge_beginning(server: &Server, admin: SocketAddr) {
 fn restart_all(ensemble: &mut Ensemble) {
     ensemble.kill_and_wait_for_ports(&[0, 1, 2]);
     for index in 0..3 {
-        drop(listen_when_free(ensemble.admin_address(index)));
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();
@@ -149,7 +148,6 @@ fn a_backup_starts_at_the_newest_snapshot_before_the_time_or_reports_that_it_can
     session.delete("/a", ANY_VERSION).expect("the server serves");
     take_snapshot(&mut session, admin);
     server.kill();
-    drop(listen_when_free(admin));
     server.restart();
 
     let backups = server.directory().join("backups");
@@ -247,7 +245,6 @@ fn a_backup_of_a_replaced_member_is_extended_from_another() {
         ensemble.admin_address(leader),
     );
     ensemble.kill_and_wait_for_ports(&[replaced]);
-    drop(listen_when_free(ensemble.admin_address(replaced)));
     ensemble.wipe(replaced);
     ensemble.spawn(replaced);
     ensemble.wait_until_all_serve();

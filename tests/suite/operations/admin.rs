@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use support::client::{Handshake, Session};
-use support::http::{exchange, get, get_as, post};
-use support::server::{Kind, Server, Settings, free_address};
+use support::http::{exchange, get, get_as, post, try_exchange};
+use support::server::{Kind, Server, Settings, free_address, listen_when_free};
 use support::wait::until;
 use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use support::wire::{ANY_VERSION, code, opcode, record};
@@ -371,4 +371,30 @@ fn metrics_are_in_prometheus_format_and_health_probes_respond() {
     assert_eq!(get(admin, "/live").0, 200);
     assert_eq!(get(admin, "/ready"), (200, "standalone\n".to_owned()));
     assert_eq!(get(admin, "/etc/passwd").0, 404);
+}
+
+/// After kill -9 and an immediate restart, a server found the old process's sockets open, and ran without these ports.
+#[test]
+fn http_ports_that_are_in_use_for_a_moment_are_opened() {
+    let admin = free_address();
+    let metrics = free_address();
+    let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+    let settings = Settings::new()
+        .admin_port(admin)
+        .line("metricsProvider.className", provider)
+        .line("metricsProvider.httpHost", metrics.ip())
+        .line("metricsProvider.httpPort", metrics.port());
+    let mut server = Server::prepare(&under_test(), settings.logged());
+
+    let occupied = [admin, metrics].map(listen_when_free);
+    server.spawn().expect("the server starts");
+    for address in [admin, metrics] {
+        server.wait_for_log(&address.to_string());
+    }
+    drop(occupied);
+
+    let request = b"GET /live HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    for address in [admin, metrics] {
+        until("the port is open", || try_exchange(address, request).is_ok());
+    }
 }
