@@ -223,10 +223,16 @@ impl<H: Host> Housekeeping<H> {
             self.take_snapshot().await;
 
             let purge = self.config().local.storage.retention.purge;
-            let is_due = runtime::since(purged_at) >= config::purge_interval(purge, &self.added.get());
-            if is_due && !self.purge_pause.is_active(runtime::now()) {
+            if runtime::since(purged_at) < config::purge_interval(purge, &self.added.get()) {
+                continue;
+            }
+            if self.purge_pause.try_end(runtime::now()) {
                 self.purge().await;
                 purged_at = runtime::now();
+            } else {
+                tracing::info!(
+                    "purging is postponed, because `backup --since` is fetching old files or has just done so"
+                );
             }
         }
     }
