@@ -75,14 +75,15 @@ fn search_timeline(
     let mut replay = Replay::load(listing, snapshot, TreeOptions { owners, digest: true })?;
     let has_path_at_start = replay.tree.get(path).is_some();
 
-    let mut tracker = Tracker::new(path, on_deletion);
+    let start = StartState::at(listing, snapshot);
+    let mut tracker = Tracker::new(path, start, on_deletion);
     let replayed = replay.advance_with(Zxid::MAX, |tree, txn| tracker.on_txn(tree, txn));
     tracker.finish();
     replayed?;
 
     Ok(SearchedTimeline {
         dir: listing.dir.clone(),
-        start: StartState::at(listing, snapshot),
+        start,
         last: replay.reached,
         has_path_at_start,
         has_path_at_end: replay.tree.get(path).is_some(),

@@ -8,13 +8,15 @@
 //!
 //! Invariant: only the deletions of the last [`PAUSE_MAX_MS`] are held in memory.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::slice;
 
 use ids::{SessionId, Zxid};
 use tree::owner::Owner;
 use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
+
+use crate::start::StartState;
 
 /// The longest pause within one deletion. It allows for an election, or for listing a large subtree.
 const PAUSE_MAX_MS: i64 = 10_000;
@@ -49,6 +51,8 @@ pub struct Deletion {
     pub before: Zxid,
     /// The last transaction.
     pub last: Zxid,
+    /// Whether it may have begun before the first state of its timeline, so that `before` lacks some znodes.
+    pub may_be_partial: bool,
 }
 
 /// A deletion that has not been reported yet.
@@ -65,16 +69,27 @@ pub(super) struct Tracker<'p, F> {
     recent: BTreeMap<Zxid, Recent>,
     /// For each session whose deletion may continue, the key in `recent`.
     open: HashMap<SessionId, Zxid>,
+    /// Until this time, a session may continue a deletion that began before the first state.
+    uncertain_until_ms: i64,
+    /// The sessions that were created or have deleted something in that time. Their next deletion is a new one.
+    seen: HashSet<SessionId>,
 }
 
 impl<'p, F: FnMut(Deletion)> Tracker<'p, F> {
-    /// Creates a tracker for the subtree at `top`.
-    pub(super) fn new(top: &'p str, on_deletion: F) -> Tracker<'p, F> {
+    /// Creates a tracker for the subtree at `top`, whose first transaction follows `start`.
+    pub(super) fn new(top: &'p str, start: StartState, on_deletion: F) -> Tracker<'p, F> {
+        let uncertain_until_ms = if start.is_beginning() {
+            i64::MIN
+        } else {
+            start.time_ms.saturating_add(PAUSE_MAX_MS)
+        };
         Tracker {
             top,
             on_deletion,
             recent: BTreeMap::new(),
             open: HashMap::new(),
+            uncertain_until_ms,
+            seen: HashSet::new(),
         }
     }
 
@@ -99,6 +114,10 @@ impl<'p, F: FnMut(Deletion)> Tracker<'p, F> {
             .collect();
         for &(path, cause) in &deleted {
             self.add(path, cause, tree.last_zxid(), txn);
+        }
+        let is_new_session = matches!(txn.op, TxnOp::CreateSession { .. });
+        if txn.time <= self.uncertain_until_ms && (is_new_session || !deleted.is_empty()) {
+            self.seen.insert(txn.session);
         }
         let ends_series = |&(path, cause): &(&str, Cause)| path == self.top || cause != Cause::Delete;
         if deleted.iter().any(ends_series) {
@@ -163,6 +182,7 @@ impl<'p, F: FnMut(Deletion)> Tracker<'p, F> {
     fn add(&mut self, path: &str, cause: Cause, before: Zxid, txn: &Txn) {
         let open = self.open.insert(txn.session, txn.zxid);
         let continued = open.filter(|_| cause == Cause::Delete);
+        let may_have_begun_earlier = txn.time <= self.uncertain_until_ms && !self.seen.contains(&txn.session);
         let mut deletion = match continued.and_then(|key| self.recent.remove(&key)) {
             Some(recent) => recent.deletion,
             None => Deletion {
@@ -173,6 +193,7 @@ impl<'p, F: FnMut(Deletion)> Tracker<'p, F> {
                 time_ms: txn.time,
                 before,
                 last: txn.zxid,
+                may_be_partial: cause == Cause::Delete && may_have_begun_earlier,
             },
         };
 

@@ -207,6 +207,33 @@ fn a_backup_that_starts_too_late_gets_a_timeline_from_the_first_transaction() {
     );
 }
 
+/// A server wrote a snapshot during a recursive delete, and a backup started there. The state before the first delete
+/// in that backup was listed as if it had the whole subtree.
+#[test]
+fn a_deletion_that_began_before_the_backup_is_reported_as_partial() {
+    let (server, admin) = start(&under_test());
+    let mut session = long_session(server.address());
+    for path in ["/a", "/a/x", "/a/y"] {
+        session.create(path, b"", PERSISTENT).expect("the server serves");
+    }
+    session.delete("/a/x", ANY_VERSION).expect("the server serves");
+    take_snapshot(&mut session, admin);
+    let during = zxid(&server);
+    for path in ["/a/y", "/a"] {
+        session.delete(path, ANY_VERSION).expect("the server serves");
+    }
+
+    let backups = server.directory().join("backups");
+    backup_since(&during, admin, &backups).expect_success("a backup");
+    let partial = cli_on_backup(&backups, "deletions /a").expect_success("deletions");
+    assert_contains(&partial.stderr, "may have begun before");
+
+    backup_since("1h", admin, &backups).expect_success("a backup");
+    let whole = cli_on_backup(&backups, "deletions /a --json").expect_success("deletions");
+    assert_contains(&whole.stdout, r#""nodes":3"#);
+    assert_eq!(whole.stderr, "");
+}
+
 #[test]
 fn the_member_that_reaches_further_back_is_used() {
     let kinds = [under_test(), under_test(), under_test()];

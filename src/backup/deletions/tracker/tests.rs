@@ -42,7 +42,11 @@ fn deletions(top: &str, steps: Vec<Step>) -> Vec<String> {
     };
     let mut tree = Tree::new(0, TreeOptions { owners, digest: true });
     let mut found = Vec::new();
-    let mut tracker = Tracker::new(top, |deletion: Deletion| {
+    let start = StartState {
+        zxid: Zxid::ZERO,
+        time_ms: 0,
+    };
+    let mut tracker = Tracker::new(top, start, |deletion: Deletion| {
         let session = deletion.session.map_or(0, SessionId::to_i64);
         found.push(format!(
             "{:?} of {} at {} by {session} after {}",

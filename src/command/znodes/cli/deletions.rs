@@ -41,6 +41,15 @@ pub(super) fn run(backups: &Path, path: &str, as_json: bool) -> Result<ExitCode,
             }
             print_text(&deletion);
         }
+        if deletion.may_be_partial {
+            errln!(
+                "warning: the deletion of {} may have begun before the timeline {} starts, so @{} may lack some of its \
+                 znodes. Run `ringkeeper backup` with an earlier --since",
+                deletion.path,
+                timeline.display(),
+                deletion.before
+            );
+        }
         has_found = true;
     };
     let outcomes = search(backups, path, print).map_err(CommandError::other)?;
@@ -77,7 +86,8 @@ pub(super) fn run(backups: &Path, path: &str, as_json: bool) -> Result<ExitCode,
 fn explain_absence(path: &str, first: &SearchedTimeline, searched: &[SearchedTimeline]) -> String {
     let start = format_time_exact(first.start.time_ms);
     let advice = if searched.last().is_some_and(|last| last.has_path_at_end) {
-        "The znode exists in the newest state. If it was deleted since, run `ringkeeper backup` again"
+        "The znode exists in the newest state. If it was deleted since, run `ringkeeper backup` again. If it was deleted \
+         and recreated before the start, add an earlier --since"
     } else if searched
         .iter()
         .any(|timeline| timeline.has_path_at_start || timeline.has_path_at_end)
@@ -103,7 +113,7 @@ fn print_json(timeline: &Path, deletion: &Deletion) {
         "path": deletion.path, "nodes": deletion.nodes, "cause": cause_name(deletion.cause),
         "session": deletion.session.map(|session| session.to_string()), "time_ms": deletion.time_ms,
         "before_zxid": deletion.before.to_string(), "last_zxid": deletion.last.to_string(),
-        "timeline": timeline.to_string_lossy(),
+        "timeline": timeline.to_string_lossy(), "may_be_partial": deletion.may_be_partial,
     });
     outln!("{line}");
 }
