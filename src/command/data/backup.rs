@@ -173,12 +173,13 @@ async fn run_once(runner: &mut BackupRunner, since: Option<Since>) -> ExitCode {
         errln!("error: {damaged}");
     }
 
-    match round {
-        Ok(round) => print_summary(&round),
+    let round = match round {
+        Ok(round) => round,
         Err(error) => return fail(Exit::Unexpected, error),
-    }
+    };
+    print_summary(&round);
     if let Some(since) = since
-        && let Err(error) = since::report(runner, since, |start| outln!("since      {start}"))
+        && let Err(error) = since::report(runner, since, round.last, |start| outln!("since      {start}"))
     {
         return fail(Exit::Unexpected, error);
     }
@@ -260,8 +261,9 @@ async fn follow(runner: &mut BackupRunner, mut since: Option<Since>) -> ! {
                 }
                 log(&round);
                 if let Some(since) = since.take()
-                    && let Err(error) =
-                        since::report(runner, since, |start| tracing::info!("the backup starts at {start}"))
+                    && let Err(error) = since::report(runner, since, round.last, |start| {
+                        tracing::info!("the backup starts at {start}")
+                    })
                 {
                     tracing::error!("{error}");
                 }

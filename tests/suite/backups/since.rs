@@ -235,6 +235,13 @@ fn a_deletion_that_began_before_the_backup_is_reported_as_partial() {
 }
 
 #[test]
+fn a_zxid_that_the_server_has_not_reached_is_an_error() {
+    let (server, admin) = start(&under_test());
+    let finished = backup_since("0xffffff", admin, &server.directory().join("backups"));
+    assert_exit(&finished, 1, "has not reached the zxid 0xffffff");
+}
+
+#[test]
 fn the_member_that_reaches_further_back_is_used() {
     let kinds = [under_test(), under_test(), under_test()];
     let settings = ensemble::Settings::new().admin_port();

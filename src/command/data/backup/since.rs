@@ -5,6 +5,7 @@ use std::io;
 use backup::point_in_time::{ParsePointError, PointInTime, format_time_exact, time_ago};
 use backup::runner::BackupRunner;
 use backup::start::Since;
+use ids::Zxid;
 use jiff::{Span, Timestamp};
 
 /// By how much `--since` may precede the period of `--keep`. The same age in both is evaluated at different moments.
@@ -36,6 +37,8 @@ pub(super) enum ReachError {
          further"
     )]
     Short(String, String),
+    #[error("the server has not reached the zxid {0} of --since: check the zxid, or pass an age such as 1h")]
+    Future(Zxid),
 }
 
 /// Parses a point in time as `cli --backup` does, with or without its `@`.
@@ -58,8 +61,14 @@ pub(super) fn check_keep(since: Since, keep: Span) -> Result<(), SinceError> {
     }
 }
 
-/// Passes a description of the backup's first state to `print`, and fails if that state is after `since`.
-pub(super) fn report(runner: &BackupRunner, since: Since, print: impl FnOnce(&str)) -> Result<(), ReachError> {
+/// Passes a description of the backup's first state to `print`, and fails if that state is after `since`, or if
+/// `since` is after its `last` state.
+pub(super) fn report(
+    runner: &BackupRunner,
+    since: Since,
+    last: Zxid,
+    print: impl FnOnce(&str),
+) -> Result<(), ReachError> {
     let start = runner.start()?.ok_or(ReachError::Empty)?;
     let time = format_time_exact(start.time_ms);
     if start.is_beginning() {
@@ -69,6 +78,7 @@ pub(super) fn report(runner: &BackupRunner, since: Since, print: impl FnOnce(&st
     }
 
     match since {
+        Since::Zxid(zxid) if zxid > last => Err(ReachError::Future(zxid)),
         _ if start.reaches(since) => Ok(()),
         Since::Zxid(zxid) => Err(ReachError::Short(zxid.to_string(), start.zxid.to_string())),
         Since::Time(time_ms) => Err(ReachError::Short(format_time_exact(time_ms), time)),
