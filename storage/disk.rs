@@ -257,6 +257,23 @@ pub trait Disk: Clone + 'static {
     fn hold(&self, path: &Path) -> impl Future<Output = io::Result<HeldFile>>;
     /// Reads a part of a held file, which may have lost its name. Fails if the file ends before the end of `range`.
     fn read_held(&self, held: &HeldFile, range: Range<u64>) -> impl Future<Output = io::Result<Vec<u8>>>;
+    /// Like [`read_held`](Disk::read_held) for each of `parts`, at the cost of one call that no sync waits for.
+    fn read_held_parts(
+        &self,
+        parts: Vec<(&HeldFile, Range<u64>)>,
+    ) -> impl Future<Output = io::Result<Vec<io::Result<Vec<u8>>>>> {
+        async move {
+            let mut results = Vec::new();
+            for (held, range) in parts {
+                results.push(self.read_held(held, range).await);
+            }
+            Ok(results)
+        }
+    }
+    /// Returns the top directory of the mounted volume that has `dir`, or `None` if that is unknown.
+    fn mount_root(&self, _dir: &Path) -> impl Future<Output = io::Result<Option<Metadata>>> {
+        async { Ok(None) }
+    }
     /// Returns whether a file or directory is known to exist.
     fn exists(&self, path: &Path) -> bool {
         self.metadata(path).is_ok()

@@ -1,4 +1,5 @@
-//! Keeps files open, and copies them back if another program removes or replaces them.
+//! Keeps files open, compares them with what they must contain, and copies them back if another program removes or
+//! replaces them.
 //!
 //! An open file keeps its contents when it loses its name, including everything that is written to it later. Linux
 //! cannot give such a file a name again, so it is copied.
@@ -18,7 +19,7 @@ use crate::disk::{Disk, DiskFile, HeldFile, OpenMode, Strategy, write_padded};
 /// The name of a copy that is being written.
 pub const COPY_NAME: &str = "restoring.tmp";
 
-/// The prefix that is added to the name of a file that has taken the place of a held one.
+/// The prefix that is added to the name of a file that another program has written.
 const SET_ASIDE_PREFIX: &str = "replaced.";
 
 /// The number of bytes that are copied at a time.
@@ -28,6 +29,40 @@ const PIECE_LEN: u64 = 1 << 20;
 #[derive(Default)]
 pub struct HeldFiles {
     files: RefCell<BTreeMap<PathBuf, Rc<HeldFile>>>,
+}
+
+/// Bytes that a file must contain.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Sample {
+    /// Their offset in the file.
+    pub offset: u64,
+    /// The bytes.
+    pub bytes: Vec<u8>,
+}
+
+impl Sample {
+    /// Creates a sample from a copy of `bytes`.
+    pub fn new(offset: u64, bytes: &[u8]) -> Sample {
+        let bytes = bytes.to_vec();
+        Sample { offset, bytes }
+    }
+
+    /// Reads all of a small file.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has become shorter.
+    pub async fn of_whole(disk: &impl Disk, held: &HeldFile) -> io::Result<Sample> {
+        let bytes = disk.read_held(held, 0..held.len).await?;
+        Ok(Sample { offset: 0, bytes })
+    }
+}
+
+/// A held file, and bytes that it must contain.
+pub struct Expected {
+    /// The file.
+    pub file: Rc<HeldFile>,
+    /// The bytes.
+    pub samples: Vec<Sample>,
 }
 
 /// Why a held file was not restored.
@@ -114,9 +149,43 @@ impl HeldFiles {
             return Err(error);
         }
 
-        let copy = disk.hold(&temporary).await;
-        let copy = copy.map_err(RestoreError::io("open", &temporary))?;
-        publish(disk, &temporary, path).await?;
+        self.install(disk, &temporary, path, reopen).await
+    }
+
+    /// Like [`restore`](HeldFiles::restore), but writes `bytes` instead of the held file's contents.
+    ///
+    /// # Errors
+    /// The call can be retried.
+    pub async fn restore_from<D: Disk>(
+        &self,
+        disk: &D,
+        path: &Path,
+        bytes: &[u8],
+        reopen: impl AsyncFnOnce() -> io::Result<()>,
+    ) -> Result<(), RestoreError> {
+        let temporary = path.with_file_name(COPY_NAME);
+        let written = async {
+            let file = disk.open(&temporary, OpenMode::Fresh, Strategy::Buffered).await?;
+            write_padded(&file, bytes, 0).await?;
+            file.sync().await?;
+            file.close().await
+        };
+        written.await.map_err(RestoreError::io("write", &temporary))?;
+        self.install(disk, &temporary, path, reopen).await
+    }
+
+    /// Gives the durable file `temporary` the name `path`, calls `reopen`, and holds the file.
+    async fn install<D: Disk>(
+        &self,
+        disk: &D,
+        temporary: &Path,
+        path: &Path,
+        reopen: impl AsyncFnOnce() -> io::Result<()>,
+    ) -> Result<(), RestoreError> {
+        let copy = disk.hold(temporary).await;
+        let copy = copy.map_err(RestoreError::io("open", temporary))?;
+        set_aside(disk, path).await?;
+        rename_durably(disk, temporary, path).await?;
         reopen().await.map_err(RestoreError::io("open", path))?;
         self.insert(path, copy);
         Ok(())
@@ -156,19 +225,56 @@ pub fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-/// Durably renames `temporary` to `path`, and keeps any file that has that name under another one.
-async fn publish<D: Disk>(disk: &D, temporary: &Path, path: &Path) -> Result<(), RestoreError> {
-    let dir = path.parent().expect("a file is in a directory");
-    if disk.metadata_async(path).await.is_ok() {
-        let name = path.file_name().expect("a file has a name").to_string_lossy();
-        let aside = dir.join(format!("{SET_ASIDE_PREFIX}{name}"));
-        let renamed = disk.rename(path, &aside).await;
-        renamed.map_err(RestoreError::io("rename", path))?;
-        tracing::warn!(path = %aside.display(), "set aside a file that had replaced one of the server's");
+/// Returns for each of the `files` whether it has its samples, and is as long as when it was opened.
+///
+/// # Errors
+/// The files could not be examined. A file that cannot be read is no error, and does not have its samples.
+pub async fn compare(disk: &impl Disk, files: &[Expected]) -> io::Result<Vec<bool>> {
+    let mut parts = Vec::new();
+    for Expected { file, samples } in files {
+        let last_byte = file.len.saturating_sub(1)..file.len;
+        parts.push((&**file, last_byte));
+        for sample in samples {
+            parts.push((&**file, sample.offset..sample.offset + sample.bytes.len() as u64));
+        }
     }
 
-    let renamed = disk.rename(temporary, path).await;
-    renamed.map_err(RestoreError::io("rename", temporary))?;
+    let mut results = disk.read_held_parts(parts).await?.into_iter();
+    let mut next = || results.next().expect("there is a result for each part");
+    let mut are_intact = Vec::new();
+    for expected in files {
+        let mut is_intact = next().is_ok();
+        for sample in &expected.samples {
+            is_intact &= next().is_ok_and(|bytes| bytes == sample.bytes);
+        }
+        are_intact.push(is_intact);
+    }
+    Ok(are_intact)
+}
+
+/// Returns the name under which [`set_aside`] keeps the file at `path`.
+pub fn aside_path(path: &Path) -> PathBuf {
+    let name = path.file_name().expect("a file has a name").to_string_lossy();
+    path.with_file_name(format!("{SET_ASIDE_PREFIX}{name}"))
+}
+
+/// Durably renames the file at `path`, if there is one, so that the server never reads it.
+///
+/// # Errors
+/// The call can be retried.
+pub async fn set_aside(disk: &impl Disk, path: &Path) -> Result<(), RestoreError> {
+    if disk.metadata_async(path).await.is_err() {
+        return Ok(());
+    }
+    let aside = aside_path(path);
+    rename_durably(disk, path, &aside).await?;
+    tracing::warn!(path = %aside.display(), "set aside a file that another program has written");
+    Ok(())
+}
+
+async fn rename_durably(disk: &impl Disk, from: &Path, to: &Path) -> Result<(), RestoreError> {
+    disk.rename(from, to).await.map_err(RestoreError::io("rename", from))?;
+    let dir = to.parent().expect("a file is in a directory");
     let synced = disk.sync_dir(dir).await;
     synced.map_err(RestoreError::io("sync the directory", dir))
 }

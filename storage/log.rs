@@ -16,12 +16,15 @@
 //!
 //! The log is single-threaded, and no borrow is held across an await. Records may be appended during a sync, and are
 //! written by the next one. Other modules add the methods that prepare and purge segments (`prepare`), read durable
-//! records back (`read`), truncate the log (`truncate`), and restore removed segments (`held`).
+//! records back (`read`), truncate the log (`truncate`), restore removed segments (`held`), and leave
+//! overwritten ones (`overwritten`).
 
 mod chunk;
 #[cfg(test)]
 mod faults;
 mod held;
+mod landmarks;
+mod overwritten;
 mod read;
 mod state;
 #[cfg(test)]
@@ -42,6 +45,8 @@ use crate::record::{self, BATCH_HEADER_LEN, SegmentId};
 use crate::segment::{self, BATCHES_AT, Format, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
 pub(crate) use chunk::Active;
 pub use held::NeededSegment;
+pub(crate) use landmarks::{Landmark, Landmarks};
+pub use overwritten::Search;
 pub use read::{Located, LogCursor};
 use state::ChunkKind;
 pub(crate) use state::{Prepared, SegmentInfo, State};
@@ -246,10 +251,17 @@ impl<D: Disk> Log<D> {
     /// Otherwise the record has to wait, so this hurries the preparation of the next segment. It also requests a longer
     /// segment if the record needs one.
     fn try_roll(&self, state: &mut State<D::File>, len: usize) -> bool {
-        let needed = segment_len_for(len);
+        if !self.is_next_ready(state, segment_len_for(len)) {
+            return false;
+        }
+        self.requested_segment_len.set(0);
+        state.roll(self.next_len.get())
+    }
+
+    /// Returns whether a next segment of at least `needed` bytes is prepared. Otherwise hurries its preparation.
+    fn is_next_ready(&self, state: &mut State<D::File>, needed: u64) -> bool {
         if state.next.is_some() && needed <= self.next_len.get() {
-            self.requested_segment_len.set(0);
-            return state.roll(self.next_len.get());
+            return true;
         }
 
         self.hurry();

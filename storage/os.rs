@@ -21,6 +21,7 @@ mod quota;
 mod space;
 #[cfg(test)]
 mod tests;
+mod volume;
 
 use std::cell::Cell;
 use std::io::Write as _;
@@ -34,7 +35,7 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use runtime::file::{unblock, unblock_read};
-use rustix::fs::{AtFlags, CWD, OFlags, Timespec, Timestamps, UTIME_NOW, statfs, utimensat};
+use rustix::fs::{Advice, AtFlags, CWD, OFlags, Timespec, Timestamps, UTIME_NOW, fadvise, statfs, utimensat};
 
 use crate::disk::{Disk, Entry, FreeSpace, HeldFile, Metadata, OpenMode, Strategy};
 use crate::lock::segments::SegmentLock;
@@ -203,12 +204,26 @@ impl Disk for OsDisk {
 
     async fn read_held(&self, held: &HeldFile, range: Range<u64>) -> io::Result<Vec<u8>> {
         let file = Arc::clone(held.file.as_ref().expect("this disk has opened the file"));
-        unblock(move || {
-            let mut bytes = vec![0; (range.end - range.start) as usize];
-            file.read_exact_at(&mut bytes, range.start)?;
-            Ok(bytes)
-        })
-        .await
+        unblock(move || read_range(&file, range)).await
+    }
+
+    async fn read_held_parts(&self, parts: Vec<(&HeldFile, Range<u64>)>) -> io::Result<Vec<io::Result<Vec<u8>>>> {
+        let mut reads = Vec::new();
+        for (held, range) in parts {
+            let file = Arc::clone(held.file.as_ref().expect("this disk has opened the file"));
+            reads.push((file, range));
+        }
+        let read_all = move || {
+            reads
+                .into_iter()
+                .map(|(file, range)| read_range(&file, range))
+                .collect()
+        };
+        unblock_read(move || Ok(read_all())).await
+    }
+
+    async fn mount_root(&self, dir: &Path) -> io::Result<Option<Metadata>> {
+        unblock_at(dir, volume::mount_root).await
     }
 
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -276,12 +291,20 @@ fn touch(path: &Path) -> io::Result<()> {
 fn hold(path: &Path) -> io::Result<HeldFile> {
     let file = fs::File::open(path)?;
     let found = file.metadata()?;
+    // Reading ahead would fill the page cache with blocks that the log is about to write. It is only a hint.
+    let _ = fadvise(&file, 0, None, Advice::Random);
     Ok(HeldFile {
         metadata: convert_metadata(&found),
         len: found.len(),
         file: Some(Arc::new(file)),
         _token: None,
     })
+}
+
+fn read_range(file: &fs::File, range: Range<u64>) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; (range.end - range.start) as usize];
+    file.read_exact_at(&mut bytes, range.start)?;
+    Ok(bytes)
 }
 
 fn names(dir: &Path) -> io::Result<Vec<String>> {

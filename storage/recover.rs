@@ -33,6 +33,7 @@
 //! a closing batch               yes, linked        -                        continue in the newer one
 //! a closing batch               yes, not linked    -                        Corrupt: swapped or replaced
 //! a closing batch               no, file exists    -                        end of the log; appends go to that file
+//! a closing batch               no, file emptied   -                        Corrupt: a prepared file is never short
 //! a closing batch               no, no file        -                        Missing
 //! anything else                 yes                (its header is proof)    Corrupt
 //! no header / a broken batch    no                 yes                      Corrupt
@@ -58,8 +59,8 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::{Disk, DiskMap, UNREADABLE};
 use crate::error::{OpenError, VisitError};
-use crate::log::{Log, LogOptions, SegmentInfo, State};
-use crate::segment::{self, Cursor, Header, HeaderStatus};
+use crate::log::{Landmarks, Log, LogOptions, SegmentInfo, State};
+use crate::segment::{self, Cursor, Header, HeaderStatus, SEGMENT_LEN_MIN};
 use finish::make_writable;
 pub(crate) use finish::{create, wipe};
 use select::{SegmentGroups, group_segments, list_segments, segment_table};
@@ -125,6 +126,8 @@ pub struct LogScan {
     pub(crate) end: Option<End>,
     /// The segment table, as in [`State`].
     pub(crate) segments: VecDeque<SegmentInfo>,
+    /// Some of the batches that were read.
+    landmarks: Landmarks,
 }
 
 impl LogScan {
@@ -141,6 +144,7 @@ impl LogScan {
             recovered,
             end: None,
             segments: VecDeque::new(),
+            landmarks: Landmarks::default(),
         }
     }
 }
@@ -294,7 +298,8 @@ async fn open<D: Disk>(
     }
 
     let end = scan.end.take().expect("a log was found or made");
-    let state = make_writable(disk, options, end, scan.segments).await?;
+    let mut state = make_writable(disk, options, end, scan.segments).await?;
+    state.landmarks = scan.landmarks;
     Ok((state, scan.recovered))
 }
 
@@ -330,6 +335,7 @@ pub(crate) async fn find<D: Disk>(
         lower,
         used: mapped,
         unused,
+        visits_last_covered: false,
     })
 }
 
@@ -371,9 +377,22 @@ pub struct LogReader<M> {
     used: Vec<MappedSegment<M>>,
     /// The segments after the last one in use.
     unused: Vec<SegmentFile>,
+    visits_last_covered: bool,
 }
 
 impl<M: DiskMap> LogReader<M> {
+    /// Returns the header of the first segment to read, or `None` if there is no log.
+    pub fn first_header(&self) -> Option<Header> {
+        self.used.first().map(|segment| segment.header)
+    }
+
+    /// Makes [`read`](LogReader::read) also visit the snapshot's last record, if that is in the first segment to read.
+    #[must_use]
+    pub fn with_last_covered(mut self) -> LogReader<M> {
+        self.visits_last_covered = true;
+        self
+    }
+
     /// Passes every record to `visit`, in order. Calls `progress` periodically with the bytes read and the total bytes
     /// to read.
     ///
@@ -402,6 +421,7 @@ impl<M: DiskMap> LogReader<M> {
             lower,
             used,
             unused,
+            visits_last_covered,
         } = self;
         if used.is_empty() {
             return Ok(LogScan::without_log(from_seq));
@@ -410,6 +430,7 @@ impl<M: DiskMap> LogReader<M> {
         let segments = segment_table(&lower, &used);
         let bytes = used.iter().map(|used| used.file.len).sum();
         let mut walk = Walk::new(from_seq, bytes, visit, progress);
+        walk.visits_last_covered = visits_last_covered;
         let end = walk.segments(used)?;
         check_end(&dir, from_seq, &end, &unused)?;
 
@@ -423,6 +444,7 @@ impl<M: DiskMap> LogReader<M> {
         Ok(LogScan {
             recovered,
             segments,
+            landmarks: walk.landmarks,
             end: Some(end),
         })
     }
@@ -440,12 +462,19 @@ fn check_end(dir: &Path, from_seq: u64, end: &End, unused: &[SegmentFile]) -> Re
         return Err(LogScanError::whole_segment(index, error));
     }
 
-    let has_successor = unused.iter().any(|file| file.index == index + 1);
-    if end.closed && !has_successor {
-        let path = dir.join(segment::name(index + 1));
-        return Err(LogScanError::whole_segment(index + 1, OpenError::Missing { path }));
+    if !end.closed {
+        return Ok(());
     }
-    Ok(())
+    match unused.iter().find(|file| file.index == index + 1) {
+        Some(successor) if successor.len < SEGMENT_LEN_MIN => {
+            Err(successor.corrupt(successor.len, 0, "the file is shorter than expected"))
+        }
+        Some(_) => Ok(()),
+        None => {
+            let path = dir.join(segment::name(index + 1));
+            Err(LogScanError::whole_segment(index + 1, OpenError::Missing { path }))
+        }
+    }
 }
 
 /// Describes the torn tail after `end`, if there is one.

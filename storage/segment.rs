@@ -66,6 +66,9 @@ impl Format {
     }
 }
 
+/// The offset of the salt in a segment header.
+pub(crate) const SALT_AT: u64 = 32;
+
 /// A segment header, which describes the segment and the end of the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {

@@ -17,11 +17,14 @@
 //! access locks the mutexes of `ServerLog`.
 
 mod base_dirs;
+mod contents;
 mod damaged;
 mod members;
 mod needed;
+mod own_snapshots;
 mod reached;
 mod reading;
+mod replacing;
 mod restoring;
 mod stage;
 #[cfg(test)]
@@ -47,10 +50,11 @@ use zab::outbox::Epochs;
 
 use crate::recovery::data_paths::{DataPaths, EMPTY_GENERATION};
 use crate::recovery::epochs::{EpochRecord, open_register};
-use crate::recovery::generation::{self, RecoveryStats, StoreOptions};
+use crate::recovery::generation::{self, Generation, RecoveryStats, StoreOptions};
 use crate::recovery::identity::IdentityFile;
 use crate::server_log::ServerLog;
 use base_dirs::BaseDirs;
+use contents::Contents;
 use members::KnownLists;
 use reading::Readers;
 use restoring::Restoration;
@@ -59,6 +63,7 @@ use texts::KeptTexts;
 
 pub(super) use members::peek_members;
 pub use reading::BACKUP_LINK;
+pub use replacing::Replacement;
 pub use restoring::FileStatus;
 pub use truncate::Truncation;
 
@@ -97,6 +102,7 @@ pub struct MemberStore<D: Disk> {
     readers: Readers<D>,
     /// The needed files other than segments, which the logs hold themselves.
     held: HeldFiles,
+    contents: Contents,
     texts: KeptTexts,
     bases: BaseDirs,
     restoration: Restoration,
@@ -164,7 +170,13 @@ where
         let stale = remove_leftovers(&disk, &paths).await;
 
         let paths = paths.with_generation(generation_override.unwrap_or(paths.generation));
-        let (tree, log, stats, logged_members) = generation::read(&disk, &paths, &options).await?;
+        let Generation {
+            tree,
+            log,
+            stats,
+            committed_members,
+            snapshots,
+        } = generation::read(&disk, &paths, &options).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
 
         let store = MemberStore {
@@ -175,7 +187,7 @@ where
             register: RefCell::new(register.map(Rc::new)),
             record: Cell::new(record),
             is_damaged: Cell::new(false),
-            lists: RefCell::new(KnownLists::new(logged_members)),
+            lists: RefCell::new(KnownLists::new(committed_members)),
             identity: RefCell::default(),
             recording: Mutex::default(),
             staged: RefCell::default(),
@@ -184,9 +196,10 @@ where
             removing: Mutex::default(),
             readers: Readers::default(),
             held: HeldFiles::default(),
+            contents: Contents::default(),
             texts: KeptTexts::default(),
             bases: BaseDirs::default(),
-            restoration: Restoration::default(),
+            restoration: Restoration::new(snapshots),
         };
         Ok((store, tree, stats))
     }
@@ -226,11 +239,14 @@ where
 
         let generation = if adopt { old_generation + 1 } else { old_generation };
         let record = EpochRecord { epochs, generation };
-        let register = self.open_or_create_register().await?;
-        register
-            .save(&record.encode())
-            .await
-            .map_err(MemberStoreError::Register)?;
+        let write = async {
+            let register = self.open_or_create_register().await?;
+            register
+                .save(&record.encode())
+                .await
+                .map_err(MemberStoreError::Register)
+        };
+        self.contents.change(&self.paths().register(), write).await?;
         self.record.set(record);
 
         if !adopt {
@@ -253,6 +269,7 @@ where
     async fn replace_generation(&self, old_generation: u64, new_generation: u64) {
         self.staged.take();
         self.parked.take();
+        self.guard().forget(&self.paths().snapshots());
         let used_generation = std::mem::replace(&mut self.paths.borrow_mut().generation, new_generation);
         tracing::info!(generation = new_generation, "adopted the leader's state");
 
@@ -296,7 +313,7 @@ where
         let _preparing = self.log.stop_preparing().await;
         self.readers.clear();
         let paths = self.paths();
-        let (tree, log, ..) = generation::read(&self.disk, &paths, &self.options)
+        let Generation { tree, log, .. } = generation::read(&self.disk, &paths, &self.options)
             .await
             .map_err(MemberStoreError::Reload)?;
         self.switch(Rc::new(log), &sync_guard);

@@ -14,6 +14,7 @@
 //! standalone (`standalone_run`), so it starts with an empty state and fetches the state from a leader.
 
 pub(crate) mod advice;
+pub mod continuity;
 pub(crate) mod copy;
 pub(crate) mod damage;
 pub mod data_paths;

@@ -1,11 +1,13 @@
 //! The tree in a snapshot: its body, the metadata after it, and the member list in it.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use codec::snapshot::Encoder;
 use ids::Zxid;
 use runtime::work;
+use shared::file_guard::FileGuard;
 use tree::snapshot::{SnapshotHead, SnapshotItem};
 use tree::tree::{CONFIG, Tree};
 use zab::config::EnsembleConfig;
@@ -31,12 +33,33 @@ pub(crate) fn parse_list(bytes: &[u8]) -> Option<Arc<EnsembleConfig>> {
 /// The number of nodes encoded before yielding to other tasks. This takes about 50 us.
 pub const SLICE_NODES: usize = 128;
 
-/// The length of the metadata after the body: zxid, digest and node count.
-pub const METADATA_LEN: usize = 24;
+/// The length of the metadata after the body: zxid, digest, node count and fingerprint. The log's salt may follow.
+pub const METADATA_LEN: usize = 32;
 /// The positions of the big-endian fields in the metadata.
 const ZXID_FIELD: Range<usize> = 0..8;
 const DIGEST_FIELD: Range<usize> = 8..16;
-const NODES_FIELD: Range<usize> = 16..METADATA_LEN;
+const NODES_FIELD: Range<usize> = 16..24;
+const FINGERPRINT_FIELD: Range<usize> = 24..METADATA_LEN;
+const SALT_FIELD: Range<usize> = METADATA_LEN..40;
+
+/// What a snapshot records about the history that it belongs to. Version 0.4.0 and earlier record nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Lineage {
+    /// The [fingerprint](tree::txn::Txn::fingerprint) of its last transaction.
+    pub fingerprint: Option<u64>,
+    /// The salt of the log that the server was writing.
+    pub log_salt: Option<u64>,
+}
+
+impl Lineage {
+    /// Reads the lineage from a snapshot's metadata.
+    pub fn parse(metadata: &[u8]) -> Lineage {
+        Lineage {
+            fingerprint: field(metadata, FINGERPRINT_FIELD).filter(|&fingerprint| fingerprint != 0),
+            log_salt: field(metadata, SALT_FIELD),
+        }
+    }
+}
 
 /// Encodes an item of a snapshot.
 pub fn encode(item: SnapshotItem<'_>, encoder: &mut Encoder) {
@@ -109,12 +132,28 @@ pub fn metadata(head: &SnapshotHead) -> [u8; METADATA_LEN] {
     metadata[ZXID_FIELD].copy_from_slice(&head.zxid.to_u64().to_be_bytes());
     metadata[DIGEST_FIELD].copy_from_slice(&head.digest.to_be_bytes());
     metadata[NODES_FIELD].copy_from_slice(&(head.nodes as u64).to_be_bytes());
+    metadata[FINGERPRINT_FIELD].copy_from_slice(&head.fingerprint.to_be_bytes());
+    metadata
+}
+
+/// Registers the snapshot at `seq` that is about to get its name in `dir` with the file guard. Returns its complete
+/// metadata, which also names the log.
+pub fn register(guard: &FileGuard, dir: &Path, seq: u64, metadata: &[u8]) -> Vec<u8> {
+    let mut metadata = metadata.to_vec();
+    if let Some(salt) = guard.log_salt(dir) {
+        metadata.extend_from_slice(&salt.to_be_bytes());
+    }
+    guard.register(dir, seq, Some(&metadata));
     metadata
 }
 
 /// Returns the digest and the node count from a snapshot's metadata.
 pub fn parse_metadata(metadata: &[u8]) -> Option<(u64, usize)> {
-    let digest = u64::from_be_bytes(metadata.get(DIGEST_FIELD)?.try_into().ok()?);
-    let nodes = u64::from_be_bytes(metadata.get(NODES_FIELD)?.try_into().ok()?);
+    let digest = field(metadata, DIGEST_FIELD)?;
+    let nodes = field(metadata, NODES_FIELD)?;
     Some((digest, usize::try_from(nodes).unwrap_or(0)))
+}
+
+fn field(metadata: &[u8], position: Range<usize>) -> Option<u64> {
+    Some(u64::from_be_bytes(metadata.get(position)?.try_into().ok()?))
 }

@@ -102,6 +102,8 @@ where
 {
     /// Starts the log's background tasks, which are needed on whichever executor it runs.
     pub(crate) fn spawn(&self, pacer: Pacer) {
+        self.store
+            .share_snapshots(Arc::clone(&self.shared.scrubbing.file_guard));
         self.publish_room();
         runtime::spawn(self.clone().sync(pacer)).detach();
         runtime::spawn(self.clone().mark_when_idle()).detach();
@@ -185,6 +187,7 @@ where
         let mut before = self.log.taken();
         for round in 1_u64.. {
             runtime::sleep(IDLE_BEFORE_MARK).await;
+            self.store.wait_for_restoration().await;
             let taken = self.log.taken();
             let is_idle = taken == before;
             before = taken;

@@ -14,6 +14,7 @@ mod counters;
 pub mod data_limit;
 pub mod disk_space;
 mod durable_report;
+pub mod file_guard;
 mod lease;
 mod log_pressure;
 mod observations;

@@ -7,11 +7,14 @@ use ids::{Epoch, Zxid};
 use crate::digest::DigestCheck;
 use crate::gaps::Gaps;
 use crate::session_table::SessionTable;
+use crate::txn::Txn;
 
 /// Which transactions a tree has applied, and whether its digest matched theirs.
 #[derive(Clone, Debug)]
 pub(crate) struct History {
     last_zxid: Zxid,
+    /// The fingerprint of the transaction at `last_zxid`, or 0 if the tree was loaded in that state.
+    last_fingerprint: u64,
     gaps: Gaps,
     digest_check: DigestCheck,
 }
@@ -21,6 +24,7 @@ impl History {
     pub(crate) fn new(last_zxid: Zxid, gaps: Gaps) -> History {
         History {
             last_zxid,
+            last_fingerprint: 0,
             gaps,
             digest_check: DigestCheck::default(),
         }
@@ -30,6 +34,11 @@ impl History {
     #[inline]
     pub(crate) fn last_zxid(&self) -> Zxid {
         self.last_zxid
+    }
+
+    /// Returns the fingerprint of the last applied transaction, or 0 if it is unknown.
+    pub(crate) fn last_fingerprint(&self) -> u64 {
+        self.last_fingerprint
     }
 
     /// Returns the ranges of zxids that were passed over.
@@ -45,11 +54,14 @@ impl History {
 
     /// Moves on to the transaction `next`, which is about to be applied. The first one of an epoch leaves a gap.
     #[inline]
-    pub(crate) fn advance(&mut self, next: Zxid, sessions: &SessionTable) {
-        if next.epoch() > self.last_zxid.epoch() {
-            self.record_gap(next, sessions);
+    pub(crate) fn advance(&mut self, next: &Txn, sessions: &SessionTable) {
+        if next.zxid.epoch() > self.last_zxid.epoch() {
+            self.record_gap(next.zxid, sessions);
         }
-        self.last_zxid = self.last_zxid.max(next);
+        if next.zxid > self.last_zxid {
+            self.last_zxid = next.zxid;
+            self.last_fingerprint = next.fingerprint();
+        }
     }
 
     /// Records how the tree's digest after the transaction `zxid` differs from the one in that transaction.

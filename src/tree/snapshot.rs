@@ -101,6 +101,8 @@ pub struct SnapshotHead {
     pub sessions: usize,
     /// The number of nodes.
     pub nodes: usize,
+    /// The [fingerprint](crate::txn::Txn::fingerprint) of the last transaction, or 0 if it is unknown.
+    pub fingerprint: u64,
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ impl Tree {
         hashes: Option<NodeHashes>,
         effects: &mut Effects,
     ) -> OpResult<'t> {
-        self.history.advance(txn.zxid, &self.sessions);
+        self.history.advance(txn, &self.sessions);
         let result = self.applier(TxnHeader::of(txn), effects).apply(txn, hashes);
 
         if let Some(expected) = txn.digest

@@ -37,6 +37,15 @@ pub struct Txn {
 }
 
 impl Txn {
+    /// Returns a number that tells this transaction from one with the same zxid in another history. It is stored in
+    /// snapshots, so its definition must not change. It is 0 for a transaction without a session and a time.
+    #[inline]
+    pub fn fingerprint(&self) -> u64 {
+        let session = self.session.to_i64().cast_unsigned();
+        let cxid = u64::from(self.cxid.to_i32().cast_unsigned());
+        self.time.cast_unsigned() ^ session.rotate_left(20) ^ cxid.rotate_left(40)
+    }
+
     /// Returns whether this is a *fence*, which logs that the session has been resumed on a new connection.
     pub fn is_fence(&self) -> bool {
         let has_fence_cxid = self.cxid.to_i32() & !(FENCE_MEMBER_BITS | FENCE_MOVE_BIT) == i32::MIN;

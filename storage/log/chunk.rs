@@ -8,6 +8,7 @@
 
 use std::rc::Rc;
 
+use super::Landmark;
 use crate::disk::{BLOCK, DiskFile, block_down, block_up};
 use crate::record::{self, BATCH_HEADER_LEN, Batch, Position, SegmentId};
 use crate::segment::{BATCHES_AT, Cursor, Header};
@@ -32,7 +33,7 @@ pub(super) struct Chunk<F: DiskFile> {
     pub count: u32,
     pub flags: u32,
     /// The CRC of the record before this batch.
-    chain_before: u32,
+    pub chain_before: u32,
     /// The CRC of the last record so far.
     pub chain: u32,
     pub last_seq: u64,
@@ -49,6 +50,7 @@ pub(super) struct Extent {
     /// The highest seq up to `end`.
     pub last_seq: u64,
     pub has_records: bool,
+    pub landmark: Landmark,
 }
 
 impl<F: DiskFile> Chunk<F> {
@@ -131,14 +133,19 @@ impl<F: DiskFile> Chunk<F> {
         self.gap.into()
     }
 
-    /// Returns what the log has to record once the batch is durable.
+    /// Returns what the log has to record once the batch is durable. The batch must be sealed.
     pub fn extent(&self) -> Extent {
         let end = Position {
             index: self.segment_id.index,
             offset: self.end(),
         };
+        let start = Position {
+            offset: self.file_offset + self.batch_at as u64,
+            ..end
+        };
         Extent {
             end,
+            landmark: Landmark::new(start, &self.buffer.as_ref()[self.batch_at..]),
             last_seq: self.last_seq,
             has_records: self.count > 0,
         }
@@ -176,6 +183,11 @@ impl<F: DiskFile> Chunk<F> {
             batch.encode(self.file_offset + witness_at as u64, &mut bytes[witness_at..]);
         }
         len
+    }
+
+    /// Returns its encoded records.
+    pub fn records(&self) -> &[u8] {
+        &self.buffer.as_ref()[self.batch_at + BATCH_HEADER_LEN..self.used]
     }
 
     /// Returns the length of its records, in bytes.

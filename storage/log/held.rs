@@ -10,12 +10,12 @@ use std::rc::Rc;
 use super::Log;
 use crate::disk::{Disk, HeldFile, OpenMode};
 use crate::held::RestoreError;
-use crate::record::SegmentId;
 
 /// The most segments that are held. By default, a snapshot is due before the log has grown by this many.
 const HELD_SEGMENTS_MAX: usize = 66;
 
 /// A segment that recovery would read, or that is prepared for the next records.
+#[derive(Clone)]
 pub struct NeededSegment {
     /// Its index.
     pub index: u64,
@@ -25,6 +25,10 @@ pub struct NeededSegment {
     pub held: Option<Rc<HeldFile>>,
     /// The seq from which a snapshot makes it unnecessary. `None` until a later segment is durable.
     pub last_seq: Option<u64>,
+    /// Whether it is the prepared segment, which has no records yet.
+    pub is_prepared: bool,
+    /// Whether [a comparison](Log::compare_segments) has shown that another program has changed the held file.
+    pub is_overwritten: bool,
 }
 
 impl<D: Disk> Log<D> {
@@ -86,30 +90,22 @@ impl<D: Disk> Log<D> {
         self.held.restore(&self.disk, &path, reopen).await
     }
 
-    /// Stops using a segment that cannot be restored. The prepared segment is prepared again, and the active one is
-    /// [closed](Log::close_segment).
-    ///
-    /// # Panics
-    /// As `close_segment`.
-    pub fn abandon_segment(&self, index: u64) {
-        let id = {
-            let state = &mut *self.state.borrow_mut();
-            if state.next.take_if(|next| next.index == index).is_some()
-                && let Some(waiter) = state.next_waiter.take()
-            {
-                waiter.wake();
-            }
-            SegmentId {
-                index,
-                ..state.active.segment_id
-            }
-        };
-        self.close_segment(id);
+    /// Has segment `index` prepared again if it is the prepared one, and returns whether it was.
+    pub fn abandon_prepared(&self, index: u64) -> bool {
+        let state = &mut *self.state.borrow_mut();
+        if state.next.take_if(|next| next.index == index).is_none() {
+            return false;
+        }
+        if let Some(waiter) = state.next_waiter.take() {
+            waiter.wake();
+        }
+        true
     }
 
     /// Holds a segment that has just been prepared. If that fails, [`hold_segments`](Log::hold_segments) tries again.
     pub(crate) async fn hold_new_segment(&self, index: u64) {
         let path = self.segment_path(index);
+        self.state.borrow_mut().overwritten.remove(&index);
         match self.disk.hold(&path).await {
             Ok(file) => self.held.insert(&path, file),
             Err(_) => self.held.release(&path),
@@ -121,8 +117,11 @@ impl<D: Disk> Log<D> {
 
     fn needed_segment(&self, index: u64, last_seq: Option<u64>) -> NeededSegment {
         let path = self.segment_path(index);
+        let state = self.state.borrow();
         NeededSegment {
             index,
+            is_prepared: state.is_prepared(index),
+            is_overwritten: state.overwritten.contains(&index),
             held: self.held.get(&path),
             path,
             last_seq,

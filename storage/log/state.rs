@@ -4,15 +4,16 @@
 //! Invariant: the active segment is the last one. Sealed chunks belong to earlier segments, and are written before the
 //! open chunk.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
+use super::Landmarks;
 use super::chunk::{Active, Chunk, Extent};
 use crate::disk::{DiskFile, block_up};
 use crate::error::SyncError;
-use crate::record::{BATCH_HEADER_LEN, FLAG_CLOSES, Position, SegmentId};
+use crate::record::{self, BATCH_HEADER_LEN, FLAG_CLOSES, Position, SegmentId};
 use crate::segment::{Cursor, Format, Header};
 
 /// The in-memory state of a log.
@@ -48,6 +49,10 @@ pub(crate) struct State<F: DiskFile> {
     pub spares: Vec<u64>,
     /// The task to wake when another segment must be prepared.
     pub next_waiter: Option<Waker>,
+    /// Durable batches that the segments must still contain.
+    pub landmarks: Landmarks,
+    /// The segments that another program has overwritten, and that have not been set aside.
+    pub overwritten: BTreeSet<u64>,
 }
 
 /// An entry in the segment table.
@@ -118,6 +123,8 @@ impl<F: DiskFile> State<F> {
             pins: Vec::new(),
             spares: Vec::new(),
             next_waiter: None,
+            landmarks: Landmarks::default(),
+            overwritten: BTreeSet::new(),
         }
     }
 
@@ -206,8 +213,8 @@ impl<F: DiskFile> State<F> {
             "nothing is pending during a truncation"
         );
         assert!(
-            end.last_seq < self.durable_seq,
-            "a truncation removes at least one record"
+            end.last_seq <= self.durable_seq,
+            "the log is truncated at a durable record"
         );
 
         let dropped_segments: Vec<u64> = self
@@ -230,6 +237,30 @@ impl<F: DiskFile> State<F> {
         self.durable_seq = end.last_seq;
         self.truncations += 1;
         dropped_segments
+    }
+
+    /// Truncates the log at its durable end, and appends the pending records again, in the prepared segment.
+    pub(super) fn move_pending_to_next(&mut self, segment_len: u64) {
+        let chunks: Vec<Chunk<F>> = self.sealed.drain(..).chain(self.open.take()).collect();
+        self.pending_len = 0;
+        let end = Cursor {
+            offset: self.durable.offset,
+            chain: chunks
+                .first()
+                .map_or(self.active.cursor.chain, |chunk| chunk.chain_before),
+            last_seq: self.durable_seq,
+        };
+        let dropped_segments = self.truncate(self.durable.index, end, segment_len);
+        self.dropped_segments.extend(dropped_segments);
+
+        for (seq, payload) in chunks.iter().flat_map(|chunk| record::records(chunk.records())) {
+            self.push(seq, &[payload], record::record_len(payload.len()));
+        }
+    }
+
+    /// Returns whether segment `index` is the prepared one.
+    pub(super) fn is_prepared(&self, index: u64) -> bool {
+        self.next.as_ref().is_some_and(|next| next.index == index)
     }
 
     /// Returns the header of a new segment `index` that continues the log after `end`.
@@ -372,6 +403,7 @@ impl<F: DiskFile> State<F> {
             end,
             last_seq,
             has_records,
+            landmark,
         } = extent;
         assert!(
             end > self.durable,
@@ -385,5 +417,6 @@ impl<F: DiskFile> State<F> {
         self.durable = end;
         self.durable_seq = last_seq;
         self.needs_proof = has_records;
+        self.landmarks.push(landmark);
     }
 }

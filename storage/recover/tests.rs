@@ -251,13 +251,6 @@ fn shortened_segments_are_reported() {
             let disk = intact.copy();
             disk.corrupt(&path(index), |bytes| bytes.truncate(len));
             let result = open_from(&disk, 0);
-            // A known limit: if the newest segment is shorter than its header, it looks like one that was only
-            // prepared.
-            if index == last && len < BLOCK {
-                let (_, recovered, _) = result.unwrap();
-                assert!(recovered.last_seq > 0);
-                continue;
-            }
             let error = result.err().unwrap();
             assert!(
                 matches!(&error, OpenError::Corrupt { path: found, .. } if *found == path(index)),

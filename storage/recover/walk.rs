@@ -7,7 +7,8 @@ use probe::Probe;
 use super::{End, LogScanError, MappedSegment, SegmentFile};
 use crate::disk::{DiskMap, block_down};
 use crate::error::{OpenError, VisitError};
-use crate::record::{self, Position};
+use crate::log::{Landmark, Landmarks};
+use crate::record::{self, BATCH_HEADER_LEN, Position};
 use crate::segment::{self, BATCHES_AT, Beyond, Cursor, Format, Header, Next, WINDOW_LEN};
 
 /// Bytes read between two calls of the progress callback.
@@ -15,8 +16,12 @@ const PROGRESS_STEP: u64 = 1 << 20;
 
 /// A scan over the segments in use.
 pub(super) struct Walk<V, P> {
-    /// Only records above this seq are passed to `visit`.
+    /// Only records above this seq are counted, and passed to `visit`.
     from_seq: u64,
+    /// Whether the record at `from_seq` is passed to `visit` too.
+    pub visits_last_covered: bool,
+    /// Some of the batches that were read.
+    pub landmarks: Landmarks,
     visit: V,
     visited_records: u64,
     progress: Progress<P>,
@@ -78,6 +83,8 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         };
         Walk {
             from_seq,
+            visits_last_covered: false,
+            landmarks: Landmarks::default(),
             visit,
             visited_records: 0,
             progress,
@@ -174,6 +181,12 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         while !stop.closed && cut_at.is_none_or(|cut_at| stop.cursor.offset < cut_at) {
             match segment::next(segment.header.segment_id, &segment.map, &stop.cursor, cut_at) {
                 Next::Batch { batch, records, after } => {
+                    let at = Position {
+                        index: segment.file.index,
+                        offset: batch.records_at(stop.cursor.offset) - BATCH_HEADER_LEN as u64,
+                    };
+                    self.landmarks
+                        .push(Landmark::new(at, &segment.map[at.offset as usize..]));
                     self.visit_records(segment, stop.cursor.offset, records)?;
                     self.progress.advance_to(after.offset);
                     let is_same_segment = batch.durable.index == segment.file.index;
@@ -201,8 +214,12 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         records: &[u8],
     ) -> Result<(), LogScanError> {
         let MappedSegment { file, map, .. } = segment;
-        for (seq, payload) in record::records(records).filter(|(seq, _)| *seq > self.from_seq) {
-            self.visited_records += 1;
+        for (seq, payload) in record::records(records) {
+            if seq > self.from_seq {
+                self.visited_records += 1;
+            } else if seq < self.from_seq || !self.visits_last_covered {
+                continue;
+            }
             let visited = (self.visit)(seq, payload);
             file.check_readable(map, batch_at)?;
             visited.map_err(|source| OpenError::Refused {

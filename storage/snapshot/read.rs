@@ -10,6 +10,7 @@ use super::{
 };
 use crate::disk::{BLOCK, Disk, DiskMap, UNREADABLE, block_up};
 use crate::error::SnapshotError;
+use crate::held::Sample;
 use crate::record::{u32_at, u64_at};
 
 /// The most bytes that the trailer and the footer take.
@@ -112,6 +113,12 @@ impl<M: DiskMap> SnapshotReader<M> {
     pub fn metadata(&self) -> &[u8] {
         let at = self.scan.layout.trailer_at + TRAILER_HEADER_LEN;
         &self.bytes[at..at + self.scan.layout.metadata_len]
+    }
+
+    /// Returns the start of the trailer, whose checksum covers the whole snapshot.
+    pub fn trailer_sample(&self) -> Sample {
+        let at = self.scan.layout.trailer_at;
+        Sample::new(at as u64, &self.bytes[at..at + TRAILER_HEADER_LEN])
     }
 
     /// Returns the total number of bytes that [`next_chunk`](SnapshotReader::next_chunk) yields.

@@ -17,19 +17,59 @@ use storage::{DirLock, Disk};
 /// The base directories, as the server found them at its start.
 #[derive(Default)]
 pub(super) struct BaseDirs {
-    /// The device of each directory.
-    devices: RefCell<BTreeMap<PathBuf, u64>>,
+    volumes: RefCell<BTreeMap<PathBuf, Volume>>,
     /// The lock files that were locked before recovery, by their path. The process keeps them open.
     first_locks: RefCell<BTreeMap<PathBuf, Metadata>>,
     /// The locks that have replaced those.
     new_locks: RefCell<BTreeMap<PathBuf, (Metadata, DirLock)>>,
 }
 
+/// Identifies the volume that a directory is on, also after it has been mounted again.
+#[derive(Clone, Copy)]
+struct Volume {
+    device: u64,
+    /// Its top directory, if that is known. It tells a bind mount from other parts of the same file system.
+    root: Option<Metadata>,
+}
+
+impl Volume {
+    /// Returns the volume of `dir`, or of its closest ancestor that exists.
+    async fn of(disk: &impl Disk, dir: &Path) -> io::Result<Volume> {
+        for ancestor in dir.ancestors() {
+            // The last ancestor of a relative path is empty.
+            let ancestor = if ancestor.as_os_str().is_empty() {
+                Path::new(".")
+            } else {
+                ancestor
+            };
+            let device = match disk.metadata_async(ancestor).await {
+                Err(error) if is_missing(&error) => continue,
+                found => found?.device,
+            };
+            let root = disk.mount_root(ancestor).await?;
+            return Ok(Volume { device, root });
+        }
+        Err(io::ErrorKind::NotFound.into())
+    }
+
+    fn is_same(&self, other: &Volume) -> bool {
+        let has_same_root = self
+            .root
+            .zip(other.root)
+            .is_none_or(|(root, other)| root.is_same_file(&other));
+        self.device == other.device && has_same_root
+    }
+}
+
 impl BaseDirs {
     /// Records a directory that the server has just started in, and its lock file if it has one.
     pub(super) async fn add(&self, disk: &impl Disk, dir: &Path) {
         if let Ok(found) = disk.metadata_async(dir).await {
-            self.devices.borrow_mut().insert(dir.to_owned(), found.device);
+            let volume = Volume {
+                device: found.device,
+                root: disk.mount_root(dir).await.ok().flatten(),
+            };
+            self.volumes.borrow_mut().insert(dir.to_owned(), volume);
         }
         let lock = dir.join(LOCK_NAME);
         if let Ok(found) = disk.metadata_async(&lock).await {
@@ -73,26 +113,19 @@ impl BaseDirs {
 
     /// Checks that each directory is still on its volume, or would be created there.
     pub(super) async fn check_volumes(&self, disk: &impl Disk) -> Result<(), RestoreError> {
-        let devices = self.devices.borrow().clone();
-        for (dir, device) in devices {
+        let volumes = self.volumes.borrow().clone();
+        for (dir, volume) in volumes {
             let failed = RestoreError::io("use", &dir);
-            match device_of(disk, &dir).await {
-                Ok(found) if found == device => {}
-                Ok(_) => return Err(failed(io::Error::other("its volume is not mounted there any more"))),
+            match Volume::of(disk, &dir).await {
+                Ok(found) if found.is_same(&volume) => {}
+                Ok(_) => {
+                    // The kind differs from that of other failures, so that this one is logged after them.
+                    let text = "its volume is not mounted there any more";
+                    return Err(failed(io::Error::new(io::ErrorKind::CrossesDevices, text)));
+                }
                 Err(error) => return Err(failed(error)),
             }
         }
         Ok(())
     }
-}
-
-/// Returns the device of `dir`, or of its closest ancestor that exists.
-async fn device_of(disk: &impl Disk, dir: &Path) -> io::Result<u64> {
-    for ancestor in dir.ancestors() {
-        match disk.metadata_async(ancestor).await {
-            Err(error) if is_missing(&error) => {}
-            found => return Ok(found?.device),
-        }
-    }
-    Err(io::ErrorKind::NotFound.into())
 }

@@ -83,9 +83,11 @@ where
         }
         self.lists.borrow_mut().saved = None;
         // The save replaces the file.
-        self.held.release(&self.paths().committed_members());
+        let paths = self.paths();
+        self.held.release(&paths.committed_members());
         let text = list.to_text();
-        mirrored::save(&self.disk, &self.paths().base, COMMITTED_MEMBERS, text.as_bytes()).await?;
+        let write = mirrored::save(&self.disk, &paths.base, COMMITTED_MEMBERS, text.as_bytes());
+        self.contents.change(&paths.committed_members(), write).await?;
         self.lists.borrow_mut().saved = Some(Arc::clone(list));
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! The files and directories that a restart needs: which they are, and which of them another program has removed or
-//! replaced.
+//! The files and directories that a restart needs: which they are, which of them another program has removed, replaced
+//! or overwritten, and which files it has added that a restart would read.
 //!
 //! They are the locks, the registers, the committed member list, and for the current and a staged generation the
 //! directories, the newest snapshot and the segments after it.
@@ -12,16 +12,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use ids::Zxid;
 use storage::disk::{HeldFile, Metadata};
-use storage::held::is_missing;
-use storage::{Disk, Log, SnapshotReader, snapshot};
+use storage::held::{Expected, Sample, compare, is_missing};
+use storage::log::{NeededSegment, Search};
+use storage::{Disk, Log, snapshot};
 
 use super::MemberStore;
 use crate::recovery::data_paths::DataPaths;
-
-/// The most times that the snapshots are listed in a row. A purge may remove the newest listed one before it is opened.
-const LISTINGS_MAX: usize = 3;
 
 /// A file or directory that a restart needs.
 pub(super) struct NeededFile<D: Disk> {
@@ -29,6 +26,8 @@ pub(super) struct NeededFile<D: Disk> {
     pub kind: Kind<D>,
     /// The file that belongs at `path`, if it is open.
     pub held: Option<Rc<HeldFile>>,
+    /// Whether another program has changed the held file.
+    pub is_overwritten: bool,
 }
 
 /// What a needed file is.
@@ -43,18 +42,22 @@ pub(super) enum Kind<D: Disk> {
     Snapshot {
         seq: u64,
     },
-    /// See [`NeededSegment`](storage::log::NeededSegment).
     Segment {
         log: Rc<Log<D>>,
-        index: u64,
-        last_seq: Option<u64>,
+        segment: NeededSegment,
     },
+    /// A file that must not exist, because the server has neither written it nor found it at its start.
+    Foreign,
 }
 
 impl<D: Disk> NeededFile<D> {
     /// Returns whether it can be restored without a new snapshot.
     pub(super) fn can_be_restored(&self) -> bool {
-        self.held.is_some() || matches!(self.kind, Kind::Lock | Kind::Directory)
+        match self.kind {
+            Kind::Lock | Kind::Directory | Kind::Foreign => true,
+            Kind::Identity | Kind::Epochs | Kind::Record => self.held.is_some(),
+            Kind::Snapshot { .. } | Kind::Segment { .. } => self.held.is_some() && !self.is_overwritten,
+        }
     }
 
     fn is_same(&self, other: &NeededFile<D>) -> bool {
@@ -87,48 +90,46 @@ where
         }
     }
 
-    /// Holds the newest snapshot instead of older ones, whose removal would free no space while they are open. It does
-    /// not wait for a restoration, which may need that space. The caller must keep truncations from running meanwhile.
-    pub async fn release_old_snapshots(&self) {
-        let (paths, log) = self.generations().swap_remove(0);
-        let dir = paths.snapshots();
-        if let Err(error) = self.hold_newest_snapshot(&dir, &log).await {
-            tracing::debug!("cannot open the newest snapshot: {error}");
+    /// Returns the needed files that are lost, in the order in which to restore them, and then the foreign ones.
+    pub(super) async fn lost_files(&self) -> io::Result<Vec<NeededFile<D>>> {
+        let mut lost = self.changed_files().await?;
+        let mut foreign = Vec::new();
+        if lost.is_empty() {
+            foreign = self.foreign_files(Search::Newest).await;
         }
-        let newest = self.held_snapshot(&dir).unwrap_or(0);
-        self.held
-            .retain(|path| seq_in(&dir, path).is_none_or(|seq| seq == newest));
+        if !lost.is_empty() || !foreign.is_empty() {
+            foreign = self.foreign_files(Search::All).await;
+        }
+
+        // Restoring a file also sets aside the one that has taken its name.
+        foreign.retain(|path| !lost.iter().any(|file| file.path == *path && file.can_be_restored()));
+        lost.extend(foreign.into_iter().map(|path| self.needed_file(path, Kind::Foreign)));
+        Ok(lost)
     }
 
-    /// Returns the needed files that are missing or replaced, in the order in which to restore them.
-    pub(super) async fn lost_files(&self) -> io::Result<Vec<NeededFile<D>>> {
-        let needed = self.needed_files();
-        let paths = needed.iter().map(|file| file.path.clone()).collect();
-        let all_found = self.disk.metadata_of_all(paths).await?;
-        let mut lost = Vec::new();
-        for (file, found) in needed.into_iter().zip(all_found) {
-            if !self.is_in_place(&file, found)? {
-                lost.push(file);
+    /// Records the small files that exist as the server's own.
+    pub(super) async fn find_small_files(&self) {
+        for (path, _) in self.small_files() {
+            let found = self.disk.metadata_async(&path).await;
+            if !found.is_err_and(|error| is_missing(&error)) {
+                self.contents.add(&path);
             }
         }
-        if lost.is_empty() {
-            return Ok(lost);
-        }
-
-        if self.hold_needed_files().await.is_err() {
-            // A newer snapshot may exist, for example if no descriptor is left to find it. Other losses are certain.
-            lost.retain(|file| !matches!(file.kind, Kind::Snapshot { .. }));
-        }
-        let needed = self.needed_files();
-        lost.retain(|file| needed.iter().any(|other| other.is_same(file)));
-        Ok(lost)
     }
 
     /// Holds the files that have become needed, and releases those that no longer are.
     pub(super) async fn hold_needed_files(&self) -> io::Result<()> {
         for (path, _) in self.small_files() {
-            self.held.hold_if_new(&self.disk, &path).await?;
+            if self.contents.is_unread(&path) {
+                let _recording = self.recording.lock().await;
+                self.read_small_file(&path).await?;
+            }
         }
+        self.hold_state_files().await
+    }
+
+    /// Like [`hold_needed_files`](MemberStore::hold_needed_files), but holds only snapshots and segments.
+    async fn hold_state_files(&self) -> io::Result<()> {
         for (paths, log) in self.generations() {
             let dir = paths.snapshots();
             self.hold_newest_snapshot(&dir, &log).await?;
@@ -137,13 +138,114 @@ where
 
         let needed = self.needed_files();
         self.held.retain(|path| needed.iter().any(|file| file.path == path));
+        let small_files = self.small_files();
+        let is_small = |path: &Path| small_files.iter().any(|(small, _)| small == path);
+        self.contents
+            .retain(|path| is_small(path) || self.held.get(path).is_some());
         Ok(())
     }
 
-    /// Releases the snapshots in `dir` that contain transactions after `last`.
-    pub(super) fn release_snapshots_above(&self, dir: &Path, last: Zxid) {
-        self.held
-            .retain(|path| seq_in(dir, path).is_none_or(|seq| seq <= last.to_u64()));
+    /// Holds a small file that the server has just found or written, and remembers its contents.
+    pub(super) async fn read_small_file(&self, path: &Path) -> io::Result<()> {
+        if !self.contents.is_unread(path) {
+            return Ok(());
+        }
+        self.held.hold_if_new(&self.disk, path).await?;
+        let Some(held) = self.held.get(path) else { return Ok(()) };
+        // A promise is never taken from the file, which may have been overwritten already.
+        let register = self
+            .register
+            .borrow()
+            .clone()
+            .filter(|_| path == self.paths().register());
+        let sample = match register {
+            Some(register) => Sample::new(0, &register.contents()),
+            None => Sample::of_whole(&self.disk, &held).await?,
+        };
+        if self.contents.is_unread(path) {
+            self.contents.set(path, sample);
+        }
+        Ok(())
+    }
+
+    /// Returns the needed files that are missing, replaced or overwritten.
+    async fn changed_files(&self) -> io::Result<Vec<NeededFile<D>>> {
+        for (paths, log) in self.generations() {
+            let snapshot_seq = self.held_snapshot(&paths.snapshots()).unwrap_or(0);
+            log.compare_segments(snapshot_seq.max(log.oldest())).await?;
+        }
+        let mut needed = self.needed_files();
+        self.compare_contents(&mut needed).await?;
+
+        let paths = needed.iter().map(|file| file.path.clone()).collect();
+        let all_found = self.disk.metadata_of_all(paths).await?;
+        let mut lost = Vec::new();
+        for (file, found) in needed.into_iter().zip(all_found) {
+            if file.is_overwritten || !self.is_in_place(&file, found)? {
+                lost.push(file);
+            }
+        }
+        if lost.is_empty() {
+            return Ok(lost);
+        }
+
+        if self.hold_state_files().await.is_err() {
+            // A newer snapshot may exist, for example if no descriptor is left to find it. Other losses are certain.
+            lost.retain(|file| !matches!(file.kind, Kind::Snapshot { .. }));
+        }
+        let needed = self.needed_files();
+        lost.retain(|file| needed.iter().any(|other| other.is_same(file)));
+        Ok(lost)
+    }
+
+    /// Marks those of the `files` as overwritten that differ from their remembered contents.
+    async fn compare_contents(&self, files: &mut [NeededFile<D>]) -> io::Result<()> {
+        let mut compared = Vec::new();
+        let mut expected = Vec::new();
+        for file in files {
+            if let (Some(held), Some(sample)) = (file.held.clone(), self.contents.get(&file.path)) {
+                let samples = vec![Sample::clone(&sample)];
+                expected.push(Expected { file: held, samples });
+                compared.push((file, sample));
+            }
+        }
+
+        let are_intact = compare(&self.disk, &expected).await?;
+        for ((file, sample), is_intact) in compared.into_iter().zip(are_intact) {
+            // The store itself may have written the file meanwhile.
+            let is_still_expected = self
+                .contents
+                .get(&file.path)
+                .is_some_and(|now| Rc::ptr_eq(&now, &sample));
+            file.is_overwritten = is_still_expected && !is_intact;
+        }
+        Ok(())
+    }
+
+    /// Returns the foreign files. Those in a directory that cannot be listed are left to a later search.
+    async fn foreign_files(&self, search: Search) -> Vec<PathBuf> {
+        let mut foreign = Vec::new();
+        if !self.restoration.is_watching() {
+            return foreign;
+        }
+
+        let small_paths = self.small_files().map(|(path, _)| path);
+        let all_found = self
+            .disk
+            .metadata_of_all(small_paths.to_vec())
+            .await
+            .unwrap_or_default();
+        for (path, found) in small_paths.into_iter().zip(all_found) {
+            if found.is_ok() && !self.contents.is_own(&path) {
+                foreign.push(path);
+            }
+        }
+        for (paths, log) in self.generations() {
+            let snapshots = self.foreign_snapshots(&paths.snapshots(), &log, search).await;
+            foreign.extend(snapshots.unwrap_or_default());
+            foreign.extend(log.foreign_segments(search).await.unwrap_or_default());
+        }
+        foreign
     }
 
     fn is_in_place(&self, file: &NeededFile<D>, found: io::Result<Metadata>) -> io::Result<bool> {
@@ -193,22 +295,25 @@ where
         }
 
         for segment in log.needed_segments(seq) {
-            let kind = Kind::Segment {
-                log: Rc::clone(log),
-                index: segment.index,
-                last_seq: segment.last_seq,
-            };
             needed.push(NeededFile {
-                path: segment.path,
-                kind,
-                held: segment.held,
+                path: segment.path.clone(),
+                held: segment.held.clone(),
+                is_overwritten: segment.is_overwritten,
+                kind: Kind::Segment {
+                    log: Rc::clone(log),
+                    segment,
+                },
             });
         }
     }
 
     fn needed_file(&self, path: PathBuf, kind: Kind<D>) -> NeededFile<D> {
-        let held = self.held.get(&path);
-        NeededFile { path, kind, held }
+        NeededFile {
+            held: self.held.get(&path),
+            is_overwritten: false,
+            path,
+            kind,
+        }
     }
 
     fn small_files(&self) -> [(PathBuf, Kind<D>); 4] {
@@ -222,62 +327,10 @@ where
     }
 
     /// Returns the current generation, and then the staged one if it has a log.
-    fn generations(&self) -> Vec<(DataPaths, Rc<Log<D>>)> {
+    pub(super) fn generations(&self) -> Vec<(DataPaths, Rc<Log<D>>)> {
         match self.parked.borrow().clone() {
             Some(parked) => vec![(self.paths(), parked), (self.next_paths(), self.log.log())],
             None => vec![(self.paths(), self.log.log())],
         }
     }
-
-    /// Returns the seq of the newest held snapshot in `dir`.
-    fn held_snapshot(&self, dir: &Path) -> Option<u64> {
-        self.held.paths().iter().filter_map(|path| seq_in(dir, path)).max()
-    }
-
-    /// Holds the newest snapshot in `dir` that `log` reaches, unless it is older than the held one.
-    async fn hold_newest_snapshot(&self, dir: &Path, log: &Log<D>) -> io::Result<()> {
-        for _ in 0..LISTINGS_MAX {
-            let names = match self.disk.names_async(dir).await {
-                Err(error) if is_missing(&error) => break,
-                names => names?,
-            };
-            let candidates = self.held_snapshot(dir).unwrap_or(0)..=log.last_seq();
-            let seqs = names.iter().filter_map(|name| snapshot::seq_of(name));
-            let Some(newest) = seqs.filter(|seq| candidates.contains(seq)).max() else {
-                break;
-            };
-            match self.hold_snapshot(&dir.join(snapshot::name(newest)), newest).await {
-                Err(error) if is_missing(&error) => {}
-                held => return held,
-            }
-        }
-        Ok(())
-    }
-
-    /// Holds the snapshot at `path`. If that has replaced the held one, it must be a snapshot at the same `seq`, such
-    /// as the server writes if there has been no transaction since the last one.
-    async fn hold_snapshot(&self, path: &Path, seq: u64) -> io::Result<()> {
-        if let Some(held) = self.held.get(path) {
-            let found = self.disk.metadata_async(path).await?;
-            let is_replaced = !held.metadata.is_same_file(&found);
-            if !is_replaced || found.is_dir || !self.is_snapshot(path, seq).await? {
-                return Ok(());
-            }
-        }
-        self.held.insert(path, self.disk.hold(path).await?);
-        Ok(())
-    }
-
-    /// Returns whether the file at `path` begins and ends like a snapshot at `seq`. The scrubber verifies the rest.
-    async fn is_snapshot(&self, path: &Path, seq: u64) -> io::Result<bool> {
-        let map = self.disk.map_async(path).await?;
-        let path = path.to_owned();
-        let check = move || SnapshotReader::new(map, &path).is_ok_and(|reader| reader.seq() == seq);
-        self.disk.unblock(check).await
-    }
-}
-
-/// Returns the seq of `path` if it is a snapshot in `dir`.
-fn seq_in(dir: &Path, path: &Path) -> Option<u64> {
-    snapshot::seq_of(path.strip_prefix(dir).ok()?.to_str()?)
 }

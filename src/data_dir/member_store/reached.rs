@@ -67,8 +67,16 @@ where
             reached,
             ..known
         };
-        let saved = file.save(&self.disk, identity).await;
+        let is_unchanged = file.identity.as_ref() == Some(&identity);
+        let path = paths.identity();
+        let saved = if is_unchanged {
+            file.save(&self.disk, identity).await
+        } else {
+            self.contents.change(&path, file.save(&self.disk, identity)).await
+        };
         self.identity.replace(Some(file));
+        // After a failure, the next search reads the file.
+        let _ = self.read_small_file(&path).await;
         saved
     }
 }

@@ -16,6 +16,7 @@ use storage::{Disk, GenerationError, Log, LogOptions, OpenError, SnapshotError, 
 
 use super::{MemberStore, MemberStoreError, remove};
 use crate::recovery::data_paths::DataPaths;
+use crate::snapshot;
 
 /// A state that has not been adopted yet.
 pub(super) enum Staged<D: Disk> {
@@ -129,11 +130,17 @@ where
         writer: SnapshotWriter<D>,
         metadata: &[u8],
     ) -> Result<Log<D>, StageError> {
-        writer.finish(metadata).await?;
         let options = LogOptions {
             may_create_after_snapshot: true,
             ..self.options.log_at(&self.next_paths())
         };
+        let dir = self.next_paths().snapshots();
+        let guard = self.guard();
+        guard.forget(&dir);
+        guard.watch(&dir, options.salt);
+        let metadata = snapshot::register(&guard, &dir, zxid.to_u64(), metadata);
+        writer.finish(&metadata).await?;
+
         // The log is new, so there is nothing to replay.
         let ignore_record = |_, _: &[u8]| Ok(());
         let ignore_progress = |_done, _total| ();

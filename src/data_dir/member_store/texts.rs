@@ -3,7 +3,8 @@
 //! They are `myid` and the records of the member list. None is written through a descriptor that stays open, so a loss
 //! does not endanger acknowledged writes, and syncing continues.
 //!
-//! Invariant: only a missing file is written. Operators and the server itself replace these files on purpose.
+//! Invariant: only a missing file is written. Operators and the server itself replace these files on purpose. A
+//! changed `myid` is set aside only if needed files were changed with it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use output::cause::with_cause;
 use storage::Disk;
-use storage::held::{COPY_NAME, RestoreError, is_missing};
+use storage::held::{COPY_NAME, RestoreError, is_missing, set_aside};
 
 use super::base_dirs::BaseDirs;
 use crate::recovery::data_paths::DataPaths;
@@ -43,6 +44,22 @@ impl KeptTexts {
             {
                 self.texts.borrow_mut().insert(path, text);
             }
+        }
+    }
+
+    /// Sets `myid` aside if it has changed, so that the kept one is written again. A copy of another member's directory
+    /// brings that member's id, with which the next start would fail.
+    pub(super) async fn set_aside_other_id(&self, disk: &impl Disk, paths: &DataPaths) {
+        let Some(path) = paths.my_id() else { return };
+        let Some(kept) = self.texts.borrow().get(&path).cloned() else {
+            return;
+        };
+        let has_changed = disk
+            .read_text_async(&path)
+            .await
+            .is_ok_and(|found| found != kept.as_bytes());
+        if has_changed && let Err(error) = set_aside(disk, &path).await {
+            tracing::warn!("{}; check its contents before the next start", with_cause(&error));
         }
     }
 

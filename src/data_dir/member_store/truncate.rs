@@ -242,7 +242,9 @@ where
         let later = seqs.filter(|seq| *seq > last.to_u64());
         // A snapshot that is still held would be restored.
         self.release_snapshots_above(&dir, last);
-        Ok(remove_durably(&self.disk, &dir, later).await?)
+        remove_durably(&self.disk, &dir, later).await?;
+        self.guard().retain_snapshots(&dir, |seq| seq <= last.to_u64());
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@ use process::error::RunError;
 use rustix::io::Errno;
 use storage::{Disk, OpenError, SnapshotError};
 
+use super::continuity::MixedFiles;
 use super::data_paths::DataPaths;
 use super::dir_check::ShortLog;
 use super::epochs;
@@ -17,6 +18,9 @@ pub fn describe(error: &RunError) -> Option<String> {
     let RunError::Recovery(cause) = error else { return None };
     if let Some(error) = cause.downcast_ref() {
         return describe_log(error);
+    }
+    if let Some(mixed) = cause.downcast_ref::<MixedFiles>() {
+        return Some(mixed.summary());
     }
     describe_snapshots(cause.downcast_ref()?)
 }

@@ -1,4 +1,5 @@
-//! Loads one generation: reads the newest readable snapshot, then replays and opens the log after it.
+//! Loads one generation: reads the newest readable snapshot, then replays and opens the log after it. A log that does
+//! not continue the snapshot is refused before it is changed (`continuity`).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,15 +8,17 @@ use config::{Config, EnsembleSettings};
 use output::cause::with_cause;
 use probe::Probe;
 use process::error::RunError;
-use storage::{Disk, Log, LogOptions, SnapshotError, Snapshots, Strategy};
+use storage::{Disk, Log, LogOptions, LogReader, OpenError, SnapshotError, Snapshots, Strategy, snapshot};
 use tree::owner::OwnerRules;
 use tree::tree::{Tree, TreeOptions};
 use zab::config::EnsembleConfig;
 
+use super::continuity::{self, MixedFiles};
 use super::data_paths::{DataPaths, EMPTY_GENERATION};
 use super::read_ahead::LoadThreads;
 use super::{load, replay};
 use crate::host::{READ_MAX_BYTES, SHORT_LOG_BYTES};
+use crate::snapshot::Lineage;
 
 /// Spreads generation numbers over all bits of a salt. It is 2^64 divided by the golden ratio.
 const SALT_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -86,21 +89,40 @@ impl StoreOptions {
     }
 }
 
-/// Loads one generation and opens its log. Also returns the last member list that the log shows to be committed.
+/// A generation that has been loaded.
+pub struct Generation<D: Disk> {
+    /// Its state.
+    pub tree: Tree,
+    /// Its log, which is open for appends.
+    pub log: Log<D>,
+    /// What loading it has cost.
+    pub stats: RecoveryStats,
+    /// The last member list that the log shows to be committed.
+    pub committed_members: Option<Arc<EnsembleConfig>>,
+    /// Its snapshots.
+    pub snapshots: FoundSnapshots,
+}
+
+/// The snapshots that a generation had when it was loaded.
+#[derive(Debug, Default)]
+pub struct FoundSnapshots {
+    /// The seqs of all of them.
+    pub seqs: Vec<u64>,
+    /// The seq and the metadata of the one that was read.
+    pub loaded: Option<(u64, Vec<u8>)>,
+}
+
+/// Loads one generation and opens its log.
 ///
 /// # Errors
 /// If no tree can be built from it.
-pub async fn read<D: Disk>(
-    disk: &D,
-    paths: &DataPaths,
-    options: &StoreOptions,
-) -> Result<(Tree, Log<D>, RecoveryStats, Option<Arc<EnsembleConfig>>), RunError>
+pub async fn read<D: Disk>(disk: &D, paths: &DataPaths, options: &StoreOptions) -> Result<Generation<D>, RunError>
 where
     D::Map: Send,
 {
     let started_at = runtime::now();
     let loaded = load_snapshot(disk, paths, options).await;
-    let mut tree = loaded.map_err(|error| RunError::Recovery(error.into()))?;
+    let (mut tree, snapshots) = loaded.map_err(|error| RunError::Recovery(error.into()))?;
     let snapshot_took = runtime::since(started_at);
 
     let log_started_at = runtime::now();
@@ -108,7 +130,7 @@ where
         log,
         recovered,
         committed_members,
-    } = open_log(disk, options.log_at(paths), options.threads, &mut tree).await?;
+    } = open_log(disk, paths, options, &snapshots, &mut tree).await?;
     if let Some(cut) = &recovered.cut {
         tracing::warn!(
             path = %cut.path.display(),
@@ -124,11 +146,21 @@ where
         log_took: runtime::since(log_started_at),
         records: recovered.records,
     };
-    Ok((tree, log, stats, committed_members))
+    Ok(Generation {
+        tree,
+        log,
+        stats,
+        committed_members,
+        snapshots,
+    })
 }
 
 /// Returns the tree of the newest readable snapshot, or an empty one if there is no snapshot.
-async fn load_snapshot<D: Disk>(disk: &D, paths: &DataPaths, options: &StoreOptions) -> Result<Tree, SnapshotError>
+async fn load_snapshot<D: Disk>(
+    disk: &D,
+    paths: &DataPaths,
+    options: &StoreOptions,
+) -> Result<(Tree, FoundSnapshots), SnapshotError>
 where
     D::Map: Send,
 {
@@ -136,10 +168,11 @@ where
     let loaded = snapshots.load(|reader| {
         let mut progress = Progress::new("reading the snapshot");
         let report = |done, total| progress.update(done, total);
-        load::load(reader, options.seed, options.tree, options.threads, report)
+        let tree = load::load(reader, options.seed, options.tree, options.threads, report)?;
+        Ok((tree, reader.metadata().to_vec()))
     })?;
     let Some(loaded) = loaded else {
-        return Ok(Tree::new(options.seed, options.tree));
+        return Ok((Tree::new(options.seed, options.tree), FoundSnapshots::default()));
     };
 
     for error in &loaded.unreadable {
@@ -149,7 +182,12 @@ where
             with_cause(error)
         );
     }
-    Ok(loaded.state)
+    let (tree, metadata) = loaded.state;
+    let found = FoundSnapshots {
+        seqs: snapshots.seqs().to_vec(),
+        loaded: Some((loaded.seq, metadata)),
+    };
+    Ok((tree, found))
 }
 
 /// A log that has been replayed and is open for appends.
@@ -163,8 +201,9 @@ struct OpenedLog<D: Disk> {
 /// Opens the log, and applies its transactions after the last one of `tree`.
 async fn open_log<D: Disk>(
     disk: &D,
-    options: LogOptions,
-    threads: LoadThreads,
+    paths: &DataPaths,
+    options: &StoreOptions,
+    snapshots: &FoundSnapshots,
     tree: &mut Tree,
 ) -> Result<OpenedLog<D>, RunError>
 where
@@ -173,16 +212,40 @@ where
     let from = tree.last_zxid().to_u64();
     let mut progress = Progress::new("reading the log");
     let mut replayed = replay::Replayed::default();
-    let read = |reader| {
-        let (scan, found) = replay::replay(reader, tree, threads, |done, total| progress.update(done, total))?;
+    let lineage = snapshots.loaded.as_ref().map(|(_, metadata)| Lineage::parse(metadata));
+    let mut is_mixed = false;
+    let read = |reader: LogReader<D::Map>| {
+        let first_header = reader.first_header();
+        let result = replay::replay(reader, tree, options.threads, |done, total| {
+            progress.update(done, total)
+        });
+        if let (Some(lineage), Some(first)) = (lineage, first_header) {
+            is_mixed = match &result {
+                Ok((_, found)) => !continuity::continues(from, lineage, &first, found.junction),
+                Err(error) => error.ends_before_snapshot() && continuity::names_other_log(lineage, &first),
+            };
+        }
+        if is_mixed {
+            // Any error keeps the log from being changed. The caller gets another one.
+            return Err(OpenError::Options { reason: "mixed files" });
+        }
+        let (scan, found) = result?;
         replayed = found;
         Ok(scan)
     };
-    let opened = Log::open_by(disk.clone(), options, from, read).await;
+    let opened = Log::open_by(disk.clone(), options.log_at(paths), from, read).await;
+    if is_mixed {
+        let mixed = MixedFiles {
+            snapshot: paths.snapshots().join(snapshot::name(from)),
+            log_dir: paths.log(),
+        };
+        return Err(RunError::Recovery(mixed.into()));
+    }
 
     let replay::Replayed {
         mismatches,
         committed_members,
+        ..
     } = replayed;
     if mismatches > 0 {
         tracing::error!(

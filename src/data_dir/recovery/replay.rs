@@ -16,6 +16,7 @@ use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 use zab::config::EnsembleConfig;
 
+use super::continuity::Junction;
 use super::read_ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
 use crate::snapshot::config_in_tree;
 
@@ -27,6 +28,8 @@ pub struct Replayed {
     /// The last member list that the log shows to be committed. The evidence is a later reconfiguration, or a
     /// transaction of a later epoch, because a leader proposes those only after the list is committed.
     pub committed_members: Option<Arc<EnsembleConfig>>,
+    /// What the log shows about the state in which the tree was before.
+    pub junction: Junction,
 }
 
 /// Decoded transactions in order.
@@ -83,13 +86,27 @@ impl<'t> Applier<'t> {
         let txns = &mut batch.txns[..batch.count];
         self.tree.prefetch_txns(txns.iter().map(|(txn, hashes)| (txn, hashes)));
         for (txn, hashes) in txns {
-            txn.op.adopt_large_data();
-            self.track_member_list(txn);
-            self.tree.apply_hashed(txn, *hashes, &mut self.effects);
+            let is_already_applied = txn.zxid == self.tree.last_zxid();
+            if is_already_applied {
+                self.replayed.junction.fingerprint = Some(txn.fingerprint());
+            } else {
+                txn.op.adopt_large_data();
+                self.track_member_list(txn);
+                self.tree.apply_hashed(txn, *hashes, &mut self.effects);
+            }
+            self.compare_first_digest(txn);
             if self.effects.digest_mismatch().is_some() {
                 self.replayed.mismatches += 1;
             }
             self.effects.clear();
+        }
+    }
+
+    /// Compares the tree with the digest in its `last` transaction, unless an earlier one had a digest.
+    fn compare_first_digest(&mut self, last: &Txn) {
+        let junction = &mut self.replayed.junction;
+        if junction.has_same_digest.is_none() && self.tree.options().digest {
+            junction.has_same_digest = last.digest.map(|digest| digest == self.tree.digest());
         }
     }
 
@@ -119,7 +136,7 @@ pub fn replay<M: DiskMap + Send>(
 ) -> Result<(LogScan, Replayed), OpenError> {
     let hasher = tree.hasher();
     let mut applier = Applier::new(tree);
-    let read = |submit: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, submit);
+    let read = |submit: &mut dyn FnMut(&mut Batch)| decode(reader.with_last_covered(), hasher, progress, submit);
     let read_result = read_ahead(threads, read, |batch| applier.apply(batch)).map_err(spawn_error)?;
     let scan = read_result?;
     Ok((scan, applier.replayed))

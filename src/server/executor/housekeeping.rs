@@ -33,7 +33,7 @@ use super::ExecutorContext;
 use super::limits::LimitTracker;
 use super::space_keeper::SpaceKeeper;
 use super::turn::Roles;
-use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
+use crate::log::scrub::retention::{has_foreign_snapshots, is_purge_safe, set_aside_damaged};
 use crate::replica::member::Member;
 use crate::replica::snapshots::{self, Interruption, Outcome, RETRY_DELAY, SnapshotControl, WriteError, spool};
 
@@ -290,14 +290,19 @@ impl<H: Host> Housekeeping<H> {
     }
 
     /// Triggers the snapshots with which the scrubber replaces damaged files. Each request names the zxid that the
-    /// snapshot must cover. The request is dropped if the tree has not reached that zxid, and the scrubber then tries
+    /// snapshot must cover. The request is refused if the tree has not reached that zxid, and the scrubber then tries
     /// again. This can happen on a member, whose tree may be behind its log until a leader commits the rest.
     async fn serve_scrubber(self: Rc<Self>) {
         loop {
             let request = self.shared.scrubbing.snapshots.next().await;
             if self.tree.borrow().last_zxid() >= request.body {
                 self.request_snapshot(request.reply);
+            } else {
+                // The requester may be gone.
+                drop(request.reply.send(None));
             }
+            // A snapshot in progress may be waiting for a log that the file guard has stopped.
+            self.snapshot_control.wake_writer();
         }
     }
 
@@ -327,7 +332,8 @@ impl<H: Host> Housekeeping<H> {
         let started = runtime::now();
 
         let dir = guard.dir();
-        let head = match snapshots::write(H::disk(), &self.tree, &dir, &guard).await {
+        let file_guard = &self.shared.scrubbing.file_guard;
+        let head = match snapshots::write(H::disk(), &self.tree, &dir, &guard, file_guard).await {
             Ok(Outcome::Complete(head)) => head,
             Ok(Outcome::Abandoned(Interruption::Transfer)) => {
                 tracing::info!("abandoned a snapshot to send one to a learner; retrying after that");
@@ -396,6 +402,9 @@ impl<H: Host> Housekeeping<H> {
         }
         let guard = self.snapshot_control.begin().await;
         let dir = guard.dir();
+        if has_foreign_snapshots(&H::disk(), &dir, &self.shared.scrubbing).await {
+            return;
+        }
         let kept = retention.snapshots as usize;
         if self.has_written.get() || is_purge_safe(&H::disk(), &dir, kept).await {
             snapshots::purge(H::disk(), &dir, kept, &guard).await;

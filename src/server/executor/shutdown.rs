@@ -61,8 +61,23 @@ impl<H: Host> ExecutorState<H> {
         }
         match &self.log {
             Some(log) => self.end_log(log, drain_timeout).await,
-            None => Ok(()),
+            None => self.wait_for_file_guard(drain_timeout).await,
         }
+    }
+
+    /// Keeps the replica's executor running until the log's has checked the files, which may need a snapshot.
+    async fn wait_for_file_guard(&self, drain_timeout: Duration) -> Result<(), RunError> {
+        if !self.roles.as_ref().is_some_and(|roles| roles.has_replica()) {
+            return Ok(());
+        }
+        let guard = &self.context.shared.scrubbing.file_guard;
+        let deadline = runtime::now() + drain_timeout;
+        let is_saving = || guard.awaits_snapshot() && guard.is_writing_snapshot();
+        while !guard.has_ended() && (runtime::now() < deadline || is_saving()) {
+            self.check_fatal()?;
+            sleep(DRAIN_PAUSE).await;
+        }
+        Ok(())
     }
 
     /// Hands leadership over, answers the requests in flight, and sends `End` to the other roles.
@@ -88,7 +103,7 @@ impl<H: Host> ExecutorState<H> {
     /// Waits until the log is synced, and records its end.
     async fn end_log(&self, role: &LogRole<H::Disk>, drain_timeout: Duration) -> Result<(), RunError> {
         self.wait_for_replica_end(&role.ended, drain_timeout).await?;
-        file_watch::check_before_exit(&role.store, drain_timeout).await?;
+        file_watch::check_before_exit(&role.store, &self.context.shared, drain_timeout).await?;
         // With `forceSync=no`, replies do not wait for the disk, but shutdown does.
         let deadline = runtime::now() + drain_timeout;
         let has_unsynced = || role.log.log().pending() > 0;

@@ -44,6 +44,7 @@ async fn take_step<D: Disk>(store: &MemberStore<D>, shared: &Shared) -> Option<D
     let gapped = segments.rfind(|segment| segment.format == Format::Gapped)?;
     drop(log);
     if gapped.is_open() {
+        store.wait_for_restoration().await;
         // If the sync fails, the log's own tasks get the same error and stop the server.
         let _ = store.log().close_segment(gapped.id).await;
         return Some(STEP_DELAY);
@@ -54,8 +55,8 @@ async fn take_step<D: Disk>(store: &MemberStore<D>, shared: &Shared) -> Option<D
         return None;
     }
     match shared.scrubbing.snapshots.request(covered).await {
-        Some(None) => Some(RETRY_DELAY),
-        // The request is dropped while the tree is behind the log.
-        Some(Some(_)) | None => Some(STEP_DELAY),
+        // The reply has no path while the tree is behind the log.
+        Some(_) => Some(STEP_DELAY),
+        None => Some(RETRY_DELAY),
     }
 }

@@ -1,29 +1,32 @@
 //! Protects the files that a restart needs from other programs, such as a cleanup job that was written for ZooKeeper.
 //!
 //! One task keeps the files' times recent, so that a job that removes old files spares them. Another notices when a
-//! file is removed or replaced all the same, and has the store restore it. The tasks are separate because setting a
-//! time blocks on a frozen file system.
+//! file is removed, replaced, overwritten or added, and has the store repair that. The tasks are separate because
+//! setting a time blocks on a frozen file system.
 //!
-//! Changes to the contents of a file are left to the scrubber.
+//! Only a few bytes of each large file are compared. Other damage is left to the scrubber.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_dir::member_store::{FileStatus, MemberStore};
+use data_dir::member_store::{FileStatus, MemberStore, Replacement};
 use futures_lite::future;
 use ids::Zxid;
 use process::error::RunError;
 use runtime::sleep;
-use shared::Shared;
+use shared::{LogRoom, Shared};
 use storage::Disk;
 
-/// The time between two searches for lost files. Each is one call on a file thread.
+/// The time between two searches for lost files. Each is a few calls on other threads.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The directory is listed for a newer snapshot after this many searches, and whenever a file is missing.
-const SEARCHES_PER_LISTING: u32 = 10;
+/// The time between two searches while writes wait for a snapshot or a segment.
+const WAITING_SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The small text files are read again after this many searches.
+const SEARCHES_PER_REFRESH: u32 = 10;
 
 /// The time between two updates of the files' times. It is short enough for a job that keeps an hour of files.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(600);
@@ -37,55 +40,90 @@ pub async fn watch<D: Disk>(store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
     runtime::spawn(touch_periodically(Rc::clone(&store))).detach();
 
     let is_snapshot_requested = Rc::new(Cell::new(false));
+    let mut interval = SEARCH_INTERVAL;
     loop {
-        for _ in 0..SEARCHES_PER_LISTING {
-            sleep(SEARCH_INTERVAL).await;
-            if let Some(covered) = store.restore_files().await
-                && !is_snapshot_requested.get()
+        for _ in 0..SEARCHES_PER_REFRESH {
+            sleep(interval).await;
+            // A snapshot that is finished during the search may not have been seen.
+            let was_requested = is_snapshot_requested.get();
+            let replacement = store.restore_files().await;
+            if let Some(Replacement::Snapshot(covered)) = replacement
+                && !was_requested
             {
-                request_snapshot(&shared, covered, Rc::clone(&is_snapshot_requested));
+                is_snapshot_requested.set(true);
+                let is_requested = Rc::clone(&is_snapshot_requested);
+                let request = request_snapshot(Rc::clone(&store), Arc::clone(&shared), covered, is_requested);
+                runtime::spawn(request).detach();
             }
+            interval = replacement.map_or(SEARCH_INTERVAL, |_| WAITING_SEARCH_INTERVAL);
         }
-        store.update_held_files().await;
+        store.refresh_texts().await;
     }
 }
 
-/// Restores any files that were lost since the last search. It waits at most `timeout` for the search and for
-/// retries, but as long as necessary for a copy in progress, because the exit would destroy its original.
+/// Restores or replaces any files that were lost since the last search. It waits at most `timeout` for the search and
+/// for retries, but as long as necessary for a copy or a snapshot in progress, because the exit would destroy its
+/// original.
 ///
 /// # Errors
 /// Needed files are missing.
-pub async fn check_before_exit<D: Disk>(store: &MemberStore<D>, timeout: Duration) -> Result<(), RunError> {
-    let restore = async { store.restore_files().await.is_none() };
+pub async fn check_before_exit<D: Disk>(
+    store: &MemberStore<D>,
+    shared: &Shared,
+    timeout: Duration,
+) -> Result<(), RunError> {
+    let is_replacing = Cell::new(false);
+    let restore = async {
+        while let Some(replacement) = store.restore_files().await {
+            is_replacing.set(true);
+            if let Replacement::Snapshot(covered) = replacement {
+                shared.scrubbing.snapshots.request(covered).await;
+            }
+            sleep(WAITING_SEARCH_INTERVAL).await;
+        }
+        true
+    };
     let give_up = async {
         sleep(timeout).await;
-        while store.file_status() == FileStatus::Restoring {
+        let is_saving = || is_replacing.get() && shared.scrubbing.file_guard.is_writing_snapshot();
+        while store.file_status() == FileStatus::Restoring || is_saving() {
             sleep(EXIT_POLL_INTERVAL).await;
         }
-        store.file_status() == FileStatus::InPlace
+        // A finished snapshot needs one more search.
+        if is_replacing.get() {
+            sleep(timeout).await;
+        }
+        store.file_status() == FileStatus::InPlace && !is_replacing.get()
     };
 
     let is_complete = future::or(restore, give_up).await;
+    shared.scrubbing.file_guard.set_ended();
     if is_complete {
         return Ok(());
     }
     let base = store.paths().base;
     Err(RunError::Fatal(format!(
-        "stopped before the removed files of {} were restored; the next start reports what is missing",
+        "stopped before the lost files of {} were restored; the next start reports what is missing",
         base.display()
     )))
 }
 
-/// Requests a snapshot at `covered` or later, and sets `is_requested` until it has been written or has failed. The next
+/// Requests a snapshot at `covered` or later, and clears `is_requested` when it has been written or has failed. The next
 /// search shows whether it has helped.
-fn request_snapshot(shared: &Shared, covered: Zxid, is_requested: Rc<Cell<bool>>) {
-    let snapshots = shared.scrubbing.snapshots.clone();
-    is_requested.set(true);
-    let request = async move {
-        snapshots.request(covered).await;
-        is_requested.set(false);
-    };
-    runtime::spawn(request).detach();
+async fn request_snapshot<D: Disk>(
+    store: Rc<MemberStore<D>>,
+    shared: Arc<Shared>,
+    covered: Zxid,
+    is_requested: Rc<Cell<bool>>,
+) {
+    let reply = shared.scrubbing.snapshots.request(covered).await;
+    // A member that is joining a leader cannot commit anything until its log has taken all that the leader sends.
+    let is_tree_behind = reply == Some(None);
+    if is_tree_behind && store.log().room() != LogRoom::Free {
+        // If the sync fails, the log's own tasks get the same error and stop the server.
+        let _ = store.log().sync().await;
+    }
+    is_requested.set(false);
 }
 
 async fn touch_periodically<D: Disk>(store: Rc<MemberStore<D>>) {

@@ -15,12 +15,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use codec::snapshot::Encoder;
-use data_dir::snapshot::{SLICE_NODES, encode, metadata};
+use data_dir::snapshot::{SLICE_NODES, encode, metadata, register};
 use futures_lite::future;
 use ids::Zxid;
 use output::cause::with_cause;
 use runtime::notify::Notify;
 use runtime::work;
+use shared::file_guard::FileGuard;
 use storage::{Disk, SnapshotError, SnapshotWriter, Snapshots};
 use tree::snapshot::SnapshotHead;
 use tree::tree::Tree;
@@ -297,6 +298,11 @@ impl SnapshotControl {
         self.wake_writer.notify();
     }
 
+    /// Makes a snapshot that waits for the log check again whether it has to.
+    pub(crate) fn wake_writer(&self) {
+        self.wake_writer.notify();
+    }
+
     /// Returns whether a snapshot at `zxid` must still wait for this member's log.
     pub(super) fn is_ahead_of_log(&self, zxid: Zxid) -> bool {
         self.durable.get().is_some_and(|durable| durable < zxid)
@@ -377,9 +383,10 @@ impl SnapshotGuard<'_> {
 
     /// Waits until the log is durable up to `zxid`, or the work must stop.
     ///
-    /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end.
-    async fn wait_for_log(&self, zxid: Zxid) {
-        while self.control.is_ahead_of_log(zxid) && self.interruption().is_none() {
+    /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end. That
+    /// does not matter while the file guard waits for the snapshot, because recovery would fail without it too.
+    async fn wait_for_log(&self, zxid: Zxid, file_guard: &FileGuard) {
+        while self.control.is_ahead_of_log(zxid) && self.interruption().is_none() && !file_guard.awaits_snapshot() {
             self.control.space.awaits_log.set(true);
             self.control.wake_writer.wait().await;
         }
@@ -417,6 +424,7 @@ pub async fn write<D: Disk>(
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
     guard: &SnapshotGuard<'_>,
+    file_guard: &FileGuard,
 ) -> Result<Outcome, WriteError> {
     guard.control.log_growth.set(LogGrowth::default());
     guard.control.thresholds.set(None);
@@ -424,7 +432,9 @@ pub async fn write<D: Disk>(
     space.is_wanted.set(false);
 
     let head = tree.borrow_mut().begin_snapshot();
-    let result = write_body(disk, tree, dir, &head, guard).await;
+    file_guard.set_writing_snapshot(true);
+    let result = write_body(disk, tree, dir, &head, guard, file_guard).await;
+    file_guard.set_writing_snapshot(false);
     space.written_bytes.set(0);
     space.failed_at.set(result.is_err().then(runtime::now));
     if let Err(WriteError::File(SnapshotError::NoSpace { .. })) = result {
@@ -444,12 +454,14 @@ async fn write_body<D: Disk>(
     dir: &Path,
     head: &SnapshotHead,
     guard: &SnapshotGuard<'_>,
+    file_guard: &FileGuard,
 ) -> Result<Outcome, WriteError> {
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
-    let result = write_items(&disk, &mut writer, tree, head, guard).await;
+    let result = write_items(&disk, &mut writer, tree, head, guard, file_guard).await;
     match result {
         Ok(Outcome::Complete(_)) => {
-            writer.finish(&metadata(head)).await?;
+            let metadata = register(file_guard, dir, head.zxid.to_u64(), &metadata(head));
+            writer.finish(&metadata).await?;
         }
         Ok(Outcome::Abandoned(_)) | Err(_) => writer.abandon().await,
     }
@@ -463,6 +475,7 @@ async fn write_items<D: Disk>(
     tree: &Rc<RefCell<Tree>>,
     head: &SnapshotHead,
     guard: &SnapshotGuard<'_>,
+    file_guard: &FileGuard,
 ) -> Result<Outcome, WriteError> {
     let mut encoder = Encoder::new(head.sessions);
     let mut bytes_since_pause = 0;
@@ -472,7 +485,7 @@ async fn write_items<D: Disk>(
             return Ok(Outcome::Abandoned(interruption));
         }
 
-        let must_hurry = guard.must_hurry(&tree.borrow(), written);
+        let must_hurry = guard.must_hurry(&tree.borrow(), written) || file_guard.awaits_snapshot();
         let factor = if must_hurry { CATCH_UP_FACTOR } else { 1 };
         let nodes = work::slice_len(SLICE_NODES) * factor;
         let progress = tree
@@ -500,7 +513,7 @@ async fn write_items<D: Disk>(
 
     encoder.end();
     writer.write(encoder.bytes()).await?;
-    guard.wait_for_log(head.zxid).await;
+    guard.wait_for_log(head.zxid, file_guard).await;
     Ok(match guard.interruption() {
         Some(interruption) => Outcome::Abandoned(interruption),
         None => Outcome::Complete(*head),

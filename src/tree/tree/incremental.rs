@@ -18,6 +18,7 @@ impl Tree {
             digest: self.digest(),
             sessions: self.sessions().len(),
             nodes: self.node_count(),
+            fingerprint: self.history.last_fingerprint(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Keeps damaged snapshots from displacing intact ones when old snapshots are purged.
+//! Keeps damaged and foreign snapshots from displacing intact ones when old snapshots are purged.
 //!
 //! Invariant: a damaged snapshot is set aside only after a new one is durable. If a read error was temporary and the
 //! server crashes first, recovery still finds the file.
@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use runtime::blocking::ThreadPool;
+use shared::file_guard::Origin;
 use shared::scrubbing::{Scrubbing, SnapshotFile};
 use storage::Disk;
 use storage::scrub::verify_snapshot;
@@ -52,6 +53,20 @@ async fn set_aside(disk: &impl Disk, file: &SnapshotFile) -> io::Result<()> {
     disk.rename(&file.path, &target).await?;
     tracing::info!(from = %file.path.display(), to = %target.display(), "set a damaged snapshot aside");
     disk.sync_dir(dir).await
+}
+
+/// Returns whether `dir` is missing, or has snapshots that the file guard has yet to set aside. A purge would keep those
+/// instead of the server's own, or create the directory in a bare mount point.
+pub async fn has_foreign_snapshots(disk: &impl Disk, dir: &Path, scrubbing: &Scrubbing) -> bool {
+    let guard = &scrubbing.file_guard;
+    let is_watched = guard.log_salt(dir).is_some();
+    match disk.names_async(dir).await {
+        Ok(names) => {
+            let mut seqs = names.iter().filter_map(|name| storage::snapshot::seq_of(name));
+            is_watched && seqs.any(|seq| guard.origin(dir, seq) == Origin::Foreign)
+        }
+        Err(error) => storage::held::is_missing(&error),
+    }
 }
 
 /// Returns whether an intact snapshot remains if only the newest `kept` snapshots in `dir` are retained.

@@ -173,6 +173,7 @@ impl IncomingSnapshot {
             digest: tree.digest(),
             sessions: tree.sessions().len(),
             nodes: tree.node_count(),
+            fingerprint: 0,
         };
         self.tree = Some(tree);
         snapshot::metadata(&head).to_vec()
