@@ -5,6 +5,7 @@ mod damaged_pages;
 mod directories;
 mod disk_space;
 mod failed_sync;
+mod file_mistakes;
 mod file_systems;
 mod healing;
 mod kill9;

@@ -21,10 +21,12 @@ const MISTAKES: [&str; 6] = [
 /// A part of the error with which the scrubber reports a damaged file.
 pub const SCRUBBER_FINDING: &str = "the scrubber found";
 /// Parts of the errors that report damaged or removed files.
-const DAMAGE: [&str; 4] = [
+const DAMAGE: [&str; 6] = [
     SCRUBBER_FINDING,
     "falling back to the previous snapshot",
     "was removed or replaced",
+    "was overwritten",
+    "was added by another program",
     "cannot be copied back",
 ];
 /// A part of the error that reports a failed snapshot.

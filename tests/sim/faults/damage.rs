@@ -10,8 +10,9 @@
 
 use std::path::{Path, PathBuf};
 
-use storage::MemDisk;
-use storage::disk::BLOCK;
+use storage::disk::{BLOCK, OpenMode};
+use storage::mem::block_on;
+use storage::{Disk, MemDisk, Strategy, snapshot};
 use support::random::Random;
 
 use crate::choice::pick_weighted;
@@ -92,6 +93,14 @@ pub enum Damage {
     DeletedLog,
     /// `identity` names no member, as after a standalone run. The member must assume that its log has writes of its own.
     RanStandalone,
+    /// The newest segment in use has zeros instead of its newest settled batches. That remains of an older copy once
+    /// the server has written the last block again.
+    OlderCopy {
+        /// Selects the first batch that is lost.
+        batch_choice: u16,
+    },
+    /// A file appears that has the name of a newer snapshot, and the contents of the newest one.
+    ForeignSnapshot,
 }
 
 /// One of the two blocks in which a member stores its epochs.
@@ -130,12 +139,15 @@ enum Kind {
     DeletedLastSegment,
     DeletedLog,
     RanStandalone,
+    OlderCopy,
+    ForeignSnapshot,
 }
 
 impl Damage {
     /// Draws damage that a running server must survive, or any damage if the server `is_down`.
     pub fn draw(random: &mut Random, is_down: bool) -> Damage {
         let down_weight = if is_down { 1 } else { 0 };
+        let running_weight = 1 - down_weight;
         let kinds = [
             (Kind::Scrubbable, 7),
             (Kind::DeletedFile, 2),
@@ -147,6 +159,8 @@ impl Damage {
             (Kind::DeletedLastSegment, 4 * down_weight),
             (Kind::DeletedLog, 2 * down_weight),
             (Kind::RanStandalone, 6 * down_weight),
+            (Kind::OlderCopy, 4 * running_weight),
+            (Kind::ForeignSnapshot, 2 * running_weight),
         ];
 
         match pick_weighted(random, kinds) {
@@ -166,6 +180,10 @@ impl Damage {
             Kind::DeletedLastSegment => Damage::DeletedLastSegment,
             Kind::DeletedLog => Damage::DeletedLog,
             Kind::RanStandalone => Damage::RanStandalone,
+            Kind::OlderCopy => Damage::OlderCopy {
+                batch_choice: random.bits() as u16,
+            },
+            Kind::ForeignSnapshot => Damage::ForeignSnapshot,
         }
     }
 
@@ -242,6 +260,8 @@ impl Damage {
             Damage::ShortenedLastSegment => shorten_last_segment(disk),
             Damage::ErasedEnd => erase_end(disk),
             Damage::RanStandalone => erase_member(disk),
+            Damage::OlderCopy { batch_choice } => erase_settled_batches(disk, batch_choice),
+            Damage::ForeignSnapshot => add_snapshot(disk),
             Damage::WrongSnapshots { byte_choice } => flip_in_each(disk, files_named(disk, "snapshot"), byte_choice),
             Damage::WrongByte {
                 file_choice,
@@ -334,6 +354,35 @@ fn erase_member(disk: &MemDisk) -> Vec<PathBuf> {
         disk.corrupt(path, |bytes| files::erase_member(bytes));
     }
     Vec::from_iter(path)
+}
+
+fn erase_settled_batches(disk: &MemDisk, batch_choice: u16) -> Vec<PathBuf> {
+    let Some((path, settled)) = read_last_segment(disk, |segment| segment.settled_batches()) else {
+        return Vec::new();
+    };
+    let Some(last) = settled.last() else { return Vec::new() };
+    let first = &settled[usize::from(batch_choice) % settled.len()];
+    disk.corrupt(&path, |bytes| bytes[first.start..last.end].fill(0));
+    vec![path]
+}
+
+fn add_snapshot(disk: &MemDisk) -> Vec<PathBuf> {
+    let with_seq = |path: PathBuf| Some((snapshot::seq_of(path.file_name()?.to_str()?)?, path));
+    let Some((seq, newest)) = files_named(disk, "snapshot")
+        .into_iter()
+        .filter_map(with_seq)
+        .next_back()
+    else {
+        return Vec::new();
+    };
+    let path = newest.with_file_name(snapshot::name(seq + 1));
+    let contents = disk.bytes(&newest).expect("the file was just listed");
+    // The disk may be full, or have another fault.
+    if block_on(disk.open(&path, OpenMode::Fresh, Strategy::Buffered)).is_err() {
+        return Vec::new();
+    }
+    disk.corrupt(&path, |bytes| *bytes = contents);
+    vec![path]
 }
 
 fn delete(disk: &MemDisk, paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {

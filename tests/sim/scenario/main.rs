@@ -32,6 +32,7 @@ mod member_lists;
 mod modes;
 mod overlap;
 mod overload;
+mod overwritten_files;
 mod priority;
 mod reaping;
 mod removed_files;

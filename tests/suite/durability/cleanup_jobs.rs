@@ -20,26 +20,28 @@ const JOB: &str = r"find version-2 -mtime +14 \( -name '*log*' -o -name 'snapsho
 const LOSS_FOUND: &str = "was removed or replaced";
 
 /// Runs a shell command in the server's data directory, and returns its output.
-fn shell(server: &Server, line: &str) -> String {
+pub fn shell(server: &Server, line: &str) -> String {
     let mut command = Command::new("sh");
     command.args(["-c", line]).current_dir(server.data_dir());
     run(&mut command, COMMAND_TIMEOUT).expect_success(line).stdout
 }
 
-fn start_with_small_segments() -> Server {
-    let settings = Settings::new()
+/// Adds the settings for a log with small segments, and for a server log that the test can read.
+pub fn small_segments(settings: Settings) -> Settings {
+    settings
         .logged()
         .property("jute.maxbuffer", 65_536)
-        .line("ringkeeper.log.segmentSizeKb", 2048);
-    start(settings)
+        .line("ringkeeper.log.segmentSizeKb", 2048)
 }
 
-fn create(server: &Server, path: &str) {
+/// Creates a znode in a new session.
+pub fn create(server: &Server, path: &str) {
     let mut session = long_session(server.address());
     session.create(path, b"", PERSISTENT).expect("it serves");
 }
 
-fn assert_survives_kill(server: &mut Server, paths: &[&str]) {
+/// Kills and restarts the server, and checks that it has the znodes.
+pub fn assert_survives_kill(server: &mut Server, paths: &[&str]) {
     server.kill();
     server.restart();
     let mut session = long_session(server.address());
@@ -51,7 +53,7 @@ fn assert_survives_kill(server: &mut Server, paths: &[&str]) {
 /// Regression: the job matched the directories `log` and `snapshots`, and removed them with all files.
 #[test]
 fn a_job_that_removes_old_files_finds_none() {
-    let mut server = start_with_small_segments();
+    let mut server = start(small_segments(Settings::new()));
     create(&server, "/before");
     server.terminate();
     shell(&server, "find version-2 -exec touch -d '30 days ago' {} +");
@@ -68,7 +70,7 @@ fn a_job_that_removes_old_files_finds_none() {
 
 #[test]
 fn a_server_restores_and_locks_its_removed_directory() {
-    let mut server = start_with_small_segments();
+    let mut server = start(small_segments(Settings::new()));
     create(&server, "/before");
 
     // The rename makes the removal atomic for the server, which would otherwise restore files while `rm` runs.
