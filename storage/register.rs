@@ -200,15 +200,19 @@ impl<D: Disk> Register<D> {
         Ok(())
     }
 
-    /// Returns the bytes that the file has between two saves, once its redundancy has been restored.
-    pub fn contents(&self) -> Vec<u8> {
+    /// Returns the bytes that the file has between two saves, once its redundancy has been restored. They are unknown
+    /// after a failed save.
+    pub fn contents(&self) -> Option<Vec<u8>> {
+        if self.closed.get() {
+            return None;
+        }
         let mut bytes = vec![0; SLOTS * BLOCK];
         let newest = self.number.get();
         for number in newest.saturating_sub(1)..=newest {
             let slot = &mut bytes[offset_of(number) as usize..][..BLOCK];
             encode(number, self.value().as_deref(), slot);
         }
-        bytes
+        Some(bytes)
     }
 
     /// Returns the last saved value, or `None` if there is none.

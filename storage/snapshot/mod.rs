@@ -24,7 +24,7 @@ mod store;
 mod write;
 
 pub(crate) use read::{ChunkScan, DamageAt, OTHER_SEQ, TAIL_LEN_MAX};
-pub use read::{SnapshotReader, fuzz_snapshot};
+pub use read::{SnapshotReader, Trailer, fuzz_snapshot};
 pub use spool::SpoolFile;
 pub use store::{LoadError, Loaded, Snapshots, remove_durably};
 pub use write::SnapshotWriter;

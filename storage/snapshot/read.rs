@@ -8,7 +8,7 @@ use super::{
     CHUNK_HEADER_LEN, CHUNK_LAST, CHUNK_LEN, FOOTER_LEN, FOOTER_MAGIC, MAGIC, METADATA_LEN_MAX, TRAILER_HEADER_LEN,
     TRAILER_MAGIC, VERSION, chunk_crc, trailer_blocks,
 };
-use crate::disk::{BLOCK, Disk, DiskMap, UNREADABLE, block_up};
+use crate::disk::{BLOCK, Disk, DiskMap, HeldFile, UNREADABLE, block_up};
 use crate::error::SnapshotError;
 use crate::held::Sample;
 use crate::record::{u32_at, u64_at};
@@ -29,6 +29,43 @@ pub struct SnapshotReader<M> {
     path: PathBuf,
     bytes: M,
     scan: ChunkScan,
+}
+
+/// What the first and the last block of a snapshot say about it.
+#[derive(Debug)]
+pub struct Trailer {
+    /// The seq of the stored state.
+    pub seq: u64,
+    /// The metadata that the writer attached.
+    pub metadata: Vec<u8>,
+    /// The start of the trailer, whose checksum covers the whole snapshot.
+    pub sample: Sample,
+}
+
+impl Trailer {
+    /// Reads those two blocks. Unlike a map, this brings no other page into the page cache.
+    ///
+    /// Returns `None` if they are damaged or cannot be read, or if the trailer is longer than a block.
+    pub async fn read(disk: &impl Disk, file: &HeldFile) -> Option<Trailer> {
+        let len = usize::try_from(file.len).ok()?;
+        let tail_at = len.checked_sub(BLOCK)? as u64;
+        let parts = vec![(file, 0..BLOCK as u64), (file, tail_at..file.len)];
+        let mut blocks = disk.read_held_parts(parts).await.ok()?.into_iter();
+        let head = blocks.next()?.ok()?;
+        let tail = blocks.next()?.ok()?;
+
+        let blocks = read_footer(&tail[BLOCK - FOOTER_LEN..], len).ok()?;
+        if blocks > 1 {
+            return None;
+        }
+        let layout = read_layout(&head, &tail, len).ok()?;
+        let (fields, rest) = tail.split_at(TRAILER_HEADER_LEN);
+        Some(Trailer {
+            seq: layout.seq,
+            metadata: rest[..layout.metadata_len].to_vec(),
+            sample: Sample::new(tail_at, fields),
+        })
+    }
 }
 
 /// Verifies the chunks of a snapshot in order. The caller provides their bytes, so it need not have the whole file.
@@ -113,12 +150,6 @@ impl<M: DiskMap> SnapshotReader<M> {
     pub fn metadata(&self) -> &[u8] {
         let at = self.scan.layout.trailer_at + TRAILER_HEADER_LEN;
         &self.bytes[at..at + self.scan.layout.metadata_len]
-    }
-
-    /// Returns the start of the trailer, whose checksum covers the whole snapshot.
-    pub fn trailer_sample(&self) -> Sample {
-        let at = self.scan.layout.trailer_at;
-        Sample::new(at as u64, &self.bytes[at..at + TRAILER_HEADER_LEN])
     }
 
     /// Returns the total number of bytes that [`next_chunk`](SnapshotReader::next_chunk) yields.

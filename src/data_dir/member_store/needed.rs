@@ -158,8 +158,8 @@ where
             .borrow()
             .clone()
             .filter(|_| path == self.paths().register());
-        let sample = match register {
-            Some(register) => Sample::new(0, &register.contents()),
+        let sample = match register.and_then(|register| register.contents()) {
+            Some(bytes) => Sample::new(0, &bytes),
             None => Sample::of_whole(&self.disk, &held).await?,
         };
         if self.contents.is_unread(path) {

@@ -8,21 +8,16 @@ use std::path::{Path, PathBuf};
 
 use ids::Zxid;
 use shared::file_guard::Origin;
-use storage::held::{Sample, is_missing};
+use storage::held::is_missing;
 use storage::log::Search;
-use storage::{Disk, Log, SnapshotReader, snapshot};
+use storage::snapshot::Trailer;
+use storage::{Disk, Log, snapshot};
 
 use super::MemberStore;
 use crate::snapshot::Lineage;
 
 /// The most times that the snapshots are listed in a row. A purge may remove the newest listed one before it is opened.
 const LISTINGS_MAX: usize = 3;
-
-/// The end of a snapshot file.
-struct Trailer {
-    metadata: Vec<u8>,
-    sample: Sample,
-}
 
 impl<D: Disk> MemberStore<D>
 where
@@ -77,8 +72,8 @@ where
         for seq in seqs {
             let path = dir.join(snapshot::name(seq));
             let is_read = search == Search::All || Some(seq) > held_seq;
-            let trailer = if is_read {
-                self.read_trailer(&path, seq).await.ok().flatten()
+            let trailer = if is_read && let Ok(file) = self.disk.hold(&path).await {
+                Trailer::read(&self.disk, &file).await
             } else {
                 None
             };
@@ -128,7 +123,9 @@ where
         }
 
         let file = self.disk.hold(&path).await?;
-        let Some(trailer) = self.read_trailer(&path, seq).await? else {
+        // The scrubber verifies the rest.
+        let trailer = Trailer::read(&self.disk, &file).await;
+        let Some(trailer) = trailer.filter(|trailer| trailer.seq == seq) else {
             return Ok(false);
         };
         let is_own = match self.guard().origin(dir, seq) {
@@ -146,21 +143,6 @@ where
     async fn list_snapshots(&self, dir: &Path) -> io::Result<BTreeSet<u64>> {
         let names = self.disk.names_async(dir).await?;
         Ok(names.iter().filter_map(|name| snapshot::seq_of(name)).collect())
-    }
-
-    /// Returns `None` unless the file at `path` begins and ends like a snapshot at `seq`. The scrubber verifies the rest.
-    async fn read_trailer(&self, path: &Path, seq: u64) -> io::Result<Option<Trailer>> {
-        let map = self.disk.map_async(path).await?;
-        let path = path.to_owned();
-        let read = move || {
-            let reader = SnapshotReader::new(map, &path).ok()?;
-            let trailer = Trailer {
-                metadata: reader.metadata().to_vec(),
-                sample: reader.trailer_sample(),
-            };
-            (reader.seq() == seq && reader.confirm().is_ok()).then_some(trailer)
-        };
-        self.disk.unblock(read).await
     }
 }
 

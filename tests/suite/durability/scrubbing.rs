@@ -256,12 +256,14 @@ fn assert_finds_damage_below_the_cache(system: FileSystem) {
     if system == FileSystem::Ext4DataJournal {
         return;
     }
-    // Snapshots are written with O_DIRECT, so only the scrubber could have cached this one.
+    // Snapshots are written with O_DIRECT, and the file guard reads only the first and the last block. Only the scrubber
+    // could have cached more.
     let snapshot = files(&server, "snapshot.").remove(0);
     let mut fincore = needs::program("fincore");
     fincore.args(["--noheadings", "--output", "PAGES"]).arg(snapshot);
     let cached_pages = run(&mut fincore, COMMAND_TIMEOUT).expect_success("fincore");
-    assert_eq!(cached_pages.stdout.trim(), "0");
+    let cached_pages: u64 = cached_pages.stdout.trim().parse().expect("it is a number");
+    assert!(cached_pages <= 2, "{cached_pages} pages are cached");
 }
 
 #[test]
