@@ -38,7 +38,7 @@ pub struct Junction {
      directories from one backup. Or, if the log is the one to keep, set the snapshot aside: mv {} {}",
     self.summary(),
     quoted(.snapshot),
-    quoted(&storage::held::aside_path(.snapshot))
+    quoted(storage::held::aside_path(.snapshot))
 )]
 pub struct MixedFiles {
     /// The snapshot's file.

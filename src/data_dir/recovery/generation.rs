@@ -216,9 +216,8 @@ where
     let mut is_mixed = false;
     let read = |reader: LogReader<D::Map>| {
         let first_header = reader.first_header();
-        let result = replay::replay(reader, tree, options.threads, |done, total| {
-            progress.update(done, total)
-        });
+        let report = |done, total| progress.update(done, total);
+        let result = replay::replay(reader, tree, options.threads, report);
         if let (Some(lineage), Some(first)) = (lineage, first_header) {
             is_mixed = match &result {
                 Ok((_, found)) => !continuity::continues(from, lineage, &first, found.junction),
