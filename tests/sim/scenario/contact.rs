@@ -197,6 +197,27 @@ fn a_member_that_was_paused_for_sync_limit_answers_nothing_that_has_waited() {
     }
 }
 
+/// Regression: the packets that had waited during a shorter pause began a new lease, so the member answered for almost
+/// twice `syncLimit` after the cut.
+#[test]
+fn packets_that_waited_during_a_pause_do_not_prolong_the_lease() {
+    for role in 0..2 {
+        for_seeds(2, |seed| {
+            let ensemble = start(seed, Settings::with(&["ringkeeper.suspectAfterMs=20000"]));
+            let node = ensemble.roles()[role];
+            let mut session = ensemble.session(node);
+
+            let pause = ensemble.pause(node);
+            ensemble.run_for(100 * MILLI);
+            ensemble.isolate(node);
+            ensemble.run_for(SYNC_LIMIT / 2);
+            ensemble.lift(pause);
+            let took = answered_for(&ensemble, &mut session);
+            assert!(took < SYNC_LIMIT / 2, "it answered for {took} us after the pause");
+        });
+    }
+}
+
 /// Regression: clients are answered during a handover, and a learner does not time out while it stores the new epoch.
 #[test]
 fn a_learner_whose_disk_hangs_in_a_handover_stops_answering() {

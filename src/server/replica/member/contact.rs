@@ -3,11 +3,13 @@
 //!
 //! The protocol's timeouts usually end a term much earlier. They do not count pauses of this process, stalls or waits
 //! for a disk, however, and clients are also answered between the terms of a handover. The [`MemberLease`] has no such
-//! exceptions. Its times are those of the monotonic clock, at which the link role has read the bytes.
+//! exceptions. Its times are those of the monotonic clock, at which the link role has read the bytes. Bytes that may
+//! have waited in a socket during a pause count from the start of that pause.
 //!
 //! Invariant: only received bytes extend the lease, unless this member is a quorum by itself.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use ids::{Millis, Sid};
 use shared::MemberLease;
@@ -31,6 +33,8 @@ pub struct Contact {
     is_own_quorum: bool,
     /// When the replica was last known to run.
     running_at: Millis,
+    /// The last pause, and the time after it in which its backlog is read.
+    backlog: Range<Millis>,
     /// Bytes that were read before this time are no contact, because their age is unknown.
     trusted_from: Millis,
 }
@@ -44,6 +48,7 @@ impl Contact {
             followers: BTreeMap::new(),
             is_own_quorum: false,
             running_at: now,
+            backlog: now..now,
             trusted_from: now,
         }
     }
@@ -61,12 +66,15 @@ impl Contact {
 
     /// Records that the replica runs. Call it before passing in the bytes that it has found.
     ///
-    /// If the lease has ended during a pause, the sockets can still hold bytes from before the others gave up on this
-    /// member. Those must not renew the lease.
+    /// After a pause, the sockets can hold bytes that are as old as the pause. If the lease has ended meanwhile, the
+    /// others may have given up on this member since, so those bytes do not renew it at all.
     pub fn on_running(&mut self, now: Millis) {
         let was_paused = now > self.running_at.plus(TICK_GAP_MAX_MS);
-        if was_paused && (self.running_at..=now).contains(&self.lease_end()) {
-            self.trusted_from = now.plus(BACKLOG_MS);
+        if was_paused {
+            self.backlog = self.running_at..now.plus(BACKLOG_MS);
+            if (self.running_at..=now).contains(&self.lease_end()) {
+                self.trusted_from = self.backlog.end;
+            }
         }
         self.running_at = self.running_at.max(now);
     }
@@ -82,22 +90,20 @@ impl Contact {
 
     /// Records bytes from a leader.
     pub fn on_leader(&mut self, received_at: Millis) {
-        if received_at >= self.trusted_from {
-            self.renew(received_at);
+        if let Some(arrived_at) = self.earliest_arrival(received_at) {
+            self.renew(arrived_at);
         }
     }
 
     /// Records bytes from a voter that follows this member. `is_quorum` returns whether this member is a quorum with
     /// the voters that its argument selects.
     pub fn on_follower(&mut self, sid: Sid, received_at: Millis, is_quorum: impl Fn(&dyn Fn(Sid) -> bool) -> bool) {
-        if received_at < self.trusted_from {
+        let Some(arrived_at) = self.earliest_arrival(received_at) else {
             return;
-        }
-        let heard_at = self.followers.entry(sid).or_insert(received_at);
-        *heard_at = received_at.max(*heard_at);
-        let is_fresh = self
-            .contact_at
-            .is_some_and(|at| received_at < at.plus(self.margin_ms()));
+        };
+        let heard_at = self.followers.entry(sid).or_insert(arrived_at);
+        *heard_at = arrived_at.max(*heard_at);
+        let is_fresh = self.contact_at.is_some_and(|at| arrived_at < at.plus(self.margin_ms()));
         if is_fresh {
             return;
         }
@@ -106,6 +112,17 @@ impl Contact {
         let times = self.followers.values().copied();
         let quorum_at = times.filter(|since| is_quorum(&|sid| was_heard(sid, *since))).max();
         self.contact_at = self.contact_at.max(quorum_at);
+    }
+
+    /// Returns when bytes that were read at `received_at` may have reached the socket, or `None` if they are no contact.
+    fn earliest_arrival(&self, received_at: Millis) -> Option<Millis> {
+        if received_at < self.trusted_from {
+            None
+        } else if self.backlog.contains(&received_at) {
+            Some(self.backlog.start)
+        } else {
+            Some(received_at)
+        }
     }
 
     fn renew(&mut self, at: Millis) {
@@ -144,15 +161,18 @@ mod tests {
     }
 
     #[test]
-    fn the_backlog_of_a_pause_renews_only_a_lease_that_has_outlasted_the_pause() {
+    fn the_backlog_of_a_pause_is_as_old_as_the_pause() {
         let mut contact = contact();
         contact.on_leader(Millis::new(0));
         let short_pause_end = Millis::new(5_000);
         contact.on_running(short_pause_end);
         contact.on_leader(short_pause_end);
-        assert_eq!(contact.lease_end(), short_pause_end.plus(LEASE_MS));
+        assert_eq!(contact.lease_end(), Millis::new(LEASE_MS));
+        let fresh = short_pause_end.plus(BACKLOG_MS);
+        contact.on_leader(fresh);
+        assert_eq!(contact.lease_end(), fresh.plus(LEASE_MS));
 
-        let long_pause_end = short_pause_end.plus(SYNC_MS);
+        let long_pause_end = fresh.plus(SYNC_MS);
         contact.on_running(long_pause_end);
         contact.on_leader(long_pause_end);
         assert!(contact.lease_end() < long_pause_end);
@@ -161,7 +181,7 @@ mod tests {
         let later = long_pause_end.plus(2 * TICK_GAP_MAX_MS);
         contact.on_running(later);
         contact.on_leader(later);
-        assert_eq!(contact.lease_end(), later.plus(LEASE_MS));
+        assert_eq!(contact.lease_end(), long_pause_end.plus(LEASE_MS));
     }
 
     #[test]
