@@ -262,7 +262,7 @@ async fn follow(runner: &mut BackupRunner, mut since: Option<Since>) -> ! {
                 log(&round);
                 if let Some(since) = since.take()
                     && let Err(error) = since::report(runner, since, round.last, |start| {
-                        tracing::info!("the backup starts at {start}")
+                        tracing::info!("the backup starts at {start}");
                     })
                 {
                     tracing::error!("{error}");

@@ -149,7 +149,7 @@ fn nothing_is_acknowledged_until_an_emptied_file_is_replaced() {
             write_files(&server, 0, &files, Tool::InPlace);
             let successes_before = 0;
             server.disk(0, |disk| {
-                disk.fail(Call::Open, successes_before, usize::MAX, ErrorKind::Other)
+                disk.fail(Call::Open, successes_before, usize::MAX, ErrorKind::Other);
             });
             server.run_for(SECOND);
             server.assert_logged(0, OVERWRITTEN);
