@@ -13,7 +13,7 @@ mod refusal;
 mod transfer;
 
 use codec::quorum::PeerPacket;
-use ids::{Millis, SessionId, Sid, Zxid};
+use ids::{Epoch, Millis, SessionId, Sid, Zxid};
 use probe::Probe;
 use proto::quorum::payload::Capabilities;
 use proto::record::{ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
@@ -57,7 +57,20 @@ struct PendingCall {
     /// The number in its envelope, which the reply repeats.
     number: i64,
     deadline: Millis,
+    /// The epoch whose links carry the request and its reply. `None` if this member handles it.
+    sent_in: Option<Epoch>,
     call: Box<ControlCall>,
+}
+
+impl PendingCall {
+    /// Returns why no reply is expected any more, if that is so.
+    fn failure(&self, epoch: Epoch, now: Millis) -> Option<String> {
+        if self.deadline <= now {
+            return Some(format!("the member did not reply within {} s", REPLY_TIMEOUT_MS / 1000));
+        }
+        let are_links_closed = self.sent_in.is_some_and(|sent_in| sent_in != epoch);
+        are_links_closed.then(|| "the member did not reply before the leader changed".to_owned())
+    }
 }
 
 impl Controls {
@@ -89,9 +102,11 @@ impl Controls {
             list_len_max: call.list_len_max,
             message,
         };
+        let epoch = requests.member.as_ref().map(|member| member.peer().epochs().current);
         self.waiting.push(PendingCall {
             number: self.last_number,
             deadline: now.monotonic.plus(REPLY_TIMEOUT_MS),
+            sent_in: epoch.filter(|_| to != from),
             call,
         });
         let awaited = requests.db.reported();
@@ -180,10 +195,15 @@ impl Controls {
         }
     }
 
-    /// Fails the requests that another member has not answered in time.
-    pub fn expire(&mut self, frontends: &Frontends, now: Millis) {
-        for PendingCall { call, .. } in self.waiting.extract_if(.., |pending| pending.deadline <= now) {
-            let reason = format!("the member did not reply within {} s", REPLY_TIMEOUT_MS / 1000);
+    /// Fails the requests that another member has not answered in time, or before the current `epoch` began. The
+    /// later requests of their clients wait for them.
+    pub fn expire(&mut self, frontends: &Frontends, epoch: Epoch, now: Millis) {
+        for pending in std::mem::take(&mut self.waiting) {
+            let Some(reason) = pending.failure(epoch, now) else {
+                self.waiting.push(pending);
+                continue;
+            };
+            let call = pending.call;
             let reply = match call.request {
                 ControlRequest::Status { .. } => ControlReply::Refused { reason },
                 _ => ControlReply::Unknown {

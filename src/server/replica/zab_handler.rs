@@ -103,7 +103,8 @@ impl ZabHandler<'_> {
         self.drive(|peer, clock, out| peer.on_tick(clock, out));
 
         self.while_looking(|waiting| waiting.expire(now));
-        self.controls.expire(&self.clients.frontends, now);
+        let epoch = self.member.peer().epochs().current;
+        self.controls.expire(&self.clients.frontends, epoch, now);
         self.with_requests(|requests, controls| controls.resume_postponed(requests));
         self.start_read_only_if_due();
 

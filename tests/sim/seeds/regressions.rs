@@ -340,3 +340,9 @@ fn a_batch_that_replaces_a_torn_header_counts_as_durable() {
 fn a_full_member_that_is_cut_off_stops_answering() {
     assert_passes(&ensemble(Profile::Partitions), [1000, 1093]);
 }
+
+/// The request was lost when the handover closed the link, and held up its client's later requests for 3 s.
+#[test]
+fn a_control_request_that_a_handover_has_lost_is_answered_in_the_next_epoch() {
+    assert_passes(&ensemble(Profile::Calm), [700_052]);
+}
