@@ -7,7 +7,8 @@
 //! Invariant: an archive is written once, by the version that it is named after, and is never rewritten.
 //!
 //! To create the archives for another version, set `RINGKEEPER_SAVE=<its binary> RINGKEEPER_SAVE_AS=<its commit>`.
-//! The archive `gapped` needs root for that, and a version with log format 2.
+//! The archive `gapped` needs root for that, and a version with log format 2. The archive `imported` needs ZooKeeper,
+//! and a version with `RINGKEEPER_MIGRATE`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -278,8 +279,29 @@ fn save_gapped(kind: &Kind, version: &str) {
     fs::write(version_dir(version).join("gapped.txt"), describe(&dump)).expect("the checkout is writable");
 }
 
+/// Saves a directory that also has ZooKeeper's files, and the record of them that the import has written.
+fn save_imported(kind: &Kind, version: &str) {
+    let mut server = Server::start(&Kind::ZooKeeper395, settings().line("preAllocSize", 16));
+    fill(&mut long_session(server.address()));
+    server.terminate();
+
+    server.set_kind(kind);
+    server.change_settings(|_| migrating_settings());
+    server.restart();
+    let mut session = Session::open(server.address());
+    create(&mut session, "/after-import", Some(b""), PERSISTENT);
+    let dump = Dump::of(&mut session).expect("the tree is readable");
+    server.kill();
+    pack(&server, version, "imported");
+    fs::write(version_dir(version).join("imported.txt"), describe(&dump)).expect("the checkout is writable");
+}
+
+fn migrating_settings() -> Settings {
+    settings().environment("RINGKEEPER_MIGRATE", "from-zookeeper")
+}
+
 /// Starts a standalone server on each version's archive `name`, and checks its tree and a further write.
-fn assert_standalone_opens(name: &str) {
+fn assert_standalone_opens(name: &str, settings: fn() -> Settings) {
     for version in versions_with(name) {
         let mut server = Server::prepare(&under_test(), settings());
         unpack(&server, &version, name);
@@ -322,7 +344,7 @@ fn a_released_servers_directory_opens_without_loss() {
     if let Some((kind, version)) = version_to_save() {
         save_standalone(&kind, &version);
     }
-    assert_standalone_opens("one");
+    assert_standalone_opens("one", settings);
 }
 
 #[test]
@@ -330,7 +352,16 @@ fn a_released_log_with_gaps_opens_without_loss() {
     if let Some((kind, version)) = version_to_save() {
         save_gapped(&kind, &version);
     }
-    assert_standalone_opens("gapped");
+    assert_standalone_opens("gapped", settings);
+}
+
+#[test]
+fn a_released_import_opens_without_loss() {
+    if let Some((kind, version)) = version_to_save() {
+        save_imported(&kind, &version);
+    }
+    assert_standalone_opens("imported", settings);
+    assert_standalone_opens("imported", migrating_settings);
 }
 
 #[test]
