@@ -4,11 +4,14 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
+use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::fs::{Advice, fadvise};
+use rustix::param::page_size;
 use support::client::Session;
 use support::command::run;
 use support::disk::FileSystem;
@@ -232,7 +235,7 @@ fn the_scrubber_reads_the_disk_if_the_file_system_ignores_direct_io() {
 }
 
 fn assert_finds_damage_below_the_cache(system: FileSystem) {
-    let (server, _session) = start_filled(with_eager_scrubber(Settings::new()).file_system(system, 64));
+    let (mut server, _session) = start_filled(with_eager_scrubber(Settings::new()).file_system(system, 64));
     // Freezing moves the data from the journal to its final place.
     drop(server.disk().expect("it has one").stall());
     let (segment, _) = find_in_log(&server, CLOSED_SEGMENT_ZNODE);
@@ -257,13 +260,24 @@ fn assert_finds_damage_below_the_cache(system: FileSystem) {
         return;
     }
     // Snapshots are written with O_DIRECT, and the file guard reads only the first and the last block. Only the scrubber
-    // could have cached more.
+    // could have cached another page.
+    server.kill();
     let snapshot = files(&server, "snapshot.").remove(0);
+    evict_first_and_last_page(&snapshot);
     let mut fincore = needs::program("fincore");
     fincore.args(["--noheadings", "--output", "PAGES"]).arg(snapshot);
     let cached_pages = run(&mut fincore, COMMAND_TIMEOUT).expect_success("fincore");
-    let cached_pages: u64 = cached_pages.stdout.trim().parse().expect("it is a number");
-    assert!(cached_pages <= 2, "{cached_pages} pages are cached");
+    assert_eq!(cached_pages.stdout.trim(), "0");
+}
+
+fn evict_first_and_last_page(path: &Path) {
+    let file = File::open(path).expect("it was listed");
+    let page_len = page_size() as u64;
+    let last_page = (file.metadata().expect("it is open").len() - 1) / page_len;
+    assert!(last_page > 1, "the file has no other page");
+    for page in [0, last_page] {
+        fadvise(&file, page * page_len, NonZeroU64::new(page_len), Advice::DontNeed).expect("it is a regular file");
+    }
 }
 
 #[test]
