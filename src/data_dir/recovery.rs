@@ -356,6 +356,7 @@ async fn record_identity<D: Disk>(
     }
 
     identity_file.save(disk, identity).await?;
+    stamp::warn_if_copied(disk, paths, last);
     stamp::write(disk, paths).await;
     Ok(())
 }

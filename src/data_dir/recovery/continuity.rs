@@ -70,15 +70,15 @@ pub fn continues(seq: u64, snapshot: Lineage, first: &Header, junction: Junction
     if let Some(has_same_digest) = junction.has_same_digest {
         return has_same_digest;
     }
-
-    // A repair replaces a lost log with a new one, whose first segment has no predecessor.
-    let was_created_at_snapshot = begins_at_snapshot && first.prev_end == 0;
-    was_created_at_snapshot || !names_other_log(snapshot, first)
+    may_continue(seq, snapshot, first)
 }
 
-/// Returns whether the snapshot was written next to another log than the one with the segment `header`.
-pub fn names_other_log(snapshot: Lineage, header: &Header) -> bool {
-    snapshot.log_salt.is_some_and(|salt| salt != header.segment_id.salt)
+/// Like [`continues`], but applies only the last two rows, which need no transaction. This decides for a damaged log.
+pub fn may_continue(seq: u64, snapshot: Lineage, first: &Header) -> bool {
+    // A repair replaces a lost log with a new one, whose first segment has no predecessor.
+    let was_created_at_snapshot = first.prev_seq == seq && first.prev_end == 0;
+    let names_other_log = snapshot.log_salt.is_some_and(|salt| salt != first.segment_id.salt);
+    was_created_at_snapshot || !names_other_log
 }
 
 #[cfg(test)]

@@ -8,7 +8,10 @@ use config::{Config, EnsembleSettings};
 use output::cause::with_cause;
 use probe::Probe;
 use process::error::RunError;
-use storage::{Disk, Log, LogOptions, LogReader, OpenError, SnapshotError, Snapshots, Strategy, snapshot};
+use storage::{
+    Disk, DiskMap, Log, LogOptions, LogReader, LogScan, OpenError, SnapshotError, Snapshots, Strategy, inspect,
+    snapshot,
+};
 use tree::owner::OwnerRules;
 use tree::tree::{Tree, TreeOptions};
 use zab::config::EnsembleConfig;
@@ -155,6 +158,34 @@ where
     })
 }
 
+/// Checks that the log continues the newest readable snapshot, as [`read`] does. Does not change the log, and does not
+/// report its damage.
+///
+/// # Errors
+/// If the files are mixed, or no snapshot can be read.
+pub(super) async fn refuse_mixed_files<D: Disk>(
+    disk: &D,
+    paths: &DataPaths,
+    options: &StoreOptions,
+) -> Result<(), RunError>
+where
+    D::Map: Send,
+{
+    // Loading would create the directory.
+    if !disk.exists(&paths.snapshots()) {
+        return Ok(());
+    }
+    let loaded = load_snapshot(disk, paths, options).await;
+    let (mut tree, snapshots) = loaded.map_err(|error| RunError::Recovery(error.into()))?;
+    let Ok(reader) = inspect::reader(disk, &paths.log(), tree.last_zxid().to_u64()).await else {
+        return Ok(());
+    };
+    match replay_onto_snapshot(reader, paths, options, &snapshots, &mut tree) {
+        Ok(_intact_or_damaged) => Ok(()),
+        Err(mixed) => Err(RunError::Recovery(mixed.into())),
+    }
+}
+
 /// Returns the tree of the newest readable snapshot, or an empty one if there is no snapshot.
 async fn load_snapshot<D: Disk>(
     disk: &D,
@@ -210,34 +241,24 @@ where
     D::Map: Send,
 {
     let from = tree.last_zxid().to_u64();
-    let mut progress = Progress::new("reading the log");
     let mut replayed = replay::Replayed::default();
-    let lineage = snapshots.loaded.as_ref().map(|(_, metadata)| Lineage::parse(metadata));
-    let mut is_mixed = false;
+    let mut mixed = None;
     let read = |reader: LogReader<D::Map>| {
-        let first_header = reader.first_header();
-        let report = |done, total| progress.update(done, total);
-        let result = replay::replay(reader, tree, options.threads, report);
-        if let (Some(lineage), Some(first)) = (lineage, first_header) {
-            is_mixed = match &result {
-                Ok((_, found)) => !continuity::continues(from, lineage, &first, found.junction),
-                Err(error) => error.ends_before_snapshot() && continuity::names_other_log(lineage, &first),
-            };
+        match replay_onto_snapshot(reader, paths, options, snapshots, tree) {
+            Ok(result) => {
+                let (scan, found) = result?;
+                replayed = found;
+                Ok(scan)
+            }
+            Err(error) => {
+                mixed = Some(error);
+                // Any error keeps the log from being changed. The caller gets another one.
+                Err(OpenError::Options { reason: "mixed files" })
+            }
         }
-        if is_mixed {
-            // Any error keeps the log from being changed. The caller gets another one.
-            return Err(OpenError::Options { reason: "mixed files" });
-        }
-        let (scan, found) = result?;
-        replayed = found;
-        Ok(scan)
     };
     let opened = Log::open_by(disk.clone(), options.log_at(paths), from, read).await;
-    if is_mixed {
-        let mixed = MixedFiles {
-            snapshot: paths.snapshots().join(snapshot::name(from)),
-            log_dir: paths.log(),
-        };
+    if let Some(mixed) = mixed {
         return Err(RunError::Recovery(mixed.into()));
     }
 
@@ -259,6 +280,36 @@ where
         recovered,
         committed_members,
     })
+}
+
+/// Applies the log's transactions to `tree`, which was loaded from `snapshots`. The inner error is the log's own.
+fn replay_onto_snapshot<M: DiskMap + Send>(
+    reader: LogReader<M>,
+    paths: &DataPaths,
+    options: &StoreOptions,
+    snapshots: &FoundSnapshots,
+    tree: &mut Tree,
+) -> Result<Result<(LogScan, replay::Replayed), OpenError>, MixedFiles> {
+    let first_header = reader.first_header();
+    let mut progress = Progress::new("reading the log");
+    let report = |done, total| progress.update(done, total);
+    let result = replay::replay(reader, tree, options.threads, report);
+    let (Some((seq, metadata)), Some(first)) = (&snapshots.loaded, first_header) else {
+        return Ok(result);
+    };
+
+    let lineage = Lineage::parse(metadata);
+    let continues = match &result {
+        Ok((_, found)) => continuity::continues(*seq, lineage, &first, found.junction),
+        Err(_) => continuity::may_continue(*seq, lineage, &first),
+    };
+    if !continues {
+        return Err(MixedFiles {
+            snapshot: paths.snapshots().join(snapshot::name(*seq)),
+            log_dir: paths.log(),
+        });
+    }
+    Ok(result)
 }
 
 fn log_options(config: &Config) -> LogOptions {

@@ -7,6 +7,7 @@
 //! Invariants:
 //!
 //! - If a `DataLoss` is shown, nothing is changed before the operator has accepted it.
+//! - A log is not repaired to fit another server's snapshot. Only the operator knows which of the two to keep.
 //! - A standalone server never reuses a zxid: it continues in an unused epoch. In an ensemble, the next leader starts a
 //!   new epoch anyway.
 
@@ -21,7 +22,7 @@ use tree::tree::Tree;
 use super::advice::DirAdvice;
 use super::data_paths::DataPaths;
 use super::dir_check::{self, DirCheck, DirMismatch};
-use super::generation::StoreOptions;
+use super::generation::{StoreOptions, refuse_mixed_files};
 use super::identity::{Identity, IdentityFile};
 use super::{load, lock};
 
@@ -103,7 +104,11 @@ pub async fn repair(config: &Config, confirm: impl FnOnce(&DataLoss) -> bool) ->
         None if is_new => Err(no_data(config)),
         Some(DirMismatch::LogGone) => repair.accept_lost_log(&mut identity_file, confirm).await,
         Some(DirMismatch::DataGone { .. }) => repair.accept_lost_data(&mut identity_file, confirm).await,
-        None | Some(DirMismatch::OlderCopy { .. }) => repair.repair_log(&mut identity_file, confirm).await,
+        None | Some(DirMismatch::OlderCopy { .. }) => {
+            let options = StoreOptions::new(config, Strategy::default());
+            refuse_mixed_files(&disk, &paths, &options).await?;
+            repair.repair_log(&mut identity_file, confirm).await
+        }
         Some(mismatch @ DirMismatch::SnapshotGone { .. }) => {
             let text = format!("there is no data to repair: {}", repair.advice.on_mismatch(mismatch));
             Err(RunError::Recovery(text.into()))

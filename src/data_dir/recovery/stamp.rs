@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use ids::Zxid;
 use storage::Disk;
 use storage::disk::Metadata;
 
@@ -15,6 +16,18 @@ pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
         // A stamp without its line break was not written completely.
         (Ok(recorded), Ok(actual)) => recorded.ends_with(b"\n") && recorded != actual.as_bytes(),
         _ => false,
+    }
+}
+
+/// Logs a warning if the data directory is a copy. The server starts anyway, because a directory that was moved to
+/// another disk is a copy too.
+pub fn warn_if_copied(disk: &impl Disk, paths: &DataPaths, last: Zxid) {
+    if is_copied(disk, paths) {
+        tracing::warn!(
+            "{} is a file copy, whose data ends at zxid {last}. If it has replaced newer files, their later \
+             transactions are missing",
+            paths.base.display()
+        );
     }
 }
 
