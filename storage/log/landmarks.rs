@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use crate::disk::BLOCK;
 use crate::record::Position;
 
-/// The most batches that are sampled between two comparisons. Each can cost one read from the disk.
+/// The most batches of a segment that are sampled between two comparisons. Each can cost one read from the disk.
 pub(super) const SAMPLED_MAX: usize = 32;
 
 /// The start of a durable batch header.
@@ -37,8 +37,10 @@ impl Landmark {
 /// The landmarks of one log.
 #[derive(Debug, Default)]
 pub(crate) struct Landmarks {
-    /// For each segment, the last batch that has been compared and is not in the last block, or that ends the segment.
+    /// For each segment, the last batch that has been compared and is not in the log's last block.
     settled: BTreeMap<u64, Landmark>,
+    /// Later batches of the segments that the log has left, oldest first.
+    left: Vec<Landmark>,
     /// Later batches of the newest segment, oldest first. They are evenly spaced, and none is in the last block.
     sampled: Vec<Landmark>,
     /// The spacing of `sampled` is a block, doubled this many times.
@@ -53,7 +55,9 @@ impl Landmarks {
             return;
         };
         if previous.at.index != landmark.at.index {
-            self.settle(previous);
+            self.left.append(&mut self.sampled);
+            self.left.push(previous);
+            self.doublings = 0;
         } else if !previous.is_near(&landmark, BLOCK as u64) {
             self.sample(previous);
         }
@@ -61,21 +65,24 @@ impl Landmarks {
 
     /// Returns the batches to compare in segment `index`.
     pub fn in_segment(&self, index: u64) -> impl Iterator<Item = &Landmark> {
-        let recent = self.sampled.iter().chain(&self.newest);
+        let recent = self.left.iter().chain(&self.sampled).chain(&self.newest);
         let recent = recent.filter(move |landmark| landmark.at.index == index);
         self.settled.get(&index).into_iter().chain(recent)
     }
 
     /// Returns the batch to pass to [`settle`](Landmarks::settle) after a comparison that begins now.
     pub fn last_sampled(&self) -> Option<Landmark> {
-        self.sampled.last().copied()
+        self.sampled.last().or(self.left.last()).copied()
     }
 
-    /// Keeps `landmark` instead of the earlier batches of its segment.
+    /// Keeps only the last batch of each segment among those up to `landmark`.
     pub fn settle(&mut self, landmark: Landmark) {
-        let settled = self.settled.entry(landmark.at.index).or_insert(landmark);
-        if settled.at < landmark.at {
-            *settled = landmark;
+        let compared_count = self.left.partition_point(|other| other.at <= landmark.at);
+        for compared in self.left.drain(..compared_count).chain([landmark]) {
+            let settled = self.settled.entry(compared.at.index).or_insert(compared);
+            if settled.at < compared.at {
+                *settled = compared;
+            }
         }
         self.sampled.retain(|other| other.at > landmark.at);
         self.doublings = 0;
@@ -122,5 +129,22 @@ mod tests {
         assert!(offsets.len() <= SAMPLED_MAX + 1);
         assert!(offsets.windows(2).all(|pair| pair[1] - pair[0] <= END / 16));
         assert!(offsets.ends_with(&[END - BLOCK as u64 - 512, END - 512]));
+    }
+
+    #[test]
+    fn a_comparison_leaves_one_landmark_in_each_closed_segment() {
+        const LAST: u64 = 9 * BLOCK as u64;
+        let mut landmarks = Landmarks::default();
+        for index in 1..=3 {
+            for offset in (0..=LAST).step_by(BLOCK) {
+                landmarks.push(Landmark::new(Position { index, offset }, &[0; 8]));
+            }
+        }
+        landmarks.settle(landmarks.last_sampled().unwrap());
+
+        for index in 1..=2 {
+            let offsets: Vec<u64> = landmarks.in_segment(index).map(|landmark| landmark.at.offset).collect();
+            assert_eq!(offsets, [LAST]);
+        }
     }
 }

@@ -67,3 +67,26 @@ fn a_segment_that_was_shortened_before_it_was_held_is_found() {
     block_on(log.hold_new_segment(2));
     assert_eq!(overwritten(&log), [2]);
 }
+
+/// Regression: the last batch of a segment replaced its other landmarks, although they had not been compared again.
+#[test]
+fn an_older_copy_is_found_although_the_log_has_left_the_segment() {
+    for is_compared_before in [false, true] {
+        let disk = MemDisk::new();
+        let (log, ..) = open(&disk);
+        write(&log, 1..=3);
+        let copy = disk.bytes(&path(1)).unwrap();
+        for seq in 4..=40 {
+            write(&log, [seq]);
+        }
+        if is_compared_before {
+            assert!(overwritten(&log).is_empty());
+        }
+
+        disk.corrupt(&path(1), |bytes| *bytes = copy);
+        for seq in 41..=400 {
+            write(&log, [seq]);
+        }
+        assert_eq!(overwritten(&log), [1]);
+    }
+}
