@@ -15,6 +15,7 @@ use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::recovery::data_paths::DataPaths;
 use futures_channel::oneshot;
+use futures_lite::future;
 use metrics::Summary;
 use output::cause::with_cause;
 use process::reload::Reloads;
@@ -46,6 +47,10 @@ const VOLUME_DIVISOR: u64 = 8;
 /// The server therefore writes at most two snapshot bytes per log byte, however small `snapCount` is. At startup,
 /// replaying that much log takes about as long as loading the snapshot.
 const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 2;
+
+/// The delay before a failed snapshot is retried while some data exists only in memory. It is shorter than the default
+/// shutdown timeout, so that a stopping server tries again.
+const URGENT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The number of containers and TTL nodes checked before yielding to other tasks.
 const SWEEP_NODES: usize = 256;
@@ -318,7 +323,19 @@ impl<H: Host> Housekeeping<H> {
                 SnapshotAttempt::Finished => return,
                 // The next attempt begins when the transfer has ended.
                 SnapshotAttempt::Interrupted => {}
-                SnapshotAttempt::Failed => self.snapshot_control.wait_before_retry().await,
+                SnapshotAttempt::Failed => {
+                    future::or(self.snapshot_control.wait_before_retry(), self.wait_for_urgent_retry()).await;
+                }
+            }
+        }
+    }
+
+    /// Waits for [`URGENT_RETRY_DELAY`], and then until the file guard needs a snapshot.
+    async fn wait_for_urgent_retry(&self) {
+        loop {
+            sleep(URGENT_RETRY_DELAY).await;
+            if self.shared.scrubbing.file_guard.awaits_snapshot() {
+                return;
             }
         }
     }
@@ -348,8 +365,13 @@ impl<H: Host> Housekeeping<H> {
                 return SnapshotAttempt::Failed;
             }
             Err(error) => {
+                let (situation, delay) = if file_guard.awaits_snapshot() {
+                    ("do not stop the server, because a restart needs it", URGENT_RETRY_DELAY)
+                } else {
+                    ("the log still has all transactions", RETRY_DELAY)
+                };
                 tracing::error!(
-                    "cannot write a snapshot: {}; the log still has all transactions, retrying in {RETRY_DELAY:?}",
+                    "cannot write a snapshot: {}; {situation}, retrying in {delay:?}",
                     with_cause(&error)
                 );
                 return SnapshotAttempt::Failed;

@@ -158,9 +158,9 @@ fn nothing_is_acknowledged_until_an_emptied_file_is_replaced() {
             server.run_for(3 * SECOND);
             assert!(server.tree(0, |tree| tree.get("/waiting").is_none()));
 
-            // A failed snapshot is repeated after 30 seconds.
+            // A failed snapshot is repeated after two seconds.
             server.disk(0, MemDisk::clear_faults);
-            server.run_for(30 * SECOND);
+            server.run_for(3 * SECOND);
             server.assert_logged(0, SAVED_AGAIN);
             assert_eq!(session.receive_reply().expect("it has replied").err, code::OK);
             assert_survives_kill(&mut server, &["/before"]);

@@ -70,6 +70,26 @@ fn a_server_survives_an_older_copy_but_ignores_harmless_tools() {
     assert_survives_kill(&mut server, &["/before", "/after", "/last"]);
 }
 
+/// Regression: the failed snapshot was retried only after 30 s, so the server exited without it although it had room.
+#[test]
+#[ignore = "needs a mount namespace"]
+fn a_stopping_server_saves_its_state_once_the_disk_has_room() {
+    let mut server = start(small_segments(Settings::new()).disk_mib(64));
+    create(&server, "/before");
+    let disk = server.disk().expect("it has a disk");
+    let filler = disk.fill();
+    let segment = "version-2/ringkeeper/log/segment.0000000000000001";
+    disk.run(&format!(
+        r#"dd if=/dev/zero of="$1/{segment}" bs=4096 count=4 conv=notrunc"#
+    ));
+    server.wait_for_log("cannot write a snapshot");
+
+    fs::remove_file(filler).expect("the disk has created it");
+    assert!(server.terminate().success());
+    server.restart();
+    assert_survives_kill(&mut server, &["/before"]);
+}
+
 /// Returns a stopped server with `count` znodes that are named after `owner`.
 fn stopped_server(owner: &str, count: usize, snap_count: usize) -> Server {
     let mut server = start(small_segments(Settings::new()).line("snapCount", snap_count));
