@@ -1,8 +1,10 @@
-//! Tests of the counters, the queue and the locks of the server's log, on real files.
+//! Tests of the counters, the queue and the locks of the server's log, mostly on real files.
 
 use std::path::Path;
+use std::pin::pin;
 
-use storage::LogOptions;
+use storage::mem::{block_on, poll_once};
+use storage::{LogOptions, MemDisk};
 
 use super::*;
 
@@ -19,15 +21,19 @@ fn options(dir: &Path, record_len_max: usize) -> LogOptions {
 }
 
 async fn open(options: LogOptions) -> ServerLog {
+    open_on(OsDisk::new(), options).await
+}
+
+async fn open_on<D: Disk>(disk: D, options: LogOptions) -> ServerLog<D> {
     let replay_after = 0;
     let ignore_record = |_seq, _entry: &[u8]| Ok(());
     let ignore_progress = |_done, _total| ();
-    let opened = Log::open(OsDisk::new(), options, replay_after, ignore_record, ignore_progress).await;
+    let opened = Log::open(disk, options, replay_after, ignore_record, ignore_progress).await;
     let (log, _) = opened.expect("a new log");
     ServerLog::new(log)
 }
 
-async fn prepare_segment(log: &ServerLog) {
+async fn prepare_segment(log: &ServerLog<impl Disk>) {
     let prepared = log.prepare_next().await.expect("the log is not replaced");
     prepared.expect("the disk has room");
 }
@@ -68,30 +74,32 @@ fn a_sync_by_another_task_wakes_the_sync_task() {
 #[test]
 fn entries_appended_during_a_segment_rollover_are_counted_as_synced() {
     const ENTRY: &[u8] = &[7; 32 << 10];
-    let dir = tempfile::tempdir().expect("a directory");
-    runtime::Executor::new(None).unwrap().run(async {
-        let log = open(options(dir.path(), 64 << 10)).await;
-        prepare_segment(&log).await;
-        let mut last = 0;
-        let append = |log: &ServerLog, last: &mut u64| {
-            *last += 1;
-            log.append(Zxid::from_u64(*last), ENTRY).expect("there is room");
-        };
+    // A real disk can finish the first write before the entry is appended.
+    let disk = MemDisk::new();
+    let log = block_on(open_on(disk.clone(), options(Path::new("/log"), 64 << 10)));
+    block_on(prepare_segment(&log));
+    let mut last = 0;
+    let mut append = || {
+        last += 1;
+        log.append(Zxid::from_u64(last), ENTRY).expect("there is room");
+    };
 
-        // A segment holds about 32 entries. The first 20 are synced, and the last 14 cross into the next segment.
-        for count in [10, 10, 14] {
-            log.sync().await.expect("the disk works");
-            for _ in 0..count {
-                append(&log, &mut last);
-            }
+    // A segment holds about 32 entries. The first 20 are synced, and the last 14 cross into the next segment.
+    for count in [10, 10, 14] {
+        block_on(log.sync()).expect("the disk works");
+        for _ in 0..count {
+            append();
         }
-        let meanwhile = async { append(&log, &mut last) };
-        let (synced, ()) = future::zip(log.sync(), meanwhile).await;
-        synced.expect("the disk works");
+    }
+    disk.hold_syncs();
+    let mut sync = pin!(log.sync());
+    assert!(poll_once(sync.as_mut()).is_pending());
+    append();
+    disk.release_syncs();
+    block_on(sync).expect("the disk works");
 
-        assert_eq!(log.log().pending(), 0, "the sync included the concurrent entry");
-        assert_eq!(log.synced().taken, log.appended.get());
-    });
+    assert_eq!(log.log().pending(), 0, "the sync included the concurrent entry");
+    assert_eq!(log.synced().taken, log.appended.get());
 }
 
 /// Regression test: the cancelled task took the lock again, and a reload waited 40 s for the next segment.
