@@ -126,6 +126,9 @@ pub enum MemberStoreError {
     /// Saving the register failed, so it is unknown which epochs are durable.
     #[error(transparent)]
     Register(RegisterError),
+    /// Saving the identity failed, so it is unknown which end of the log it records.
+    #[error(transparent)]
+    Identity(RunError),
     /// Saving the committed member list failed, so it is unknown which list is durable.
     #[error("cannot save the member list in {path}")]
     Members {

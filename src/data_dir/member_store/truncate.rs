@@ -78,7 +78,7 @@ where
     /// be written or purged during the call.
     ///
     /// # Errors
-    /// It is unknown how much of the log is durable. The process must exit.
+    /// It is unknown how much of the log is durable, or which end the identity records. The process must exit.
     pub async fn truncate(&self, last: Zxid, reload: bool) -> Result<Option<Truncation>, MemberStoreError> {
         let sync_guard = self.log.syncing.lock().await;
         self.log.sync_locked(&sync_guard).await?;
@@ -89,6 +89,7 @@ where
                 tree: tree.map(Box::new),
             })),
             Err(CannotTruncate::Log(TruncateError::Sync(error))) => Err(error.into()),
+            Err(CannotTruncate::Identity(error)) if !error.is_out_of_space() => Err(MemberStoreError::Identity(error)),
             Err(error) => {
                 tracing::warn!(%last, "cannot truncate the log: {}", with_cause(&error));
                 Ok(None)

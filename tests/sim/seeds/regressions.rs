@@ -341,8 +341,20 @@ fn a_full_member_that_is_cut_off_stops_answering() {
     assert_passes(&ensemble(Profile::Partitions), [1000, 1093]);
 }
 
-/// The request was lost when the handover closed the link, and held up its client's later requests for 3 s.
+/// The request was lost when the handover closed the link, and held up its client's later requests for 3 s. Only
+/// this seed tests that.
 #[test]
 fn a_control_request_that_a_handover_has_lost_is_answered_in_the_next_epoch() {
     assert_passes(&ensemble(Profile::Calm), [700_052]);
+}
+
+/// The member only gave up the truncation, and kept running on a disk whose sync had failed.
+#[test]
+fn a_failed_sync_of_the_identity_during_a_truncation_is_fatal() {
+    let trial = RecipeTrial {
+        recipe: None,
+        profile: Profile::Chaos,
+        bug: None,
+    };
+    assert_passes(&trial, [702_878]);
 }

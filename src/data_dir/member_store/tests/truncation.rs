@@ -3,6 +3,7 @@
 use futures_lite::future::{poll_once, zip};
 
 use super::*;
+use crate::recovery::identity::IdentityFile;
 
 #[test]
 fn truncation_returns_the_tree_at_that_zxid() {
@@ -52,6 +53,20 @@ fn truncation_without_reload_returns_no_tree() {
 
     let (_, tree) = open(&disk);
     assert_sessions(&tree, in_epoch_1(1..=2));
+}
+
+/// Regression: the member only gave up the truncation, and kept running on a disk whose sync had failed.
+#[test]
+fn a_failed_save_of_the_identity_is_fatal() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    store.keep_identity(block_on(IdentityFile::open(&disk, store.paths().identity())).unwrap());
+    append_synced(&store, in_epoch_1(1..=3));
+
+    let successes_before = 0;
+    disk.fail(Call::Sync, successes_before, 1, io::ErrorKind::Other);
+    let result = block_on(store.truncate(zxid(1, 2), WITHOUT_RELOAD));
+    assert!(matches!(result, Err(MemberStoreError::Identity(_))), "{result:?}");
 }
 
 #[test]
