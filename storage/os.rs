@@ -104,12 +104,13 @@ impl Disk for OsDisk {
             strategy => strategy,
         };
 
-        let mut opened = open_file(path, open, strategy).await;
+        let open_with = |strategy| quota::despite_measurements(move || open_file(path, open, strategy));
+        let mut opened = open_with(strategy).await;
         let is_rejected = matches!(&opened, Err(error) if error.kind() == io::ErrorKind::InvalidInput);
         if is_rejected && is_direct(strategy) {
             self.warn_no_direct_io(path);
             strategy = Strategy::Buffered;
-            opened = open_file(path, open, strategy).await;
+            opened = open_with(strategy).await;
         }
         let (file, lock) = opened?;
         Ok(OsFile::new(file, lock, path, strategy, self.clone()))
@@ -129,8 +130,7 @@ impl Disk for OsDisk {
     }
 
     async fn allocatable(&self, dir: &Path, wanted_bytes: u64) -> Option<u64> {
-        let dir = dir.to_owned();
-        unblock(move || quota::allocatable(&dir, wanted_bytes)).await.ok()
+        quota::measure(dir, wanted_bytes).await.ok()
     }
 
     fn overwrites_in_place(&self, dir: &Path) -> bool {
@@ -142,9 +142,12 @@ impl Disk for OsDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let from = from.to_owned();
-        let to = to.to_owned();
-        unblock(move || fs::rename(from, to)).await
+        let rename = || {
+            let from = from.to_owned();
+            let to = to.to_owned();
+            unblock(move || fs::rename(from, to))
+        };
+        quota::despite_measurements(rename).await
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {

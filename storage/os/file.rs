@@ -17,7 +17,7 @@ use runtime::file::{DroppedOnThread, File};
 use rustix::fs::{AtFlags, FallocateFlags, OFlags, StatxFlags, fallocate, fcntl_setfl, statx};
 use rustix::io::Errno;
 
-use super::{OsDisk, space};
+use super::{OsDisk, quota, space};
 use crate::disk::{BLOCK, DiskFile, Strategy, Wait, block_up, write_zeros};
 use crate::error::is_no_space;
 use crate::lock::segments::SegmentLock;
@@ -141,6 +141,7 @@ impl OsFile {
 
         let mut was_short = false;
         let mut retries = 0;
+        let mut exclusion = None;
         loop {
             let was_direct = self.direct_flag.get().is_set();
             let write = self.write_once(memory, range.clone(), offset, wait, then);
@@ -153,6 +154,14 @@ impl OsFile {
                 // Retry the first short write, which a signal can cause. Treat a second one as a full disk.
                 Ok(_) if was_short => return Err(io::ErrorKind::StorageFull.into()),
                 Ok(_) => was_short = true,
+                // With O_DSYNC, that error may come from the sync.
+                Err(error)
+                    if quota::may_have_caused(&error)
+                        && exclusion.is_none()
+                        && self.strategy != Strategy::DirectDsync =>
+                {
+                    exclusion = Some(quota::exclude_measurements().await);
+                }
                 Err(error) => match Errno::from_io_error(&error) {
                     Some(Errno::AGAIN | Errno::INTR) if retries < RETRIES_MAX => {
                         retries += 1;
@@ -360,12 +369,14 @@ impl DiskFile for OsFile {
     }
 
     async fn reserve(&self, len: u64) -> io::Result<bool> {
-        let path = self.path.clone();
-        let reserve = move |file: &fs::File| {
-            space::overwrite_in_place(&path);
-            Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)
+        let reserve = || {
+            let path = self.path.clone();
+            self.file.unblock(move |file: &fs::File| {
+                space::overwrite_in_place(&path);
+                Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)
+            })
         };
-        match self.file.unblock(reserve).await {
+        match quota::despite_measurements(reserve).await {
             // The arguments are valid, so either error means that the file system does not support `fallocate`.
             Err(error) if matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput) => Ok(false),
             reserved => reserved.map(|()| true),
