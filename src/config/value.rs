@@ -155,6 +155,12 @@ fn boolean(text: &str) -> Option<bool> {
 }
 
 fn word(text: &str, words: &[&str], ignores_case: bool) -> Option<Value> {
+    // Charts and playbooks pass settings through YAML, which turns `on` and `off` into `true` and `false`.
+    let text = match boolean(text) {
+        Some(true) => "on",
+        Some(false) => "off",
+        None => text,
+    };
     let found = words
         .iter()
         .find(|word| **word == text || (ignores_case && word.eq_ignore_ascii_case(text)))?;
@@ -309,6 +315,21 @@ mod tests {
             }
         }
         assert!(parse(key, "no such word").is_err(), "{}", key.name);
+    }
+
+    /// Regression: a chart turned `off` into `false`, and the server did not start.
+    #[test]
+    fn on_and_off_may_be_written_as_booleans_and_in_any_case() {
+        let parsed = |name, text| parse(keys::find(name).unwrap(), text).ok();
+        for name in ["ringkeeper.log.overlap", "ringkeeper.earlyCommit"] {
+            for (text, word) in [("false", "off"), ("True", "on"), ("OFF", "off"), ("Auto", "auto")] {
+                assert_eq!(parsed(name, text), Some(Value::Text(word.into())), "{name}={text}");
+            }
+        }
+
+        let extensions = "ringkeeper.keeperExtensions";
+        assert_eq!(parsed(extensions, "False"), Some(Value::Text("off".into())));
+        assert_eq!(parsed(extensions, "true"), None, "it could mean reads or all");
     }
 
     #[test]

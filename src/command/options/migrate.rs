@@ -10,7 +10,8 @@ pub struct MigrateOption {
         long = "migrate",
         value_name = "DIRECTION",
         env = "RINGKEEPER_MIGRATE",
-        default_value = "off"
+        default_value = "off",
+        ignore_case = true
     )]
     pub direction: Direction,
 }
@@ -19,7 +20,8 @@ pub struct MigrateOption {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Direction {
     /// Neither import nor export. An empty variable means the same.
-    #[value(alias = "")]
+    // YAML turns `off` into `false`.
+    #[value(aliases = ["", "false"])]
     Off,
     /// At the start, import ZooKeeper's data if it is the newest, and keep ZooKeeper from starting on its stale files.
     FromZookeeper,

@@ -3,7 +3,7 @@
 use tuning::Driver;
 
 use super::Scope::Own;
-use super::{Key, NO_UNIT, OPTIONAL_PORT, ValueKind, int, key, unset, word};
+use super::{Key, NO_UNIT, OPTIONAL_PORT, ValueKind, any_case_word, int, key, unset};
 
 /// The prefix of all Ringkeeper keys. An unknown name with this prefix is an error.
 pub(crate) const PREFIX: &str = "ringkeeper.";
@@ -40,14 +40,20 @@ pub(super) const KEYS: &[Key] = &[
     ),
     key("ringkeeper.spin", Own, auto_or(1_000_000, "µs"), "auto")
         .about("How long an idle thread polls for work before it sleeps; with `auto` it depends on the layout."),
-    key("ringkeeper.runtime", Own, word(DRIVERS), "auto").about(
+    key("ringkeeper.runtime", Own, any_case_word(DRIVERS), "auto").about(
         "The event loop. `auto` uses the built-in loop on io_uring, or epoll where io_uring is unavailable. If \
          `ringkeeper.layout` is not `auto`, it uses glommio for threads that poll. Any other value applies to all \
          threads, and the server does not start if that driver is unavailable.",
     ),
-    key("ringkeeper.log.strategy", Own, word(STRATEGIES), "auto")
+    key("ringkeeper.log.strategy", Own, any_case_word(STRATEGIES), "auto")
         .about("How appends to the transaction log are written and synced to disk."),
-    key("ringkeeper.log.overlap", Own, word(&["auto", "on", "off"]), "auto").about(
+    key(
+        "ringkeeper.log.overlap",
+        Own,
+        any_case_word(&["auto", "on", "off"]),
+        "auto",
+    )
+    .about(
         "Whether several writes of the log may be in flight on a slow disk. That shortens commits, and takes up to \
          4 KiB more for each write. `auto` allows it unless purging is off.",
     ),
@@ -102,7 +108,13 @@ pub(super) const KEYS: &[Key] = &[
         .about("Logs a request that takes longer than this, with the time of each stage; 0 disables it."),
     key("ringkeeper.leaderPriority", Own, int(0, 100, NO_UNIT), "1")
         .about("How much this member is preferred as the leader. A leader hands over to a voter with a higher value."),
-    key("ringkeeper.earlyCommit", Own, word(&["auto", "on", "off"]), "auto").about(
+    key(
+        "ringkeeper.earlyCommit",
+        Own,
+        any_case_word(&["auto", "on", "off"]),
+        "auto",
+    )
+    .about(
         "Whether this member, as the leader, lets followers commit early. That saves their writes a round trip, but \
          reads at other members can be staler. `auto` allows it unless an observer or a member without early commit \
          is connected, or `enforceQuota` is set.",
@@ -120,7 +132,7 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "ringkeeper.keeperExtensions",
         Own,
-        word(&["off", "reads", "all"]),
+        any_case_word(&["off", "reads", "all"]),
         "reads",
     )
     .about(
@@ -139,7 +151,7 @@ pub(super) const KEYS: &[Key] = &[
         .about("The path of the JAAS login file, as an alternative to `-Djava.security.auth.login.config`."),
     unset("ringkeeper.audit.file", Own, ValueKind::Path)
         .about("A separate file for the audit log, which otherwise goes to the server's log output."),
-    key("ringkeeper.audit.format", Own, word(&["text", "json"]), "text")
+    key("ringkeeper.audit.format", Own, any_case_word(&["text", "json"]), "text")
         .about("The format of the audit log; `text` is ZooKeeper's format."),
     key("ringkeeper.audit.digestUsers", Own, ValueKind::Bool, "true")
         .about("Includes user names of the digest scheme, which any client can claim, in the audit log."),

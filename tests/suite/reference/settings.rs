@@ -15,6 +15,7 @@ and reloaded. `ringkeeper check-config` prints the values that a server would us
 - **Set in** lists where a setting is accepted: in zoo.cfg, or on the command line as `-DNAME=VALUE` or
   `-Dzookeeper.NAME=VALUE`. A value in zoo.cfg overrides one on the command line.
 - **Default** is blank if there is none, or if it depends on other settings.
+- `on` and `off` may also be written as `true` and `false`, and in any case.
 - **Reload** is \"yes\" if SIGHUP applies a change to a running server. Any other change needs a restart.
 - Settings that start with `ssl.` apply to client connections. Those that start with `ssl.quorum.` apply to connections
   between members and to the admin port.
