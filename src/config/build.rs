@@ -202,7 +202,7 @@ fn directories(settings: &mut Settings, file: Option<&Path>) -> (PathBuf, PathBu
             "is not set in {}; allowed: a directory, as in dataDir=/data",
             file.display()
         );
-        settings.problem("dataDir", text);
+        settings.missing("dataDir", text);
     }
 
     let data_dir = settings

@@ -318,6 +318,19 @@ pub(super) fn resembling(name: &str) -> Option<&'static str> {
     (edits <= distance_max).then_some(nearest)
 }
 
+/// Returns whether the unknown `name` may be meant as `key`, which is required but not set.
+///
+/// The missing key is evidence, so this accepts more than [`resembling`]: also a name with further letters, as in
+/// `initialLimit` or `dataDirectory`.
+pub(super) fn may_mean(name: &str, key: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let key = key.to_ascii_lowercase();
+    let mut rest = name.bytes();
+    let has_letters_in_order = key.bytes().all(|letter| rest.any(|other| other == letter));
+    let is_extended = has_letters_in_order && name.len() <= 2 * key.len();
+    is_extended || distance(&name, &key) <= EDITS_MAX
+}
+
 /// The most edits by which a misspelling differs from its key.
 const EDITS_MAX: usize = 2;
 /// One edit is tolerated for this many characters of a name.

@@ -54,8 +54,8 @@ pub(super) struct Settings {
     pub system_properties: BTreeMap<String, String>,
     /// Values that are displayed with the settings but are not settings, such as `myid`.
     pub noted: Vec<EffectiveSetting>,
-    /// The number of unknown names so far, capped at [`merge::COMPARED_MAX`] + 1.
-    unknown_names: usize,
+    /// The first [`merge::COMPARED_MAX`] + 1 unknown names, and where each was given.
+    unknown_names: Vec<(String, Origin)>,
     /// Errors that prevent startup.
     pub problems: Vec<ConfigDiagnostic>,
     /// Errors that prevent startup only in an ensemble. A standalone server ignores these settings, as in ZooKeeper.
@@ -277,6 +277,17 @@ impl Settings {
     /// Adds a problem about `name`, located where it was set.
     pub fn problem(&mut self, name: &str, text: impl Into<String>) {
         self.problem_at(&self.origin(name), name, text);
+    }
+
+    /// Adds the problem that the required setting `name` is not set. The message names a key that may be meant for it.
+    pub fn missing(&mut self, name: &str, text: impl Into<String>) {
+        let mut text = text.into();
+        let candidates = self.unknown_names.iter();
+        let likely = candidates.filter(|(unknown, _)| keys::may_mean(unknown, name));
+        if let Some((unknown, origin)) = likely.min_by_key(|(unknown, _)| unknown.len()) {
+            text += &format!("; did you misspell it as {} ({origin})?", unknown.escape_debug());
+        }
+        self.problem(name, text);
     }
 
     /// Adds a warning about `name`, located where it was set.

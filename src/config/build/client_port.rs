@@ -69,7 +69,7 @@ fn default_port(settings: &mut Settings, file: Option<&Path>, has_address: bool)
             "is not set in {}, so no client could connect; allowed: a port, as in clientPort=2181",
             file.display()
         );
-        settings.problem("clientPort", text);
+        settings.missing("clientPort", text);
     }
     DEFAULT_PORT
 }

@@ -281,7 +281,7 @@ fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
 fn limit(settings: &mut Settings, key: &str, tick_time_ms: u32) -> u64 {
     let ticks = settings.u32(key);
     if ticks == 0 {
-        settings.problem(
+        settings.missing(
             key,
             format!("is required for an ensemble; allowed: 1 or more ticks, as in {key}=10"),
         );

@@ -205,6 +205,29 @@ fn all_problems_are_reported_in_line_order() {
     );
 }
 
+/// Regression: the error said only that `initLimit` was missing, although the file seemed to have it.
+#[test]
+fn the_error_for_a_missing_setting_names_its_misspelling() {
+    let problems = ConfigDir::new("dataDirectory=/data\nclient_port=2181\nunrelated=1\n").problems(&[]);
+    assert!(
+        problems[0].ends_with("misspell it as dataDirectory (zoo.cfg:1)?"),
+        "{problems:?}"
+    );
+    assert!(
+        problems[1].ends_with("misspell it as client_port (zoo.cfg:2)?"),
+        "{problems:?}"
+    );
+
+    let members = "server.1=127.0.0.1:2888:3888\nserver.2=127.0.0.1:2889:3889";
+    let problems = minimal_with(&format!("initialLimit=10\n{members}")).problems(&[]);
+    let about = |key| problems.iter().find(|problem| problem.starts_with(key)).expect(key);
+    assert!(
+        about("initLimit").ends_with("misspell it as initialLimit (zoo.cfg:3)?"),
+        "{problems:?}"
+    );
+    assert!(about("syncLimit").ends_with("as in syncLimit=10"), "{problems:?}");
+}
+
 #[test]
 fn checks_between_keys_refuse_what_zookeeper_refuses() {
     let cases = [

@@ -205,11 +205,11 @@ impl Settings {
     /// Returns the setting that an unknown name is probably a misspelling of. After [`COMPARED_MAX`] names, it warns
     /// once and stops checking.
     fn suggest(&mut self, name: &str, origin: &Origin) -> Option<&'static str> {
-        if self.unknown_names > COMPARED_MAX {
+        if self.unknown_names.len() > COMPARED_MAX {
             return None;
         }
-        self.unknown_names += 1;
-        if self.unknown_names <= COMPARED_MAX {
+        self.unknown_names.push((name.to_owned(), origin.clone()));
+        if self.unknown_names.len() <= COMPARED_MAX {
             return keys::resembling(name);
         }
         let text = format!("is unknown; only the first {COMPARED_MAX} unknown names are checked for misspellings");
