@@ -219,11 +219,8 @@ impl Cli {
     /// # Errors
     /// `text` is not a valid path.
     pub fn path(&self, text: &str) -> Result<String, CliError> {
-        if tree::path::validate(text).is_err() {
-            return Err(format!(
-                "{text:?} is not a valid path: it must start with a slash and have no empty, . or .. components"
-            )
-            .into());
+        if let Some(rule) = tree::path::broken_rule(text) {
+            return Err(format!("{text:?} is not a valid path: {rule}").into());
         }
         if self.target.chroot.is_empty() {
             return Ok(text.to_owned());

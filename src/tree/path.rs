@@ -16,6 +16,34 @@ pub(crate) const QUOTA_ROOT: &str = "/zookeeper/quota";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InvalidPath;
 
+/// The rule that an invalid path breaks, for messages to users.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum BrokenRule {
+    /// The path is empty or relative.
+    #[error("it must start with a slash")]
+    LeadingSlash,
+    /// A component is empty, `.` or `..`.
+    #[error("it must have no empty, . or .. components, and no slash at its end")]
+    Component,
+    /// The path has this character, which ZooKeeper rejects.
+    #[error(
+        "it contains U+{:04X}; control characters, private-use characters and those from U+FFF0 on, such as most \
+         emoji, are not allowed",
+        u32::from(*.0)
+    )]
+    Character(char),
+}
+
+/// Returns the rule that `path` breaks, or `None` if it is valid.
+pub fn broken_rule(path: &str) -> Option<BrokenRule> {
+    validate(path).err()?;
+    if !path.starts_with('/') {
+        return Some(BrokenRule::LeadingSlash);
+    }
+    let forbidden = path.chars().find(|&character| !is_allowed(character));
+    Some(forbidden.map_or(BrokenRule::Component, BrokenRule::Character))
+}
+
 /// Checks `path` by ZooKeeper's rules.
 ///
 /// # Errors
@@ -118,6 +146,14 @@ mod tests {
         ] {
             assert_eq!(validate(path), Ok(()), "{path:?}");
         }
+    }
+
+    #[test]
+    fn the_broken_rule_is_identified() {
+        assert_eq!(broken_rule("/a/\u{e9}"), None);
+        assert_eq!(broken_rule("a"), Some(BrokenRule::LeadingSlash));
+        assert_eq!(broken_rule("/a/"), Some(BrokenRule::Component));
+        assert_eq!(broken_rule("/a\n"), Some(BrokenRule::Character('\n')));
     }
 
     #[test]

@@ -26,8 +26,7 @@ pub(super) fn parse(words: &[String]) -> Option<&str> {
 /// # Errors
 /// There is none, or a part of the backup cannot be read.
 pub(super) fn run(backups: &Path, path: &str, as_json: bool) -> Result<ExitCode, CommandError> {
-    if tree::path::validate(path).is_err() {
-        let rule = "it must start with a slash and have no empty, . or .. components";
+    if let Some(rule) = tree::path::broken_rule(path) {
         return Err(format!("{path:?} is not a valid path: {rule}").into());
     }
 

@@ -61,6 +61,7 @@ fn surplus_arguments_and_missing_paths_are_errors() {
         ("export -c /a", "name the file"),
         ("rm -n /a", "Node not empty: /a"),
         ("rm /a/d relative", "not a valid path"),
+        ("create /\u{1f600}", "not a valid path: it contains U+1F600"),
         ("deleteall / -b 1", "Nothing was deleted"),
         ("deleteall /a -b x", "-b: expected a number"),
         ("printwatches yes", "expected on or off"),
