@@ -2,7 +2,7 @@
 //!
 //! In each round of each experiment, the programs run one after another. The result is a table of medians and,
 //! optionally, an HTML page. `pace`, `delay`, `volume`, `applications` and `failover` run their own rounds.
-//! Example: `benches/compare saturate latency --rounds 5`.
+//! Example: `benches/compare saturate pace --rounds 5`.
 //!
 //! Without `--bench` (as under `cargo test`), every experiment runs once, at a small size and without ZooKeeper or
 //! etcd, so that this code keeps working. There are no pass or fail thresholds: the results depend on the host, which
@@ -76,7 +76,7 @@ struct Arguments {
     /// Number of idle sessions, and of watchers on one znode.
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// Programs to measure, in this order. etcd takes part in saturate, latency, delay and volume, and pace adds the
+    /// Programs to measure, in this order. etcd takes part in saturate, delay and volume, and pace adds the
     /// floor [default: ringkeeper,zookeeper,zookeeper38,etcd; for pace, uring,epoll,glommio,zookeeper]
     #[arg(long, value_delimiter = ',')]
     programs: Vec<ProgramName>,

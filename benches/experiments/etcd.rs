@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 use crate::Setup;
 use crate::server::LIMIT;
-use crate::trial::{ALL, Trial};
+use crate::trial::Trial;
 
 /// The environment variable that holds the path of the load generator.
 const LOAD: &str = "RINGKEEPER_ETCD_LOAD";
@@ -58,25 +58,6 @@ pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
         } = load(trial, &cluster, operation, sessions, outstanding)?;
         trial.add(&format!("{operation}, 100 B: 1/s"), rate);
         trial.add_quantile(&format!("{operation}, 100 B: p99 ms"), 0.99, p99, steal.percent());
-    }
-    Ok(())
-}
-
-/// Runs the `latency` experiment against etcd.
-///
-/// # Errors
-/// The same as for `saturate`.
-pub fn latency(trial: &mut Trial<'_>) -> io::Result<()> {
-    let cluster = Cluster::start(trial.setup, trial.members, None, Ok)?;
-    for (name, clients) in [("one client", 1), ("16 clients", 16)] {
-        for operation in ["set", "get"] {
-            let steal = StealTimer::start();
-            let figures = load(trial, &cluster, operation, clients, 1)?;
-            for (&(label, quantile), latency_ms) in ALL.iter().zip(figures.latencies_ms) {
-                let row = format!("{operation}, {name}: {label} ms");
-                trial.add_quantile(&row, quantile, latency_ms, steal.percent());
-            }
-        }
     }
     Ok(())
 }
@@ -234,7 +215,7 @@ fn spawn_member(
 pub(super) struct Figures {
     /// Replies per second.
     pub(super) rate: f64,
-    /// The latency at each quantile of [`ALL`].
+    /// The latency at each quantile of [`ALL`](crate::trial::ALL).
     pub(super) latencies_ms: [f64; 4],
 }
 

@@ -11,19 +11,13 @@ pub mod failover;
 pub mod growth;
 pub mod idle;
 pub mod instructions;
-pub mod latency;
-pub mod layouts;
 mod members;
 pub mod million;
 pub mod pace;
 pub mod proxy;
-pub mod recipes;
 pub mod rejoin;
 pub mod saturate;
-pub mod scrub;
 pub mod snapshot;
-pub mod soak;
-pub mod stall;
 pub mod tls;
 pub mod unpipelined;
 pub mod volume;
@@ -42,8 +36,6 @@ pub enum Experiment {
     Saturate,
     Busy,
     Unpipelined,
-    Layouts,
-    Latency,
     Pace,
     Delay,
     Volume,
@@ -53,14 +45,10 @@ pub enum Experiment {
     Idle,
     Million,
     Snapshot,
-    Stall,
     Rejoin,
-    Soak,
     Growth,
-    Recipes,
     Tls,
     Proxy,
-    Scrub,
     Clickhouse,
     Failover,
 }
@@ -69,27 +57,15 @@ impl Experiment {
     /// Returns whether the experiment is meaningful for an ensemble of this size.
     pub fn is_for(self, members: usize) -> bool {
         match self {
-            Self::Saturate
-            | Self::Busy
-            | Self::Unpipelined
-            | Self::Latency
-            | Self::Pace
-            | Self::Volume
-            | Self::Million
-            | Self::Scrub => true,
-            Self::Layouts
-            | Self::Counts
+            Self::Saturate | Self::Busy | Self::Unpipelined | Self::Pace | Self::Volume | Self::Million => true,
+            Self::Counts
             | Self::Instructions
             | Self::Idle
             | Self::Snapshot
-            | Self::Stall
             | Self::Growth
-            | Self::Recipes
             | Self::Tls
             | Self::Proxy => members == 1,
-            Self::Delay | Self::Applications | Self::Failover | Self::Rejoin | Self::Soak | Self::Clickhouse => {
-                members > 1
-            }
+            Self::Delay | Self::Applications | Self::Failover | Self::Rejoin | Self::Clickhouse => members > 1,
         }
     }
 
@@ -98,11 +74,10 @@ impl Experiment {
         match program {
             _ if self == Self::Instructions => program.binary().is_some(),
             _ if self == Self::Applications => program.binary().is_some() || program.is_jvm(),
-            Program::Etcd => matches!(self, Self::Saturate | Self::Latency | Self::Delay | Self::Volume),
+            Program::Etcd => matches!(self, Self::Saturate | Self::Delay | Self::Volume),
             Program::Floor => matches!(self, Self::Saturate | Self::Unpipelined),
-            Program::Echo => matches!(self, Self::Saturate | Self::Unpipelined | Self::Latency | Self::Pace),
-            Program::Baseline(_) => self != Self::Scrub,
-            _ if program.is_jvm() => !matches!(self, Self::Scrub | Self::Layouts | Self::Snapshot),
+            Program::Echo => matches!(self, Self::Saturate | Self::Unpipelined | Self::Pace),
+            _ if program.is_jvm() => self != Self::Snapshot,
             _ => true,
         }
     }
@@ -118,8 +93,6 @@ impl Experiment {
         match self {
             Self::Saturate => saturate::run(trial),
             Self::Busy => busy::run(trial),
-            Self::Layouts => layouts::run(trial),
-            Self::Latency => latency::run(trial),
             Self::Pace | Self::Delay | Self::Volume | Self::Applications => {
                 unreachable!("{self:?} measures all programs together")
             }
@@ -129,15 +102,11 @@ impl Experiment {
             Self::Counts => counts::run(trial),
             Self::Idle => idle::run(trial),
             Self::Million => million::run(trial),
-            Self::Stall => stall::run(trial),
             Self::Failover => failover::run(trial),
             Self::Rejoin => rejoin::run(trial),
-            Self::Soak => soak::run(trial),
             Self::Growth => growth::run(trial),
-            Self::Recipes => recipes::run(trial),
             Self::Tls => tls::run(trial),
             Self::Proxy => proxy::run(trial),
-            Self::Scrub => scrub::run(trial),
             Self::Clickhouse => clickhouse::run(trial),
         }
     }

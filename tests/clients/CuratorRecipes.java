@@ -15,17 +15,14 @@ import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
 import org.apache.curator.framework.recipes.barriers.DistributedBarrier;
 import org.apache.curator.framework.recipes.barriers.DistributedDoubleBarrier;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
-import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
 import org.apache.curator.framework.recipes.locks.Lease;
 import org.apache.curator.framework.recipes.nodes.GroupMember;
-import org.apache.curator.framework.recipes.queue.SimpleDistributedQueue;
 import org.apache.curator.retry.RetryNTimes;
 import org.apache.curator.x.discovery.ServiceDiscovery;
 import org.apache.curator.x.discovery.ServiceDiscoveryBuilder;
 import org.apache.curator.x.discovery.ServiceInstance;
 import org.apache.curator.x.discovery.UriSpec;
-import org.apache.zookeeper.CreateMode;
 
 /**
  * Runs Curator recipe operations on request. Usage: CuratorRecipes host:port
@@ -145,36 +142,9 @@ public final class CuratorRecipes {
                 found.sort(null);
                 return String.join(" ", found);
             }
-            case "rate":
-                return rate(words[0], words[1], Long.parseLong(words[2]));
             default:
                 throw new IllegalArgumentException(request);
         }
-    }
-
-    /** Repeats an operation and returns the number of operations per second. */
-    private double rate(String path, String used, long milliseconds) throws Exception {
-        InterProcessMutex lock = new InterProcessMutex(client, path);
-        SimpleDistributedQueue queue = new SimpleDistributedQueue(client, path);
-        byte[] data = "message".getBytes(StandardCharsets.UTF_8);
-        long begin = System.nanoTime();
-        long count = 0;
-        for (; System.nanoTime() - begin < milliseconds * 1_000_000; count++) {
-            if (used.equals("lock")) {
-                lock.acquire();
-                lock.release();
-            } else if (used.equals("queue")) {
-                queue.offer(data);
-                queue.take();
-            } else {
-                String made = client.create()
-                        .creatingParentsIfNeeded()
-                        .withMode(CreateMode.PERSISTENT_SEQUENTIAL)
-                        .forPath(path + "/msg-", data);
-                client.getData().forPath(made);
-            }
-        }
-        return count * 1e9 / (System.nanoTime() - begin);
     }
 
     private ServiceDiscovery<String> discovery(String base) throws Exception {

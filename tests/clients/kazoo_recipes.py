@@ -94,25 +94,6 @@ def group_list(path: str, kind: str) -> str:
     return " ".join(sorted((Party if kind == "party" else ShallowParty)(ZK, path)))
 
 
-def rate(path: str, used: str, milliseconds: str) -> str:
-    """Repeats an operation and returns the number of operations per second."""
-    ZK.ensure_path(path)
-    lock, queue = ZK.Lock(path), LockingQueue(ZK, path)
-    begin, count = time.monotonic(), 0
-    while time.monotonic() - begin < int(milliseconds) / 1000:
-        if used == "lock":
-            lock.acquire()
-            lock.release()
-        elif used == "queue":
-            queue.put(b"item")
-            queue.get()
-            queue.consume()
-        else:
-            ZK.get(ZK.create(path + "/msg-", b"message", sequence=True))
-        count += 1
-    return str(count / (time.monotonic() - begin))
-
-
 def elect(path: str) -> str:
     """Returns whether this client wins the election within SOON seconds."""
     election = Election(ZK, path, "kazoo")
@@ -138,7 +119,6 @@ REQUESTS: dict[str, Callable[..., str]] = {
         group_join,
         group_list,
         elect,
-        rate,
     )
 }
 
