@@ -17,3 +17,6 @@ pub mod tls;
 
 #[doc(hidden)]
 pub use proto::{election, error, frame, jute, opcode, quorum, record};
+
+#[cfg(test)]
+support::prepare_before_tests!();

@@ -64,3 +64,6 @@ pub use snapshot::{LoadError, Loaded, SnapshotReader, SnapshotWriter, Snapshots}
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{LogPresence as LogLook, LogScan as Exam, LogSummary as LogSign, TornTail as Cut, inspect as look};
+
+#[cfg(test)]
+support::prepare_before_tests!();

@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn each_peer_gets_its_own_bytes_once_although_it_is_listed_twice() {
-        for driver in Driver::ALL {
+        for driver in support::driver::usable(Driver::ALL) {
             Executor::new(Some(driver)).unwrap().run(async {
                 let pairs = connect(CONNECTIONS).await;
                 for (number, (connection, _)) in (0_u8..).zip(&pairs) {
@@ -100,25 +100,29 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_full_or_closed_socket_keeps_its_bytes_and_delays_no_other() {
-        Executor::new(Some(Driver::Uring)).unwrap().run(async {
-            let pairs = connect(3).await;
-            let (full, _) = &pairs[0];
-            let (closed, _) = &pairs[1];
-            let (open, _) = &pairs[2];
-            closed.outbox().raw(b"lost");
-            closed.close();
+    mod uring {
+        use super::*;
 
-            // The peer of `full` never reads.
-            while full.pending_bytes() < SEND_BYTES_MAX / 2 {
-                full.outbox().raw(&[0; 4096]);
-                open.outbox().raw(b"x");
-                Connection::send_together([full, closed, open].into_iter());
-                assert_eq!(open.pending_bytes(), 0);
-            }
-            assert_eq!(closed.pending_bytes(), 4);
-            assert!(closed.try_flush().is_err());
-        });
+        #[test]
+        fn a_full_or_closed_socket_keeps_its_bytes_and_delays_no_other() {
+            Executor::new(Some(Driver::Uring)).unwrap().run(async {
+                let pairs = connect(3).await;
+                let (full, _) = &pairs[0];
+                let (closed, _) = &pairs[1];
+                let (open, _) = &pairs[2];
+                closed.outbox().raw(b"lost");
+                closed.close();
+
+                // The peer of `full` never reads.
+                while full.pending_bytes() < SEND_BYTES_MAX / 2 {
+                    full.outbox().raw(&[0; 4096]);
+                    open.outbox().raw(b"x");
+                    Connection::send_together([full, closed, open].into_iter());
+                    assert_eq!(open.pending_bytes(), 0);
+                }
+                assert_eq!(closed.pending_bytes(), 4);
+                assert!(closed.try_flush().is_err());
+            });
+        }
     }
 }

@@ -39,7 +39,7 @@ where
     S: Fn(Rc<Connection>, ReceiveBuffer) -> F,
     F: Future<Output = ()>,
 {
-    let [first, others @ ..] = Driver::ALL.map(|driver| {
+    let mut results = support::driver::usable(Driver::ALL).into_iter().map(|driver| {
         Executor::new(Some(driver)).unwrap().run(async {
             let pool = Pool::new();
             let loopback = ListenAddress::At("127.0.0.1:0".parse().unwrap());
@@ -55,7 +55,8 @@ where
             joined.unwrap()
         })
     });
-    assert!(others.iter().all(|other| *other == first), "the drivers differ");
+    let first = results.next().expect("every host has epoll");
+    assert!(results.all(|other| other == first), "the drivers differ");
     first
 }
 

@@ -11,7 +11,7 @@ const ANY: ListenAddress = ListenAddress::Any { port: 0 };
 
 /// Runs a test on each driver.
 fn run(test: impl AsyncFn()) {
-    for driver in Driver::ALL {
+    for driver in support::driver::usable(Driver::ALL) {
         Executor::new(Some(driver)).unwrap().run(test());
     }
 }
@@ -22,7 +22,8 @@ fn the_wildcard_accepts_ipv4_and_ipv6() {
         let listener = Listener::bind(ANY, &ListenOptions::default(), &Pool::new()).unwrap();
         let address = listener.local_addr().unwrap();
         let mut addresses = vec!["127.0.0.1"];
-        if address.is_ipv6() {
+        // A container often has IPv6 sockets, but no IPv6 address.
+        if std::net::TcpListener::bind("[::1]:0").is_ok() {
             addresses.push("::1");
         }
 

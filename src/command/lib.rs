@@ -304,6 +304,9 @@ fn fail_if_output_lost(exit: ExitCode) -> ExitCode {
 }
 
 #[cfg(test)]
+support::prepare_before_tests!();
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

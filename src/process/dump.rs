@@ -75,6 +75,18 @@ impl ThreadDump {
 
     /// Asks every executor for its status and logs the responses. `signal` names the trigger.
     pub fn log(&self, signal: &str) {
+        let lines = self.collect();
+        log_always(&format!(
+            "{signal}: thread dump, by executor ({} in total); the server keeps running",
+            lines.len()
+        ));
+        for line in lines {
+            log_always(&line);
+        }
+    }
+
+    /// Asks every executor for its status, and returns a line for each.
+    fn collect(&self) -> Vec<String> {
         let mut state = self.state();
         state.requests += 1;
         for executor in &mut state.executors {
@@ -91,10 +103,7 @@ impl ThreadDump {
             .wait_timeout_while(state, RESPONSE_TIMEOUT, is_incomplete);
         let (state, _) = wait_result.unwrap_or_else(PoisonError::into_inner);
 
-        log_always(&format!(
-            "{signal}: thread dump, by executor ({} in total); the server keeps running",
-            state.executors.len()
-        ));
+        let mut lines = Vec::new();
         for Executor { thread, roles, answer } in &state.executors {
             let ThreadStat {
                 state: run_state,
@@ -104,10 +113,11 @@ impl ThreadDump {
             let answer = answer
                 .as_deref()
                 .unwrap_or("no response: it is hung, starting or stopping");
-            log_always(&format!(
+            lines.push(format!(
                 "{roles} (thread {thread}, {run_state} on CPU {cpu}, {busy_ms} ms of CPU time): {answer}"
             ));
         }
+        lines
     }
 }
 
@@ -222,15 +232,10 @@ mod tests {
         // The thread runs until the test process exits.
         thread::spawn(move || future::block_on(entry.answer(|| "works".to_owned())));
 
-        dump.log("SIGQUIT");
-        dump.log("SIGQUIT");
-
-        let state = dump.state();
-        let answers: Vec<Option<&str>> = state
-            .executors
-            .iter()
-            .map(|executor| executor.answer.as_deref())
-            .collect();
-        assert_eq!(answers, [None, Some("works")]);
+        for _ in 0..2 {
+            let [log, serve] = dump.collect().try_into().expect("a line for each executor");
+            assert!(log.ends_with("no response: it is hung, starting or stopping"), "{log}");
+            assert!(serve.ends_with(": works"), "{serve}");
+        }
     }
 }

@@ -44,3 +44,6 @@ pub use task::{Task, spawn, yield_now};
 pub use thread::{ExecutorThread, start_executor};
 pub use time::{sleep, sleep_until, timeout};
 pub use tuning::Driver;
+
+#[cfg(test)]
+support::prepare_before_tests!();

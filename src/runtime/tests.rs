@@ -1,4 +1,4 @@
-//! Tests of the runtime's interface. Most run on every driver, because callers rely on the same behaviour from each.
+//! Tests of the runtime's interface. Most run on every driver that the host has, because callers rely on the same behaviour from each.
 //!
 //! A lost wake-up shows as a hang. The tests therefore set no timeout on the executor, where it would wake the loop and
 //! hide the bug. Another thread watches them instead.
@@ -57,20 +57,20 @@ fn run_on(driver: Driver, test: impl AsyncFnOnce() + Send + 'static) {
 }
 
 fn on_each_driver(test: impl AsyncFnOnce() + Clone + Send + 'static) {
-    for driver in Driver::ALL {
+    for driver in support::driver::usable(Driver::ALL) {
         run_on(driver, test.clone());
     }
 }
 
 /// Runs `test` on the drivers of the built-in event loop.
 fn on_event_loop(test: impl AsyncFnOnce() + Clone + Send + 'static) {
-    for driver in [Driver::Uring, Driver::Epoll] {
+    for driver in support::driver::usable([Driver::Uring, Driver::Epoll]) {
         run_on(driver, test.clone());
     }
 }
 
 fn any_driver() -> impl Strategy<Value = Driver> {
-    prop::sample::select(&Driver::ALL[..])
+    prop::sample::select(support::driver::usable(Driver::ALL))
 }
 
 /// Failing cases are not shrunk, because each attempt could take as long as [`HANG`].
@@ -86,7 +86,7 @@ fn cases() -> ProptestConfig {
 
 #[test]
 fn every_driver_pins_its_thread() {
-    for driver in Driver::ALL {
+    for driver in support::driver::usable(Driver::ALL) {
         fail_on_hang(move || {
             let allowed = || rustix::thread::sched_getaffinity(None).unwrap();
             let cpu = (0..).find(|&cpu| allowed().is_set(cpu)).unwrap();

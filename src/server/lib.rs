@@ -26,3 +26,6 @@ pub mod start;
 
 // The types in the signature of `start::run`.
 pub use process::{self, error};
+
+#[cfg(test)]
+support::prepare_before_tests!();

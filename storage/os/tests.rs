@@ -17,7 +17,7 @@ use crate::snapshot::{SnapshotReader, SnapshotWriter, Snapshots};
 
 /// Runs a test on each driver, in a new directory.
 fn on_each_driver(test: impl AsyncFn(&Path)) {
-    for driver in Driver::ALL {
+    for driver in support::driver::usable(Driver::ALL) {
         let dir = tempfile::tempdir().unwrap();
         Executor::new(Some(driver)).unwrap().run(test(dir.path()));
     }

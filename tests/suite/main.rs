@@ -34,6 +34,8 @@ use std::path::PathBuf;
 
 use support::server::{Kind, Server, Settings};
 
+support::prepare_before_tests!();
+
 /// Returns the server under test: Ringkeeper, or ZooKeeper if `RINGKEEPER_SERVER=zookeeper`, which checks the tests
 /// themselves.
 fn under_test() -> Kind {

@@ -4,3 +4,4 @@ mod doc_examples;
 mod old_paths;
 mod readme;
 mod test_scripts;
+mod test_startup;

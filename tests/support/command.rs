@@ -1,10 +1,12 @@
 //! Runs external programs with a timeout and a clean environment, and captures their output.
 
 use std::fs;
-use std::io::Read;
+use std::io::{self, BufRead as _, BufReader, Read};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use crate::startup::PRODUCT_VARIABLES;
 
 /// The timeout for a process to stop after SIGSTOP. Only a hang reaches it.
 const STOP_LIMIT: Duration = Duration::from_secs(120);
@@ -13,10 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Environment variables that affect logging, colours, locale, time zone, search paths or JVMs in the programs under
 /// test.
-const HOST_ENV_VARS: [&str; 18] = [
-    "RINGKEEPER_LOG",
-    "RINGKEEPER_LOG_FORMAT",
-    "JOURNAL_STREAM",
+const HOST_ENV_VARS: [&str; 15] = [
     "RUST_LOG",
     "RUST_BACKTRACE",
     "NO_COLOR",
@@ -34,16 +33,28 @@ const HOST_ENV_VARS: [&str; 18] = [
     "PYTHONPATH",
 ];
 
-/// Stops a command from inheriting the variables in `HOST_ENV_VARS`. Variables that the test has set explicitly are
-/// kept.
+/// Stops a command from inheriting the variables in `HOST_ENV_VARS` and [`PRODUCT_VARIABLES`]. Variables that the test
+/// has set explicitly are kept.
 pub fn without_host_env(command: &mut Command) -> &mut Command {
-    for variable in HOST_ENV_VARS {
+    for variable in HOST_ENV_VARS.into_iter().chain(PRODUCT_VARIABLES) {
         let is_explicit = command.get_envs().any(|(name, _)| name == variable);
         if !is_explicit {
             command.env_remove(variable);
         }
     }
     command
+}
+
+/// Returns a stream for a child's messages. They become part of the test's own output, which is shown only if it fails.
+pub fn captured() -> Stdio {
+    let (reader, writer) = io::pipe().expect("the test has a descriptor left");
+    // A new thread inherits the capture of its test.
+    thread::spawn(move || {
+        for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+            eprintln!("{}", String::from_utf8_lossy(&line));
+        }
+    });
+    writer.into()
 }
 
 /// The exit status and output of a finished program.

@@ -1,7 +1,8 @@
 //! The event loops on which Ringkeeper can run, and which of them a server reports in its log.
 
-use std::{env, fmt, fs};
+use std::{env, fmt};
 
+use crate::feature::Feature;
 use crate::needs;
 
 /// The setting that selects the driver.
@@ -45,12 +46,10 @@ impl Driver {
             .collect()
     }
 
-    /// Stops the test if this driver needs io_uring, and the host has disabled that.
+    /// Stops the test if this driver needs io_uring, and the host lacks that.
     pub(crate) fn require(self) {
-        let setting = fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
-        let is_disabled = setting.is_ok_and(|value| value.trim() != "0");
-        if is_disabled && self != Driver::Epoll {
-            needs::skip("io_uring is disabled");
+        if self != Driver::Epoll {
+            needs::io_uring();
         }
     }
 
@@ -68,6 +67,13 @@ impl fmt::Display for Driver {
             Self::Epoll => "epoll",
         })
     }
+}
+
+/// Returns those of the product's `drivers` that tests can use on this host. In the gate, that is all of them.
+pub fn usable<D: fmt::Display>(drivers: impl IntoIterator<Item = D>) -> Vec<D> {
+    let has_io_uring = needs::is_strict() || Feature::IoUring.obstacle().is_none();
+    let is_usable = |driver: &D| has_io_uring || Driver::named(&driver.to_string()) == Driver::Epoll;
+    drivers.into_iter().filter(is_usable).collect()
 }
 
 /// Turns each listed `fn name(driver: Driver)` into the tests `name::glommio`, `name::uring` and `name::epoll`. An

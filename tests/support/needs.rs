@@ -3,7 +3,8 @@
 //! The harness declares a need where it arises, so a test belongs to the highest [`Tier`] that it reaches. A test whose
 //! need is not met stops with a panic, and `tests/run` then reports it as skipped, except in CI.
 //!
-//! A test with a need is also marked `ignore`, so that `cargo test` leaves it out. A plain `tests/run` checks that.
+//! A test with a need is also marked `ignore`, so that `cargo test` leaves it out. A plain `tests/run` checks that. Only
+//! for a [`Feature`] of the host, the test's name is enough.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,8 @@ use std::{env, fs};
 
 use rustix::process::geteuid;
 use rustix::thread::{CapabilitySet, capabilities};
+
+use crate::feature::Feature;
 
 /// The groups of tests. Each needs more than the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,6 +117,28 @@ pub fn ptrace() {
     }
 }
 
+/// Stops the test unless the host has io_uring.
+///
+/// # Panics
+/// Also in an essential test whose name does not declare that need, because it would fail on such a host.
+pub fn io_uring() {
+    let is_essential = env::var("RINGKEEPER_TIER").is_ok_and(|tier| tier == "essential");
+    if is_essential && let Ok(test) = env::var("NEXTEST_TEST_NAME") {
+        assert!(
+            Feature::IoUring.is_needed_by(&test),
+            "this test needs io_uring, so move it into a module named uring or glommio"
+        );
+    }
+    if let Some(reason) = Feature::IoUring.obstacle() {
+        skip(reason);
+    }
+}
+
+/// Returns whether every test must run, as in the gate.
+pub(crate) fn is_strict() -> bool {
+    env::var_os("RINGKEEPER_STRICT").is_some_and(|value| !value.is_empty())
+}
+
 /// Stops the test with `reason` unless `probe` succeeds.
 pub(crate) fn success(probe: &mut Command, reason: &str) {
     if !probe.status().is_ok_and(|status| status.success()) {
@@ -121,10 +146,15 @@ pub(crate) fn success(probe: &mut Command, reason: &str) {
     }
 }
 
-/// Stops the test, and leaves `reason` in the file that `tests/run-one` names.
+/// Stops the test, because it cannot run on this host.
 pub(crate) fn skip(reason: &str) -> ! {
+    panic!("{}", record_skip(reason));
+}
+
+/// Leaves `reason` in the file that `tests/run-one` names, and returns the message with which the test must fail.
+pub(crate) fn record_skip(reason: &str) -> String {
     if let Some(note) = env::var_os("RINGKEEPER_SKIP_NOTE") {
         fs::write(note, reason).expect("tests/run has created the directory");
     }
-    panic!("this test cannot run here: {reason}");
+    format!("this test cannot run here: {reason}")
 }

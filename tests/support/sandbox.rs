@@ -10,9 +10,6 @@ use std::time::Duration;
 
 use crate::{checkout, command, needs, peers};
 
-/// A Python program that fails if `io_uring_setup` does.
-const SET_UP_RING: &str =
-    "import ctypes; assert ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)) >= 0";
 /// The lowest limit on locked memory that container engines commonly set.
 const MEMLOCK_KIB: u32 = 64;
 /// The first user id for sandboxes. It is above the ids of real users.
@@ -61,9 +58,7 @@ impl Sandbox {
 
         needs::root();
         if io_uring == IoUring::Allowed {
-            let mut probe = peers::python();
-            probe.args(["-c", SET_UP_RING]);
-            needs::success(&mut probe, "io_uring is blocked outside the sandbox");
+            needs::io_uring();
         }
 
         let number = NEXT.fetch_add(1, Ordering::Relaxed) % UIDS_PER_PROCESS;

@@ -465,22 +465,29 @@ impl Server {
 
 impl Drop for Server {
     /// Fails the test if the server has panicked. A test that kills members or expects a failure would not notice
-    /// otherwise.
+    /// otherwise. If the test has failed already, prints the end of the log, which is removed next.
     fn drop(&mut self) {
         // A process cannot exit while one of its threads waits for a write.
         if let Some(volume) = &self.volume {
             volume.release();
         }
         self.kill();
-        if !thread::panicking() {
-            let log = self.log();
-            let report: Vec<&str> = log
-                .lines()
-                .skip_while(|line| !line.contains(" panicked at "))
-                .take(PANIC_REPORT_LINES)
-                .collect();
-            assert!(report.is_empty(), "the server panicked:\n{}", report.join("\n"));
+        if thread::panicking() {
+            eprintln!(
+                "--- end of the log of {}\n{}",
+                self.address,
+                self.log_tail(LOG_TAIL_LINES)
+            );
+            return;
         }
+
+        let log = self.log();
+        let report: Vec<&str> = log
+            .lines()
+            .skip_while(|line| !line.contains(" panicked at "))
+            .take(PANIC_REPORT_LINES)
+            .collect();
+        assert!(report.is_empty(), "the server panicked:\n{}", report.join("\n"));
     }
 }
 

@@ -122,7 +122,8 @@ async fn rebalance(arguments: &Arguments) -> Result<(), RebalanceError> {
         let is_late = Instant::now() >= deadline;
         match spread {
             Spread::Even if Instant::now() >= progress.settled_at => {
-                report_unlisted(&unlisted)?;
+                warn_about_unlisted(&unlisted);
+                check_unlisted(&unlisted)?;
                 check_complete(&rounds)?;
                 outln!("the members are even");
                 return Ok(());
@@ -231,12 +232,14 @@ fn remove_unlisted(rounds: &mut [RebalanceRound]) -> BTreeSet<Unlisted> {
     unlisted
 }
 
-/// Names the unlisted members, and fails if one is a voter: a rolling restart must not continue while clients cannot
-/// reach a voter.
-fn report_unlisted(unlisted: &BTreeSet<Unlisted>) -> Result<(), RebalanceError> {
+fn warn_about_unlisted(unlisted: &BTreeSet<Unlisted>) {
     for Unlisted { id, .. } in unlisted {
         errln!("warning: member {id} is left out, because the disconnected clients do not list it, or cannot reach it");
     }
+}
+
+/// Fails if an unlisted member is a voter: a rolling restart must not continue while clients cannot reach a voter.
+fn check_unlisted(unlisted: &BTreeSet<Unlisted>) -> Result<(), RebalanceError> {
     match unlisted.iter().find(|member| !member.is_observer) {
         Some(voter) => Err(RebalanceError::UnlistedVoter(voter.id)),
         None => Ok(()),
@@ -335,7 +338,7 @@ mod tests {
 
             let removed = remove_unlisted(&mut rounds);
 
-            assert_eq!(report_unlisted(&removed).is_ok(), is_observer);
+            assert_eq!(check_unlisted(&removed).is_ok(), is_observer);
             assert_eq!(rounds[0].members.len(), 2);
         }
     }

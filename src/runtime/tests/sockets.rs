@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_lite::future;
 use proptest::prelude::*;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{HANG, any_driver, cases, on_each_driver, on_event_loop, run_on};
 use crate::file::unblock;
@@ -132,36 +131,33 @@ fn a_dropped_stream_is_closed_even_if_an_event_is_pending() {
     });
 }
 
-/// More sockets than either queue of the ring holds, and more than one epoll call returns.
-#[test]
-fn thousands_of_sockets_can_be_ready_at_once() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        ..limit
-    };
-    setrlimit(Resource::Nofile, raised).unwrap();
+mod many_sockets {
+    use super::*;
 
-    on_event_loop(async || {
-        let listening = listen();
-        let mut readers = Vec::new();
-        let mut peers = Vec::new();
-        for _ in 0..COMPLETIONS_MAX + 500 {
-            let (stream, peer) = accept(&listening).await;
-            readers.push(spawn(async move { read_to_end(&stream, 8).await }));
-            peers.push(peer);
-        }
-
-        for byte in 0..3 {
-            for peer in &mut peers {
-                peer.write_all(&[byte]).unwrap();
+    /// More sockets than either queue of the ring holds, and more than one epoll call returns.
+    #[test]
+    fn thousands_of_sockets_can_be_ready_at_once() {
+        on_event_loop(async || {
+            let listening = listen();
+            let mut readers = Vec::new();
+            let mut peers = Vec::new();
+            for _ in 0..COMPLETIONS_MAX + 500 {
+                let (stream, peer) = accept(&listening).await;
+                readers.push(spawn(async move { read_to_end(&stream, 8).await }));
+                peers.push(peer);
             }
-            yield_now().await;
-        }
 
-        drop(peers);
-        for reader in readers {
-            assert_eq!(reader.await, [0, 1, 2]);
-        }
-    });
+            for byte in 0..3 {
+                for peer in &mut peers {
+                    peer.write_all(&[byte]).unwrap();
+                }
+                yield_now().await;
+            }
+
+            drop(peers);
+            for reader in readers {
+                assert_eq!(reader.await, [0, 1, 2]);
+            }
+        });
+    }
 }

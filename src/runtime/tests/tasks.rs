@@ -173,7 +173,7 @@ fn a_task_that_always_wakes_itself_does_not_starve_timers() {
 /// A task's future may be dropped only on its own thread, so the other thread must not end up with the last reference.
 #[test]
 fn remaining_tasks_are_dropped_even_while_another_thread_wakes_them() {
-    for driver in [Driver::Uring, Driver::Epoll].repeat(50) {
+    for driver in support::driver::usable([Driver::Uring, Driver::Epoll]).repeat(50) {
         fail_on_hang(move || {
             let held = Rc::new(());
             let start = Barrier::new(2);

@@ -129,41 +129,45 @@ fn a_timer_holds_one_waker_however_often_it_is_polled() {
     });
 }
 
-#[test]
-fn timers_of_the_same_duration_share_one_of_glommios() {
-    run_on(Driver::Glommio, async || {
-        let mut sleepers = Vec::new();
-        for _ in 0..1_000 {
-            sleepers.push(spawn(sleep(Duration::from_secs(1_000))));
-            sleepers.push(spawn(sleep(Duration::from_secs(500))));
-            yield_now().await;
-        }
-        assert_eq!(glommio_driver::timers::waiting_count(), 2_000);
-        assert_eq!(glommio_driver::timers::alarm_count(), 2);
-    });
-}
+mod glommio {
+    use super::*;
 
-#[test]
-fn descending_deadlines_need_few_of_glommios_timers_and_all_fire() {
-    run_on(Driver::Glommio, async || {
-        let first = Instant::now() + Duration::from_millis(500);
-        let mut sleepers = Vec::new();
-        for index in (0..1_000).rev() {
-            sleepers.push(spawn(sleep_until(first + Duration::from_micros(index))));
-        }
+    #[test]
+    fn timers_of_the_same_duration_share_one_of_glommios() {
+        run_on(Driver::Glommio, async || {
+            let mut sleepers = Vec::new();
+            for _ in 0..1_000 {
+                sleepers.push(spawn(sleep(Duration::from_secs(1_000))));
+                sleepers.push(spawn(sleep(Duration::from_secs(500))));
+                yield_now().await;
+            }
+            assert_eq!(glommio_driver::timers::waiting_count(), 2_000);
+            assert_eq!(glommio_driver::timers::alarm_count(), 2);
+        });
+    }
 
-        // `EXACT_ALARMS_MAX`, plus the 43 halvings that can follow.
-        assert!(glommio_driver::timers::alarm_count() <= 64 + 43);
-        for sleeper in sleepers {
-            sleeper.await;
-        }
-    });
+    #[test]
+    fn descending_deadlines_need_few_of_glommios_timers_and_all_fire() {
+        run_on(Driver::Glommio, async || {
+            let first = Instant::now() + Duration::from_millis(500);
+            let mut sleepers = Vec::new();
+            for index in (0..1_000).rev() {
+                sleepers.push(spawn(sleep_until(first + Duration::from_micros(index))));
+            }
+
+            // `EXACT_ALARMS_MAX`, plus the 43 halvings that can follow.
+            assert!(glommio_driver::timers::alarm_count() <= 64 + 43);
+            for sleeper in sleepers {
+                sleeper.await;
+            }
+        });
+    }
 }
 
 #[test]
 fn a_timer_that_an_earlier_executor_left_does_not_stop_the_next_ones() {
     fail_on_hang(|| {
-        for driver in Driver::ALL {
+        for driver in support::driver::usable(Driver::ALL) {
             executor(driver, 0).run(async { spawn(sleep(Duration::from_millis(1))).detach() });
             executor(driver, 0).run(sleep(Duration::from_millis(2)));
         }

@@ -24,14 +24,15 @@ impl Weigh for Weighed {
     }
 }
 
-/// Runs one task on each of two executors, whose drivers differ.
+/// Runs one task on each of two executors, whose drivers differ if the host has io_uring.
 fn run_on_two_executors<A, B>(left: impl FnOnce() -> A + Send + 'static, right: impl FnOnce() -> B + Send + 'static)
 where
     A: Future<Output = ()> + 'static,
     B: Future<Output = ()> + 'static,
 {
-    let left = std::thread::spawn(|| Executor::new(Some(Driver::Uring)).unwrap().run(left()));
-    let right = std::thread::spawn(|| Executor::new(Some(Driver::Glommio)).unwrap().run(right()));
+    let preferred = |driver| support::driver::usable([driver, Driver::Epoll])[0];
+    let left = std::thread::spawn(move || Executor::new(Some(preferred(Driver::Uring))).unwrap().run(left()));
+    let right = std::thread::spawn(move || Executor::new(Some(preferred(Driver::Glommio))).unwrap().run(right()));
     left.join().unwrap();
     right.join().unwrap();
 }

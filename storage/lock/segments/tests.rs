@@ -46,7 +46,7 @@ fn the_directory_lock_waits_for_an_unfinished_write() {
 
 #[test]
 fn a_segment_is_locked_exactly_while_it_is_open() {
-    for driver in Driver::ALL {
+    for driver in support::driver::usable(Driver::ALL) {
         let base = tempfile::tempdir().unwrap();
         let (_, path) = create_segment(base.path(), "log");
         for strategy in Strategy::ALL {

@@ -39,8 +39,7 @@ struct Row {
 
 impl Dev {
     fn spawn(words: &[&str]) -> Dev {
-        // The tests themselves may run under nohup.
-        Dev::spawn_under(&["env", "--default-signal=HUP"], words)
+        Dev::spawn_under(&["env"], words)
     }
 
     /// Starts `dev` through the command `wrapper`.

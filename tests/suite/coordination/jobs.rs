@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use support::client::Session;
-use support::command::{kill, run};
+use support::command::{captured, kill, run};
 use support::needs;
 use support::server::{Server, Settings};
 use support::wait;
@@ -52,16 +52,15 @@ impl JobDir {
         self.directory.path().join(name)
     }
 
-    /// Returns the command `ringkeeper WORDS -- sh -c SCRIPT`, with the default handling of all signals.
+    /// Returns the command `ringkeeper WORDS -- sh -c SCRIPT`.
     pub fn command(&self, server: &str, words: &str, script: &str) -> Command {
-        let mut command = Command::new("env");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
         command
-            .args(["--default-signal", env!("CARGO_BIN_EXE_ringkeeper")])
-            .args(words.split(' '));
-        command
+            .args(words.split(' '))
             .args(["--server", server, "--", "sh", "-c", script])
             .current_dir(&self.directory)
-            .stdin(Stdio::null());
+            .stdin(Stdio::null())
+            .stderr(captured());
         command
     }
 
@@ -257,9 +256,11 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
     // The holder replaces a shell that already has a child. That child is not part of the job.
     let mut outer = Command::new("sh");
     outer
-        .args(["-c", "sh work unrelated & exec env \"$@\"", "sh"])
+        .args(["-c", "sh work unrelated & exec \"$@\"", "sh"])
+        .arg(inner.get_program())
         .args(inner.get_args())
-        .current_dir(&dir.directory);
+        .current_dir(&dir.directory)
+        .stderr(captured());
     let process = outer.spawn().expect("there is a shell");
     let mut holder = Holder { process };
     let pids = FAMILY_NAMES.map(|name| dir.wait_for_pid(name));
@@ -284,7 +285,8 @@ fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
     let inner = dir.command(&server.connect_string(), "lock /l", script);
     let mut outer = Command::new("setpriv");
     outer
-        .args(["--bounding-set=-kill", "--inh-caps=-kill", "env"])
+        .args(["--bounding-set=-kill", "--inh-caps=-kill"])
+        .arg(inner.get_program())
         .args(inner.get_args())
         .current_dir(&dir.directory);
     outer.stderr(fs::File::create(dir.file("errors")).expect("the test owns the directory"));

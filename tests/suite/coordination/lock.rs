@@ -8,7 +8,7 @@ use std::process::{Child, Command};
 use std::thread;
 use std::time::Duration;
 
-use support::command::run;
+use support::command::{captured, run};
 use support::peers;
 use support::server::{Server, Settings};
 use support::wait::until;
@@ -46,7 +46,8 @@ fn lock(server: &str, options: &[&str], log: &Path, script: &str) -> Command {
         .args(["lock", LOCK, "--server", server])
         .args(options)
         .args(["--", "sh", "-c", script])
-        .env("LOG", log);
+        .env("LOG", log)
+        .stderr(captured());
     command
 }
 

@@ -12,7 +12,7 @@ use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
 use support::client::Session;
-use support::command::{Finished, kill, run, without_host_env};
+use support::command::{Finished, captured, kill, run, without_host_env};
 use support::needs;
 use support::server::{Server, Settings};
 use support::wait::until;
@@ -50,7 +50,8 @@ impl Scripts {
         let mut command = Command::new(words[0]);
         without_host_env(&mut command)
             .args(&words[1..])
-            .current_dir(&self.directory);
+            .current_dir(&self.directory)
+            .stderr(captured());
         command
             .env("RK", env!("CARGO_BIN_EXE_ringkeeper"))
             .env("RINGKEEPER_CONNECT", self.server.connect_string());

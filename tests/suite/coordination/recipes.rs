@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use support::client::Session;
-use support::command::{kill, run};
+use support::command::{captured, kill, run};
 use support::peers;
 use support::server::{Server, Settings};
 use support::wire::ANY_VERSION;
@@ -90,7 +90,8 @@ fn command(server: &Server, words: &str, script: Option<&str>) -> Command {
     command
         .args(words.split(' '))
         .args(["--server", &server.connect_string()])
-        .stdin(Stdio::null());
+        .stdin(Stdio::null())
+        .stderr(captured());
     if let Some(script) = script {
         command.args(["--", "sh", "-c", script]);
     }

@@ -53,8 +53,14 @@ fn tune_finds_and_times_the_data_file_system_and_leaves_no_files() {
     let mut stat = Command::new("stat");
     stat.args(["--file-system", "--format=%T"]).arg(folder.path());
     let file_system = stat.output().expect("stat is in coreutils").stdout;
-    // stat also reports ext4 as ext2/ext3.
-    let kind = String::from_utf8_lossy(&file_system).trim().replace("ext2/ext3", "ext");
+    let kind = match String::from_utf8_lossy(&file_system).trim() {
+        // stat also reports ext4 like this.
+        "ext2/ext3" => "ext".to_owned(),
+        "overlayfs" => "overlay".to_owned(),
+        name @ ("xfs" | "btrfs" | "tmpfs" | "zfs") => name.to_owned(),
+        // For other file systems, stat's name may differ from the kernel's.
+        _ => String::new(),
+    };
 
     let real = fs::canonicalize(folder.path()).expect("it exists");
     assert_contains(&tuned.stdout, &format!("{} is on {kind}", real.display()));

@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn timers_fire_between_rounds_and_no_client_is_left_behind() {
-        for driver in [Driver::Epoll, Driver::Uring, Driver::Glommio] {
+        for driver in support::driver::usable(Driver::ALL) {
             let history = Executor::new(Some(driver))
                 .expect("the driver is available")
                 .run(history());

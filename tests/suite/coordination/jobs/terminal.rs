@@ -32,9 +32,9 @@ impl Terminal {
         needs::programs(&["script"]);
         let server = start(Settings::new());
         let dir = JobDir::new();
-        let mut script = Command::new("env");
+        let mut script = Command::new("script");
         script
-            .args(["--default-signal", "script", "-qec", program, "/dev/null"])
+            .args(["-qec", program, "/dev/null"])
             .current_dir(&dir.directory)
             .env("SHELL", "/bin/sh")
             .env("RK", env!("CARGO_BIN_EXE_ringkeeper"))

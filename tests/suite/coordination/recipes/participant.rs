@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use support::command::captured;
 use support::server::Server;
 use support::wire::frame;
 
@@ -27,7 +28,8 @@ impl Participant {
             .args(words.split(' '))
             .args(["--", "sh", "-c", "echo inside; exec cat"])
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
+            .stdout(Stdio::piped())
+            .stderr(captured());
         let process = command.spawn().expect("the process runs");
         let holder = Holder { process };
         Participant { holder }

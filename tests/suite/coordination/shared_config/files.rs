@@ -52,7 +52,8 @@ fn a_file_keeps_its_owner_and_mode_and_a_new_one_gets_those_given() {
     fs::set_permissions(shell.folder.join("old"), Permissions::from_mode(0o664)).unwrap();
     symlink("old", shell.folder.join("link")).unwrap();
 
-    let mut render = shell.command("config render /c t --to link --mode 600 --owner 4321");
+    let other_uid = uid + 1;
+    let mut render = shell.command(&format!("config render /c t --to link --mode 600 --owner {other_uid}"));
     let warnings = run(&mut render, LIMIT).expect_success("render").stderr;
     assert_contains(&warnings, "--mode is ignored");
     assert_contains(&warnings, "--owner is ignored");

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::thread;
 
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use support::client::{Connection, Handshake, Received, Session};
 use support::ensemble;
 use support::namespace::{Kind, Namespace};
@@ -318,34 +318,31 @@ fn a_session_moves_in_the_middle_of_a_long_reply() {
     assert_eq!(proxy.metric("moves_total"), 1);
 }
 
-#[test]
-fn an_idle_client_takes_at_most_4_kib() {
-    const CLIENTS: u64 = 1_000;
-    let limit = getrlimit(Resource::Nofile);
-    let raised_limit = Rlimit {
-        current: limit.maximum,
-        ..limit
-    };
-    setrlimit(Resource::Nofile, raised_limit).expect("the soft limit can be raised");
+mod many_sockets {
+    use super::*;
 
-    let server = start(Settings::new().line("forceSync", "no"));
-    let proxy = Proxy::start(BINARY, &[server.address()], &["--threads=1", "--runtime", "auto"]);
-    let open = |count: u64| {
-        let mut sessions = Vec::new();
-        for _ in 0..count {
-            let mut session = Session::open(proxy.address());
-            session.get("/", true).expect("the root exists");
-            sessions.push(session);
-        }
-        sessions
-    };
+    #[test]
+    fn an_idle_client_takes_at_most_4_kib() {
+        const CLIENTS: u64 = 1_000;
+        let server = start(Settings::new().line("forceSync", "no"));
+        let proxy = Proxy::start(BINARY, &[server.address()], &["--threads=1", "--runtime", "auto"]);
+        let open = |count: u64| {
+            let mut sessions = Vec::new();
+            for _ in 0..count {
+                let mut session = Session::open(proxy.address());
+                session.get("/", true).expect("the root exists");
+                sessions.push(session);
+            }
+            sessions
+        };
 
-    let _warm_up = open(200);
-    let before_kib = memory_kib(&proxy, "RssAnon:");
-    let _idle = open(CLIENTS);
-    let bytes_each = memory_kib(&proxy, "RssAnon:").saturating_sub(before_kib) * 1024 / CLIENTS;
-    println!("{bytes_each} bytes per idle client");
-    assert!(bytes_each <= 4096, "{bytes_each} bytes");
+        let _warm_up = open(200);
+        let before_kib = memory_kib(&proxy, "RssAnon:");
+        let _idle = open(CLIENTS);
+        let bytes_each = memory_kib(&proxy, "RssAnon:").saturating_sub(before_kib) * 1024 / CLIENTS;
+        println!("{bytes_each} bytes per idle client");
+        assert!(bytes_each <= 4096, "{bytes_each} bytes");
+    }
 }
 
 #[test]

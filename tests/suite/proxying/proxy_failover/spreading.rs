@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use support::client::{Handshake, Session};
 use support::ensemble::{LIMIT, Settings};
 
@@ -67,49 +66,46 @@ fn is_even(mut counts: [usize; 3]) -> bool {
     has_all_sessions && most <= least + ten_percent
 }
 
-#[test]
-#[ignore = "takes long"]
-fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised_limit = Rlimit {
-        current: limit.maximum,
-        ..limit
-    };
-    setrlimit(Resource::Nofile, raised_limit).unwrap();
+mod many_sockets {
+    use super::*;
 
-    let mut cluster = start(Settings::new());
-    let address = cluster.address();
-    let progress = Arc::new(Progress::default());
-    let spawn = |progress: Arc<Progress>| thread::spawn(move || run_group(address, &progress));
-    let groups: Vec<_> = (0..GROUPS).map(|_| spawn(Arc::clone(&progress))).collect();
-    cluster.ensemble.wait_for("sessions", |_| {
-        (progress.opened.load(Relaxed) == SESSIONS).then_some(())
-    });
+    #[test]
+    #[ignore = "takes long"]
+    fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
+        let mut cluster = start(Settings::new());
+        let address = cluster.address();
+        let progress = Arc::new(Progress::default());
+        let spawn = |progress: Arc<Progress>| thread::spawn(move || run_group(address, &progress));
+        let groups: Vec<_> = (0..GROUPS).map(|_| spawn(Arc::clone(&progress))).collect();
+        cluster.ensemble.wait_for("sessions", |_| {
+            (progress.opened.load(Relaxed) == SESSIONS).then_some(())
+        });
 
-    for member in 0..3 {
-        cluster.ensemble.terminate(member);
-        cluster.ensemble.restart(member);
-        cluster.wait_until_all_are_in_step();
-    }
+        for member in 0..3 {
+            cluster.ensemble.terminate(member);
+            cluster.ensemble.restart(member);
+            cluster.wait_until_all_are_in_step();
+        }
 
-    let restarted = Instant::now();
-    let counts = || [0, 1, 2].map(|member| cluster.sessions_on(member).len());
-    println!("shares after the last restart: {:?}", counts());
-    while !is_even(counts()) {
+        let restarted = Instant::now();
+        let counts = || [0, 1, 2].map(|member| cluster.sessions_on(member).len());
+        println!("shares after the last restart: {:?}", counts());
+        while !is_even(counts()) {
+            cluster.assert_no_closes();
+            assert!(restarted.elapsed() < LIMIT, "the shares remain uneven: {:?}", counts());
+            thread::sleep(Duration::from_secs(1));
+        }
+        println!(
+            "shares {:.0?} later: {:?}, after {} moves",
+            restarted.elapsed(),
+            counts(),
+            cluster.moves()
+        );
+
+        progress.is_over.store(true, Relaxed);
+        for group in groups {
+            group.join().expect("every session is still connected");
+        }
         cluster.assert_no_closes();
-        assert!(restarted.elapsed() < LIMIT, "the shares remain uneven: {:?}", counts());
-        thread::sleep(Duration::from_secs(1));
     }
-    println!(
-        "shares {:.0?} later: {:?}, after {} moves",
-        restarted.elapsed(),
-        counts(),
-        cluster.moves()
-    );
-
-    progress.is_over.store(true, Relaxed);
-    for group in groups {
-        group.join().expect("every session is still connected");
-    }
-    cluster.assert_no_closes();
 }

@@ -177,7 +177,7 @@ fn receives_that_lead_to_no_turn_use_up_the_round() {
 
 #[test]
 fn a_lone_request_is_handled_and_closed_connections_free_their_slots() {
-    for driver in Driver::ALL {
+    for driver in support::driver::usable(Driver::ALL) {
         Executor::new(Some(driver)).unwrap().run(async {
             let server = Server::new();
             let _reading = runtime::spawn(Rc::clone(&server.readers).run());
