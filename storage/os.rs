@@ -246,14 +246,17 @@ impl Disk for OsDisk {
     }
 
     async fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
-        let path = path.to_owned();
-        let text = text.to_owned();
-        unblock(move || {
-            let mut file = fs::File::create(path)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()
-        })
-        .await
+        let write = || {
+            let path = path.to_owned();
+            let text = text.to_owned();
+            unblock(move || {
+                let mut file = fs::File::create(path)?;
+                file.write_all(text.as_bytes())?;
+                Ok(file)
+            })
+        };
+        let file = quota::despite_measurements(write).await?;
+        unblock(move || file.sync_all()).await
     }
 
     fn scrub_target(&self, path: &Path) -> ScrubTarget {

@@ -118,6 +118,28 @@ impl OsFile {
         }
     }
 
+    /// Calls [`write_with_retries`](OsFile::write_with_retries), and repeats it if the measurement of a quota can have
+    /// taken its space.
+    async fn write_despite_measurements(
+        &self,
+        memory: &mut Vec<u8>,
+        range: Range<usize>,
+        offset: u64,
+        wait: Wait,
+        then: Then,
+    ) -> io::Result<io::Result<()>> {
+        // With O_DSYNC, the error may come from the sync.
+        let may_repeat = self.strategy != Strategy::DirectDsync;
+        let mut exclusion = None;
+        loop {
+            match self.write_with_retries(memory, range.clone(), offset, wait, then).await {
+                Err(error) if may_repeat && exclusion.is_none() && quota::may_have_caused(&error) => {}
+                outcome => return outcome,
+            }
+            exclusion = Some(quota::exclude_measurements().await);
+        }
+    }
+
     /// Writes `memory[range]` at `offset`. Returns the error of the write, or else the result of its sync.
     ///
     /// Retrying a write is safe, although retrying a sync is not. A retry writes all bytes again, and with O_DSYNC also
@@ -141,7 +163,6 @@ impl OsFile {
 
         let mut was_short = false;
         let mut retries = 0;
-        let mut exclusion = None;
         loop {
             let was_direct = self.direct_flag.get().is_set();
             let write = self.write_once(memory, range.clone(), offset, wait, then);
@@ -154,14 +175,6 @@ impl OsFile {
                 // Retry the first short write, which a signal can cause. Treat a second one as a full disk.
                 Ok(_) if was_short => return Err(io::ErrorKind::StorageFull.into()),
                 Ok(_) => was_short = true,
-                // With O_DSYNC, that error may come from the sync.
-                Err(error)
-                    if quota::may_have_caused(&error)
-                        && exclusion.is_none()
-                        && self.strategy != Strategy::DirectDsync =>
-                {
-                    exclusion = Some(quota::exclude_measurements().await);
-                }
                 Err(error) => match Errno::from_io_error(&error) {
                     Some(Errno::AGAIN | Errno::INTR) if retries < RETRIES_MAX => {
                         retries += 1;
@@ -254,7 +267,7 @@ impl OsFile {
 
         let mut waiting = None;
         let synced = loop {
-            let write = self.write_with_retries(&mut memory, range.clone(), offset, wait, then);
+            let write = self.write_despite_measurements(&mut memory, range.clone(), offset, wait, then);
             match write.await {
                 Ok(synced) => break synced,
                 // Wait for space and retry only if the write is separate from the sync. With O_DSYNC the error may come
@@ -332,7 +345,7 @@ impl DiskFile for OsFile {
 
     async fn write(&self, buffer: OsBuffer, len: usize, offset: u64) -> io::Result<()> {
         let (mut memory, range) = buffer.into_prefix(len);
-        self.write_with_retries(&mut memory, range, offset, Wait::Async, Then::Return)
+        self.write_despite_measurements(&mut memory, range, offset, Wait::Async, Then::Return)
             .await??;
         self.recycle(memory);
         Ok(())

@@ -3,8 +3,8 @@
 //! What such a quota leaves is measured by allocating it. That needs no privileges, and covers nested quotas and other
 //! programs' files.
 //!
-//! Invariant: no operation of this process fails only because a measurement holds the space. One that runs out of space
-//! is repeated once, while no measurement runs.
+//! A measurement takes all free space for a moment. If creating, writing, allocating or renaming a file runs out of
+//! space, it is therefore repeated once, while no measurement runs. A sync or a write with O_DSYNC is never repeated.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
