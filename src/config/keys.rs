@@ -323,6 +323,10 @@ pub(super) fn resembling(name: &str) -> Option<&'static str> {
 /// The missing key is evidence, so this accepts more than [`resembling`]: also a name with further letters, as in
 /// `initialLimit` or `dataDirectory`.
 pub(super) fn may_mean(name: &str, key: &str) -> bool {
+    let is_other_programs = name.contains('.') && !name.starts_with("zookeeper.");
+    if is_other_programs || resembling(name).is_some_and(|nearest| nearest != key) {
+        return false;
+    }
     let name = name.to_ascii_lowercase();
     let key = key.to_ascii_lowercase();
     let mut rest = name.bytes();

@@ -8,7 +8,7 @@ pub(crate) mod merge;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::keys::{self, Key, ValueKind};
+use crate::keys::{self, Key, Scope, ValueKind};
 use crate::origin::{ConfigDiagnostic, Origin};
 use crate::value::{self, Value};
 
@@ -245,6 +245,11 @@ impl Settings {
                 value: Value::Int(number),
                 ..
             }) if !has_unit => number.to_string(),
+            // Otherwise a reload would take another spelling for a change. ZooKeeper's keys keep their spelling.
+            Some(Setting {
+                value: Value::Text(word),
+                ..
+            }) if key.scope == Scope::Own => word.to_string(),
             Some(setting) => setting.text.clone(),
             None => key.default?.to_owned(),
         };

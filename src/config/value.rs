@@ -71,7 +71,10 @@ pub(super) fn parse(key: &Key, text: &str) -> Result<Value, InvalidValue> {
             Some(found) if found < floor => Some(Value::Raised { found, used: floor }),
             number => number.map(Value::Int),
         },
-        ValueKind::IntOrAuto { max, .. } if text != "auto" => integer_in(0..=max).map(Value::Int),
+        ValueKind::IntOrAuto { .. } | ValueKind::Layout if text.eq_ignore_ascii_case("auto") => {
+            Some(Value::Text("auto".into()))
+        }
+        ValueKind::IntOrAuto { max, .. } => integer_in(0..=max).map(Value::Int),
         ValueKind::Decimal { min, max } => decimal(text)
             .filter(|number| (min..=max).contains(number))
             .map(Value::Decimal),
@@ -80,7 +83,7 @@ pub(super) fn parse(key: &Key, text: &str) -> Result<Value, InvalidValue> {
         ValueKind::Word { words, ignores_case } => word(text, words, ignores_case),
         ValueKind::Layout => text.parse::<tuning::Layout>().is_ok().then(as_text),
         ValueKind::Path if text.is_empty() => None,
-        ValueKind::IntOrAuto { .. } | ValueKind::Path | ValueKind::Text | ValueKind::Secret => Some(as_text()),
+        ValueKind::Path | ValueKind::Text | ValueKind::Secret => Some(as_text()),
     };
     parsed.ok_or(InvalidValue { kind: key.kind })
 }
@@ -227,7 +230,7 @@ mod tests {
                 ValueKind::Raised { floor, max, .. } => check_raised(key, floor, max),
                 ValueKind::IntOrAuto { max, .. } => {
                     check_range(key, 0, max);
-                    assert_eq!(parse(key, "auto"), Ok(Value::Text("auto".into())));
+                    assert_eq!(parse(key, "Auto"), Ok(Value::Text("auto".into())));
                 }
                 ValueKind::Decimal { min, max } => check_decimal(key, min, max),
                 ValueKind::Interval { .. } => check_malformed_numbers(key),

@@ -218,6 +218,10 @@ fn the_error_for_a_missing_setting_names_its_misspelling() {
         "{problems:?}"
     );
 
+    // Each of these resembles another key, or belongs to another program.
+    let problems = ConfigDir::new("datalogdir=/log\nkafka.data.dir=/k\nsecureClientPorts=2281\n").problems(&[]);
+    assert!(!problems.concat().contains("misspell"), "{problems:?}");
+
     let members = "server.1=127.0.0.1:2888:3888\nserver.2=127.0.0.1:2889:3889";
     let problems = minimal_with(&format!("initialLimit=10\n{members}")).problems(&[]);
     let about = |key| problems.iter().find(|problem| problem.starts_with(key)).expect(key);
