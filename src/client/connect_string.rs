@@ -5,6 +5,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use tree::path::BrokenRule;
+
 /// The default client port.
 const PORT: u16 = 2181;
 
@@ -99,8 +101,14 @@ impl FromStr for ConnectString {
     fn from_str(text: &str) -> Result<ConnectString, ConnectStringError> {
         let chroot_start = text.find('/').unwrap_or(text.len());
         let (servers, chroot) = text.split_at(chroot_start);
-        if !chroot.is_empty() && tree::path::validate(chroot).is_err() {
-            return Err(invalid(chroot, "a znode path after the servers, as in host:port/a/b"));
+        match tree::path::broken_rule(chroot) {
+            Some(BrokenRule::Character(_)) => {
+                return Err(invalid(chroot, "a znode path without control characters or emoji"));
+            }
+            Some(_) if !chroot.is_empty() => {
+                return Err(invalid(chroot, "a znode path after the servers, as in host:port/a/b"));
+            }
+            _ => {}
         }
         let chroot = chroot.trim_end_matches('/');
 

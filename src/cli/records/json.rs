@@ -6,6 +6,7 @@ use proto::record::Acl;
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::{Map, Value, json};
 use tree::owner::TTL_MAX_MS;
+use tree::path::BrokenRule;
 
 use super::{CopiedZnode, ZnodeKind, ZnodeRecord};
 use crate::session::data_json;
@@ -27,6 +28,9 @@ pub enum RecordError {
     /// The path is not relative to the top node.
     #[error("\"path\" must be \"\" for the top node or like \"/a/b\", found {0:?}")]
     Path(String),
+    /// The path has a character that no znode's path may have.
+    #[error("\"path\" is invalid: {0}")]
+    PathCharacter(BrokenRule),
     /// The data is neither text nor null.
     #[error("\"data\" must be a string or null")]
     Data,
@@ -133,6 +137,9 @@ fn path_from(fields: &Fields) -> Result<String, RecordError> {
     let Some(Value::String(path)) = fields.get("path") else {
         return Err(RecordError::MissingPath);
     };
+    if let Some(rule @ BrokenRule::Character(_)) = tree::path::broken_rule(path) {
+        return Err(RecordError::PathCharacter(rule));
+    }
     let is_below_top = path != "/" && tree::path::validate(path).is_ok();
     if !path.is_empty() && !is_below_top {
         return Err(RecordError::Path(path.clone()));

@@ -229,11 +229,13 @@ fn connect_string(text: &str) -> Result<ConnectString, ServerOptionError> {
 }
 
 /// Parses a znode path other than the root.
-pub(crate) fn node_path(text: &str) -> Result<String, &'static str> {
-    if text == "/" || tree::path::validate(text).is_err() {
-        return Err("expected the path of a znode other than the root, as in /jobs/nightly");
+pub(crate) fn node_path(text: &str) -> Result<String, String> {
+    const EXPECTED: &str = "expected the path of a znode other than the root, as in /jobs/nightly";
+    match tree::path::broken_rule(text) {
+        Some(rule) => Err(format!("{EXPECTED}: {rule}")),
+        None if text == "/" => Err(EXPECTED.to_owned()),
+        None => Ok(text.to_owned()),
     }
-    Ok(text.to_owned())
 }
 
 #[cfg(test)]

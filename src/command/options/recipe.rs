@@ -6,6 +6,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use cli::show::{AclError, parse_acl};
 use cli::walk::owned_acl;
 use proto::record::Acl;
+use tree::path::BrokenRule;
 
 use super::client::ClientArguments;
 
@@ -31,12 +32,12 @@ fn acl_list(text: &str) -> Result<AclList, AclError> {
 }
 
 /// Parses a name that becomes the last component of a path.
-pub(crate) fn node_name(text: &str) -> Result<String, &'static str> {
-    let is_name = !text.is_empty() && !text.contains('/') && tree::path::validate(&format!("/{text}")).is_ok();
-    if !is_name {
-        return Err("expected a znode name, without a slash or control characters");
+pub(crate) fn node_name(text: &str) -> Result<String, String> {
+    match tree::path::broken_rule(&format!("/{text}")) {
+        None if !text.is_empty() && !text.contains('/') => Ok(text.to_owned()),
+        Some(rule @ BrokenRule::Character(_)) => Err(format!("expected a znode name: {rule}")),
+        _ => Err("expected a znode name, without a slash, and not empty, . or ..".to_owned()),
     }
-    Ok(text.to_owned())
 }
 
 impl Args for RecipeArguments {

@@ -19,6 +19,7 @@ use output::stdout::is_pipe_closed;
 use output::{errln, outln};
 use recipe::config::{RawSettings, decode, text, write};
 use serde_json::json;
+use tree::path::BrokenRule;
 
 use super::change::Change;
 use crate::error::{CommandError, report_exit};
@@ -115,16 +116,19 @@ struct SettingsPaths {
     defaults: Vec<String>,
 }
 
-fn key(text: &str) -> Result<String, &'static str> {
+fn key(text: &str) -> Result<String, String> {
     let path = format!("/{}", text.replace('.', "/"));
+    if let Some(rule @ BrokenRule::Character(_)) = tree::path::broken_rule(&path) {
+        return Err(format!("expected a key, as in db.url: {rule}"));
+    }
     let is_key = !text.contains('/') && text != "." && tree::path::validate(&path).is_ok() && path != "/";
     if !is_key {
-        return Err("expected a key, as in db.url");
+        return Err("expected a key, as in db.url".to_owned());
     }
     Ok(text.to_owned())
 }
 
-fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
+fn key_and_value(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key(name)?, value.to_owned()))
 }

@@ -50,7 +50,7 @@ pub enum TemplateError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DiscoverError {
     #[error("discover({path:?}): {reason}")]
-    Path { path: String, reason: &'static str },
+    Path { path: String, reason: String },
     #[error("exceeds the limit of {SERVICES_MAX} services; split the template")]
     TooMany,
     #[error(transparent)]
