@@ -123,17 +123,16 @@ mod tests {
     /// Regression: the sync of the new name failed, because it opens the parent for reading.
     #[test]
     fn directory_is_created_in_a_parent_that_is_not_readable() {
-        const NOBODY: u32 = 65534;
         let parent = tempfile::tempdir().unwrap();
         let set_mode = |mode| std::fs::set_permissions(parent.path(), PermissionsExt::from_mode(mode)).unwrap();
         set_mode(0o333);
         let dir = parent.path().join("data");
 
         let taken = std::thread::spawn(move || {
-            // Root can read any directory.
-            if rustix::process::geteuid().is_root() {
-                rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(NOBODY)).unwrap();
-            }
+            // With its capabilities, root can read any directory.
+            let mut sets = rustix::thread::capabilities(None).unwrap();
+            sets.effective = rustix::thread::CapabilitySet::empty();
+            rustix::thread::set_capabilities(None, sets).unwrap();
             DirLock::take(&dir)
         });
         let taken = taken.join().unwrap();

@@ -23,7 +23,7 @@ fn the_wildcard_accepts_ipv4_and_ipv6() {
         let address = listener.local_addr().unwrap();
         let mut addresses = vec!["127.0.0.1"];
         // A container often has IPv6 sockets, but no IPv6 address.
-        if std::net::TcpListener::bind("[::1]:0").is_ok() {
+        if TcpListener::bind("[::1]:0").is_ok() {
             addresses.push("::1");
         }
 

@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn every_command_is_in_one_group() {
-        let mut root = crate::definition();
+        let mut root = crate::definition().term_width(0);
         let help = root.render_help().to_string();
         assert!(help.contains("\nOperate an ensemble:\n  status           Show"));
         let visible = root.get_subcommands().filter(|command| !command.is_hide_set());

@@ -317,13 +317,15 @@ mod tests {
 
     #[test]
     fn the_help_of_every_command_has_an_example() {
-        let mut line = CommandLine::command();
+        // Without this, the help would be wrapped to the width of the tester's terminal.
+        let mut line = CommandLine::command().term_width(0);
         let names: Vec<String> = line
             .get_subcommands()
             .map(|command| command.get_name().to_owned())
             .collect();
         for name in names {
-            let help = line.find_subcommand_mut(&name).unwrap().render_long_help().to_string();
+            let command = line.find_subcommand(&name).unwrap().clone();
+            let help = command.term_width(0).render_long_help().to_string();
             assert!(help.contains(&format!("\n  ringkeeper {name}")), "{help}");
         }
         assert!(line.render_help().to_string().contains(EXAMPLES));

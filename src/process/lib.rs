@@ -9,3 +9,6 @@ pub mod port;
 pub mod reload;
 pub mod signals;
 pub mod systemd;
+
+#[cfg(test)]
+support::prepare_before_tests!();

@@ -1,4 +1,5 @@
-//! Tests of the runtime's interface. Most run on every driver that the host has, because callers rely on the same behaviour from each.
+//! Tests of the runtime's interface. Most run on every driver that the host has, because callers rely on the same
+//! behaviour from each.
 //!
 //! A lost wake-up shows as a hang. The tests therefore set no timeout on the executor, where it would wake the loop and
 //! hide the bug. Another thread watches them instead.

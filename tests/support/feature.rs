@@ -3,6 +3,7 @@
 //! A test declares such a need in its name, so that it can be left out [before it begins](crate::startup).
 
 use std::sync::LazyLock;
+use std::{fs, io};
 
 use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
@@ -11,11 +12,11 @@ use crate::sys;
 
 /// The number of open files that is enough for every test.
 pub(crate) const OPEN_FILES: u64 = 8192;
+/// Linux's default limit on locked memory. The rings of all tests that run at the same time count towards it.
+pub(crate) const MEMLOCK_BYTES: u64 = 8 << 20;
 
 /// The first version of Linux on which both drivers for io_uring work.
 const KERNEL_MIN: (u32, u32) = (6, 1);
-/// Linux's default limit on locked memory. The rings of all tests that run at the same time count towards it.
-const MEMLOCK_KIB_MIN: u64 = 8192;
 
 /// Something that a host may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,13 +53,14 @@ impl Feature {
 }
 
 fn io_uring_obstacle() -> Option<String> {
-    let memlock_kib = getrlimit(Resource::Memlock)
-        .current
-        .map_or(u64::MAX, |bytes| bytes / 1024);
-    let is_exempt = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK));
-    if memlock_kib < MEMLOCK_KIB_MIN && !is_exempt {
+    if let Some(bytes) = getrlimit(Resource::Memlock).current
+        && bytes < MEMLOCK_BYTES
+        && !may_exceed_memlock()
+    {
         return Some(format!(
-            "io_uring needs {MEMLOCK_KIB_MIN} KiB of locked memory in the tests, but ulimit -l is {memlock_kib}"
+            "io_uring needs {} KiB of locked memory in the tests, but ulimit -l is {}",
+            MEMLOCK_BYTES / 1024,
+            bytes / 1024
         ));
     }
     if kernel_version() < KERNEL_MIN {
@@ -68,8 +70,15 @@ fn io_uring_obstacle() -> Option<String> {
 
     // Other tests may have used up the locked memory for a moment. An executor waits for it.
     let error = sys::set_up_ring().err()?;
-    let is_blocked = error.kind() != std::io::ErrorKind::OutOfMemory;
+    let is_blocked = error.kind() != io::ErrorKind::OutOfMemory;
     is_blocked.then(|| format!("io_uring is blocked on this host: {error}"))
+}
+
+/// Returns whether this process is exempt from the limit on locked memory. Root in a user namespace is not.
+fn may_exceed_memlock() -> bool {
+    let is_capable = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK));
+    let maps_all_users = |map: String| map.split_whitespace().eq(["0", "0", "4294967295"]);
+    is_capable && fs::read_to_string("/proc/self/uid_map").map_or(true, maps_all_users)
 }
 
 /// Returns the kernel's major and minor version.

@@ -3,8 +3,8 @@
 //! The harness declares a need where it arises, so a test belongs to the highest [`Tier`] that it reaches. A test whose
 //! need is not met stops with a panic, and `tests/run` then reports it as skipped, except in CI.
 //!
-//! A test with a need is also marked `ignore`, so that `cargo test` leaves it out. A plain `tests/run` checks that. Only
-//! for a [`Feature`] of the host, the test's name is enough.
+//! A test with a need is also marked `ignore`, so that `cargo test` leaves it out. A plain `tests/run` checks that.
+//! A test that needs only a [`Feature`] declares that in its name instead.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -120,7 +120,7 @@ pub fn ptrace() {
 /// Stops the test unless the host has io_uring.
 ///
 /// # Panics
-/// Also in an essential test whose name does not declare that need, because it would fail on such a host.
+/// If the host lacks io_uring, or if an essential test's name does not declare the need.
 pub fn io_uring() {
     let is_essential = env::var("RINGKEEPER_TIER").is_ok_and(|tier| tier == "essential");
     if is_essential && let Ok(test) = env::var("NEXTEST_TEST_NAME") {

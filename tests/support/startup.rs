@@ -1,23 +1,29 @@
 //! What a test executable does before its first test, so that no result depends on where it was started.
 //!
-//! It leaves out the tests whose [`Feature`] the host lacks, and resets what it has inherited. Its children, such as
-//! servers, then inherit the reset state. A crate's tests enable this with [`prepare_before_tests!`](crate::prepare_before_tests).
+//! It leaves out the tests that the host does not support, and resets what it has inherited. Its children, such as
+//! servers, then inherit the reset state. A crate's tests enable this with
+//! [`prepare_before_tests!`](crate::prepare_before_tests).
+
+mod selection;
+mod signals;
 
 use std::env;
-use std::ffi::{OsString, c_int};
-use std::os::unix::process::CommandExt as _;
-use std::process::{self, Command};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use rustix::fs::Mode;
-use rustix::process::{Resource, Rlimit, getrlimit, setpgid, setrlimit, umask};
+use rustix::fs::{Access, Mode, StatVfsMountFlags, access, statvfs};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 
-use crate::feature::{Feature, OPEN_FILES};
-use crate::needs;
+use crate::feature::{MEMLOCK_BYTES, OPEN_FILES};
 use crate::sys::BeforeMain;
 
-/// The variables that our commands read, or set for their children. `RINGKEEPER_CONNECT` could even send a test's writes to a real ensemble.
-pub const PRODUCT_VARIABLES: [&str; 16] = [
+/// The variables that our commands read, or set for their children. `RINGKEEPER_CONNECT` could even send a test's writes
+/// to a real ensemble.
+pub const PRODUCT_VARIABLES: [&str; 18] = [
+    "COLUMNS",
     "JOURNAL_STREAM",
+    "LINES",
     "NOTIFY_SOCKET",
     "RINGKEEPER_AUTH",
     "RINGKEEPER_AUTH_FILE",
@@ -35,118 +41,62 @@ pub const PRODUCT_VARIABLES: [&str; 16] = [
     "RINGKEEPER_TLS_PASSWORD_FILE",
 ];
 
-/// The signals that `nohup` ignores, and a script for its background jobs. They are sent to a whole process group.
-const TERMINAL_SIGNALS: [c_int; 3] = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT];
-/// The other signals that tests send or depend on.
-const OTHER_SIGNALS: [c_int; 5] = [
-    libc::SIGTERM,
-    libc::SIGUSR1,
-    libc::SIGUSR2,
-    libc::SIGTSTP,
-    libc::SIGCHLD,
-];
-
 /// The usual umask. Tests check the modes of new files, and read each other's files as another user.
 const UMASK: Mode = Mode::WGRP.union(Mode::WOTH);
 
-/// The exit code of a test executable after a panic.
-const PANIC_EXIT_CODE: i32 = 101;
+/// The longest path of a temporary directory. The path of a Unix socket below it may have only 108 bytes.
+const TEMP_DIR_LEN_MAX: usize = 60;
 
 /// Prepares this process for its tests. It may replace the process, or end it.
 pub fn prepare(process: &BeforeMain) {
-    if env::args_os().any(|argument| argument == "--list") {
+    // Only with glibc are the arguments known before `main`.
+    let has_arguments = env::args_os().len() > 0;
+    if !has_arguments || has_argument("--list") {
         return;
     }
-    reset_signals(process);
+
     umask(UMASK);
-    raise_open_files();
+    raise_limit(Resource::Nofile, OPEN_FILES);
+    raise_limit(Resource::Memlock, MEMLOCK_BYTES);
     for name in PRODUCT_VARIABLES {
         process.remove_variable(name);
     }
+    choose_temp_dir(process);
 
-    match env::var("NEXTEST_TEST_NAME") {
-        Ok(test) if env::args_os().any(|argument| argument == *test) => skip_if_impossible(&test),
-        _ => leave_out_impossible_tests(),
-    }
+    // Commands cannot be awaited while this is ignored.
+    process.restore_default_action(libc::SIGCHLD);
+    selection::leave_out_unsupported_tests();
+    signals::reset(process);
 }
 
-fn reset_signals(process: &BeforeMain) {
-    for signal in OTHER_SIGNALS {
-        process.restore_default_action(signal);
-    }
-
-    let were_ignored = TERMINAL_SIGNALS.map(|signal| process.restore_default_action(signal));
-    if were_ignored.contains(&true) {
-        // The run must still survive the terminal's signals. This fails only for a session's leader, which has its own
-        // group already.
-        _ = setpgid(None, None);
-    }
-}
-
-/// Raises the soft limit on open files to [`OPEN_FILES`], or as far as the hard limit allows.
-fn raise_open_files() {
-    let limit = getrlimit(Resource::Nofile);
-    let wanted = limit.maximum.map_or(OPEN_FILES, |maximum| maximum.min(OPEN_FILES));
-    if limit.current.is_some_and(|current| current < wanted) {
+/// Raises a soft limit to `wanted`, or as far as the hard limit allows.
+fn raise_limit(resource: Resource, wanted: u64) {
+    let limit = getrlimit(resource);
+    let possible = limit.maximum.map_or(wanted, |maximum| maximum.min(wanted));
+    if limit.current.is_some_and(|current| current < possible) {
         let raised = Rlimit {
-            current: Some(wanted),
+            current: Some(possible),
             ..limit
         };
-        setrlimit(Resource::Nofile, raised).expect("a process may raise its limit up to the hard limit");
+        setrlimit(resource, raised).expect("a process may raise its limit up to the hard limit");
     }
 }
 
-/// Ends the process as a skipped test if `test`, which nextest runs in it, needs a feature that the host lacks.
-fn skip_if_impossible(test: &str) {
-    let needed = Feature::ALL.into_iter().filter(|feature| feature.is_needed_by(test));
-    if let Some(reason) = needed.filter_map(Feature::obstacle).next() {
-        eprintln!("{}", needs::record_skip(reason));
-        process::exit(PANIC_EXIT_CODE);
+/// Sets `TMPDIR` to the first of the usual directories that suits the tests, if there is one.
+fn choose_temp_dir(process: &BeforeMain) {
+    let candidates = [env::temp_dir(), PathBuf::from("/tmp"), PathBuf::from("/var/tmp")];
+    if let Some(dir) = candidates.iter().find(|dir| suits_tests(dir)) {
+        process.set_variable("TMPDIR", dir);
     }
 }
 
-/// Reports the selected tests that need a feature which the host lacks, and starts the executable again without them.
-///
-/// A test that has begun can only pass or fail, so this is the only way to report it as neither.
-fn leave_out_impossible_tests() {
-    for feature in Feature::ALL {
-        let Some(reason) = feature.obstacle() else { continue };
-        let mut tests = selected_tests();
-        tests.retain(|test| feature.is_needed_by(test));
-        if tests.is_empty() || needs::is_strict() {
-            continue;
-        }
-
-        report(&tests, reason);
-        // The new process finds none of these tests, and goes on to the next feature.
-        let mut remaining = this_executable();
-        for test in &tests {
-            remaining.args(["--skip", test]);
-        }
-        let error = remaining.args(arguments()).exec();
-        panic!("cannot start the tests again: {error}");
-    }
-}
-
-/// Prints the tests that are not run. `tests/run` adds up the numbers in the last line.
-fn report(tests: &[String], reason: &str) {
-    let is_quiet = arguments().any(|argument| argument == "--quiet" || argument == "-q");
-    println!();
-    if !is_quiet {
-        for test in tests {
-            println!("test {test} ... not run");
-        }
-    }
-    println!("not run: {}; {reason}", tests.len());
-}
-
-/// Returns the names of the tests that the command line selects.
-fn selected_tests() -> Vec<String> {
-    let listing = this_executable().arg("--list").args(arguments()).output();
-    let listing = listing.expect("a test executable can start itself");
-    let lines = String::from_utf8_lossy(&listing.stdout);
-    let names = lines.lines().filter_map(|line| line.strip_suffix(": test"));
-    names.map(str::to_owned).collect()
+/// Returns whether tests can write and execute files in `dir`, and can put its path into a command without quotes.
+fn suits_tests(dir: &Path) -> bool {
+    let path = dir.as_os_str().as_encoded_bytes();
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-".contains(byte);
+    let has_plain_path = dir.is_absolute() && path.len() <= TEMP_DIR_LEN_MAX && path.iter().all(is_plain);
+    let may_execute = statvfs(dir).is_ok_and(|volume| !volume.f_flag.contains(StatVfsMountFlags::NOEXEC));
+    has_plain_path && may_execute && access(dir, Access::WRITE_OK).is_ok()
 }
 
 fn this_executable() -> Command {
@@ -156,4 +106,8 @@ fn this_executable() -> Command {
 
 fn arguments() -> impl Iterator<Item = OsString> {
     env::args_os().skip(1)
+}
+
+fn has_argument(wanted: &str) -> bool {
+    arguments().any(|argument| argument == wanted)
 }

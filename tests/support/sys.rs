@@ -3,9 +3,12 @@
 #![allow(unsafe_code, reason = "the harness keeps its unsafe code here")]
 
 use std::ffi::c_int;
-use std::{env, io};
+use std::mem::MaybeUninit;
+use std::path::Path;
+use std::{env, io, ptr};
 
 use rustix::io_uring::{io_uring_params, io_uring_setup};
+use rustix::process::{Signal, kill_current_process_group, set_parent_process_death_signal};
 
 /// Makes a test executable call [`prepare`](crate::startup::prepare) before its `main`.
 ///
@@ -13,8 +16,7 @@ use rustix::io_uring::{io_uring_params, io_uring_setup};
 #[macro_export]
 macro_rules! prepare_before_tests {
     () => {
-        // SAFETY: `.init_array` holds pointers to C functions, which may ignore their arguments. The standard library
-        // reads the command line in an earlier section.
+        // SAFETY: `.init_array` holds pointers to C functions, which may ignore their arguments.
         #[allow(unsafe_code, reason = "see `support::sys`")]
         #[unsafe(link_section = ".init_array")]
         #[used]
@@ -47,11 +49,47 @@ impl BeforeMain {
         unsafe { env::remove_var(name) };
     }
 
-    /// Restores the default action of `signal`, and returns whether it was ignored.
-    pub(crate) fn restore_default_action(&self, signal: c_int) -> bool {
-        // SAFETY: `SIG_DFL` installs no function, and an invalid number only returns an error.
-        let previous = unsafe { libc::signal(signal, libc::SIG_DFL) };
-        previous == libc::SIG_IGN
+    /// Sets a variable in the process's environment.
+    pub(crate) fn set_variable(&self, name: &str, value: &Path) {
+        // SAFETY: no other thread can read the environment meanwhile.
+        unsafe { env::set_var(name, value) };
+    }
+
+    /// Returns whether `signal` is ignored.
+    pub(crate) fn ignores(&self, signal: c_int) -> bool {
+        let mut action = MaybeUninit::<libc::sigaction>::zeroed();
+        // SAFETY: without a new action, the call only writes to `action`, for which all zeros are valid too.
+        let action = unsafe {
+            libc::sigaction(signal, ptr::null(), action.as_mut_ptr());
+            action.assume_init()
+        };
+        action.sa_sigaction == libc::SIG_IGN
+    }
+
+    /// Restores the default action of `signal`.
+    pub(crate) fn restore_default_action(&self, signal: c_int) {
+        // SAFETY: `SIG_DFL` installs no function, and a signal that cannot be changed only returns an error.
+        unsafe { libc::signal(signal, libc::SIG_DFL) };
+    }
+
+    /// Unblocks all signals.
+    pub(crate) fn unblock_signals(&self) {
+        let mut none = MaybeUninit::uninit();
+        // SAFETY: `sigemptyset` initializes the set before `sigprocmask` reads it.
+        unsafe {
+            libc::sigemptyset(none.as_mut_ptr());
+            libc::sigprocmask(libc::SIG_SETMASK, none.as_ptr(), ptr::null_mut());
+        }
+    }
+
+    /// Kills this process's group when its parent exits.
+    pub(crate) fn kill_group_with_parent(&self) {
+        extern "C" fn kill_group(_signal: c_int) {
+            _ = kill_current_process_group(Signal::KILL);
+        }
+        // SAFETY: the handler makes one system call, which is safe in a signal handler.
+        unsafe { libc::signal(libc::SIGPWR, kill_group as extern "C" fn(c_int) as libc::sighandler_t) };
+        set_parent_process_death_signal(Some(Signal::POWER)).expect("the signal is valid");
     }
 }
 

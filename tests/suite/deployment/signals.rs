@@ -35,7 +35,7 @@ fn start() -> Server {
 /// Installs a wrapper script that runs one line of shell and then executes the server.
 fn install_wrapper(folder: &TempDir, line: &str) -> PathBuf {
     let path = folder.path().join("ringkeeper");
-    let lines = format!("{line}\nexec {} \"$@\"", env!("CARGO_BIN_EXE_ringkeeper"));
+    let lines = format!("{line}\nexec '{}' \"$@\"", env!("CARGO_BIN_EXE_ringkeeper"));
     install_script(&path, &lines);
     path
 }

@@ -322,7 +322,7 @@ fn recover_on_terminal(zoo_cfg: &Path, answer: &str) -> Finished {
     let dir = TempDir::new().expect("a temporary directory can be made");
     fs::write(dir.path().join("typed"), answer).expect("the directory is ours");
     let typed = fs::File::open(dir.path().join("typed")).expect("it was just written");
-    let line = format!("{BINARY} recover {}", zoo_cfg.display());
+    let line = format!("'{BINARY}' recover {}", zoo_cfg.display());
     let mut script = needs::program("script");
     script.args(["-qec", &line, "/dev/null"]);
     run_with_stdin(&mut script, typed, LIMIT)
@@ -364,7 +364,7 @@ fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
 
     let before = read_epochs(&ensemble, 0);
     let screen = ensemble.member(0).directory().join("screen");
-    let line = format!("{BINARY} recover {}", ensemble.member(0).config_path().display());
+    let line = format!("'{BINARY}' recover {}", ensemble.member(0).config_path().display());
     let mut script = needs::program("script");
     script.args(["-qefc", &line]).arg(&screen);
     let (typed, mut keyboard) = io::pipe().unwrap();

@@ -114,17 +114,17 @@ fn only_a_test_that_ran_is_recorded_as_passed() {
             .args(["sh", "-c", test])
             .env("RINGKEEPER_RESULTS", results.path())
             .env("RINGKEEPER_STRICT", strictness)
-            .env("NEXTEST_BINARY_ID", "crate")
+            .env("NEXTEST_BINARY_ID", "crate/bench")
             .env("NEXTEST_TEST_NAME", "module::name");
         assert_eq!(run(&mut command, LIMIT).status.code(), Some(code), "{test}");
 
         let recorded = fs::read_to_string(results.path().join("outcomes")).expect("the script writes it");
         let fields: Vec<&str> = recorded.split('\t').collect();
-        assert_eq!(fields[..2], [outcome, "crate module::name"], "{test}");
+        assert_eq!(fields[..2], [outcome, "crate/bench module::name"], "{test}");
         assert_eq!(fields.len(), 6, "{recorded}");
         assert_eq!(recorded.lines().count(), 1, "{recorded}");
 
-        let is_marked = results.path().join("not-run/crate module::name").exists();
+        let is_marked = results.path().join("not-run/crate:bench module::name").exists();
         assert_eq!(is_marked, ["skipped", "unselected"].contains(&outcome), "{test}");
     }
 }

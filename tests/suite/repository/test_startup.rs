@@ -24,6 +24,14 @@ fn run_after(setup: &str, filter: &str) -> Command {
     command
 }
 
+/// Runs tests that must pass, and returns their output. It is indented, so that `tests/run` does not count its summary.
+fn output_of(tests: &mut Command) -> String {
+    let finished = run(tests, LIMIT);
+    let output = (finished.stdout + &finished.stderr).replace('\n', "\n    ");
+    assert!(finished.status.success(), "{output}");
+    output
+}
+
 #[test]
 fn a_child_of_a_test_starts_in_the_default_state() {
     let script = r#"umask && echo "${RINGKEEPER_CONNECT-unset}" && grep SigIgn /proc/self/status"#;
@@ -40,10 +48,9 @@ fn a_child_of_a_test_starts_in_the_default_state() {
 /// Regression: under `nohup`, servers inherited the ignored SIGHUP, and four tests failed.
 #[test]
 fn ignored_signals_the_umask_and_our_variables_are_not_passed_on() {
-    let setup = "trap '' HUP INT QUIT && umask 077 && export RINGKEEPER_CONNECT=127.0.0.1:1";
+    let setup = "trap '' HUP INT QUIT TTIN TTOU && umask 077 && export RINGKEEPER_CONNECT=127.0.0.1:1";
     let mut tests = run_after(setup, "a_child_of_a_test_starts_in_the_default_state");
-    let finished = run(&mut tests, LIMIT).expect_success("the test");
-    assert_contains(&finished.stdout, "1 passed");
+    assert_contains(&output_of(&mut tests), "1 passed");
 }
 
 #[test]
@@ -60,14 +67,13 @@ fn every_variable_of_a_command_is_removed() {
 
 #[test]
 fn a_test_that_needs_many_files_is_reported_as_not_run_except_in_the_gate() {
-    let mut tests = run_after("ulimit -n 1024", "many_sockets::three_thousand_sessions");
-    let lenient = run(&mut tests, LIMIT).expect_success("the tests");
-    assert_contains(&lenient.stdout, "not run: 1; 8192 open files are required");
-    assert_contains(&lenient.stdout, "0 passed; 0 failed; 0 ignored");
+    let mut tests = run_after("ulimit -n 1024", "many_sockets");
+    let lenient = output_of(&mut tests);
+    assert_contains(&lenient, "not run: 1; 8192 open files are required");
+    assert_contains(&lenient, "0 passed; 0 failed; 1 ignored");
 
-    // The test stays selected. It takes long, so it is ignored.
     let strict = run(tests.env("RINGKEEPER_STRICT", "1"), LIMIT);
-    assert_contains(&strict.stdout, "0 passed; 0 failed; 1 ignored");
+    assert!(strict.stdout.contains("0 passed; 1 failed"), "it runs out of files");
 }
 
 /// Regression: 125 tests failed in Docker's default container.
@@ -80,11 +86,8 @@ fn tests_that_need_io_uring_are_reported_as_not_run_where_it_is_blocked() {
     let sandbox = Sandbox::new(IoUring::NotPermitted).memlock_kib(8192);
     let mut confined = sandbox.inside(&tests, directory.path());
 
-    let finished = run(confined.env_remove("RINGKEEPER_STRICT"), LIMIT).expect_success("the tests");
-    assert_contains(&finished.stdout, "::glommio ... not run");
-    assert_contains(
-        &finished.stdout,
-        "io_uring is blocked on this host: Operation not permitted",
-    );
-    assert_contains(&finished.stdout, "0 passed; 0 failed");
+    let output = output_of(confined.env_remove("RINGKEEPER_STRICT"));
+    assert_contains(&output, "::glommio ... not run");
+    assert_contains(&output, "io_uring is blocked on this host: Operation not permitted");
+    assert_contains(&output, "0 passed; 0 failed");
 }
