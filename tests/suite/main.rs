@@ -30,6 +30,8 @@ mod security;
 mod tidy;
 
 use std::env;
+use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use support::server::{Kind, Server, Settings};
@@ -48,6 +50,15 @@ fn under_test() -> Kind {
 
 fn start(settings: Settings) -> Server {
     Server::start(&under_test(), settings)
+}
+
+/// Returns a link to our binary in `server`'s directory. Unlike the binary's own path, it needs no quotes in a script.
+fn linked_binary(server: &Server) -> PathBuf {
+    let link = server.directory().join("ringkeeper");
+    match symlink(env!("CARGO_BIN_EXE_ringkeeper"), &link) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => panic!("cannot create {}: {error}", link.display()),
+        _ => link,
+    }
 }
 
 /// Reads a number from an environment variable. This allows longer runs than the default ones in CI.

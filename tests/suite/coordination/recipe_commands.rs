@@ -53,7 +53,7 @@ impl Scripts {
             .current_dir(&self.directory)
             .stderr(captured());
         command
-            .env("RK", env!("CARGO_BIN_EXE_ringkeeper"))
+            .env("RK", crate::linked_binary(&self.server))
             .env("RINGKEEPER_CONNECT", self.server.connect_string());
         command
     }

@@ -55,7 +55,8 @@ impl Unit {
         let main_pid = main_pid.map(|pid| pid.to_string()).unwrap_or_default();
         let line = line.replace("$MAINPID", &main_pid);
         let mut command = Command::new("env");
-        command.args(self.values("Environment")).args(line.split(' '));
+        let words = shlex::split(&line).expect("systemd's quotes are those of a shell");
+        command.args(self.values("Environment")).args(words);
         run(&mut command, LIMIT)
     }
 

@@ -302,7 +302,7 @@ fn strangers_on_the_election_port_cannot_flood_the_log() {
 fn unwritable_command_output_is_an_error_and_not_a_panic() {
     let server = LoggingServer::start(Stdio::null());
     let command = format!(
-        "{} reconfig --server {} --remove 3 --dry-run",
+        "'{}' reconfig --server {} --remove 3 --dry-run",
         binary().display(),
         server.address
     );

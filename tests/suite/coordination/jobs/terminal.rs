@@ -37,7 +37,7 @@ impl Terminal {
             .args(["-qec", program, "/dev/null"])
             .current_dir(&dir.directory)
             .env("SHELL", "/bin/sh")
-            .env("RK", env!("CARGO_BIN_EXE_ringkeeper"))
+            .env("RK", crate::linked_binary(&server))
             .env("RINGKEEPER_CONNECT", server.connect_string())
             .stdin(Stdio::piped())
             .stdout(File::create(dir.file("screen")).expect("the test owns the directory"));
