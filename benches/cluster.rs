@@ -370,7 +370,7 @@ fn compare(
         Experiment::Volume => return volume::run(&programs, members, setup),
         Experiment::Applications => return applications::run(&programs, members, setup),
         // Its one trial has all rounds.
-        Experiment::Failover => 1,
+        Experiment::Failover | Experiment::Faults => 1,
         _ => setup.rounds as usize,
     };
 

@@ -8,6 +8,7 @@ pub mod counts;
 pub mod delay;
 pub mod etcd;
 pub mod failover;
+pub mod faults;
 pub mod growth;
 pub mod idle;
 pub mod instructions;
@@ -50,6 +51,7 @@ pub enum Experiment {
     Tls,
     Proxy,
     Clickhouse,
+    Faults,
     Failover,
 }
 
@@ -65,7 +67,9 @@ impl Experiment {
             | Self::Growth
             | Self::Tls
             | Self::Proxy => members == 1,
-            Self::Delay | Self::Applications | Self::Failover | Self::Rejoin | Self::Clickhouse => members > 1,
+            Self::Delay | Self::Applications | Self::Failover | Self::Faults | Self::Rejoin | Self::Clickhouse => {
+                members > 1
+            }
         }
     }
 
@@ -74,6 +78,7 @@ impl Experiment {
         match program {
             _ if self == Self::Instructions => program.binary().is_some(),
             _ if self == Self::Applications => program.binary().is_some() || program.is_jvm(),
+            _ if self == Self::Faults => program.binary().is_some() || *program == Program::ZooKeeper395,
             Program::Etcd => matches!(self, Self::Saturate | Self::Delay | Self::Volume),
             Program::Floor => matches!(self, Self::Saturate | Self::Unpipelined),
             Program::Echo => matches!(self, Self::Saturate | Self::Unpipelined | Self::Pace),
@@ -103,6 +108,10 @@ impl Experiment {
             Self::Idle => idle::run(trial),
             Self::Million => million::run(trial),
             Self::Failover => failover::run(trial),
+            Self::Faults => {
+                faults::run(trial);
+                Ok(())
+            }
             Self::Rejoin => rejoin::run(trial),
             Self::Growth => growth::run(trial),
             Self::Tls => tls::run(trial),
