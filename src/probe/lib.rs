@@ -157,8 +157,10 @@ probes! {
     SuspendedClientTimesOut,
     /// A frontend closes a connection, because its member's lease has ended.
     LeaseEndsConnection,
-    /// Suspended clients are disconnected, because the leader is unchanged.
-    SuspensionEndsUnderSameLeader,
+    /// A member with suspended clients rejoins the same leader, and sends the barrier.
+    SuspendedClientsReturnToSameLeader,
+    /// The answer to that barrier names a transaction that the member has not announced yet.
+    BarrierAwaitsTransaction,
     /// Suspended clients are disconnected, because there may have been another leader in between.
     SuspensionEndsAfterSkippedEpoch,
     /// Suspended clients are disconnected, because their member needs a snapshot.

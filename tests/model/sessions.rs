@@ -3,9 +3,9 @@
 //! The client starts behind a proxy, and may reconnect without it. It issues its writes as soon as it is connected, and
 //! never repeats one. A member may read them at any later time, also after the connection was abandoned.
 //!
-//! A link delivers its packets in order, until an election drops the undelivered ones. The model has a single log for
-//! the whole ensemble, and assumes that an election keeps at least its committed part. The model in `members` checks
-//! that assumption.
+//! A link delivers its packets in order, until an election or a break drops the undelivered ones. The model has a
+//! single log for the whole ensemble, and assumes that an election keeps at least its committed part. The model in
+//! `members` checks that assumption.
 
 mod following;
 mod leading;
@@ -29,6 +29,8 @@ struct Sessions {
     writes: &'static [u8],
     moves_max: usize,
     elections_max: u8,
+    /// How often a follower may lose its link to a leader that stays.
+    breaks_max: u8,
     /// Whether a leader may run ZooKeeper.
     has_zookeeper: bool,
     bug: Option<Bug>,
@@ -67,6 +69,8 @@ enum Bug {
     OutlivesZooKeeperLeader,
     /// A member keeps its connections although it has missed a leader.
     SkipsEpoch,
+    /// A member that rejoins the same leader repeats its writes without a barrier.
+    NoBarrier,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,6 +101,10 @@ enum Step {
     Elect {
         kept: usize,
         is_zookeeper: bool,
+    },
+    /// A follower loses its link, and the packets on it.
+    Break {
+        member: u8,
     },
     Join {
         member: u8,
@@ -133,7 +141,7 @@ impl Model for Sessions {
         for member in 0..FOLLOWERS {
             if state.serves(member) {
                 self.serving_steps(state, member, steps);
-            } else {
+            } else if self.may_join(state, member) {
                 steps.push(Step::Join { member });
             }
         }
@@ -178,6 +186,7 @@ impl Model for Sessions {
             Step::Commit => self.commit(&mut next),
             Step::Receive { member } => self.receive(&mut next, member),
             Step::Elect { kept, is_zookeeper } => self.elect(&mut next, kept, is_zookeeper),
+            Step::Break { member } => self.break_link(&mut next, member),
             Step::Join { member } => self.join(&mut next, member),
         }
         // Only a later move reads `proxy_seen`. After the last move, resetting the field merges states that behave
@@ -212,6 +221,10 @@ impl Sessions {
             steps.push(Step::Move { member });
         }
 
+        if state.breaks < self.breaks_max {
+            steps.push(Step::Break { member });
+        }
+
         let follower = &state.followers[usize::from(member)];
         if !follower.requests.is_empty() {
             steps.push(Step::Handle { member, index: 0 });
@@ -226,6 +239,22 @@ impl Sessions {
         if !follower.replies.is_empty() {
             steps.push(Step::Receive { member });
         }
+    }
+
+    /// Returns whether `member` can begin to serve. Under the same leader, it first waits for its barrier. The model
+    /// has no packet for that: the answer comes once the leader has committed everything that it had ordered.
+    fn may_join(&self, state: &State, member: u8) -> bool {
+        let follower = &state.followers[usize::from(member)];
+        let is_past_barrier = follower.broken_at.is_none_or(|len| state.leader.committed >= len);
+        is_past_barrier || follower.served_epoch != state.leader.epoch || self.has(Bug::NoBarrier)
+    }
+
+    /// Closes a follower's link. The leader orders nothing more from it, and sends it none of the waiting replies.
+    fn break_link(&self, state: &mut State, member: u8) {
+        self.suspend(state, member);
+        state.breaks += 1;
+        state.leader.waiting.retain(|(receiver, _)| *receiver != member);
+        state.follower(member).broken_at = Some(state.leader.log.len() as u8);
     }
 
     /// Replaces the leader with one that has committed the first `kept` transactions.

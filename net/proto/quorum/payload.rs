@@ -70,6 +70,8 @@ impl Capabilities {
     pub const COMMITS_EARLY: u32 = 256;
     /// The leader understands PROGRESS.
     pub const KNOWS_PROGRESS: u32 = 512;
+    /// The leader orders nothing from a learner's earlier link, and lets the learner claim that link's sessions again.
+    pub const CONTINUES_SESSIONS: u32 = 1024;
 
     /// Returns whether all of these bits are set.
     pub const fn has(self, bits: u32) -> bool {

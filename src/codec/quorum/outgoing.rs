@@ -14,6 +14,9 @@ use super::{ForwardedRequest, NO_EPOCH, NO_ZXID, PeerPacket};
 /// The optional packets that this build understands.
 const EXTENSIONS: u32 =
     Capabilities::RELAYS_CONTROL | Capabilities::COMPARES_DIGESTS | Capabilities::KNOWS_PRIORITY | Capabilities::PROBES;
+/// What only a leader announces.
+const LEADER_EXTENSIONS: u32 =
+    Capabilities::PREPARES_KEEPER_WRITES | Capabilities::KNOWS_PROGRESS | Capabilities::CONTINUES_SESSIONS;
 
 /// The zxid of SYNC and PRIORITY packets, which their receivers ignore.
 const UNUSED_ZXID: i64 = 0;
@@ -141,7 +144,7 @@ fn of_hello(hello: &Hello) -> Outgoing<'_> {
 }
 
 fn of_leader_info(epoch: Epoch, is_ringkeeper: bool) -> Outgoing<'static> {
-    let capabilities = Capabilities(EXTENSIONS | Capabilities::PREPARES_KEEPER_WRITES | Capabilities::KNOWS_PROGRESS);
+    let capabilities = Capabilities(EXTENSIONS | LEADER_EXTENSIONS);
     let info = LeaderInfo {
         protocol_version: PROTOCOL_VERSION,
         capabilities: is_ringkeeper.then_some(capabilities),

@@ -51,6 +51,15 @@ impl Clients {
         }
     }
 
+    /// Closes the connections whose requests would be repeated to the same leader for a second time. One of them may be
+    /// why the leader closes the link, for example because it exceeds the leader's `jute.maxbuffer`.
+    pub fn abandon_repeated(&mut self) {
+        for session in self.forwarded.mark_repeated() {
+            tracing::info!(%session, "closing a connection: the link to the leader was lost twice during its request");
+            self.abandon(session);
+        }
+    }
+
     /// Closes the connections that wait for a forwarded request. The syncs stay, to be matched with their replies.
     pub fn disconnect_waiting(&mut self) {
         for session in self.forwarded.sessions() {

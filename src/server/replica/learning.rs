@@ -94,11 +94,9 @@ impl Learning<'_> {
         self.send(session, Xid::new(0), OpCode::CloseSession, Bytes::new(), None);
     }
 
-    /// Sends a sync of the path "/" that belongs to no session. Leaders of both kinds answer it.
+    /// Sends a sync that belongs to no session.
     pub fn sync(&mut self, waiter: SyncWaiter) {
-        let body = Bytes::from_static(SYNC_ROOT);
-        let no_identities = Some(Arc::default());
-        self.send(SessionId::NONE, Xid::new(0), OpCode::Sync, body, no_identities);
+        self.member.send_to_leader(&root_sync());
         self.clients.syncs.forwarded.push_back(waiter);
     }
 
@@ -121,4 +119,15 @@ impl Learning<'_> {
         let now = self.member.clock_read_at().monotonic;
         self.clients.forwarded.push(session, op, now);
     }
+}
+
+/// Returns a sync of the path "/" that belongs to no session. Leaders of both kinds answer it.
+pub fn root_sync() -> PeerPacket {
+    PeerPacket::Request(ForwardedRequest {
+        session: SessionId::NONE,
+        cxid: Xid::new(0),
+        opcode: OpCode::Sync.to_wire(),
+        body: Bytes::from_static(SYNC_ROOT),
+        identities: Some(Arc::default()),
+    })
 }

@@ -6,15 +6,20 @@
 //! 2. The member catches up with the next leader, but applies nothing until a quorum has adopted that leader's history.
 //! 3. The member applies that history. Watches fire as usual, and forwarded writes that the history contains get their
 //!    replies.
-//! 4. The member claims its clients' sessions at the new leader, and forwards the remaining requests again
+//! 4. If the leader is the same, it may have ordered some of those writes without committing them yet. The member sends
+//!    a sync, the *barrier*, and applies everything that the leader has ordered before it.
+//! 5. The member claims its clients' sessions at the new leader, and forwards the remaining requests again
 //!    (`zab_handler/terms.rs`). The frontends continue.
 //!
 //! When these steps cannot give every client its true answers and events, the connections are closed instead.
 //!
 //! Invariant: a write takes effect at most once. The history of earlier epochs is final once a leader is active, so a
-//! write that is missing from it will never commit. A connection that its client has abandoned cannot repeat its
-//! writes, because the *fence* that the leader logs when a session is resumed (`requests/resume.rs`) closes that
-//! connection. A ZooKeeper leader logs no fence, so a member closes all client connections when it loses such a leader.
+//! write that is missing from it will never commit. The same leader orders nothing from a member's earlier link, so a
+//! write that it has not ordered before the barrier will never commit either.
+//!
+//! A connection that its client has abandoned cannot repeat its writes, because the *fence* that the leader logs when a
+//! session is resumed (`requests/resume.rs`) closes that connection. A ZooKeeper leader logs no fence, so a member
+//! closes all client connections when it loses such a leader.
 //!
 //! With `readonlymode.enabled`, a member that finds no leader serves its last state to clients that allow this. After a
 //! restart that is the whole log, as in ZooKeeper. The mode ends as soon as a leader is elected, whether or not that
@@ -28,6 +33,8 @@ use tree::txn::Txn;
 
 use super::clients::Clients;
 use super::database::Database;
+use super::learning;
+use super::member::Member;
 use crate::mailbox::messages::{ToFrontend, ToReplica};
 
 /// A suspended client waits for at most its session timeout divided by this number. A client gives up after two thirds
@@ -60,6 +67,17 @@ pub struct Joined {
     pub committed: Zxid,
     /// Whether the leader is already handing over.
     pub is_paused: bool,
+    /// Set if suspended clients return to the leader that has served them.
+    pub barrier: Option<Barrier>,
+}
+
+/// The sync with which a member learns which of its forwarded requests the same leader has ordered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Barrier {
+    /// The leader has not answered yet.
+    Sent,
+    /// The leader has ordered none of them after this transaction.
+    After(Zxid),
 }
 
 /// The state of a member whose clients wait for the next leader.
@@ -115,6 +133,28 @@ impl Looking {
         self.joined
     }
 
+    /// Returns the conditions of the next term if it can begin, now that the tree has the transactions up to `applied`.
+    pub fn term_to_begin(&self, applied: Zxid) -> Option<Joined> {
+        let joined = self.joined?;
+        let is_past_barrier = match joined.barrier {
+            Some(Barrier::Sent) => false,
+            Some(Barrier::After(last)) => applied >= last,
+            None => true,
+        };
+        // Without clients, nothing is repeated, so the member need not wait for a leader that cannot commit.
+        let may_begin = applied >= joined.committed && (is_past_barrier || !self.is_suspended());
+        may_begin.then_some(joined)
+    }
+
+    /// Handles the leader's answer to a sync, which between terms can only be the barrier.
+    pub fn on_synced(&mut self, last: Zxid) {
+        if let Some(joined) = &mut self.joined
+            && joined.barrier == Some(Barrier::Sent)
+        {
+            joined.barrier = Some(Barrier::After(last));
+        }
+    }
+
     /// Returns the suspension, if clients wait for the next leader.
     pub fn suspension(&mut self) -> Option<&mut Suspension> {
         self.suspension.as_mut()
@@ -167,8 +207,7 @@ pub struct Waiting<'a> {
     pub looking: &'a mut Looking,
     pub clients: &'a mut Clients,
     pub db: &'a mut Database,
-    /// The last epoch that this member has accepted from a leader.
-    pub accepted: Epoch,
+    pub member: &'a mut Member,
 }
 
 impl Waiting<'_> {
@@ -248,15 +287,28 @@ impl Waiting<'_> {
         }
     }
 
-    /// Called when this member has joined an active leader, which has committed everything up to `committed`.
+    /// Called when this member has joined an active leader, which has committed everything up to `committed`. Sends the
+    /// barrier if one is needed.
     pub fn join(&mut self, committed: Zxid) {
         self.check_epoch();
+        let is_same_leader = self.accepted_epoch() == self.looking.served_epoch;
+        if is_same_leader && !self.member.leader_continues_sessions() {
+            self.abandon("the leader is unchanged, and its version does not let them continue");
+        }
+
+        let mut barrier = None;
         if let Some(suspension) = &self.looking.suspension {
             self.db.commit(suspension.withheld);
+            if is_same_leader {
+                Probe::SuspendedClientsReturnToSameLeader.reach();
+                self.member.send_to_leader(&learning::root_sync());
+                barrier = Some(Barrier::Sent);
+            }
         }
         self.looking.joined = Some(Joined {
             committed,
             is_paused: false,
+            barrier,
         });
     }
 
@@ -326,21 +378,21 @@ impl Waiting<'_> {
         self.clients.disconnect_all();
     }
 
-    /// Ends the suspension unless the new leader's epoch directly follows the epoch in which the clients were served.
-    /// In the same epoch, the leader may still execute the unanswered requests, so repeating them could execute them
-    /// twice. After a skipped epoch, there may have been another leader in between.
+    /// Returns the last epoch that this member has accepted from a leader.
+    fn accepted_epoch(&self) -> Epoch {
+        self.member.peer().epochs().accepted
+    }
+
+    /// Ends the suspension unless the leader's epoch is the one in which the clients were served, or the next one.
+    /// After a skipped epoch, there may have been another leader in between.
     fn check_epoch(&mut self) {
-        let epochs_since_serving = self.accepted.to_u32().checked_sub(self.looking.served_epoch.to_u32());
-        match epochs_since_serving {
-            Some(0) => {
-                Probe::SuspensionEndsUnderSameLeader.reach_if(self.looking.is_suspended());
-                self.abandon("the leader is unchanged, and may still execute their unanswered requests");
-            }
-            Some(1) => {}
-            _ => {
-                Probe::SuspensionEndsAfterSkippedEpoch.reach_if(self.looking.is_suspended());
-                self.abandon("there may have been another leader in between");
-            }
+        let epochs_since_serving = self
+            .accepted_epoch()
+            .to_u32()
+            .checked_sub(self.looking.served_epoch.to_u32());
+        if !matches!(epochs_since_serving, Some(0 | 1)) {
+            Probe::SuspensionEndsAfterSkippedEpoch.reach_if(self.looking.is_suspended());
+            self.abandon("there may have been another leader in between");
         }
     }
 }

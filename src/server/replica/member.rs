@@ -39,6 +39,7 @@ use zab::settings::ZabLimits;
 
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
+use crate::replica::sessions::LearnerLink;
 use connections::QuorumConnections;
 use contact::Contact;
 pub(super) use reconfig::SaveUrgency;
@@ -344,6 +345,12 @@ impl Member {
             .is_some_and(|link| !self.connections.supports(link, Capabilities::PREPARES_KEEPER_WRITES))
     }
 
+    /// Whether this member follows a leader under which its clients can continue after a lost link.
+    pub fn leader_continues_sessions(&self) -> bool {
+        self.leader_link()
+            .is_some_and(|link| self.connections.supports(link, Capabilities::CONTINUES_SESSIONS))
+    }
+
     /// Queues a packet for the leader.
     ///
     /// # Panics
@@ -368,6 +375,12 @@ impl Member {
             .handlers()
             .find(|(other, _)| *other == link)
             .map(|(_, learner)| learner)
+    }
+
+    /// Identifies the learner on `link`, if it has introduced itself to this leader.
+    pub fn learner_link(&self, link: LinkId) -> Option<LearnerLink> {
+        let sid = self.learner(link)?.sid;
+        Some(LearnerLink { sid, link })
     }
 
     /// Returns this leader's view of the learner with the server id `sid`.

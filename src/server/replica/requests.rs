@@ -179,9 +179,14 @@ impl Requests<'_> {
     }
 
     /// Handles the leader's reply to the oldest forwarded sync, which completes once `upto` is announced. That
-    /// transaction has been received, but may not be committed yet.
+    /// transaction has been received, but may not be committed yet. Between two terms, the sync is the barrier.
     pub fn on_synced_after(&mut self, upto: Zxid) {
-        if let Some(waiter) = self.clients.syncs.forwarded.pop_front() {
+        if let ReplicaState::Looking(looking) = self.state {
+            // At the start of an epoch, `upto` is not the zxid of a transaction.
+            let awaited = self.db.outstanding().iter().rfind(|next| next.txn.zxid <= upto);
+            Probe::BarrierAwaitsTransaction.reach_if(awaited.is_some());
+            looking.on_synced(awaited.map_or(self.db.announced(), |last| last.txn.zxid));
+        } else if let Some(waiter) = self.clients.syncs.forwarded.pop_front() {
             self.complete_sync_after(upto, waiter);
         }
     }
@@ -419,6 +424,7 @@ impl Requests<'_> {
             }
             // Sending fails only if the backup has stopped waiting, for example after a timeout.
             SyncWaiter::Backup(sender) => _ = sender.send(self.db.announced()),
+            SyncWaiter::AbandonedBarrier => {}
             SyncWaiter::Revalidation(resumption) => self.send_revalidation(resumption),
             SyncWaiter::Revalidated { session, is_valid } => self.finish_revalidation(session, is_valid),
             SyncWaiter::Refusal { origin, session } => self.reject(origin, session),

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use ahash::HashMap;
-use ids::{Millis, SessionId, Zxid};
+use ids::{Millis, SessionId, Sid, Zxid};
 use tree::session::{SessionState, SessionTracker};
 use zab::message::LinkId;
 
@@ -24,8 +24,15 @@ use local::LocalSessionSet;
 pub enum Owner {
     /// A client connection on this server.
     Here(ClientConn),
-    /// A learner of this leader, identified by its link.
-    There(LinkId),
+    /// A learner of this leader.
+    There(LearnerLink),
+}
+
+/// A learner, and the link on which it is or was connected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LearnerLink {
+    pub sid: Sid,
+    pub link: LinkId,
 }
 
 /// The owners of sessions, and what a learner reports about its own to the leader.
@@ -111,10 +118,16 @@ impl Sessions {
         previous
     }
 
-    /// Returns whether the learner on `link` owns the session. The learner becomes the owner if the session has none in
-    /// this term yet.
-    pub fn claim(&mut self, session: SessionId, link: LinkId) -> bool {
-        *self.owners.entry(session).or_insert(Owner::There(link)) == Owner::There(link)
+    /// Returns whether `learner` owns the session. It becomes the owner if the session has none in this term yet, or if
+    /// it has owned the session on an earlier link.
+    pub fn claim(&mut self, session: SessionId, learner: LearnerLink) -> bool {
+        match self.owners.entry(session).or_insert(Owner::There(learner)) {
+            Owner::There(owner) if owner.sid == learner.sid => {
+                owner.link = learner.link;
+                true
+            }
+            Owner::There(_) | Owner::Here(_) => false,
+        }
     }
 
     /// Completes a handshake now.

@@ -248,7 +248,7 @@ impl ZabHandler<'_> {
             looking,
             clients: self.clients,
             db: self.db,
-            accepted: self.member.peer().epochs().accepted,
+            member: self.member,
         };
         act(&mut waiting);
     }

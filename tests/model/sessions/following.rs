@@ -136,7 +136,8 @@ impl Sessions {
     /// Applies the new leader's history, and forwards the unanswered requests again.
     pub(super) fn join(&self, state: &mut State, member: u8) {
         let epoch = state.leader.epoch;
-        let has_missed_leader = state.follower(member).served_epoch + 1 != epoch;
+        let has_missed_leader = state.follower(member).served_epoch + 1 < epoch;
+        state.follower(member).broken_at = None;
         state.follower(member).served_epoch = epoch;
         if has_missed_leader && !self.has(Bug::SkipsEpoch) {
             abandon(state, member);

@@ -134,7 +134,8 @@ fn claim(state: &mut State, member: u8) -> bool {
 
 /// Makes `member` close its connection for the session. A ZooKeeper leader cannot do that.
 fn dismiss(state: &mut State, member: u8) {
-    if !state.leader.is_zookeeper {
+    let has_link = state.follower(member).broken_at.is_none();
+    if has_link && !state.leader.is_zookeeper {
         state.follower(member).replies.push(Reply::Dismiss);
     }
 }

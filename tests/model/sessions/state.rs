@@ -104,6 +104,8 @@ impl Conn {
 pub struct Follower {
     /// The epoch of the leader under which it last served.
     pub served_epoch: u8,
+    /// The length of the leader's log when the link broke, until the follower has joined a leader again.
+    pub broken_at: Option<u8>,
     pub applied: u8,
     /// The forwarded writes whose transactions have not arrived, each with its connection.
     pub forwarded: Vec<(u8, Write)>,
@@ -139,6 +141,8 @@ pub struct State {
     pub leader: Leader,
     pub followers: [Follower; FOLLOWERS as usize],
     pub conns: Vec<Conn>,
+    /// The number of links that have broken.
+    pub breaks: u8,
     /// The number of transactions that the proxy has seen on its connection.
     pub proxy_seen: u8,
     /// For each member, the last reconnect that the client has completed there. Only the properties depend on it.
@@ -158,7 +162,8 @@ impl State {
 
     /// Returns whether `member` has joined the current leader.
     pub fn serves(&self, member: u8) -> bool {
-        self.followers[usize::from(member)].served_epoch == self.leader.epoch
+        let follower = &self.followers[usize::from(member)];
+        follower.served_epoch == self.leader.epoch && follower.broken_at.is_none()
     }
 
     /// Returns the connection that owns the session on a member.

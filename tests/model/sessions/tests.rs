@@ -8,8 +8,21 @@ const RACE: Sessions = Sessions {
     writes: &[2, 1],
     moves_max: 1,
     elections_max: 1,
+    breaks_max: 0,
     has_zookeeper: false,
     bug: None,
+};
+/// The same, while a link breaks instead of the leader.
+const RACE_WITH_BREAK: Sessions = Sessions {
+    elections_max: 0,
+    breaks_max: 1,
+    ..RACE
+};
+/// The client reconnects once, while two links break and the leader is replaced.
+const BREAKS: Sessions = Sessions {
+    moves_max: 0,
+    breaks_max: 2,
+    ..RACE
 };
 /// The client reconnects twice, without a proxy.
 const RECONNECTS: Sessions = Sessions {
@@ -45,6 +58,25 @@ const MIXED_MOVES: Sessions = Sessions {
 #[test]
 fn a_move_that_races_with_a_reconnect_is_safe() {
     assert_safe(RACE, 399_835);
+}
+
+#[test]
+fn that_race_is_safe_if_a_link_breaks() {
+    assert_safe(RACE_WITH_BREAK, 719_062);
+}
+
+#[test]
+fn broken_links_around_an_election_are_safe() {
+    assert_safe(BREAKS, 63_499);
+}
+
+#[test]
+fn repeating_a_write_without_a_barrier_is_found() {
+    let model = Sessions {
+        bug: Some(Bug::NoBarrier),
+        ..BREAKS
+    };
+    assert_violates(model, AT_MOST_ONCE);
 }
 
 #[test]

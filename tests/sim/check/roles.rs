@@ -109,7 +109,7 @@ impl Roles {
     }
 
     /// Returns whether a member has lost its leader between the times `from` and `to`, and has then served in any epoch
-    /// but the next one.
+    /// but the same or the next one.
     ///
     /// A handover does not count, even if it skips epochs, because it leaves no request unanswered.
     pub fn has_broken_succession(&self, member: NodeId, from: Micros, to: Micros) -> bool {
@@ -120,7 +120,7 @@ impl Roles {
                 has_lost_leader = true;
                 continue;
             };
-            let is_broken = previous_epoch.is_some_and(|previous| epoch != previous + 1);
+            let is_broken = previous_epoch.is_some_and(|previous| epoch != previous && epoch != previous + 1);
             if has_lost_leader && *since > from && is_broken {
                 return true;
             }

@@ -8,6 +8,7 @@ use super::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT, SEQUENT
 use super::{SEEDS, for_seeds};
 use sim::faults::{Crash, Fault};
 use sim::model::state::EventKind;
+use sim::network::only;
 use sim::schedule::{MILLI, SECOND};
 
 /// How a leader loses contact with its followers.
@@ -15,6 +16,13 @@ use sim::schedule::{MILLI, SECOND};
 enum Outage {
     CutOff,
     PausedAndCutOff,
+}
+
+/// What a follower loses while one direction of its link is cut.
+#[derive(Clone, Copy)]
+enum Lost {
+    Requests,
+    Results,
 }
 
 /// Sends requests through every learner while the leader is frozen, kills the leader, and checks the replies.
@@ -104,6 +112,81 @@ fn an_observer_keeps_its_clients() {
 fn a_local_session_is_upgraded_by_the_next_leader() {
     let lines = ["localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"];
     requests_survive_the_leader(Settings::with(&lines));
+}
+
+/// Cuts a follower's packets to or from the leader for a second, while its client sends requests.
+///
+/// Regression: a follower that rejoined the same leader closed all its connections.
+fn requests_survive_a_blip(lost: Lost) {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, follower, _] = ensemble.roles();
+        let mut session = ensemble.session(follower);
+        session.create("/a", b"old", PERSISTENT).expect("the znode is new");
+        let add_watch = request::add_watch("/a", WatchMode::Recursive);
+        session.call(opcode::ADD_WATCH, &add_watch).expect("a watch");
+
+        let (from, to) = match lost {
+            Lost::Requests => (follower, leader),
+            Lost::Results => (leader, follower),
+        };
+        let cut = ensemble.inject(Fault::OneWay {
+            from: only(from),
+            to: only(to),
+        });
+        send_requests(&mut session, "/a");
+        ensemble.wait_for("the follower's loss of its leader", |servers| {
+            !servers[follower].is_serving
+        });
+        ensemble.run_for(500 * MILLI);
+        ensemble.lift(cut);
+
+        assert_executed_once_in_order(&mut session, "/a");
+        assert_eq!(ensemble.wait_for_agreement(), leader);
+    });
+}
+
+#[test]
+fn a_follower_repeats_the_requests_that_a_blip_has_lost() {
+    requests_survive_a_blip(Lost::Requests);
+}
+
+#[test]
+fn a_follower_fetches_the_results_that_a_blip_has_lost() {
+    requests_survive_a_blip(Lost::Results);
+}
+
+/// The leader has ordered the write, but cannot commit it until after the follower has rejoined.
+#[test]
+fn a_follower_does_not_repeat_a_write_that_the_same_leader_has_yet_to_commit() {
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings {
+            layout: Some("replica+link+serve=0/log=1"),
+            ..Settings::default()
+        };
+        let ensemble = SimEnsemble::start(seed, 3, settings);
+        let [leader, follower, other] = ensemble.roles();
+        let mut session = ensemble.session(follower);
+        session.create("/a", b"old", PERSISTENT).expect("the znode is new");
+        let add_watch = request::add_watch("/a", WatchMode::Recursive);
+        session.call(opcode::ADD_WATCH, &add_watch).expect("a watch");
+
+        let stalls = [leader, other].map(|node| ensemble.stall(node, "log"));
+        let cut = ensemble.inject(Fault::OneWay {
+            from: only(leader),
+            to: only(follower),
+        });
+        send_requests(&mut session, "/a");
+        ensemble.wait_for("the follower's loss of its leader", |servers| {
+            !servers[follower].is_serving
+        });
+        ensemble.lift(cut);
+        ensemble.run_for(2 * SECOND);
+        ensemble.lift_all(stalls);
+
+        assert_executed_once_in_order(&mut session, "/a");
+        assert_eq!(ensemble.wait_for_agreement(), leader);
+    });
 }
 
 #[test]

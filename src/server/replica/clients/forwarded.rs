@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use ahash::HashMap;
+use ahash::{HashMap, HashSet};
 use ids::{Millis, SessionId, Xid};
 
 use crate::mailbox::messages::{ReplyTo, Write};
@@ -61,6 +61,8 @@ pub enum Match {
 pub struct Forwarded {
     /// The requests of each session, oldest first. No queue is empty.
     by_session: HashMap<SessionId, VecDeque<Entry>>,
+    /// The sessions that have had no result since their requests were last repeated to the same leader.
+    repeated: HashSet<SessionId>,
 }
 
 struct Entry {
@@ -103,6 +105,15 @@ impl Forwarded {
         sessions
     }
 
+    /// Records that the unanswered requests are about to be repeated to the same leader. Returns the sessions for which
+    /// that has happened before, without a result since.
+    pub fn mark_repeated(&mut self) -> Vec<SessionId> {
+        let mut sessions = self.sessions();
+        let earlier = std::mem::replace(&mut self.repeated, sessions.iter().copied().collect());
+        sessions.retain(|session| earlier.contains(session));
+        sessions
+    }
+
     /// Returns the sessions whose handshake waits for their creation.
     pub fn opening(&self) -> Vec<SessionId> {
         let mut opening = Vec::new();
@@ -119,6 +130,7 @@ impl Forwarded {
 
     /// Forgets the requests of a session, and returns those that a client waits for.
     pub fn discard(&mut self, session: SessionId) -> impl Iterator<Item = ReplyTo> + use<> {
+        self.repeated.remove(&session);
         let entries = self.by_session.remove(&session).unwrap_or_default();
         entries.into_iter().filter_map(|entry| entry.op.reply_to())
     }
@@ -135,6 +147,9 @@ impl Forwarded {
         };
         if waiting.is_empty() {
             self.by_session.remove(&session);
+        }
+        if !self.repeated.is_empty() {
+            self.repeated.remove(&session);
         }
         Match::Oldest(oldest.op.reply_to())
     }

@@ -31,6 +31,8 @@ pub enum SyncWaiter {
     /// A handshake for a session that the leader has refused. The client gets the refusal only when the sync is
     /// answered, because a leader that has been replaced does not know the sessions that its successor has created.
     Refusal { origin: ClientConn, session: SessionId },
+    /// A barrier (`looking.rs`) whose clients are gone. Its answer must not be taken for that of a later sync.
+    AbandonedBarrier,
 }
 
 /// A sync that waits until a quorum has confirmed the leader.
@@ -79,8 +81,16 @@ impl Syncs {
         let applying = self.applying.iter().map(|sync| &sync.waiter);
         applying.chain(&self.forwarded).filter_map(|waiter| match waiter {
             SyncWaiter::Client(ReplyTo { origin, .. }) | SyncWaiter::Refusal { origin, .. } => Some(*origin),
-            SyncWaiter::Backup(_) | SyncWaiter::Revalidation(_) | SyncWaiter::Revalidated { .. } => None,
+            SyncWaiter::Backup(_)
+            | SyncWaiter::Revalidation(_)
+            | SyncWaiter::Revalidated { .. }
+            | SyncWaiter::AbandonedBarrier => None,
         })
+    }
+
+    /// Lets the leader's next answer complete no sync, because it belongs to a barrier.
+    pub fn expect_abandoned_barrier(&mut self) {
+        self.forwarded.push_front(SyncWaiter::AbandonedBarrier);
     }
 
     /// Removes the syncs that wait to refuse a handshake, and returns the connections of those handshakes. Called when

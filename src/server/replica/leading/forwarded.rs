@@ -15,12 +15,12 @@ use zab::message::LinkId;
 
 use super::{Leading, RequestSource};
 use crate::replica::member::Member;
-use crate::replica::sessions::Owner;
+use crate::replica::sessions::{LearnerLink, Owner};
 
 impl Leading<'_> {
     /// Handles a request that a learner has forwarded.
-    pub fn on_request(&mut self, link: LinkId, request: &ForwardedRequest) {
-        if self.is_leaving(link) {
+    pub fn on_request(&mut self, learner: LearnerLink, request: &ForwardedRequest) {
+        if self.is_leaving(learner.link) {
             return;
         }
         let ForwardedRequest {
@@ -37,7 +37,7 @@ impl Leading<'_> {
             identities,
             frame: Some(body),
         };
-        if let Err(code) = self.order_forwarded(link, request.opcode, body, &source) {
+        if let Err(code) = self.order_forwarded(learner, request.opcode, body, &source) {
             self.order(&Request::Refused(code), &source);
         }
     }
@@ -50,13 +50,16 @@ impl Leading<'_> {
 
     /// Handles a learner's report of active sessions.
     pub fn on_touched(&mut self, link: LinkId, touched: &[(SessionId, i32)]) {
+        let Some(learner) = self.member().learner_link(link) else {
+            return;
+        };
         for &(session, timeout_ms) in touched {
             if self.session_state(session) != SessionState::Open {
                 continue;
             }
             self.touch(session);
             let is_first_claim = self.sessions.owner(session).is_none();
-            if !self.sessions.claim(session, link) {
+            if !self.sessions.claim(session, learner) {
                 self.member().dismiss(link, session);
             } else if is_first_claim && timeout_ms > 0 {
                 // The tree stores only the timeout with which the session was created, so this leader takes the current
@@ -70,29 +73,29 @@ impl Leading<'_> {
     /// Orders a learner's request. On an error, the caller orders a failed transaction instead.
     fn order_forwarded(
         &mut self,
-        link: LinkId,
+        learner: LearnerLink,
         opcode: i32,
         body: &Bytes,
         source: &RequestSource<'_>,
     ) -> Result<(), Code> {
         let session = source.session;
         match OpCode::from_wire(opcode) {
-            Some(OpCode::Sync) => self.member().input(|peer, _, out| peer.on_sync(link, out)),
+            Some(OpCode::Sync) => self.member().input(|peer, _, out| peer.on_sync(learner.link, out)),
             Some(OpCode::CreateSession) => {
                 let timeout = body.first_chunk().ok_or(Code::MarshallingError)?;
-                self.sessions.transfer(session, Owner::There(link));
+                self.sessions.transfer(session, Owner::There(learner));
                 self.create_session(i32::from_be_bytes(*timeout), source);
             }
             Some(OpCode::CloseSession) => {
                 // ZooKeeper accepts a close from any member, so a late close can end a session that has moved. We
                 // reject it.
-                if !self.sessions.claim(session, link) {
+                if !self.sessions.claim(session, learner) {
                     return Err(Code::SessionMoved);
                 }
                 self.close_session(source);
             }
             op => {
-                self.admit_forwarded(link, session)?;
+                self.admit_forwarded(learner, session)?;
                 match (KeeperOp::forwarded(opcode), op) {
                     (Some(extension), _) => self.order_extension(extension, body, source),
                     (None, Some(op)) if op.is_write() => self.order_write(op, body, source)?,
@@ -103,9 +106,9 @@ impl Leading<'_> {
         Ok(())
     }
 
-    /// Checks that the learner on `link` may write for `session`, and restarts the session's timeout.
+    /// Checks that `learner` may write for `session`, and restarts the session's timeout.
     #[inline]
-    fn admit_forwarded(&mut self, link: LinkId, session: SessionId) -> Result<(), Code> {
+    fn admit_forwarded(&mut self, learner: LearnerLink, session: SessionId) -> Result<(), Code> {
         let me = self.member().me();
         let state = self.session_state(session);
         if state == SessionState::Unknown && self.sessions.locals().may_be_elsewhere(session, me) {
@@ -113,7 +116,7 @@ impl Leading<'_> {
         }
 
         state.check()?;
-        if !self.sessions.claim(session, link) {
+        if !self.sessions.claim(session, learner) {
             return Err(Code::SessionMoved);
         }
         // The learner's next report of active sessions includes this session too, but the session might expire before

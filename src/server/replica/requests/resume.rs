@@ -39,7 +39,6 @@ use tree::code::Code;
 use tree::request::Request;
 use tree::tree::LastResume;
 use tree::txn::{FENCE_MEMBER_BITS, FENCE_MOVE_BIT, Txn};
-use zab::message::LinkId;
 
 use super::Requests;
 use crate::mailbox::messages::{ClientConn, Resume, ToFrontend};
@@ -47,8 +46,8 @@ use crate::replica::clients::syncs::SyncWaiter;
 use crate::replica::leading::RequestSource;
 use crate::replica::learning::Learning;
 use crate::replica::member::Member;
-use crate::replica::sessions::Owner;
 use crate::replica::sessions::pending::{Resumption, Revalidated};
+use crate::replica::sessions::{LearnerLink, Owner};
 use crate::replica::state::ReplicaState;
 
 /// The cxid of a standalone server's fences, which name no member.
@@ -215,7 +214,8 @@ impl Requests<'_> {
     }
 
     /// Handles a learner's REVALIDATE on the leader. The replies keep their order.
-    pub fn on_revalidate(&mut self, link: LinkId, resumption: Resumption) {
+    pub fn on_revalidate(&mut self, learner: LearnerLink, resumption: Resumption) {
+        let link = learner.link;
         self.metrics.count(Counter::Revalidations, 1);
         // A leader that is stopping orders no fence. Either way the link closes soon, which ends the handshake.
         if !self.db.is_accepting() || self.leading().is_none_or(|leading| leading.is_leaving(link)) {
@@ -223,7 +223,7 @@ impl Requests<'_> {
         }
 
         let may_be_superseded = self.is_superseded(resumption) || self.may_have_forgotten_resume(resumption);
-        let is_valid = !may_be_superseded && self.change_owner(resumption, Owner::There(link));
+        let is_valid = !may_be_superseded && self.change_owner(resumption, Owner::There(learner));
         let reply = Revalidated {
             link,
             resumption,
@@ -295,9 +295,9 @@ impl Requests<'_> {
         }
 
         let member = self.member.as_deref_mut().expect("a leader is a member");
-        if may_have_stale_owner && let Some(Owner::There(link)) = previous {
+        if may_have_stale_owner && let Some(Owner::There(learner)) = previous {
             Probe::FenceDismissesLearner.reach();
-            member.dismiss(link, session);
+            member.dismiss(learner.link, session);
         }
         let cxid = fence_cxid(member, owner, resumption);
         self.order_fence(session, cxid);
@@ -359,7 +359,8 @@ impl Requests<'_> {
         let session = resumption.session;
         // The session may have moved to another member while the reply waited. The learner had no connection to close
         // at that time, so it is dismissed below, after the reply.
-        let has_moved_on = self.clients.sessions.owner(session) != Some(Owner::There(link));
+        let has_moved_on =
+            !matches!(self.clients.sessions.owner(session), Some(Owner::There(owner)) if owner.link == link);
         // If a proxy asked for this move and the client has since resumed the session itself, refuse the move. Relying
         // on the dismissal is not enough: if it is lost, the proxy could write after the client has resumed the
         // session.
@@ -481,11 +482,10 @@ fn member_cxid(new_member: Sid) -> i32 {
 
 /// Returns the cxid of the fence with which `leader` gives a session to `owner`.
 fn fence_cxid(leader: &Member, owner: Owner, resumption: Resumption) -> Xid {
-    let learner = match owner {
-        Owner::There(link) => leader.learner(link),
-        Owner::Here(_) => None,
+    let new_member = match owner {
+        Owner::There(learner) => learner.sid,
+        Owner::Here(_) => leader.me(),
     };
-    let new_member = learner.map_or(leader.me(), |learner| learner.sid);
     let move_bit = if resumption.moved_after.is_some() {
         FENCE_MOVE_BIT
     } else {

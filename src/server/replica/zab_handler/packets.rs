@@ -35,6 +35,7 @@ use crate::link::messages::{FromLink, MemberPort, SocketId};
 use crate::replica::control::wire_id;
 use crate::replica::digests;
 use crate::replica::member::connections::QuorumConnection;
+use crate::replica::sessions::LearnerLink;
 use crate::replica::sessions::pending::Resumption;
 use crate::replica::state::ReplicaState;
 
@@ -468,11 +469,12 @@ impl ZabHandler<'_> {
                 self.with_requests(|requests, _| requests.if_leading(|leading| leading.on_touched(link, &touched)));
                 self.on_zab_packet(link, Packet::Pong { last });
             }
-            PeerPacket::Request(_) | PeerPacket::Revalidate { .. } if !self.member.is_serving(link) => {
-                self.disconnect_peer(link, "a request before it was up to date");
-            }
             PeerPacket::Request(request) => {
-                self.with_requests(|requests, _| requests.if_leading(|leading| leading.on_request(link, &request)));
+                if let Some(learner) = self.check_sender_of_request(link) {
+                    self.with_requests(|requests, _| {
+                        requests.if_leading(|leading| leading.on_request(learner, &request))
+                    });
+                }
             }
             PeerPacket::Revalidate {
                 session,
@@ -484,7 +486,9 @@ impl ZabHandler<'_> {
                     timeout_ms,
                     moved_after,
                 };
-                self.with_requests(|requests, _| requests.on_revalidate(link, resumption));
+                if let Some(learner) = self.check_sender_of_request(link) {
+                    self.with_requests(|requests, _| requests.on_revalidate(learner, resumption));
+                }
             }
             PeerPacket::Revalidated { session, is_valid } => {
                 self.with_requests(|requests, _| requests.on_revalidated(session, is_valid));
@@ -509,6 +513,15 @@ impl ZabHandler<'_> {
                 }
             }
         }
+    }
+
+    /// Returns the learner on `link` if it may send requests, and disconnects it otherwise.
+    fn check_sender_of_request(&mut self, link: LinkId) -> Option<LearnerLink> {
+        if !self.member.is_serving(link) {
+            self.disconnect_peer(link, "a request before it was up to date");
+            return None;
+        }
+        self.member.learner_link(link)
     }
 
     /// Routes a control envelope from an up-to-date learner, or one that the leader has addressed to this member.

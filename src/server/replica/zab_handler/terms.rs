@@ -24,6 +24,7 @@ use crate::replica::clients::Clients;
 use crate::replica::clients::forwarded::ForwardedOp;
 use crate::replica::digests::DigestPoll;
 use crate::replica::leading::Sequencer;
+use crate::replica::looking::Barrier;
 use crate::replica::member::ROLL_OVER_AT;
 use crate::replica::requests::Requests;
 use crate::replica::sessions::pending::{Fences, Revalidations};
@@ -33,8 +34,9 @@ use crate::replica::state::{ReplicaState, Term};
 const CLAIMS_PER_PACKET: usize = 4096;
 
 impl ZabHandler<'_> {
-    /// Begins the term once the tree has every transaction that was committed when this member joined the leader. The
-    /// tree's zxid decides, because the frontend may not have applied an announced transaction yet.
+    /// Begins the term once the tree has every transaction that was committed when this member joined the leader, and
+    /// those before its barrier. The tree's zxid decides, because the frontend may not have applied an announced
+    /// transaction yet.
     pub fn begin_term_if_applied(&mut self) {
         // The only voter of an ensemble elects itself again after it has resigned for shutdown. It must not begin that
         // term, because its log has ended.
@@ -46,12 +48,14 @@ impl ZabHandler<'_> {
         };
 
         let applied = self.db.tree().borrow().last_zxid();
-        let Some(joined) = looking.joined() else { return };
-        if applied < joined.committed {
+        let Some(joined) = looking.term_to_begin(applied) else {
             return;
-        }
+        };
 
         let suspended = looking.take_suspended();
+        if joined.barrier.is_some() {
+            self.clients.abandon_repeated();
+        }
         let term = Term {
             epoch: self.member.peer().epochs().current,
             is_paused: joined.is_paused,
@@ -67,6 +71,9 @@ impl ZabHandler<'_> {
         // Request a tick now, which resumes reading from the learners that were blocked until the term began.
         self.member.alarm.notify();
         self.with_requests(|requests, _| repeat_unanswered(requests, suspended));
+        if joined.barrier == Some(Barrier::Sent) {
+            self.clients.syncs.expect_abandoned_barrier();
+        }
     }
 
     /// Starts a handover before a planned stop, if this member leads.

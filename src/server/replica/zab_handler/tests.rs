@@ -40,6 +40,7 @@ use crate::replica::clients::syncs::{SyncWaiter, UnconfirmedSync};
 use crate::replica::log_port::LogPort;
 use crate::replica::member::MemberParts;
 use crate::replica::member::connections::{IDENTIFY_TIMEOUT_MS, QuorumConnections};
+use crate::replica::sessions::LearnerLink;
 use crate::replica::sessions::pending::Resumption;
 use crate::replica::{Replica, ReplicaParts};
 use leader_stub::{EPOCH, SessionTxn, failed_write};
@@ -379,6 +380,12 @@ fn follower() -> Harness {
     harness
 }
 
+/// Returns a learner whose server id is the number of its link.
+fn learner_on(link: LinkId) -> LearnerLink {
+    let sid = Sid::new(link.0);
+    LearnerLink { sid, link }
+}
+
 fn conn(slot: u32) -> ClientConn {
     ClientConn {
         frontend: 0,
@@ -430,7 +437,10 @@ impl Harness {
             body: Bytes::copy_from_slice(&TIMEOUT_MS.to_be_bytes()),
             identities: None,
         };
-        self.requests().leading().expect("it leads").on_request(link, &request);
+        self.requests()
+            .leading()
+            .expect("it leads")
+            .on_request(learner_on(link), &request);
         self.settle();
         self.take_sent()
     }

@@ -114,7 +114,7 @@ impl Summary {
         // The connection must survive only if the member was a learner, then idle, and then served again. Any other
         // sequence of roles allows the close.
         let around = roles_around(roles.of(member), period.start, period.end);
-        let Some(&[(_, before), (idle_at, Role::Idle), (resumed_at, after)]) = around else {
+        let Some(&[(serving_at, before), (idle_at, Role::Idle), (resumed_at, after)]) = around else {
             return true;
         };
         let Role::Serving { epoch, leads: false } = before else {
@@ -132,7 +132,10 @@ impl Summary {
         };
         let waited = resumed_at + margin - waiting_since;
         let is_direct_succession = next_epoch == epoch + 1 && roles.leader_of(next_epoch) != roles.leader_of(epoch);
-        !is_direct_succession || rules.is_dynamic || waited > timeout / LEADERLESS_TIMEOUT_DIVISOR
+        // A member repeats a request to the same leader only once.
+        let may_have_repeated = self.waiting_since.is_some_and(|sent_at| sent_at <= serving_at);
+        let must_continue = (next_epoch == epoch && !may_have_repeated) || is_direct_succession;
+        !must_continue || rules.is_dynamic || waited > timeout / LEADERLESS_TIMEOUT_DIVISOR
     }
 }
 

@@ -62,8 +62,8 @@ pub fn check_not_stalled(member: NodeId, timeout: Micros, pending: &Pending, fac
 
 /// Checks a reply on a connection that got its session at the time `granted_at`.
 ///
-/// A member that has lost its leader may keep a connection only if it next serves in the directly following epoch.
-/// Otherwise an earlier leader might still execute the connection's unanswered requests.
+/// A member that has lost its leader may keep a connection only if it next serves in the same or the directly following
+/// epoch. Otherwise the session may have moved under a leader in between.
 ///
 /// # Errors
 /// If the member should have closed the connection.

@@ -155,7 +155,7 @@ fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
         timeout_ms: TIMEOUT_MS,
         moved_after: Some(harness.replica.db.prepared()),
     };
-    harness.requests().on_revalidate(link, resumption);
+    harness.requests().on_revalidate(learner_on(link), resumption);
     harness.resume_on(1);
     let mut replies = harness.packets_to(socket, Direction::FromLeader);
     replies.retain(|packet| matches!(packet, PeerPacket::Revalidated { .. }));
@@ -179,7 +179,7 @@ fn a_leader_that_is_stopping_confirms_no_session() {
     };
 
     harness.replica.db.stop_accepting();
-    harness.requests().on_revalidate(link, resumption);
+    harness.requests().on_revalidate(learner_on(link), resumption);
     let mut replies = harness.packets_to(socket, Direction::FromLeader);
     replies.retain(|packet| matches!(packet, PeerPacket::Revalidated { .. }));
     assert!(replies.is_empty(), "{replies:?}");

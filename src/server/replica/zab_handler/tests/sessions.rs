@@ -161,7 +161,7 @@ fn a_late_close_does_not_end_a_session_that_has_moved() {
         timeout_ms: TIMEOUT_MS,
         moved_after: None,
     };
-    harness.requests().on_revalidate(new_member, resumption);
+    harness.requests().on_revalidate(learner_on(new_member), resumption);
     assert_eq!(ops(&harness.advance_ms(STEP_MS)).len(), 1, "the fence");
 
     let sent = harness.forward_from(old_member, OpCode::CloseSession);

@@ -2,6 +2,7 @@
 
 use super::leader_stub::{EPOCH, NOTHING, Program, SessionTxn, failed_write};
 use super::*;
+use crate::replica::clients::syncs::SyncWaiter;
 
 /// Like [`failed_write`], for the fence of a move to `member`. A fence's cxid is the sign bit plus the member's id.
 fn fence_for(member: i32) -> SessionTxn {
@@ -14,6 +15,14 @@ fn suspended() -> Harness {
     harness.lose_leader();
     assert_eq!(harness.sent_to_frontend(), ["Suspend"]);
     harness
+}
+
+/// Lets the member join the leader that it has lost, and checks that it sends only its barrier.
+fn rejoin(harness: &mut Harness) {
+    harness.elect_running(2, EPOCH, Program::Ringkeeper);
+    harness.diff(&[]);
+    harness.activate(EPOCH);
+    assert_eq!(harness.sent_to_leader(), ["write 0"]);
 }
 
 #[test]
@@ -49,15 +58,72 @@ fn a_write_whose_proposal_is_truncated_is_repeated() {
 }
 
 #[test]
-fn connections_are_closed_unless_the_next_epoch_follows_directly() {
-    for epoch in [EPOCH, EPOCH + 2] {
-        let mut harness = suspended();
-        harness.elect(3, epoch);
-        harness.diff(&[]);
-        harness.activate(epoch);
-        assert_eq!(harness.sent_to_frontend(), ["close all", "serve"], "epoch {epoch}");
-        assert_eq!(harness.sent_to_leader(), NOTHING);
-    }
+fn connections_are_closed_after_a_skipped_epoch() {
+    let mut harness = suspended();
+    harness.elect(3, EPOCH + 2);
+    harness.diff(&[]);
+    harness.activate(EPOCH + 2);
+    assert_eq!(harness.sent_to_frontend(), ["close all", "serve"]);
+    assert_eq!(harness.sent_to_leader(), NOTHING);
+}
+
+#[test]
+fn connections_are_closed_if_the_same_leader_lacks_the_capability() {
+    let mut harness = suspended();
+    harness.elect_running(2, EPOCH, Program::ZooKeeper);
+    harness.diff(&[]);
+    harness.activate(EPOCH);
+    assert_eq!(harness.sent_to_frontend(), ["close all", "serve"]);
+    assert_eq!(harness.sent_to_leader(), NOTHING);
+}
+
+#[test]
+fn a_write_that_the_same_leader_has_ordered_before_the_barrier_is_not_repeated() {
+    let mut harness = suspended();
+    rejoin(&mut harness);
+    let SessionTxn { zxid, cxid, op } = failed_write(1, Code::NoNode);
+    harness.proposal(zxid, cxid, op);
+    harness.requests().on_synced_after(zxid);
+    harness.settle();
+    assert_eq!(harness.sent_to_leader(), NOTHING, "the write is not committed yet");
+
+    harness.receive(Packet::Commit { zxid });
+    assert_eq!(harness.sent_to_frontend(), ["reply", "serve"]);
+    assert_eq!(harness.sent_to_leader(), ["claim", "write 2"]);
+}
+
+/// Regression: a request that was too large for the leader broke the link again and again, and blocked all other
+/// clients.
+#[test]
+fn a_request_is_repeated_to_the_same_leader_only_once() {
+    let mut harness = suspended();
+    rejoin(&mut harness);
+    harness.requests().on_synced();
+    harness.settle();
+    assert_eq!(harness.sent_to_leader(), ["claim", "write 1", "write 2"]);
+
+    harness.lose_leader();
+    rejoin(&mut harness);
+    harness.requests().on_synced();
+    harness.settle();
+    assert_eq!(harness.sent_to_leader(), NOTHING);
+    assert!(harness.sent_to_frontend().contains(&"close".to_owned()));
+}
+
+#[test]
+fn the_answer_to_an_abandoned_barrier_completes_no_other_sync() {
+    let mut harness = suspended();
+    rejoin(&mut harness);
+    harness.zab_handler().while_looking(|waiting| waiting.abandon("a test"));
+    harness.settle();
+    assert_eq!(harness.sent_to_frontend(), ["close all", "serve"]);
+
+    let (sender, mut synced) = futures_channel::oneshot::channel();
+    harness.requests().sync(SyncWaiter::Backup(sender));
+    harness.requests().on_synced();
+    assert_eq!(synced.try_recv(), Ok(None));
+    harness.requests().on_synced();
+    assert!(matches!(synced.try_recv(), Ok(Some(_))));
 }
 
 #[test]
