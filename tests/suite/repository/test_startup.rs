@@ -19,7 +19,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 fn run_after(setup: &str, filter: &str) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", &format!(r#"{setup} && exec "$0" {filter}"#)]);
-    command.arg(env::current_exe().unwrap());
+    command.arg(env::current_exe().expect("this executable has a path"));
     command.env_remove("RINGKEEPER_STRICT");
     command
 }

@@ -472,7 +472,7 @@ impl ZabHandler<'_> {
             PeerPacket::Request(request) => {
                 if let Some(learner) = self.check_sender_of_request(link) {
                     self.with_requests(|requests, _| {
-                        requests.if_leading(|leading| leading.on_request(learner, &request))
+                        requests.if_leading(|leading| leading.on_request(learner, &request));
                     });
                 }
             }
