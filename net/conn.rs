@@ -29,7 +29,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use runtime::{socket::Stream, yield_now};
+use runtime::{retransmission, socket::Stream, yield_now};
 use rustix::{
     io::Errno,
     net::{Shutdown, sockopt},
@@ -55,6 +55,8 @@ const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub struct ConnectionOptions {
     /// SO_KEEPALIVE. Off by default, because session timeouts already detect lost clients.
     pub keepalive: bool,
+    /// Whether lost packets are [sent again sooner](retransmission).
+    pub retransmits_early: bool,
 }
 
 /// The result of `try_flush`.
@@ -94,6 +96,9 @@ impl Connection {
             sockopt::set_tcp_nodelay(socket, true)?;
             if options.keepalive {
                 sockopt::set_socket_keepalive(socket, true)?;
+            }
+            if options.retransmits_early {
+                retransmission::hasten(socket);
             }
         }
 

@@ -24,6 +24,7 @@ mod glommio_driver;
 pub mod mutex;
 pub mod notify;
 pub mod request_channel;
+pub mod retransmission;
 pub mod send_batch;
 pub mod socket;
 mod source;

@@ -424,6 +424,7 @@ async fn listen_at(
         backlog: i32::try_from(accept_queue(local)).unwrap_or(i32::MAX),
         connection: ConnectionOptions {
             keepalive: local.client_tcp_keep_alive,
+            retransmits_early: false,
         },
     };
     let bind = || match endpoints.as_slice() {

@@ -1,7 +1,11 @@
 //! Connects to a host by trying each of its addresses in order, within one timeout.
 //!
 //! Each address gets an equal share of the remaining time, so an unresponsive address leaves time for the next.
+//!
+//! The kernel repeats a lost SYN only after a second. Further attempts therefore start meanwhile, and the first result
+//! of any of them counts.
 
+use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,6 +20,9 @@ use super::LinkError;
 
 /// The timeout for the TLS handshake and for authentication.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time between the attempts to connect to one address.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(350);
 
 /// The host and port to connect to, and the timeout.
 pub(super) struct DialTarget {
@@ -50,12 +57,29 @@ pub(super) async fn dial(
         if attempt_timeout.is_zero() {
             return Err(LinkError::TIMED_OUT);
         }
-        match Connection::connect(canonical(*address), attempt_timeout, options, pool).await {
+        match connect(canonical(*address), attempt_timeout, options, pool).await {
             Ok(connection) => return Ok(connection),
             Err(error) => last_error = error.into(),
         }
     }
     Err(last_error)
+}
+
+/// Connects to one address, with three attempts that fill the kernel's wait for the first.
+async fn connect(
+    address: SocketAddr,
+    timeout: Duration,
+    options: ConnectionOptions,
+    pool: &Rc<Pool>,
+) -> io::Result<Connection> {
+    let attempt_after = async |delay| {
+        sleep(delay).await;
+        // The first attempt ends all of them when it times out.
+        Connection::connect(address, timeout, options, pool).await
+    };
+    let first = Connection::connect(address, timeout, options, pool);
+    let further = future::or(attempt_after(ATTEMPT_INTERVAL), attempt_after(2 * ATTEMPT_INTERVAL));
+    future::or(first, further).await
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4. A resolver may return one, and a host without IPv6 cannot reach it.

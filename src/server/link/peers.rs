@@ -77,6 +77,7 @@ impl Peers {
     pub(super) fn connection_options(&self) -> ConnectionOptions {
         ConnectionOptions {
             keepalive: self.settings.keepalive,
+            retransmits_early: true,
         }
     }
 
