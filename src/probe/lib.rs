@@ -161,8 +161,10 @@ probes! {
     SuspendedClientsReturnToSameLeader,
     /// The answer to that barrier names a transaction that the member has not announced yet.
     BarrierAwaitsTransaction,
-    /// Suspended clients are disconnected, because there may have been another leader in between.
-    SuspensionEndsAfterSkippedEpoch,
+    /// Clients stay suspended although their member has missed an epoch.
+    SuspensionSkipsEpoch,
+    /// A deposed leader keeps a request of its own client, whose outcome the next leader's history decides.
+    DeposedLeaderKeepsRequest,
     /// Suspended clients are disconnected, because their member needs a snapshot.
     SuspensionEndsForSnapshot,
     /// Suspended clients are disconnected, because the new leader is already handing over.
@@ -257,6 +259,8 @@ probes! {
     ListOfEarlierState,
     /// A frontend answers a list with names that it has encoded for another request.
     ListShared,
+    /// A list of children is streamed, because there is no memory for it.
+    ListStreamed,
     /// A reply that has waited for memory is built although the budget still has no room.
     ReplyOverdrawsBudget,
     /// A setWatches request restores a watch whose znode has changed in the meantime.

@@ -13,7 +13,8 @@
 //!
 //! At most [`BATCHES_MAX`] batches are in flight, each limited to [`BATCH_LEN_MAX`] messages or [`BATCH_MAX_BYTES`].
 //! Further messages are queued at the sender, and [`Outlet::is_full`] returns true. The sending role then takes no more
-//! input until there is room, so the excess is limited to what one turn posts.
+//! input until there is room, so the excess is limited to what one turn posts. The exception is a member's mailbox to
+//! its log, which `replica/database.rs` limits.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -70,7 +71,7 @@ pub struct Near<T> {
 struct Far<T: Send + 'static> {
     sender: Sender<Vec<T>>,
     /// Messages that were posted but not yet sent.
-    waiting: RefCell<Vec<T>>,
+    waiting: RefCell<VecDeque<T>>,
     waiting_bytes: Cell<usize>,
     /// Whether the channel was full. The `send_backlog` task then does all sending, to preserve the order.
     is_blocked: Cell<bool>,
@@ -125,7 +126,7 @@ impl<T: Send + Weigh + 'static> MailboxEnds<T> {
             MailboxEnds::Outlet(sender) => {
                 let far = Rc::new(Far {
                     sender,
-                    waiting: RefCell::new(Vec::new()),
+                    waiting: RefCell::default(),
                     waiting_bytes: Cell::new(0),
                     is_blocked: Cell::new(false),
                     blocked: Notify::default(),
@@ -155,7 +156,7 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
             }
             Sending::Far(far) => {
                 far.waiting_bytes.set(far.waiting_bytes.get() + message.weight_bytes());
-                far.waiting.borrow_mut().push(message);
+                far.waiting.borrow_mut().push_back(message);
             }
         }
     }
@@ -243,22 +244,21 @@ impl<T: Send + Weigh + 'static> Far<T> {
             len += 1;
         }
 
-        let rest = if len == waiting.len() {
-            Vec::new()
-        } else {
-            waiting.split_off(len)
-        };
         self.waiting_bytes.set(self.waiting_bytes.get() - bytes);
-        Some(mem::replace(waiting, rest))
+        if len == waiting.len() {
+            return Some(mem::take(waiting).into());
+        }
+        Some(waiting.drain(..len).collect())
     }
 
     /// Returns a batch that the channel did not accept to the front of the queue.
-    fn put_back(&self, mut batch: Vec<T>) {
+    fn put_back(&self, batch: Vec<T>) {
         let waiting = &mut *self.waiting.borrow_mut();
         let bytes: usize = batch.iter().map(Weigh::weight_bytes).sum();
         self.waiting_bytes.set(self.waiting_bytes.get() + bytes);
-        batch.append(waiting);
-        *waiting = batch;
+        for message in batch.into_iter().rev() {
+            waiting.push_front(message);
+        }
     }
 
     /// Sends the queued messages whenever `dispatch` has found the channel full.

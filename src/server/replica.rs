@@ -248,7 +248,7 @@ impl Replica {
             ..
         } = report
         {
-            self.db.on_synced(synced_bytes);
+            self.db.on_synced(upto, synced_bytes);
             self.db.on_padded(padding_bytes);
             if self.ensemble.is_none() {
                 self.db.commit_durable(upto);
@@ -380,7 +380,7 @@ impl Replica {
     /// Whether the log or a mailbox is so far behind that requests from frontends must wait.
     pub fn is_congested(&self) -> bool {
         self.is_behind()
-            || self.db.log().is_full()
+            || self.db.is_mailbox_full()
             || self.member().is_some_and(|member| member.link().is_full())
             || self.clients.frontends.outlets().any(Outlet::is_full)
     }

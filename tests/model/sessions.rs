@@ -67,7 +67,7 @@ enum Bug {
     RepeatsAnsweredWrites,
     /// A member keeps its connections when a ZooKeeper leader fails.
     OutlivesZooKeeperLeader,
-    /// A member keeps its connections although it has missed a leader.
+    /// A member keeps its connections although it has missed a leader that may have run ZooKeeper.
     SkipsEpoch,
     /// A member that rejoins the same leader repeats its writes without a barrier.
     NoBarrier,

@@ -10,6 +10,7 @@
 //!
 //! Membership changes are not faults. Clients request them like any other operation.
 
+pub mod blips;
 pub mod damage;
 mod draw;
 mod elections;
@@ -62,11 +63,13 @@ pub enum Profile {
     Lasting,
     /// All kinds of faults, with static membership.
     Chaos,
+    /// Single short pauses, cuts and frozen disks, through which every client keeps its connection.
+    Blips,
 }
 
 impl Profile {
     /// Every profile.
-    pub const ALL: [Profile; 13] = [
+    pub const ALL: [Profile; 14] = [
         Self::Calm,
         Self::Crashes,
         Self::Partitions,
@@ -80,6 +83,7 @@ impl Profile {
         Self::Rolling,
         Self::Lasting,
         Self::Chaos,
+        Self::Blips,
     ];
 
     /// The name used in arguments and reports.
@@ -98,6 +102,7 @@ impl Profile {
             Self::Rolling => "rolling",
             Self::Lasting => "lasting",
             Self::Chaos => "chaos",
+            Self::Blips => "blips",
         }
     }
 }

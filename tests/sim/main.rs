@@ -112,6 +112,7 @@ impl Protocol {
             Protocol::Overload => 10,
             Protocol::Disaster => 3,
             _ if profile == Profile::Rolling => 5,
+            _ if profile == Profile::Blips && self != Protocol::Zab => 5,
             _ => 1,
         }
     }
@@ -254,6 +255,7 @@ impl Options {
             ServerBug::ForgedConfirmation,
             ServerBug::ForgedReport,
             ServerBug::TrustsStaleList,
+            ServerBug::RepeatsEarly,
         ];
         let bug = self.bug(bugs.map(with_name))?;
         if bug == Some(ServerBug::TrustsStaleList) {

@@ -16,9 +16,10 @@ use status::command::FourLetterCommand;
 use status::roles::Mode;
 use tree::apply::OpResult;
 use tree::code::Code;
+use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 
-use super::connection::Phase;
+use super::connection::{Conn, Phase};
 use super::handshake::HandshakeResult;
 use super::inspect::status_query::Requester;
 use super::pipeline::{Answer, Backlog};
@@ -291,8 +292,15 @@ impl Frontend {
         }
     }
 
-    /// Stops serving until the next leader is elected. The clients stay connected.
+    /// Stops serving until the next leader is elected. The clients stay connected, except for those that a proxy can
+    /// move away from a deposed leader, which is usually cut off from the others.
     fn suspend(&mut self, now: Now) {
+        if self.context.mode == Mode::Leader {
+            let tree = self.context.tree.borrow();
+            for conn in self.conns.iter_mut().filter(|conn| is_movable_by_proxy(conn, &tree)) {
+                conn.close();
+            }
+        }
         self.context.mode = Mode::Idle;
         self.context.is_suspended = true;
         self.context.mode_since = now.monotonic;
@@ -369,4 +377,13 @@ impl Frontend {
         metrics.record(Summary::WritesWaiting, before.writes as u64);
         metrics.record(Summary::WritesIssued, answered_writes);
     }
+}
+
+/// Returns whether a connection comes from a proxy, and its session is valid and authenticated on any member.
+fn is_movable_by_proxy(conn: &Conn, tree: &Tree) -> bool {
+    let Some(hello) = conn.route().proxy() else {
+        return false;
+    };
+    let uses_sasl = conn.identities().iter().any(|identity| &*identity.scheme == "sasl");
+    hello.is_health_check || (tree.has_session(conn.session()) && !uses_sasl)
 }

@@ -6,10 +6,14 @@ pub mod syncs;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use ids::SessionId;
+use ids::{Millis, SessionId};
+use probe::Probe;
 use status::roles::Mode;
+use tree::session::SessionState;
 
+use super::database::Database;
 use super::frontends::Frontends;
+use super::leading::Sequencer;
 use super::sessions::Sessions;
 use super::sessions::local::LocalSessionSet;
 use crate::mailbox::messages::{ToFrontend, ToReplica, Write};
@@ -48,6 +52,25 @@ impl Clients {
         self.sessions.evict(session);
         for reply_to in self.forwarded.discard(session) {
             self.frontends.reject_former_owner(reply_to);
+        }
+    }
+
+    /// Gives the clients of a deposed leader the state of a learner's, which has forwarded their unanswered requests.
+    pub fn on_deposed(&mut self, mut sequencer: Sequencer, db: &mut Database, now: Millis) {
+        db.forget_requests();
+        for (session, op) in sequencer.take_unanswered(db.announced()) {
+            Probe::DeposedLeaderKeepsRequest.reach();
+            self.forwarded.push(session, op);
+        }
+        self.sessions.on_leadership_ended(sequencer.tracker(), now);
+        self.sessions.evict_handshakes();
+
+        // The connection of an expired session is no longer read, and the session's close may never commit.
+        for session in self.sessions.owned() {
+            let is_closing = sequencer.tracker().state(session) == SessionState::Closing;
+            if is_closing && !self.forwarded.is_closing(session) {
+                self.abandon(session);
+            }
         }
     }
 

@@ -28,6 +28,10 @@ use crate::mailbox::messages::{Committed, ToLog};
 /// few times the default `globalOutstandingLimit`.
 pub const OUTSTANDING_KEPT_MAX: usize = 4096;
 
+/// While the other members commit without its log, a member buffers this multiple of `behind_bytes`. That is half a
+/// segment, which the log may buffer anyway.
+const LAG_FACTOR: u64 = 4;
+
 /// The replica's data. The fields that come from [`ReplicaParts`] are described there.
 pub struct Database {
     tree: Rc<RefCell<Tree>>,
@@ -42,7 +46,7 @@ pub struct Database {
     deferred: VecDeque<ToLog>,
     /// The transactions that are prepared or received, but not yet announced.
     outstanding: VecDeque<Committed>,
-    /// The last transaction that has reached each stage. Only a standalone server advances `durable`.
+    /// The last transaction that has reached each stage.
     prepared: Zxid,
     durable: Zxid,
     committed: Zxid,
@@ -52,6 +56,7 @@ pub struct Database {
     synced_bytes: u64,
     behind_bytes: u64,
     force_sync: bool,
+    is_member: bool,
     is_accepting: bool,
     /// Set while no write can commit through this member for lack of disk space.
     space_wait: Option<SpaceWait>,
@@ -81,6 +86,7 @@ impl Database {
             synced_bytes: 0,
             behind_bytes: parts.behind_bytes,
             force_sync: parts.force_sync || parts.member.is_some(),
+            is_member: parts.member.is_some(),
             is_accepting: true,
             space_wait: None,
             is_tree_discarded: false,
@@ -202,26 +208,45 @@ impl Database {
             LogRoom::Out => LogRoom::Out,
             _ if self.space_wait.is_some() => LogRoom::Out,
             _ if !self.is_accepting => LogRoom::Closed,
+            LogRoom::Soon if self.may_lag() => LogRoom::Free,
             room => room,
         }
     }
 
+    /// Whether the mailbox to the log may take no more entries.
+    pub fn is_mailbox_full(&self) -> bool {
+        self.log.is_full() && !self.may_lag()
+    }
+
     /// Whether too many bytes wait for a sync. The bound is a quarter of the log's own, so that requests already
-    /// received always fit.
+    /// received always fit. It does not apply while the other members commit without this log.
     pub fn is_behind(&self) -> bool {
-        self.logged_bytes - self.synced_bytes > self.behind_bytes
+        self.unsynced_bytes() > self.behind_bytes && !(self.committed > self.durable && self.may_lag())
+    }
+
+    /// Whether a member's next entries may wait in memory until its log takes them. A frozen disk then delays no write
+    /// that the other members can commit.
+    pub fn may_lag(&self) -> bool {
+        self.is_member
+            && self.unsynced_bytes() < LAG_FACTOR * self.behind_bytes
+            && !self.snapshots.space.is_short.get()
+            && !self.is_log_backlog_too_large()
     }
 
     /// Whether the unsynced entries take more than half of the disk space left for the log. A learner then stops
     /// reading proposals. A snapshot can free space only once the log has every transaction that is in the tree, so the
     /// backlog must remain small enough to fit on the disk.
     pub fn is_log_backlog_too_large(&self) -> bool {
-        if !self.is_behind() {
+        let unsynced_bytes = self.unsynced_bytes();
+        if unsynced_bytes <= self.behind_bytes {
             return false;
         }
-        let unsynced_bytes = self.logged_bytes - self.synced_bytes;
         let bytes_max = self.snapshots.space.log_bytes_max.get();
         bytes_max.is_some_and(|bytes_max| unsynced_bytes > bytes_max / 2)
+    }
+
+    fn unsynced_bytes(&self) -> u64 {
+        self.logged_bytes - self.synced_bytes
     }
 
     /// Makes a leader's first transaction follow `start`.
@@ -238,6 +263,13 @@ impl Database {
         self.outstanding.push_back(committed);
     }
 
+    /// Makes the outstanding transactions answer no request, until they are matched like a learner's.
+    pub fn forget_requests(&mut self) {
+        for waiting in &mut self.outstanding {
+            waiting.reply_to = None;
+        }
+    }
+
     /// Counts an entry that was given to the log.
     pub fn on_logged(&mut self, entry_len: usize) {
         self.logged_bytes += entry_len as u64;
@@ -249,13 +281,14 @@ impl Database {
         self.snapshots.count(0, bytes);
     }
 
-    /// Records the total size of the entries that the log has synced.
-    pub fn on_synced(&mut self, synced_bytes: u64) {
+    /// Records that the log has synced the entries up to `upto`, which have a total size of `synced_bytes`.
+    pub fn on_synced(&mut self, upto: Zxid, synced_bytes: u64) {
         assert!(
             synced_bytes <= self.logged_bytes,
             "more bytes are durable than were written"
         );
         self.synced_bytes = synced_bytes;
+        self.durable = self.durable.max(upto);
     }
 
     /// Commits what a standalone server has on disk.
@@ -372,6 +405,7 @@ impl Database {
         );
         self.outstanding.retain(|waiting| waiting.txn.zxid <= kept);
         self.prepared = kept;
+        self.durable = kept;
     }
 
     /// Frees the tree, unless a frontend shares it, because another one is about to be built.

@@ -7,6 +7,7 @@
 
 mod forwarded;
 mod sliced;
+mod unanswered;
 
 use std::collections::VecDeque;
 
@@ -30,12 +31,14 @@ use tree::request::Request;
 use tree::session::{SessionState, SessionTracker, Stall};
 use tree::txn::{Txn, TxnOp};
 
+use super::clients::forwarded::ForwardedOp;
 use super::database::Database;
 use super::frontends::Frontends;
 use super::member::Member;
 use super::sessions::{Owner, Sessions};
 use crate::mailbox::messages::{Committed, ReplyTo, ToFrontend, ToReplica, Write};
 use sliced::SlicedWrite;
+use unanswered::Unanswered;
 
 /// The units of work for closing a session without ephemerals, most of it for the log message.
 const CLOSE_UNITS: u64 = 4;
@@ -50,6 +53,8 @@ pub struct Sequencer {
     prep: Prep,
     /// The write that is partly prepared. Nothing else is ordered until it is complete.
     unfinished: Option<Box<SlicedWrite>>,
+    /// Empty on a standalone server.
+    unanswered: Unanswered,
     settings: PrepSettings,
     tracker: SessionTracker,
     /// Sessions that are marked as closing, but whose close is not logged yet. Bounded by the number of sessions.
@@ -69,6 +74,7 @@ impl Sequencer {
         Sequencer {
             prep: Prep::new(),
             unfinished: None,
+            unanswered: Unanswered::default(),
             settings,
             tracker,
             expired: VecDeque::new(),
@@ -106,7 +112,13 @@ impl Sequencer {
 
     /// Forgets the prepared changes that have been applied to the tree, and returns their number.
     pub fn on_applied(&mut self, upto: Zxid) -> u64 {
+        self.unanswered.on_applied(upto);
         self.prep.applied(upto)
+    }
+
+    /// Takes the requests of this leader's own clients whose transactions follow `announced`, oldest first.
+    pub fn take_unanswered(&mut self, announced: Zxid) -> impl Iterator<Item = (SessionId, ForwardedOp)> {
+        self.unanswered.take_after(announced)
     }
 
     /// Stops tracking a session whose close has been committed.
@@ -154,34 +166,9 @@ pub struct Leading<'a> {
 
 impl Leading<'_> {
     /// Handles a write, a close or a closed connection of a client of this server.
-    pub fn handle(&mut self, message: &ToReplica) {
-        match *message {
-            ToReplica::Write(Write {
-                reply_to,
-                session,
-                cxid,
-                op,
-                extension,
-                ref body,
-                ref identities,
-                ..
-            }) => {
-                let source = RequestSource {
-                    reply_to: Some(reply_to),
-                    session,
-                    cxid,
-                    identities,
-                    frame: Some(body),
-                };
-                if !self.admit(reply_to, session) {
-                    return;
-                }
-                if let Some(op) = extension {
-                    self.order_extension(op, body, &source);
-                } else if let Err(code) = self.order_write(op, body, &source) {
-                    self.frontends.refuse(reply_to, code);
-                }
-            }
+    pub fn handle(&mut self, message: ToReplica) {
+        match message {
+            ToReplica::Write(write) => self.on_write(write),
             ToReplica::Close {
                 reply_to,
                 session,
@@ -194,13 +181,60 @@ impl Leading<'_> {
                         ..RequestSource::by_server(session)
                     };
                     self.close_session(&source);
+                    self.await_result(session, ForwardedOp::Close { reply_to, cxid });
                 }
             }
             // A leader keeps the last owner, so that it can reject stale requests that a learner forwards late.
-            ToReplica::Release { .. } if self.member.is_some() => {}
+            ToReplica::Release { origin, session } if self.member.is_some() => self.sessions.vacate(session, origin),
             ToReplica::Release { origin, session } => self.sessions.release(session, origin),
             _ => unreachable!("{message:?} does not depend on the role"),
         }
+    }
+
+    /// Creates the session of a local client. `reply_to` is the handshake to answer, unless the session was local.
+    pub fn create_own_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
+        let source = RequestSource {
+            reply_to,
+            ..RequestSource::by_server(session)
+        };
+        self.create_session(timeout_ms, &source);
+        self.await_result(session, ForwardedOp::CreateSession { reply_to, timeout_ms });
+    }
+
+    #[inline]
+    fn on_write(&mut self, write: Write) {
+        let Write { reply_to, session, .. } = write;
+        if !self.admit(reply_to, session) {
+            return;
+        }
+
+        let source = RequestSource {
+            reply_to: Some(reply_to),
+            session,
+            cxid: write.cxid,
+            identities: &write.identities,
+            frame: Some(&write.body),
+        };
+        if let Some(op) = write.extension {
+            self.order_extension(op, &write.body, &source);
+        } else if let Err(code) = self.order_write(write.op, &write.body, &source) {
+            return self.frontends.refuse(reply_to, code);
+        }
+        self.await_result(session, ForwardedOp::Write(write));
+    }
+
+    /// Keeps the request that a leader has just ordered or begun to prepare, in case it is deposed.
+    #[inline]
+    fn await_result(&mut self, session: SessionId, op: ForwardedOp) {
+        if self.member.is_none() {
+            return;
+        }
+        let zxid = if self.sequencer.is_preparing() {
+            self.next_zxid()
+        } else {
+            self.db.prepared()
+        };
+        self.sequencer.unanswered.push(zxid, session, op);
     }
 
     /// Turns a request into the next transaction.
@@ -321,7 +355,7 @@ impl Leading<'_> {
     }
 
     /// Starts tracking the source's session, and orders the transaction that creates it.
-    pub fn create_session(&mut self, timeout_ms: i32, source: &RequestSource<'_>) {
+    fn create_session(&mut self, timeout_ms: i32, source: &RequestSource<'_>) {
         self.sequencer
             .tracker
             .track(source.session, timeout_ms, self.now.monotonic);

@@ -83,7 +83,8 @@ impl Learning<'_> {
 
     /// Asks the leader to create a session. `reply_to` is the handshake to answer, unless the session was local.
     pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
-        self.clients.sessions.report(session, timeout_ms);
+        let now = self.member.clock_read_at().monotonic;
+        self.clients.sessions.reports_mut().begin(session, timeout_ms, now);
         let body = timeout_ms.to_be_bytes().to_vec().into();
         self.send(session, Xid::new(0), OpCode::CreateSession, body, None);
         self.await_result(session, ForwardedOp::CreateSession { reply_to, timeout_ms });
@@ -116,8 +117,7 @@ impl Learning<'_> {
         if !matches!(op, ForwardedOp::CreateSession { .. }) {
             self.revalidations.mark_queued(session);
         }
-        let now = self.member.clock_read_at().monotonic;
-        self.clients.forwarded.push(session, op, now);
+        self.clients.forwarded.push(session, op);
     }
 }
 

@@ -1,6 +1,7 @@
 //! A member between two terms, and what happens to its clients meanwhile.
 //!
-//! During a handover, the clients' requests are simply held. A learner that has lost its leader *suspends* its clients:
+//! During a handover, the clients' requests are simply held. A member whose term ends otherwise *suspends* its
+//! clients. A deposed leader does that as if it had forwarded their requests to itself.
 //!
 //! 1. The frontends stop reading, so clients get no replies, not even to pings.
 //! 2. The member catches up with the next leader, but applies nothing until a quorum has adopted that leader's history.
@@ -35,12 +36,15 @@ use super::clients::Clients;
 use super::database::Database;
 use super::learning;
 use super::member::Member;
+use super::sessions::reports::Report;
 use crate::mailbox::messages::{ToFrontend, ToReplica};
 
-/// A suspended client waits for at most its session timeout divided by this number. A client gives up after two thirds
-/// of the timeout without a reply, and one third may already have passed when the suspension begins. Waiting for a
-/// quarter stays within the remaining third.
-const WAITS_PER_TIMEOUT: i64 = 4;
+/// A suspended client is kept for this percentage of its timeout, from when its session was last reported to the
+/// leader. That is just before the client gives up at two thirds, and leaves it time to resume the session elsewhere.
+const KEPT_PERCENT: i64 = 60;
+/// The usual clients ping after this percentage of their timeout. One that has been silent for longer is kept as long
+/// as they are.
+const PING_PERCENT: i64 = 33;
 /// The maximum size of the log entries that a member may receive, but not apply, while its clients are suspended. Above
 /// this size it closes their connections, and applies the transactions.
 pub(super) const WITHHELD_MAX_BYTES: u64 = 64 << 20;
@@ -249,10 +253,11 @@ impl Waiting<'_> {
     /// Returns until when each session's connection may wait. The earliest deadline is last.
     fn deadlines(&self, now: Millis) -> Vec<Deadline> {
         let mut deadlines = Vec::new();
-        for (session, timeout_ms) in self.clients.sessions.timeouts() {
-            // If the session has an unanswered request, its client has been waiting since that request was forwarded.
-            let since = self.clients.forwarded.waiting_since(session).unwrap_or(now);
-            let at = since.plus(i64::from(timeout_ms) / WAITS_PER_TIMEOUT);
+        for session in self.clients.sessions.owned() {
+            let Report { timeout_ms, sent_at } = self.clients.sessions.last_report(session, now);
+            let part_ms = |percent| i64::from(timeout_ms) * percent / 100;
+            let since = sent_at.max(now.plus(-part_ms(PING_PERCENT)));
+            let at = since.plus(part_ms(KEPT_PERCENT));
             deadlines.push(Deadline { at, session });
         }
         deadlines.sort_unstable_by_key(|deadline| Reverse((deadline.at, deadline.session.to_i64())));
@@ -281,6 +286,9 @@ impl Waiting<'_> {
 
     /// Called before the log is truncated after `last`.
     pub fn on_truncation(&mut self, last: Zxid) {
+        if let Some(suspension) = &mut self.looking.suspension {
+            suspension.withheld = suspension.withheld.min(last);
+        }
         self.check_epoch();
         if last < self.db.committed() {
             self.abandon("the leader lacks transactions that they have seen");
@@ -383,16 +391,18 @@ impl Waiting<'_> {
         self.member.peer().epochs().accepted
     }
 
-    /// Ends the suspension unless the leader's epoch is the one in which the clients were served, or the next one.
-    /// After a skipped epoch, there may have been another leader in between.
+    /// Ends the suspension if a leader that logs no fences may have served since the clients were.
     fn check_epoch(&mut self) {
         let epochs_since_serving = self
             .accepted_epoch()
             .to_u32()
             .checked_sub(self.looking.served_epoch.to_u32());
-        if !matches!(epochs_since_serving, Some(0 | 1)) {
-            Probe::SuspensionEndsAfterSkippedEpoch.reach_if(self.looking.is_suspended());
-            self.abandon("there may have been another leader in between");
+        match epochs_since_serving {
+            Some(0 | 1) => {}
+            Some(_) if self.member.are_all_voters_ringkeeper() => {
+                Probe::SuspensionSkipsEpoch.reach_if(self.looking.is_suspended());
+            }
+            _ => self.abandon("there may have been a ZooKeeper leader in between"),
         }
     }
 }

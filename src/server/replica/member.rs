@@ -10,7 +10,7 @@ pub(super) mod connections;
 mod contact;
 mod reconfig;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,8 +122,8 @@ pub struct Member {
     pub(super) connections: QuorumConnections,
     /// Whether the last leader that greeted this member runs Ringkeeper.
     pub(super) is_leader_ringkeeper: bool,
-    /// The members whose last notification came from ZooKeeper.
-    java_members: BTreeSet<Sid>,
+    /// Whether each member's last notification came from Ringkeeper.
+    is_ringkeeper_by_sid: BTreeMap<Sid, bool>,
     /// Notified when the next tick must run immediately.
     pub(crate) alarm: Rc<Notify>,
     /// Notified when a new configuration takes effect.
@@ -181,7 +181,7 @@ impl Member {
             shared: Arc::clone(shared),
             connections: QuorumConnections::new(parts.packet_limits, parts.link, parts.dial_timeout_ms),
             is_leader_ringkeeper: false,
-            java_members: BTreeSet::new(),
+            is_ringkeeper_by_sid: BTreeMap::new(),
             alarm: Rc::default(),
             config_changed: Rc::default(),
         }
@@ -419,15 +419,23 @@ impl Member {
     /// Whether any learner is a ZooKeeper server, or a disconnected member was one when it was last heard.
     pub(super) fn has_java_members(&self) -> bool {
         self.peer.handlers().any(|(_, handler)| !handler.is_ringkeeper)
-            || self.disconnected_members().any(|sid| self.java_members.contains(&sid))
+            || self
+                .disconnected_members()
+                .any(|sid| self.is_ringkeeper_by_sid.get(&sid) == Some(&false))
     }
 
-    /// Records which program has sent a notification. Only listed members are recorded, which bounds the set.
+    /// Whether every other voter has been heard, and last ran Ringkeeper.
+    pub(super) fn are_all_voters_ringkeeper(&self) -> bool {
+        let mut others = self.config.voters().iter().filter(|sid| **sid != self.me());
+        others.all(|sid| self.is_ringkeeper_by_sid.get(sid) == Some(&true))
+    }
+
+    /// Records which program has sent a notification. Only listed members are recorded, which bounds the map.
     pub(super) fn record_implementation(&mut self, sid: Sid, is_ringkeeper: bool) {
-        if is_ringkeeper {
-            self.java_members.remove(&sid);
-        } else if self.config.member(sid).is_some() {
-            self.java_members.insert(sid);
+        if self.config.member(sid).is_some() {
+            self.is_ringkeeper_by_sid.insert(sid, is_ringkeeper);
+        } else {
+            self.is_ringkeeper_by_sid.remove(&sid);
         }
     }
 

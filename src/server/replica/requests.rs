@@ -17,7 +17,7 @@ use super::clients::Clients;
 use super::clients::forwarded::Match;
 use super::clients::syncs::{ApplyingSync, SyncWaiter, UnconfirmedSync};
 use super::database::Database;
-use super::leading::{Leading, RequestSource, with_decoded};
+use super::leading::{Leading, with_decoded};
 use super::learning::Learning;
 use super::member::Member;
 use super::state::ReplicaState;
@@ -110,7 +110,7 @@ impl Requests<'_> {
         } else if let Some(mut leading) = self.leading() {
             leading.touch(session);
         } else {
-            self.clients.sessions.touch(session);
+            self.clients.sessions.reports_mut().touch(session);
         }
     }
 
@@ -130,11 +130,7 @@ impl Requests<'_> {
     pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
         Probe::LocalSessionUpgraded.reach_if(reply_to.is_none());
         if let Some(mut leading) = self.leading() {
-            let source = RequestSource {
-                reply_to,
-                ..RequestSource::by_server(session)
-            };
-            leading.create_session(timeout_ms, &source);
+            leading.create_own_session(session, timeout_ms, reply_to);
         } else if let Some(mut learning) = self.learning() {
             learning.create_session(session, timeout_ms, reply_to);
         }
@@ -245,7 +241,7 @@ impl Requests<'_> {
     #[inline]
     fn order_or_forward(&mut self, message: ToReplica) {
         if let Some(mut leading) = self.leading() {
-            leading.handle(&message);
+            leading.handle(message);
         } else if self.is_learner_without_space() {
             self.clients.turn_away(&message);
         } else if self.reaches_leader()

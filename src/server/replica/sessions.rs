@@ -5,6 +5,7 @@
 
 pub mod local;
 pub mod pending;
+pub mod reports;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -18,6 +19,7 @@ use super::frontends::Frontends;
 use crate::mailbox::messages::{ClientConn, ToFrontend};
 use crate::monitor;
 use local::LocalSessionSet;
+use reports::{Report, Reports};
 
 /// The owner of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +28,8 @@ pub enum Owner {
     Here(ClientConn),
     /// A learner of this leader.
     There(LearnerLink),
+    /// This leader, whose client's connection has closed.
+    Vacant,
 }
 
 /// A learner, and the link on which it is or was connected.
@@ -45,10 +49,7 @@ pub struct Sessions {
     first_id: i64,
     next_id: i64,
     locals: LocalSessionSet,
-    /// The timeouts, in ms, of the sessions whose activity this member reports to its leader.
-    reported: HashMap<SessionId, i32>,
-    /// The entries of `reported` whose sessions were active since the last report.
-    touched: HashMap<SessionId, i32>,
+    reports: Reports,
 }
 
 /// A handshake that completes once a transaction is announced.
@@ -68,8 +69,7 @@ impl Sessions {
             first_id: first.to_i64(),
             next_id: first.to_i64(),
             locals,
-            reported: HashMap::default(),
-            touched: HashMap::default(),
+            reports: Reports::default(),
         }
     }
 
@@ -126,7 +126,7 @@ impl Sessions {
                 owner.link = learner.link;
                 true
             }
-            Owner::There(_) | Owner::Here(_) => false,
+            Owner::There(_) | Owner::Here(_) | Owner::Vacant => false,
         }
     }
 
@@ -181,12 +181,26 @@ impl Sessions {
         }
     }
 
+    /// Like [`release`](Sessions::release), on a leader. No learner can claim the session afterwards.
+    pub fn vacate(&mut self, session: SessionId, origin: ClientConn) {
+        if self.is_owner(session, origin) {
+            self.owners.insert(session, Owner::Vacant);
+        }
+    }
+
+    /// Closes the connections whose handshakes wait for a transaction, because that may never commit.
+    pub fn evict_handshakes(&mut self) {
+        for DelayedHandshake { session, origin, .. } in std::mem::take(&mut self.handshakes) {
+            self.release(session, origin);
+            self.frontends.disconnect(origin);
+        }
+    }
+
     /// Forgets all owners, because all connections are being closed.
     pub fn release_all(&mut self) {
         self.owners = HashMap::default();
         self.handshakes = VecDeque::new();
-        self.reported = HashMap::default();
-        self.touched = HashMap::default();
+        self.reports = Reports::default();
     }
 
     /// Closes the local connection that owns `session`. Its requests that are not ordered or forwarded yet are
@@ -203,58 +217,35 @@ impl Sessions {
         self.locals.record_closed(session, now);
     }
 
-    /// Called on a leader that has handed over. Forgets the owners on other members. This member is about to become a
-    /// learner, so it also starts to report the activity of its own clients' sessions.
-    pub fn on_handed_over(&mut self, tracker: &SessionTracker) {
+    /// Called when this member's term as the leader ends. Keeps only the owners that are local connections. This member
+    /// is about to become a learner, so it also starts to report the activity of their sessions.
+    pub fn on_leadership_ended(&mut self, tracker: &SessionTracker, now: Millis) {
         self.owners.retain(|_, owner| matches!(owner, Owner::Here(_)));
         for &session in self.owners.keys() {
             if let Some(timeout_ms) = tracker.timeout_ms(session) {
-                self.reported.insert(session, timeout_ms);
+                self.reports.begin(session, timeout_ms, now);
             }
         }
     }
 
-    /// Starts reporting the activity of a global session to the leader.
-    pub fn report(&mut self, session: SessionId, timeout_ms: i32) {
-        self.reported.insert(session, timeout_ms);
+    /// Returns the sessions that have an owner, in order.
+    pub fn owned(&self) -> Vec<SessionId> {
+        let mut sessions: Vec<_> = self.owners.keys().copied().collect();
+        sessions.sort_unstable_by_key(|session| session.to_i64());
+        sessions
     }
 
-    /// Stops reporting to a leader. Returns the sessions that were reported, with their timeouts in ms.
-    pub fn stop_reporting(&mut self) -> Vec<(SessionId, i32)> {
-        self.touch_all();
-        self.reported = HashMap::default();
-        self.take_touched()
-    }
-
-    /// Includes a session in the next report.
-    pub fn touch(&mut self, session: SessionId) {
-        if let Some(&timeout_ms) = self.reported.get(&session) {
-            self.touched.insert(session, timeout_ms);
-        }
-    }
-
-    /// Includes every reported session in the next report.
-    pub fn touch_all(&mut self) {
-        self.touched.clone_from(&self.reported);
-    }
-
-    /// Takes the sessions that were active since the last call, each with its timeout in ms, to report them to the
-    /// leader.
-    pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {
-        let mut touched: Vec<(SessionId, i32)> = self.touched.drain().collect();
-        touched.sort_unstable_by_key(|(session, _)| session.to_i64());
-        touched
-    }
-
-    /// Iterates over the sessions that a learner's connections own, with their timeouts in ms.
-    pub fn timeouts(&self) -> impl Iterator<Item = (SessionId, i32)> {
-        self.owners.keys().map(|&session| {
-            let timeout_ms = match self.reported.get(&session) {
-                Some(&timeout_ms) => timeout_ms,
-                None => self.locals.tracker().timeout_ms(session).unwrap_or(0),
-            };
-            (session, timeout_ms)
+    /// Returns a session's last report. A local session needs none, and counts as reported `now`.
+    pub fn last_report(&self, session: SessionId, now: Millis) -> Report {
+        self.reports.last(session).unwrap_or_else(|| Report {
+            timeout_ms: self.locals.tracker().timeout_ms(session).unwrap_or(0),
+            sent_at: now,
         })
+    }
+
+    /// Returns what a learner reports to its leader.
+    pub fn reports_mut(&mut self) -> &mut Reports {
+        &mut self.reports
     }
 
     /// Returns the sessions that only this server knows.
@@ -292,7 +283,7 @@ impl Sessions {
     /// Asserts the invariants for a bounded number of the sessions. `tracker` is set if this server orders writes.
     pub fn check(&self, tracker: Option<&SessionTracker>) {
         assert!(
-            tracker.is_none() || self.reported.is_empty(),
+            tracker.is_none() || self.reports.is_empty(),
             "a leader tracks its clients itself"
         );
         for (&session, owner) in self.owners.iter().take(monitor::CHECKED_MAX) {
@@ -301,7 +292,7 @@ impl Sessions {
                 "{owner:?} has outlived its leader"
             );
             let is_tracked = tracker.is_some_and(|tracker| tracker.state(session) != SessionState::Unknown);
-            let is_global = is_tracked || self.reported.contains_key(&session);
+            let is_global = is_tracked || self.reports.last(session).is_some();
             assert!(
                 !(is_global && self.is_local(session)),
                 "{session} is both local and global"
@@ -310,7 +301,7 @@ impl Sessions {
     }
 
     fn remove(&mut self, session: SessionId) -> Option<Owner> {
-        self.reported.remove(&session);
+        self.reports.end(session);
         self.owners.remove(&session)
     }
 }

@@ -29,6 +29,8 @@ pub struct Term {
     pub epoch: Epoch,
     /// Whether client requests are held, because the leader is handing over.
     pub is_paused: bool,
+    /// Whether this leader should have handed over for lack of space, but has found no successor.
+    pub lacks_successor: bool,
     pub digests: DigestPoll,
 }
 
@@ -95,11 +97,6 @@ impl ReplicaState {
         matches!(self, ReplicaState::Learner(_, revalidations) if revalidations.is_unfenced())
     }
 
-    /// Whether clients wait for the next leader.
-    pub fn is_suspended(&self) -> bool {
-        matches!(self, ReplicaState::Looking(looking) if looking.is_suspended())
-    }
-
     /// Whether `txn` shows that a suspended client has moved to another member. See [`Looking::shows_move`].
     #[inline]
     pub fn shows_move(&self, txn: &Txn) -> bool {
@@ -124,7 +121,18 @@ impl ReplicaState {
     /// Whether client requests must be held: for a new leader, for an earlier write, or for room in the log.
     #[inline]
     pub fn must_hold(&self, db: &Database) -> bool {
-        self.is_paused() || self.is_preparing() || (self.leads() && db.room() == LogRoom::Soon)
+        let waits_for_room = || db.room() == LogRoom::Soon || self.awaits_successor(db);
+        self.is_paused() || self.is_preparing() || (self.leads() && waits_for_room())
+    }
+
+    /// Whether this member leads although its log is full, and will probably hand over soon.
+    #[inline]
+    pub fn awaits_successor(&self, db: &Database) -> bool {
+        let ReplicaState::Leader(term, ..) = self else {
+            return false;
+        };
+        let is_full_alone = db.room() == LogRoom::Out && db.space_wait().is_none();
+        is_full_alone && db.is_accepting() && !term.lacks_successor
     }
 
     /// Called when the tree has the transactions up to `upto`.

@@ -139,7 +139,7 @@ impl Sessions {
         let has_missed_leader = state.follower(member).served_epoch + 1 < epoch;
         state.follower(member).broken_at = None;
         state.follower(member).served_epoch = epoch;
-        if has_missed_leader && !self.has(Bug::SkipsEpoch) {
+        if has_missed_leader && self.has_zookeeper && !self.has(Bug::SkipsEpoch) {
             abandon(state, member);
         }
 

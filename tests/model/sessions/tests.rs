@@ -80,6 +80,16 @@ fn repeating_a_write_without_a_barrier_is_found() {
 }
 
 #[test]
+fn skipping_an_epoch_is_safe_among_ringkeeper_leaders() {
+    let model = Sessions {
+        writes: &[2, 1],
+        elections_max: 3,
+        ..RECONNECTS
+    };
+    assert_safe(model, 18_595);
+}
+
+#[test]
 fn two_reconnects_are_safe() {
     assert_safe(RECONNECTS, 37_485);
 }

@@ -108,28 +108,6 @@ impl Roles {
         confirming
     }
 
-    /// Returns whether a member has lost its leader between the times `from` and `to`, and has then served in any epoch
-    /// but the same or the next one.
-    ///
-    /// A handover does not count, even if it skips epochs, because it leaves no request unanswered.
-    pub fn has_broken_succession(&self, member: NodeId, from: Micros, to: Micros) -> bool {
-        let mut previous_epoch = None;
-        let mut has_lost_leader = false;
-        for (since, role) in self.of(member).iter().filter(|(since, _)| *since < to) {
-            let Some(epoch) = role.epoch() else {
-                has_lost_leader = true;
-                continue;
-            };
-            let is_broken = previous_epoch.is_some_and(|previous| epoch != previous && epoch != previous + 1);
-            if has_lost_leader && *since > from && is_broken {
-                return true;
-            }
-            previous_epoch = Some(epoch);
-            has_lost_leader = false;
-        }
-        false
-    }
-
     /// Forgets the leaders of `first` and of later epochs, because those epochs are used again after a wipe.
     pub fn forget_epochs_from(&mut self, first: u32) {
         self.leaders.retain(|epoch, _| *epoch < first);

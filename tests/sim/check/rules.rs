@@ -28,6 +28,8 @@ pub struct Rules {
     pub has_proxies: bool,
     /// Whether the proxies must hide every fault, so that no client loses its connection or waits for long.
     pub is_seamless: bool,
+    /// Whether the faults are so short that no client may lose its connection, or wait until it gives up.
+    pub keeps_all_connections: bool,
     /// Whether the faults stay until the fault phase ends, and leave a quorum that must serve.
     pub has_lasting_faults: bool,
     /// Whether the servers get more work than they can do in time.

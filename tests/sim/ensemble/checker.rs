@@ -249,6 +249,7 @@ fn rules(config: &WorldConfig<Setup>, profile: Profile) -> Rules {
         is_scripted: setup.is_scripted,
         has_proxies: setup.proxies.is_some(),
         is_seamless: matches!(profile, Profile::Calm | Profile::Rolling),
+        keeps_all_connections: setup.keeps_all_connections,
         is_calm: profile == Profile::Calm && plan.faults.is_empty() && !setup.is_scripted,
         has_lasting_faults: profile == Profile::Lasting,
         is_overloaded: setup.burst.is_some(),

@@ -9,8 +9,8 @@ use super::client::workload::{ControlWeights, Focus, Workload};
 use super::deployment::Deployment;
 use super::trial::RunParams;
 use crate::choice::{RandomDuration, pick_weighted};
-use crate::faults::Profile;
 use crate::faults::ranges::RandomRanges;
+use crate::faults::{Profile, blips};
 use crate::schedule::{MILLI, Micros};
 
 /// The weights of an operator who sends `transfer-leader`, `drain` and `close-session`.
@@ -47,6 +47,8 @@ const OPERATOR_PERCENT: usize = 33;
 const SYNC_BREAK_PERCENT: usize = 40;
 /// The percentage of runs in which followers of two versions are mixed.
 const MIXED_VERSIONS_PERCENT: usize = 15;
+/// The percentage of runs with local sessions, among those that do not concentrate on sessions or limits.
+const LOCAL_SESSION_PERCENT: usize = 15;
 /// The percentage of runs that enable read-only mode.
 const READ_ONLY_MODE_PERCENT: usize = 50;
 /// The percentage of runs with a visitor, among those that do not concentrate on sessions or limits.
@@ -198,6 +200,35 @@ pub fn draw(random: &mut Random, profile: Profile, params: &mut RunParams) {
     }
 }
 
+/// Draws the features of a run in which no client may lose its connection. It has a real server's proportions: clients
+/// neither move nor fall silent, leadership moves only after a fault, and the log outlasts every fault.
+pub fn draw_for_blips(random: &mut Random, params: &mut RunParams) {
+    let RunParams { setup, span, .. } = params;
+    setup.keeps_all_connections = true;
+    draw_limits(random, setup);
+    setup.has_slow_work = false;
+
+    let workload = &mut setup.workload;
+    workload.timeout_min_ms = (blips::SESSION_TIMEOUT / MILLI) as i32;
+    workload.reconnect_percent = 0;
+    workload.silence_permille = 0;
+    workload.last_ping_percent = 0;
+    draw_lull(random, *span, workload);
+
+    let deployment = &mut setup.deployment;
+    deployment.limits.short_log_bytes = u64::MAX / 2;
+    // The longest session timeout is 20 ticks.
+    deployment.set("tickTime=500");
+    deployment.set("syncLimit=10");
+    deployment.set("snapCount=100000");
+    deployment.set("snapSizeLimitInKb=0");
+    deployment.set("testingonly.initialZxid=0");
+    if random.chance(LOCAL_SESSION_PERCENT) {
+        deployment.set("localSessionsEnabled=true");
+        deployment.set("localSessionsUpgradingEnabled=true");
+    }
+}
+
 /// In some runs, lets all clients rest for a part of the fault phase, which has the duration `span`.
 pub fn draw_lull(random: &mut Random, span: Micros, workload: &mut Workload) {
     if !random.chance(LULL_PERCENT) {
@@ -224,7 +255,7 @@ fn draw_operator(random: &mut Random, workload: &mut Workload) {
 /// Draws local sessions, read-only mode, the visitor, and whether the clients' requests race.
 fn draw_session_features(random: &mut Random, setup: &mut Setup, nodes: usize) {
     let stresses_sessions = setup.workload.has_focus(Focus::Sessions) || setup.workload.has_focus(Focus::Limits);
-    let local_session_percent = if stresses_sessions { 35 } else { 15 };
+    let local_session_percent = if stresses_sessions { 35 } else { LOCAL_SESSION_PERCENT };
     if random.chance(local_session_percent) {
         setup.deployment.set("localSessionsEnabled=true");
         setup.deployment.set("localSessionsUpgradingEnabled=true");

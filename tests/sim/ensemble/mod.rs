@@ -13,7 +13,7 @@
 //!   [`keeper`] adds ClickHouse Keeper's extensions. [`directed`] leads some seeds to rare branches.
 //! - Checking: [`monitor`] and [`quorum_tap`] produce reports, and [`convert`] translates the server's types for them.
 //!   [`durability`] checks a single process, and [`volume`] reports its free space.
-//!   [`checker`] passes them to the checks. [`forger`] injects a bug that the checks must find.
+//!   [`checker`] passes them to the checks. [`forger`] and [`repeater`] inject bugs that the checks must find.
 //!
 //! Invariant: nothing here reimplements a part of the server. Only the machine below it is simulated.
 
@@ -40,6 +40,7 @@ pub mod proxied;
 pub mod quorum_tap;
 pub mod remedy;
 pub mod remote;
+pub mod repeater;
 pub mod server;
 pub mod trial;
 pub mod users;
@@ -110,6 +111,8 @@ pub struct Setup {
     /// The percentage of connections to a leader on which a follower acts as version 0.2.0, which does not commit
     /// early. A member thus changes its version in both directions, even within a term.
     pub earlier_version_percent: usize,
+    /// Whether no fault may cost a client its connection.
+    pub keeps_all_connections: bool,
     /// Whether a follower must send its ACK before the reply to a setData. That needs one thread and an idle link.
     pub checks_ack_order: bool,
     /// The servers whose files are damaged during the run.
@@ -144,6 +147,8 @@ pub enum ServerBug {
     ForgedReport,
     /// Servers take the configured member list as the committed one.
     TrustsStaleList,
+    /// The network [repeats](repeater) a learner's write before its outcome is known.
+    RepeatsEarly,
 }
 
 impl Setup {
@@ -166,6 +171,7 @@ impl Setup {
             divergence_percent: 0,
             sync_break_percent: 0,
             earlier_version_percent: 0,
+            keeps_all_connections: false,
             checks_ack_order: false,
             damaged: 0,
             may_lose_files: false,

@@ -44,6 +44,8 @@ pub struct QuorumTap {
     commits_early: bool,
     /// Whether the leader has sent UPTODATE.
     is_up_to_date: bool,
+    /// The learner's last write, unless a proposal has followed it.
+    pub unanswered_write: Option<RawPacket>,
 }
 
 /// Splits a stream into packets, and skips any snapshot.
@@ -109,6 +111,7 @@ impl QuorumTap {
             acknowledged: 0,
             commits_early: false,
             is_up_to_date: false,
+            unanswered_write: None,
         }
     }
 
@@ -122,7 +125,10 @@ impl QuorumTap {
             match packet.kind {
                 kind::LEADER_INFO => self.epoch = Some(epoch_of(packet.zxid)),
                 kind::UP_TO_DATE => self.is_up_to_date = true,
-                kind::PROPOSAL => self.proposed = packet.zxid,
+                kind::PROPOSAL => {
+                    self.proposed = packet.zxid;
+                    self.unanswered_write = None;
+                }
                 kind::DURABLE | kind::SYNC_AFTER => {
                     assert!(
                         self.commits_early,
@@ -176,6 +182,11 @@ impl QuorumTap {
         bytes == progress
     }
 
+    /// Returns whether a request could be inserted after the learner's bytes so far.
+    pub fn accepts_request(&self) -> bool {
+        self.is_up_to_date && self.from_learner.received.is_empty()
+    }
+
     /// Returns whether the learner has yet to send its first packet.
     pub fn awaits_hello(&self) -> bool {
         !self.has_hello && self.from_learner.received.is_empty()
@@ -192,6 +203,7 @@ impl QuorumTap {
             match packet.kind {
                 kind::FOLLOWER_INFO | kind::OBSERVER_INFO => self.on_hello(&packet),
                 kind::REQUEST if self.commits_early && is_sync(&packet) => events.push(CheckEvent::Confirms),
+                kind::REQUEST if !is_sync(&packet) => self.unanswered_write = Some(packet),
                 kind::ACK_EPOCH => events.push(self.on_ack_epoch(&packet)),
                 kind::ACK => events.push(self.on_ack(packet.zxid)),
                 // Only the id of a round is negative.

@@ -23,6 +23,7 @@ use super::monitor::ServerMonitor;
 use super::operator::Start;
 use super::program::{Program, Tap};
 use super::quorum_tap::{self, QuorumTap, is_quorum_port};
+use super::repeater::Repeater;
 use super::volume::{VolumeTap, healing_bytes};
 use super::{Process, Report, ServerBug, Setup, log_capture, remedy};
 use crate::check::event::{CheckEvent, Chore};
@@ -70,6 +71,8 @@ struct ServerTap {
     silence_max: Option<Micros>,
     earlier_version_percent: usize,
     checks_ack_order: bool,
+    /// Set if the run has [`ServerBug::RepeatsEarly`].
+    repeater: Option<Repeater>,
     durability: Durability,
     /// Whether the log may have lost its name, so that `files` does not find what is durable.
     may_lose_files: bool,
@@ -298,6 +301,7 @@ impl ServerTap {
             silence_max: (!setup.is_scripted).then(|| silence_max(&setup.deployment.timing())),
             earlier_version_percent: setup.earlier_version_percent,
             checks_ack_order: setup.checks_ack_order,
+            repeater: (setup.bug == Some(ServerBug::RepeatsEarly)).then(Repeater::default),
             durability: Durability::default(),
             may_lose_files: setup.may_lose_files,
             volume: VolumeTap::default(),
@@ -449,6 +453,9 @@ impl Tap for ServerTap {
             if tap.withholds(&bytes) {
                 bytes.clear();
             }
+            if let Some(repeater) = &mut self.repeater {
+                repeater.on_send(tap, &mut bytes);
+            }
             for promise in tap.on_learner_bytes(&bytes) {
                 if let CheckEvent::Promised(_) = promise {
                     self.monitor.set_observer(tap.is_observer);
@@ -469,7 +476,11 @@ impl Tap for ServerTap {
     }
 
     fn on_close(&mut self, stream: StreamId) {
-        self.quorum_taps.remove(&stream);
+        if let Some(tap) = self.quorum_taps.remove(&stream)
+            && let Some(repeater) = &mut self.repeater
+        {
+            repeater.on_closed(tap);
+        }
         self.election.on_close(stream);
         self.durability.on_close(stream);
     }

@@ -22,7 +22,7 @@ use crate::check::progress::STEADY;
 use crate::choice::RandomDuration;
 use crate::faults::leader::LeaderFault;
 use crate::faults::ranges::RandomRanges;
-use crate::faults::{CrashPoint, Fault, FaultPlan, PlanLimits, Profile};
+use crate::faults::{CrashPoint, Fault, FaultPlan, PlanLimits, Profile, blips};
 use crate::network::NetworkQuality;
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -44,6 +44,9 @@ const SPAN_OF_WIPES: RandomDuration = RandomDuration {
 const EXTRA_SPAN: Micros = 4 * SECOND;
 /// The duration of the fault phase for each member, when the members fail in turn.
 const SPAN_PER_MEMBER: Micros = 5 * SECOND;
+
+/// The number of faults in the `blips` profile.
+const BLIP_ROUNDS: Micros = 3;
 
 /// The percentage of runs in which the clients go on after the last fault. Most limits on time apply only then.
 const CALM_END_PERCENT: usize = 25;
@@ -237,13 +240,20 @@ impl EnsembleTrial {
                 min: STEADY.end,
                 spread: 1,
             },
+            Profile::Blips => RandomDuration {
+                min: BLIP_ROUNDS * blips::ROUND,
+                spread: 1,
+            },
             _ => SPAN,
         };
         span.draw(random)
     }
 
     fn draw_quality(&self, random: &mut Random) -> NetworkQuality {
-        let may_be_rough = !matches!(self.profile, Profile::Calm | Profile::Rolling | Profile::Lasting);
+        let may_be_rough = !matches!(
+            self.profile,
+            Profile::Calm | Profile::Rolling | Profile::Lasting | Profile::Blips
+        );
         if may_be_rough && random.chance(ROUGH_NETWORK_PERCENT) {
             NetworkQuality::ROUGH
         } else {
@@ -256,7 +266,7 @@ impl EnsembleTrial {
         // A size is repeated to make it more likely.
         let sizes: &[usize] = match self.profile {
             Profile::Members => &[2, 3, 3, 4],
-            Profile::Wipes | Profile::Failovers | Profile::Isolation => &[3, 3, 3, 4, 5],
+            Profile::Wipes | Profile::Failovers | Profile::Isolation | Profile::Blips => &[3, 3, 3, 4, 5],
             Profile::Lasting => &[3, 3, 3, 4, 5, 5],
             Profile::Rolling => &[3, 3, 3, 3, 3, 3, 3, 3, 4, 5],
             _ => &[1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7],
@@ -431,6 +441,9 @@ impl EnsembleTrial {
         // A separate generator keeps the features independent of the parameters and of the plan.
         let random = &mut Random::new(!seed);
 
+        if self.profile == Profile::Blips {
+            return features::draw_for_blips(random, params);
+        }
         // Only in `rolling` does a member have time to heal before the next one fails.
         if self.profile == Profile::Rolling {
             params.setup.divergence_percent = DIVERGENCE_PERCENT;

@@ -7,8 +7,8 @@ use support::random::Random;
 use super::mix::{KINDS, Kind, weights};
 use super::ranges::RandomRanges;
 use super::{
-    Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, elections, failovers, isolation, lasting, leader,
-    rolling, wipes,
+    Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, blips, elections, failovers, isolation, lasting,
+    leader, rolling, wipes,
 };
 use crate::disk::Calls;
 use crate::network::{NodeId, NodeSet, first_nodes, only};
@@ -143,6 +143,7 @@ impl FaultPlan {
             Profile::Wipes => wipes::draw(random, limits),
             Profile::Rolling => rolling::draw(random, limits),
             Profile::Lasting => lasting::draw(random, limits),
+            Profile::Blips => blips::draw(random, limits),
             Profile::Crashes
             | Profile::Partitions
             | Profile::Disks

@@ -134,7 +134,8 @@ fn frequencies(profile: Profile) -> &'static [(Kind, u32)] {
         | Profile::Isolation
         | Profile::Wipes
         | Profile::Rolling
-        | Profile::Lasting => &[],
+        | Profile::Lasting
+        | Profile::Blips => &[],
         Profile::Crashes => CRASHES_MIX,
         Profile::Partitions => PARTITIONS_MIX,
         Profile::Disks => DISKS_MIX,

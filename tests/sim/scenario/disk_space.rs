@@ -398,12 +398,15 @@ fn a_proxy_cannot_take_back_a_session_that_was_resumed_while_the_disks_were_full
         let mut abandoned = Proxied::open_on(ensemble.connection(leader));
         let mut writer = session_with_data(&ensemble, leader, 1);
 
+        // The leader stays despite its full disk once its probes have found that neither follower could succeed it.
+        let cut = ensemble.partition([follower], [other]);
+        ensemble.run_for(10 * SECOND);
         let full = ensemble.inject(Fault::FullDisk { node: leader });
         assert!(overwrite_until_refused(&mut writer) < WRITES);
         let (_, old_zxid) = abandoned.sync();
         abandoned.moved_to(ensemble.connection(leader));
 
-        ensemble.lift(full);
+        ensemble.lift_all([full, cut]);
         ensemble.kill(&[follower, other]);
         ensemble.wait_for("the end of the term", |servers| !servers[leader].leads);
         ensemble.restart(&[follower, other]);

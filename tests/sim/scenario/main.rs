@@ -12,6 +12,7 @@ mod request;
 mod stream;
 
 mod applications;
+mod blips;
 mod client_limits;
 mod closing;
 mod contact;

@@ -34,6 +34,7 @@ keeps_its_guarantees! {
     rolling_restarts_keep_the_guarantees: Rolling, 10;
     lasting_faults_leave_a_quorum_that_serves: Lasting, 10;
     chaos_keeps_the_guarantees: Chaos, 36;
+    short_faults_cost_the_clients_only_time: Blips, 12;
 }
 
 #[test]
@@ -71,6 +72,19 @@ fn a_commit_without_the_leaders_report_is_found_as_a_missing_quorum() {
     let found = find_bug(&trial, known_seed, 1..=50);
     let (seed, message) = found.expect("a follower commits what only its own disk has");
     assert!(message.starts_with("quorum"), "seed {seed}: {message}");
+}
+
+#[test]
+fn a_write_that_is_repeated_before_its_outcome_is_known_is_found() {
+    let trial = ServerBugTrial {
+        profile: Profile::Blips,
+        bug: ServerBug::RepeatsEarly,
+    };
+    // In some runs, the member notices a transaction that answers no request, and closes the connection.
+    let mut failures = (1..=50).filter_map(|seed| first_failure(&trial, [seed]));
+    let found = failures.find(|(_, message)| !message.starts_with("kept connections"));
+    let (seed, message) = found.expect("a write takes effect twice or too early");
+    assert!(message.starts_with("session order"), "seed {seed}: {message}");
 }
 
 #[test]

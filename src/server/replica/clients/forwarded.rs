@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use ahash::{HashMap, HashSet};
-use ids::{Millis, SessionId, Xid};
+use ids::{SessionId, Xid};
 
 use crate::mailbox::messages::{ReplyTo, Write};
 
@@ -60,15 +60,9 @@ pub enum Match {
 #[derive(Default)]
 pub struct Forwarded {
     /// The requests of each session, oldest first. No queue is empty.
-    by_session: HashMap<SessionId, VecDeque<Entry>>,
+    by_session: HashMap<SessionId, VecDeque<ForwardedOp>>,
     /// The sessions that have had no result since their requests were last repeated to the same leader.
     repeated: HashSet<SessionId>,
-}
-
-struct Entry {
-    /// When the request was forwarded, on the monotonic clock.
-    forwarded_at: Millis,
-    op: ForwardedOp,
 }
 
 impl Forwarded {
@@ -77,16 +71,20 @@ impl Forwarded {
         self.by_session.is_empty()
     }
 
-    /// Records that `op` was forwarded at `now`, after the session's earlier requests.
-    pub fn push(&mut self, session: SessionId, op: ForwardedOp, now: Millis) {
-        let entry = Entry { forwarded_at: now, op };
-        self.by_session.entry(session).or_default().push_back(entry);
+    /// Records that `op` was forwarded, after the session's earlier requests.
+    pub fn push(&mut self, session: SessionId, op: ForwardedOp) {
+        self.by_session.entry(session).or_default().push_back(op);
     }
 
-    /// Returns when the oldest unanswered request of a session was forwarded.
-    pub fn waiting_since(&self, session: SessionId) -> Option<Millis> {
-        let oldest = self.by_session.get(&session)?.front()?;
-        Some(oldest.forwarded_at)
+    /// Whether a session has an unanswered request.
+    pub fn contains(&self, session: SessionId) -> bool {
+        self.by_session.contains_key(&session)
+    }
+
+    /// Whether a session's last unanswered request closes it.
+    pub fn is_closing(&self, session: SessionId) -> bool {
+        let last = self.by_session.get(&session).and_then(VecDeque::back);
+        matches!(last, Some(ForwardedOp::Close { .. }))
     }
 
     /// Takes all forwarded requests, in order within each session.
@@ -95,7 +93,7 @@ impl Forwarded {
         sessions.sort_unstable_by_key(|(session, _)| session.to_i64());
         sessions
             .into_iter()
-            .flat_map(|(session, entries)| entries.into_iter().map(move |entry| (session, entry.op)))
+            .flat_map(|(session, ops)| ops.into_iter().map(move |op| (session, op)))
     }
 
     /// Returns the sessions that have unanswered requests.
@@ -117,10 +115,8 @@ impl Forwarded {
     /// Returns the sessions whose handshake waits for their creation.
     pub fn opening(&self) -> Vec<SessionId> {
         let mut opening = Vec::new();
-        for (session, entries) in &self.by_session {
-            if let Some(oldest) = entries.front()
-                && let ForwardedOp::CreateSession { reply_to: Some(_), .. } = oldest.op
-            {
+        for (session, ops) in &self.by_session {
+            if let Some(ForwardedOp::CreateSession { reply_to: Some(_), .. }) = ops.front() {
                 opening.push(*session);
             }
         }
@@ -131,8 +127,8 @@ impl Forwarded {
     /// Forgets the requests of a session, and returns those that a client waits for.
     pub fn discard(&mut self, session: SessionId) -> impl Iterator<Item = ReplyTo> + use<> {
         self.repeated.remove(&session);
-        let entries = self.by_session.remove(&session).unwrap_or_default();
-        entries.into_iter().filter_map(|entry| entry.op.reply_to())
+        let ops = self.by_session.remove(&session).unwrap_or_default();
+        ops.into_iter().filter_map(|op| op.reply_to())
     }
 
     /// Looks up a transaction among the forwarded requests, and removes the matching request if it is the
@@ -141,8 +137,8 @@ impl Forwarded {
         let Some(waiting) = self.by_session.get_mut(&session) else {
             return Match::None;
         };
-        let Some(oldest) = waiting.pop_front_if(|oldest| oldest.op.cxid() == cxid) else {
-            let is_later = waiting.iter().any(|entry| entry.op.cxid() == cxid);
+        let Some(oldest) = waiting.pop_front_if(|oldest| oldest.cxid() == cxid) else {
+            let is_later = waiting.iter().any(|op| op.cxid() == cxid);
             return if is_later { Match::OutOfOrder } else { Match::None };
         };
         if waiting.is_empty() {
@@ -151,15 +147,15 @@ impl Forwarded {
         if !self.repeated.is_empty() {
             self.repeated.remove(&session);
         }
-        Match::Oldest(oldest.op.reply_to())
+        Match::Oldest(oldest.reply_to())
     }
 
     /// Returns the cxids of a session's forwarded requests, oldest first.
     #[cfg(test)]
     pub fn cxids(&self, session: SessionId) -> Vec<i32> {
-        let Some(entries) = self.by_session.get(&session) else {
+        let Some(ops) = self.by_session.get(&session) else {
             return Vec::new();
         };
-        entries.iter().map(|entry| entry.op.cxid().to_i32()).collect()
+        ops.iter().map(|op| op.cxid().to_i32()).collect()
     }
 }

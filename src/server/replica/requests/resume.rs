@@ -177,8 +177,7 @@ impl Requests<'_> {
 
         // Under a ZooKeeper leader, the handshake would have to wait for the session's unanswered writes. If a proxy is
         // moving the session, close its connection instead, so that it tries another member.
-        let has_unfenced_writes =
-            revalidations.is_unfenced() && clients.forwarded.waiting_since(resumption.session).is_some();
+        let has_unfenced_writes = revalidations.is_unfenced() && clients.forwarded.contains(resumption.session);
         if has_unfenced_writes && resumption.moved_after.is_some() {
             return clients.frontends.disconnect(origin);
         }
@@ -278,14 +277,14 @@ impl Requests<'_> {
     /// Orders a fence in two cases:
     ///
     /// - Another member may still have the old connection. That is not so if the session stays on its member, or if it
-    ///   leaves the leader, which closes its own connections when it is deposed.
+    ///   leaves the leader, which closes the connection at once.
     /// - The client itself resumes the session, and the leader does not refuse writes. The client may start its xids
     ///   again, so the writes of its previous connection must be finished first.
     fn fence_as_leader(&mut self, resumption: Resumption, previous: Option<Owner>, owner: Owner) {
         let session = resumption.session;
         let is_by_client = resumption.moved_after.is_none();
         // Only another member can keep the old connection open without this leader's knowledge.
-        let may_have_stale_owner = previous != Some(owner) && !matches!(previous, Some(Owner::Here(_)));
+        let may_have_stale_owner = previous != Some(owner) && !matches!(previous, Some(Owner::Here(_) | Owner::Vacant));
         let needs_fence = may_have_stale_owner || (is_by_client && !self.db.room().rejects_writes());
         if !needs_fence {
             if is_by_client {
@@ -409,7 +408,8 @@ impl Requests<'_> {
             return self.clients.frontends.disconnect(origin);
         }
 
-        self.clients.sessions.report(session, handshake.timeout_ms);
+        let reports = self.clients.sessions.reports_mut();
+        reports.begin(session, handshake.timeout_ms, self.now.monotonic);
         self.clients.sessions.transfer(session, Owner::Here(origin));
         // The session's fence is committed, but may not be announced yet. The handshake waits for it, because a proxy
         // learns the applied zxid from the handshake. If that zxid were before the fence, the proxy's next move could
@@ -484,7 +484,7 @@ fn member_cxid(new_member: Sid) -> i32 {
 fn fence_cxid(leader: &Member, owner: Owner, resumption: Resumption) -> Xid {
     let new_member = match owner {
         Owner::There(learner) => learner.sid,
-        Owner::Here(_) => leader.me(),
+        Owner::Here(_) | Owner::Vacant => leader.me(),
     };
     let move_bit = if resumption.moved_after.is_some() {
         FENCE_MOVE_BIT

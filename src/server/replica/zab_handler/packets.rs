@@ -136,7 +136,7 @@ impl ZabHandler<'_> {
             Packet::Sync => PeerPacket::Sync,
             Packet::Pong { last } => PeerPacket::Pong {
                 last,
-                touched: self.clients.sessions.take_touched(),
+                touched: self.clients.sessions.reports_mut().take_touched(self.now.monotonic),
             },
             packet => PeerPacket::Zab(packet),
         };
@@ -351,9 +351,10 @@ impl ZabHandler<'_> {
         let ReplicaState::Leader(term, ..) = &*self.state else {
             return false;
         };
-        // During a handover, local requests are held but forwarded ones are still processed.
-        let local_requests_wait = !self.clients.held.is_empty() && !term.is_paused;
-        self.db.room() == LogRoom::Soon || self.db.log().is_full() || local_requests_wait
+        // During and before a handover, local requests are held but forwarded ones are still processed.
+        let is_handing_over = term.is_paused || self.state.awaits_successor(self.db);
+        let local_requests_wait = !self.clients.held.is_empty() && !is_handing_over;
+        self.db.room() == LogRoom::Soon || self.db.is_mailbox_full() || local_requests_wait
     }
 
     /// Whether a connection's next packet must wait, for the protocol or for room in the log.
@@ -369,6 +370,7 @@ impl ZabHandler<'_> {
         let log = self.db.log();
         match (direction, &*self.state) {
             (Direction::FromLeader, _) if self.must_hold(direction) => false,
+            (Direction::FromLeader, ReplicaState::Learner(..)) if self.db.may_lag() => false,
             (Direction::FromLeader, _) => {
                 log.room() != LogRoom::Free || log.is_full() || self.db.is_log_backlog_too_large()
             }

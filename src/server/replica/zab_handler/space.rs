@@ -1,8 +1,9 @@
 //! Decides at each tick what a member does about a log without room, its own or that of another member.
 //!
 //! A learner without space handles only its leader's pings, so it disconnects each client that needs an answer from
-//! there. While they arrive, it stays with the leader, which knows whether the quorum needs it. A leader whose quorum
-//! lacks space refuses writes and keeps its term, so that reads continue.
+//! there. While they arrive, it stays with the leader, which knows whether the quorum needs it. A leader without space
+//! holds writes until it has handed over. If its quorum lacks space, or it finds no successor, it refuses them and keeps
+//! its term, so that reads continue.
 
 use ids::Millis;
 use shared::LogRoom;
@@ -53,7 +54,7 @@ pub(super) fn update_wait(
 /// Tells the peer whether writes wait for the local log. Call it before the peer's tick.
 pub(super) fn report_log(member: &mut Member, db: &Database) {
     let waits_for_room = db.room() == LogRoom::Soon;
-    if waits_for_room || db.is_behind() || db.log().is_full() {
+    if waits_for_room || db.is_behind() || db.is_mailbox_full() {
         member.input(|peer, clock, _| peer.on_writes_waiting(clock));
     }
 

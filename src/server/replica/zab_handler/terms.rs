@@ -59,6 +59,7 @@ impl ZabHandler<'_> {
         let term = Term {
             epoch: self.member.peer().epochs().current,
             is_paused: joined.is_paused,
+            lacks_successor: false,
             digests: DigestPoll::default(),
         };
         let mode = match self.member.serving_state() {
@@ -106,6 +107,9 @@ impl ZabHandler<'_> {
         if self.state.leads() {
             priority::give_way_if_due(self.member, &mut self.zab.probes, &self.zab.shared, self.metrics);
             self.run_actions();
+        }
+        if let ReplicaState::Leader(term, ..) = self.state {
+            term.lacks_successor = !term.is_paused && priority::has_lasting_shortage(self.member, &self.zab.shared);
         }
         self.drop_held_clients_if_stuck();
     }
@@ -174,13 +178,12 @@ impl ZabHandler<'_> {
 
         match (serving_state, ended) {
             (ServingState::Idle, _) if before == ServingState::Idle => {}
-            (ServingState::Idle, ended) => self.on_leader_lost(before, ended),
             (ServingState::HandingOver, Some(ReplicaState::Leader(_, sequencer, _))) => {
                 assert!(
                     self.db.outstanding().len() == self.db.committed_txns().count(),
                     "no write or fence is lost"
                 );
-                self.clients.sessions.on_handed_over(sequencer.tracker());
+                self.clients.sessions.on_leadership_ended(sequencer.tracker(), now);
             }
             (ServingState::HandingOver, Some(ReplicaState::Learner(_, revalidations)))
                 if !revalidations.is_unfenced() =>
@@ -188,7 +191,7 @@ impl ZabHandler<'_> {
                 revalidations.disconnect_all(&self.clients.frontends);
             }
             (ServingState::HandingOver, None) => {}
-            (ServingState::HandingOver, ended) => self.suspend_or_drop_clients(ended),
+            (ServingState::Idle | ServingState::HandingOver, ended) => self.suspend_or_drop_clients(ended),
             (ServingState::Leading { .. } | ServingState::Learning { .. }, ended) => {
                 assert!(ended.is_none(), "a term ends before the next one begins");
                 // Report the priority now instead of at the next tick. The next packet may be a PAUSE, and the leader
@@ -221,16 +224,6 @@ impl ZabHandler<'_> {
         }
     }
 
-    /// Suspends or disconnects the clients after a term has ended without a handover. A deposed leader disconnects
-    /// them: it is usually cut off from the other members, so the clients are better served elsewhere.
-    fn on_leader_lost(&mut self, before: ServingState, ended: Option<ReplicaState>) {
-        let was_leader = matches!(before, ServingState::Leading { .. });
-        if was_leader && !self.state.is_suspended() {
-            return self.while_looking(|waiting| waiting.drop_clients());
-        }
-        self.suspend_or_drop_clients(ended);
-    }
-
     /// Makes the clients wait for the next leader, if this member can then continue to serve them correctly.
     fn suspend_or_drop_clients(&mut self, ended: Option<ReplicaState>) {
         let leaves = self.zab.is_stopping || self.member.config().member(self.member.me()).is_none();
@@ -241,15 +234,17 @@ impl ZabHandler<'_> {
 
         let sessions = self.clients.sessions.len();
         let now = self.now.monotonic;
-        if let Some(ReplicaState::Learner(_, revalidations)) = ended {
+        match ended {
             // A ZooKeeper leader logs no fences, so this member cannot know which clients have moved to another member.
             // A write on an abandoned connection, even one that is still in the network, could be executed under the
             // next leader. All connections are therefore closed.
-            if revalidations.is_unfenced() {
+            Some(ReplicaState::Learner(_, revalidations)) if revalidations.is_unfenced() => {
                 tracing::info!(sessions, "closing the clients' connections: the leader ran ZooKeeper");
                 return self.while_looking(|waiting| waiting.drop_clients());
             }
-            revalidations.disconnect_all(&self.clients.frontends);
+            Some(ReplicaState::Learner(_, revalidations)) => revalidations.disconnect_all(&self.clients.frontends),
+            Some(ReplicaState::Leader(_, sequencer, _)) => self.clients.on_deposed(sequencer, self.db, now),
+            _ => {}
         }
         self.while_looking(|waiting| waiting.suspend(now));
     }
@@ -261,7 +256,7 @@ impl ZabHandler<'_> {
         let mut sequencer = Sequencer::new(self.db, self.zab.tick_ms, now);
         // As a learner, this member reported its clients' sessions to the leader. It now tracks them itself, with the
         // timeouts of their current connections instead of those stored in the tree.
-        sequencer.renew_all(self.clients.sessions.stop_reporting(), now);
+        sequencer.renew_all(self.clients.sessions.reports_mut().end_all(now), now);
         tracing::info!(sessions = sequencer.tracker().len(), "leading");
         *self.state = ReplicaState::Leader(term, sequencer, Fences::default());
         Mode::Leader
@@ -271,8 +266,8 @@ impl ZabHandler<'_> {
     /// sessions of its connected clients, before it forwards any of their requests.
     fn learn(&mut self, term: Term) -> Mode {
         let last = self.member.peer().history().last();
-        self.clients.sessions.touch_all();
-        for touched in self.clients.sessions.take_touched().chunks(CLAIMS_PER_PACKET) {
+        let claims = self.clients.sessions.reports_mut().take_all(self.now.monotonic);
+        for touched in claims.chunks(CLAIMS_PER_PACKET) {
             self.member.send_to_leader(&PeerPacket::Pong {
                 last,
                 touched: touched.to_vec(),

@@ -1,13 +1,12 @@
 //! Checks that a server closes a connection only for a reason.
 //!
-//! An election is not always such a reason: a follower keeps its connections through an election, except in the cases
+//! An election is not always such a reason: a member keeps its connections through an election, except in the cases
 //! that `docs/reference/ensembles.md` lists. Whether one of those cases applies is known only after the election, so
 //! these checks run at the end.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::overdue::LEADERLESS_TIMEOUT_DIVISOR;
 use super::rivals::{Rival, Takeovers};
 use super::{Route, SessionRecord};
 use crate::check::history::Entry;
@@ -19,6 +18,8 @@ use crate::schedule::{MILLI, Micros};
 
 /// The most time between a member's change of role and the closes that it causes, apart from the network's latency.
 pub const CLOSE_TIME: Micros = 200 * MILLI;
+/// A member without a leader keeps a connection for at least this percentage of its session's timeout.
+const LEADERLESS_PERCENT_MIN: Micros = 25;
 
 /// A connection that has ended.
 #[derive(Clone, Debug)]
@@ -57,7 +58,7 @@ pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, fa
         let has_reason =
             is_excused || lifetime.may_have_ended_at(at, facts) || summary.may_be_hit_by_late_write(at, facts);
 
-        if !has_reason && !takeovers.assign(summary, at, facts) {
+        if facts.rules.keeps_all_connections || (!has_reason && !takeovers.assign(summary, at, facts)) {
             let check = if server.is_some() {
                 "kept connections"
             } else {
@@ -100,7 +101,7 @@ impl Summary {
         self.may_close_in_election(member, from..to, margin, timeout, facts)
     }
 
-    /// Returns whether the changes of role during `period` allow `member` to close the connection. Only a learner that
+    /// Returns whether the changes of role during `period` allow `member` to close the connection. Only a member that
     /// goes through a single, short election has to keep its connections.
     fn may_close_in_election(
         &self,
@@ -111,31 +112,22 @@ impl Summary {
         facts: Facts<'_>,
     ) -> bool {
         let Facts { rules, roles, .. } = facts;
-        // The connection must survive only if the member was a learner, then idle, and then served again. Any other
+        // The connection must survive only if the member was serving, then idle, and then served again. Any other
         // sequence of roles allows the close.
         let around = roles_around(roles.of(member), period.start, period.end);
         let Some(&[(serving_at, before), (idle_at, Role::Idle), (resumed_at, after)]) = around else {
             return true;
         };
-        let Role::Serving { epoch, leads: false } = before else {
-            return true;
-        };
-        let Some(next_epoch) = after.epoch() else {
+        let (Some(epoch), Some(next_epoch)) = (before.epoch(), after.epoch()) else {
             return true;
         };
 
-        // The member measures the wait from the oldest unanswered request, or from the loss of its leader if that was
-        // earlier.
-        let waiting_since = match self.waiting_since {
-            Some(sent_at) => sent_at.min(idle_at),
-            None => idle_at,
-        };
-        let waited = resumed_at + margin - waiting_since;
-        let is_direct_succession = next_epoch == epoch + 1 && roles.leader_of(next_epoch) != roles.leader_of(epoch);
+        let waited = resumed_at + margin - idle_at;
+        let is_direct_succession = next_epoch == epoch + 1;
         // A member repeats a request to the same leader only once.
         let may_have_repeated = self.waiting_since.is_some_and(|sent_at| sent_at <= serving_at);
         let must_continue = (next_epoch == epoch && !may_have_repeated) || is_direct_succession;
-        !must_continue || rules.is_dynamic || waited > timeout / LEADERLESS_TIMEOUT_DIVISOR
+        !must_continue || rules.is_dynamic || waited > timeout * LEADERLESS_PERCENT_MIN / 100
     }
 }
 

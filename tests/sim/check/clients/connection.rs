@@ -19,6 +19,7 @@ use crate::check::event::ProxyEvent;
 use crate::check::progress::STEADY;
 use crate::check::rules::Rules;
 use crate::check::{Facts, ms};
+use crate::faults::blips;
 use crate::model::acl::Rights;
 use crate::model::request::{Action, Dialect, Op, OpResult, Request};
 use crate::model::wire::decode::decode_request;
@@ -395,6 +396,10 @@ impl Connection {
         if rules.is_seamless && self.route.server.is_none() {
             return now > since + SEAMLESS_WAIT_MAX;
         }
+        // A client that last had a reply a third of its timeout earlier would give up now.
+        if rules.keeps_all_connections && now > since + blips::SESSION_TIMEOUT / 3 {
+            return true;
+        }
 
         let is_late = |since: Micros| now > since + WAIT_MAX + rules.round_trips(3);
         // A fault can hide the end of the connection from the client, unless a frame has arrived since.
@@ -482,7 +487,7 @@ impl Connection {
             terms::check_has_leader(member, pending, facts)?;
             terms::check_not_stalled(member, record.lifetime.granted_timeout(), pending, facts)?;
         }
-        terms::check_succession(member, self.served.start, pending, facts)
+        Ok(())
     }
 
     /// Compares a reply with the model. Returns whether the transaction at `zxid` carries out the request.

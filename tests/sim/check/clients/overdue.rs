@@ -22,8 +22,8 @@ const HANDSHAKE_WAIT_MAX: Micros = 700 * MILLI;
 const OVERTAKING_MAX: Micros = 200 * MILLI;
 /// The time in which a healthy ensemble closes the previous connection of a session, apart from the network's latency.
 const EVICTION_TIME: Micros = SECOND;
-/// A member without a leader keeps a connection for at most its session's timeout divided by this.
-pub const LEADERLESS_TIMEOUT_DIVISOR: Micros = 4;
+/// A member without a leader keeps a connection for at most this percentage of its session's timeout.
+const LEADERLESS_PERCENT_MAX: Micros = 60;
 
 /// The connections that a client has left for another one, without closing them.
 #[derive(Default)]
@@ -194,7 +194,7 @@ pub fn check_leaderless(route: Route, timeout: Micros, facts: Facts<'_>) -> Resu
     }
 
     // The member's clock can be slow by a tenth. Allowing an eighth more time covers that.
-    let keep_time = timeout / LEADERLESS_TIMEOUT_DIVISOR;
+    let keep_time = timeout * LEADERLESS_PERCENT_MAX / 100;
     let keep_time_on_slow_clock = keep_time + keep_time / 8;
     let wait_max = keep_time_on_slow_clock + CLOSE_TIME + rules.round_trips(2);
     if now > idle_since.max(route.dialed_at) + wait_max {

@@ -59,28 +59,3 @@ pub fn check_not_stalled(member: NodeId, timeout: Micros, pending: &Pending, fac
     }
     Ok(())
 }
-
-/// Checks a reply on a connection that got its session at the time `granted_at`.
-///
-/// A member that has lost its leader may keep a connection only if it next serves in the same or the directly following
-/// epoch. Otherwise the session may have moved under a leader in between.
-///
-/// # Errors
-/// If the member should have closed the connection.
-pub fn check_succession(member: NodeId, granted_at: Micros, pending: &Pending, facts: Facts<'_>) -> Result<(), String> {
-    let must_close = facts.roles.has_broken_succession(member, granted_at, pending.sent_at);
-    if must_close && !may_precede_close(member, pending, facts) {
-        return Err("kept connections: it has outlived a term that the next one does not follow directly".to_owned());
-    }
-    Ok(())
-}
-
-/// Returns whether a thread of `member` may answer the request before it learns that the connection must close. After a
-/// stall, it may read its sockets before its mailbox. That is harmless for a request that it answers alone.
-fn may_precede_close(member: NodeId, pending: &Pending, facts: Facts<'_>) -> bool {
-    let needs_replica = pending.request.is_write() || pending.request.is_sync();
-    let is_other_fault = |fault: &Fault| !matches!(fault, Fault::Stall { .. });
-    let plan = &facts.rules.plan;
-    let was_stalled = !plan.is_undisturbed_but(is_other_fault, only(member), pending.sent_at, pending.sent_at);
-    was_stalled && !needs_replica
-}

@@ -2,6 +2,7 @@
 
 use proto::jute::{decode, encode};
 use proto::record::{CONTROL_OP, ControlReply, ControlRequest, NO_MEMBER};
+use support::client::Received;
 use support::wire::{code, opcode};
 
 use crate::ensemble::{INIT_LIMIT, SHORT_TIMEOUT_MS, SYNC_LIMIT, Session, Settings, SimEnsemble};
@@ -42,6 +43,20 @@ fn write_until_refused(session: &mut Session) {
     assert_eq!(error, Some(code::SYSTEM_ERROR));
 }
 
+/// Writes until a write gets no reply, and returns what happened instead.
+///
+/// Regression: a full leader refused writes with SYSTEMERROR while it handed over, which no library retries.
+fn write_until_unanswered(session: &mut Session) -> Received {
+    for _ in 0..WRITES_MAX {
+        session.send(opcode::SET_DATA, &request::set_data("/v", Some(&VALUE)));
+        match session.receive_reply() {
+            Ok(reply) => assert_eq!(reply.err, code::OK, "a quorum has space"),
+            Err(end) => return end,
+        }
+    }
+    panic!("the disk is not full");
+}
+
 fn server_id(node: NodeId) -> i64 {
     node as i64 + 1
 }
@@ -75,11 +90,12 @@ fn a_leader_with_a_full_disk_is_replaced_and_a_dead_client_loses_its_lock() {
         drop(holder);
 
         ensemble.inject(Fault::FullDisk { node: leader });
-        write_until_refused(&mut writer);
-        let took = ensemble.wait_for_leader_among(&[follower, other]);
+        let started_at = ensemble.now();
+        assert_eq!(write_until_unanswered(&mut writer), Received::Closed);
+        ensemble.wait_for_leader_among(&[follower, other]);
+        let took = ensemble.now() - started_at;
         assert!(took < TAKEOVER_MAX, "{took} µs");
         ensemble.assert_logged(leader, "lacks disk space");
-        assert!(writer.connection().closes(), "the client must try another member");
 
         // The new leader restarts the timeout, and rounds it up to a tick.
         ensemble.run_for(7 * SECOND);
@@ -294,11 +310,22 @@ fn a_disk_that_is_full_for_a_moment_causes_no_handover() {
         let before = ensemble.status();
 
         let full = ensemble.inject(Fault::FullDisk { node: leader });
-        write_until_refused(&mut session);
+        for _ in 0..WRITES_MAX {
+            session.send(opcode::SET_DATA, &request::set_data("/v", Some(&VALUE)));
+        }
+        let proposals_before = ensemble.proposals();
+        ensemble.run_for(200 * MILLI);
+        assert!(
+            ensemble.proposals() < proposals_before + WRITES_MAX,
+            "the writes are held"
+        );
+
         ensemble.lift(full);
+        for _ in 0..WRITES_MAX {
+            assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(code::OK));
+        }
         ensemble.run_for(3 * SECOND);
         assert_eq!(ensemble.status(), before);
-        session.create("/w", b"", PERSISTENT).expect("it has space again");
     });
 }
 

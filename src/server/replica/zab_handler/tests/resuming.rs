@@ -79,6 +79,8 @@ fn a_leader_with_a_full_disk_fences_a_session_that_leaves_another_member() {
     let mut harness = leader(LocalSessions::Never);
     harness.forward_from(CREATOR_LINK, OpCode::CreateSession);
     harness.replica.shared.log_pressure.set_room(LogRoom::Out);
+    // The leader finds that its quorum is full.
+    harness.advance_ms(2 * STEP_MS);
     let before = harness.replica.db.prepared();
     for slot in [1, 2] {
         harness.resume_on(slot);

@@ -142,7 +142,9 @@ fn a_late_detach_does_not_stop_session_heartbeats() {
             session: SESSION,
         });
         harness.submit(|_| ToReplica::Touch(SESSION));
-        assert_eq!(harness.replica.clients.sessions.take_touched(), touched);
+        let now = harness.now().monotonic;
+        let reports = harness.replica.clients.sessions.reports_mut();
+        assert_eq!(reports.take_touched(now), touched);
     }
 }
 

@@ -57,14 +57,43 @@ fn a_write_whose_proposal_is_truncated_is_repeated() {
     assert_eq!(harness.sent_to_leader(), ["claim", "write 1", "write 2"]);
 }
 
-#[test]
-fn connections_are_closed_after_a_skipped_epoch() {
+/// Returns a [`suspended`] member that has last heard the other voters run these programs.
+fn suspended_among(programs: [Program; 2]) -> Harness {
     let mut harness = suspended();
-    harness.elect(3, EPOCH + 2);
-    harness.diff(&[]);
+    for (sid, program) in (2..).zip(programs) {
+        let is_ringkeeper = program == Program::Ringkeeper;
+        harness.member().record_implementation(Sid::new(sid), is_ringkeeper);
+    }
+    harness
+}
+
+#[test]
+fn connections_are_closed_after_a_skipped_epoch_that_zookeeper_may_have_led() {
+    let unheard = suspended();
+    let mixed = suspended_among([Program::ZooKeeper, Program::Ringkeeper]);
+    for mut harness in [unheard, mixed] {
+        harness.elect(3, EPOCH + 2);
+        harness.diff(&[]);
+        harness.activate(EPOCH + 2);
+        assert_eq!(harness.sent_to_frontend(), ["close all", "serve"]);
+        assert_eq!(harness.sent_to_leader(), NOTHING);
+    }
+}
+
+#[test]
+fn a_write_that_only_a_failed_leader_had_is_repeated_after_its_epoch_is_skipped() {
+    let mut harness = suspended_among([Program::Ringkeeper; 2]);
+    harness.elect(3, EPOCH + 1);
+    harness.diff(&[failed_write(1, Code::NoNode)]);
+    harness.lose_leader();
+
+    harness.elect(2, EPOCH + 2);
+    harness.receive(Packet::Trunc {
+        last: Zxid::new(Epoch::new(EPOCH), 1),
+    });
     harness.activate(EPOCH + 2);
-    assert_eq!(harness.sent_to_frontend(), ["close all", "serve"]);
-    assert_eq!(harness.sent_to_leader(), NOTHING);
+    assert_eq!(harness.sent_to_frontend(), ["serve"]);
+    assert_eq!(harness.sent_to_leader(), ["claim", "write 1", "write 2"]);
 }
 
 #[test]
@@ -149,13 +178,13 @@ fn connections_are_closed_if_too_much_would_be_withheld() {
 }
 
 #[test]
-fn a_client_waits_for_a_quarter_of_its_timeout_since_its_oldest_request() {
+fn a_client_waits_for_three_fifths_of_its_timeout_since_its_last_report() {
     let mut harness = Harness::with_two_writes();
     let waited_ms = 100;
     harness.advance_ms(waited_ms);
     harness.lose_leader();
     assert_eq!(harness.sent_to_frontend(), ["Suspend"]);
-    let remaining_ms = i64::from(TIMEOUT_MS) / 4 - waited_ms;
+    let remaining_ms = i64::from(TIMEOUT_MS) * 3 / 5 - waited_ms;
     assert!(harness.advance_ms(remaining_ms - STEP_MS).is_empty());
 
     let sent = harness.advance_ms(STEP_MS);
@@ -235,8 +264,7 @@ fn a_closed_session_is_forgotten() {
     let zxid = Zxid::new(Epoch::new(EPOCH), 2);
     harness.proposal(zxid, 0, TxnOp::CloseSession { paths: None });
     harness.receive(Packet::Commit { zxid });
-    harness.replica.clients.sessions.touch_all();
-    assert!(harness.replica.clients.sessions.take_touched().is_empty());
+    assert!(harness.replica.clients.sessions.reports_mut().is_empty());
 }
 
 #[test]
