@@ -271,7 +271,8 @@ impl Frontend {
         self.stats.end_turn(self.context.mode, &mut self.metrics);
         self.context.to_replica.dispatch();
 
-        self.budget.update_common(&self.context.tree.borrow(), &self.lists);
+        self.budget
+            .update_common(&mut self.context.tree.borrow_mut(), &self.lists);
         if self.budget.is_overrun() {
             self.evict(|evictor, conns| evictor.evict_lagging(conns));
         }

@@ -136,4 +136,5 @@ mod model;
 #[cfg(test)]
 mod tests;
 
+pub use store::lent::LentValues;
 pub use znode::Data;

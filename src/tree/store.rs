@@ -8,6 +8,7 @@
 //! read view keeps the old image.
 
 pub(crate) mod hierarchy;
+pub(crate) mod lent;
 pub(crate) mod owned;
 mod readers;
 pub(crate) mod sizes;
@@ -29,6 +30,7 @@ use crate::stat::{Stat, StatPersisted};
 use crate::znode::{Node, NodeId, ROOT};
 use crate::{built_in, digest, path};
 use hierarchy::Hierarchy;
+use lent::LentValues;
 use owned::OwnedNodes;
 use sizes::Sizes;
 
@@ -45,6 +47,7 @@ pub(crate) struct NodeStore {
     snapshot: Option<Box<SnapshotRun>>,
     listings: Listings,
     views: SavedNodes,
+    lent: LentValues,
 }
 
 /// A node about to be attached.
@@ -107,6 +110,7 @@ impl NodeStore {
             snapshot: None,
             listings: Listings::default(),
             views: SavedNodes::default(),
+            lent: LentValues::default(),
         };
         store.digest = store.digest_of(ROOT).into();
 
@@ -244,6 +248,7 @@ impl NodeStore {
 
         let (_, name) = path::split(new.path);
         let mut node = Node::new(name, new.data.bytes, new.data.shared, &new.stat);
+        self.lent.on_stored(node.data());
         node.acl = new.acl;
         node.hash = short_hash(new.hashes.path_hash);
         node.content_crc = new.hashes.content_crc;
@@ -310,6 +315,7 @@ impl NodeStore {
         let node = self.nodes.node_mut(id);
         self.sizes.resize(node, data.len());
         node.set_data(data.bytes, data.shared);
+        self.lent.on_stored(node.data());
         if self.options.digest && !node.is_outside_digest() {
             node.content_crc = match hashes {
                 Some(hashes) => hashes.content_crc,

@@ -14,6 +14,7 @@ pub mod client_link;
 mod credentials;
 pub mod incoming;
 mod notifications;
+pub(crate) mod pace;
 pub(crate) mod proxy_port;
 mod restoration;
 mod route;

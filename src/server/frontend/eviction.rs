@@ -1,7 +1,7 @@
 //! Closes the connections that waiting cannot help.
 //!
 //! Requests and replies wait for memory. Two things cannot: notifications, and the earlier states of znodes that are
-//! kept for unbuilt replies. Other clients' writes cause both, and no slow reader may stop those writes.
+//! kept for unbuilt or unsent replies. Other clients' writes cause both, and no slow reader may stop those writes.
 //!
 //! Invariant: a connection is closed here only if its client has stopped in the middle of a transfer, or has fallen so
 //! far behind the writes that the memory limit is exceeded.
@@ -74,7 +74,7 @@ impl Evictor<'_> {
         // A state that several views share is freed only with the last. Doubling bounds the number of rounds.
         let mut count = 1;
         while self.budget.is_short_by_lag() {
-            let mut lagging: Vec<_> = conns.iter_mut().filter(|conn| is_behind(conn)).collect();
+            let mut lagging: Vec<_> = conns.iter_mut().filter(|conn| self.is_behind(conn)).collect();
             if lagging.is_empty() {
                 return;
             }
@@ -127,7 +127,11 @@ impl Evictor<'_> {
     fn lag_bytes(&self, conn: &Conn) -> usize {
         let replies = conn.unbuilt().into_iter().flat_map(UnbuiltReplies::iter);
         let view_bytes: usize = replies.map(|reply| self.tree.bytes_saved_for(reply.point().view)).sum();
-        view_bytes + conn.memory().notification_bytes()
+        view_bytes + conn.memory().notification_bytes() + self.budget.dropped_bytes_of(conn)
+    }
+
+    fn is_behind(&self, conn: &Conn) -> bool {
+        conn.unbuilt().is_some() || self.lag_bytes(conn) > 0
     }
 
     /// Closes a connection and discards its unsent bytes. `reason` completes the sentence of the warning.
@@ -166,10 +170,6 @@ fn stall_min(conn: &Conn) -> Duration {
     } else {
         REQUEST_STALL_MIN
     }
-}
-
-fn is_behind(conn: &Conn) -> bool {
-    conn.unbuilt().is_some() || conn.memory().notification_bytes() > 0
 }
 
 fn oldest_view(conn: &Conn) -> ReadView {

@@ -207,7 +207,7 @@ impl Output {
     pub fn account_for_sent(&mut self, conns: &mut ConnTable, budget: &mut MemoryBudget) {
         self.sending.retain(|_, id| {
             let Some(conn) = conns.get(*id) else { return false };
-            budget.update(conn);
+            budget.on_still_sending(conn);
             conn.link().pending_bytes() > 0
         });
     }

@@ -5,6 +5,7 @@
 
 pub mod chunked_reply;
 mod list_reply;
+mod list_stream;
 pub mod listing;
 pub(crate) mod long_reply;
 pub mod multi_read;

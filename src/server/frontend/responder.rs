@@ -252,7 +252,7 @@ impl Responder<'_> {
                 }
                 self.end_reply(permit, zxid, len);
                 if len >= SHARED_MIN_BYTES {
-                    self.budget.update(self.conn);
+                    self.budget.on_large_reply(self.conn);
                 }
             }
             Err(Unanswered::Refused(code)) => self.reply_code(permit, zxid, code.to_i32()),

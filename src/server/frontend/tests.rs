@@ -1,5 +1,6 @@
 //! Tests of a frontend in isolation, with fake client connections and a scripted replica. This file has the harness.
 
+mod herds;
 mod limit;
 mod notifications;
 mod order;

@@ -5,6 +5,7 @@
 use alloc::boxed::Box;
 
 use super::NodeStore;
+use super::lent::LentValues;
 use crate::gaps::Gaps;
 use crate::listing::{ListingId, Listings};
 use crate::read_view::saved::{Aspect, SavedNode, SavedNodes};
@@ -99,13 +100,18 @@ impl NodeStore {
         }
     }
 
-    /// Reports to the read views that the node's data is about to be replaced or removed.
+    /// Returns the large values, to lend them to replies.
+    #[inline]
+    pub(crate) fn lent_values(&mut self) -> &mut LentValues {
+        &mut self.lent
+    }
+
+    /// Reports to the read views and the replies that the node's data is about to be replaced or removed.
     #[inline]
     pub(super) fn before_dropping_data(&mut self, id: NodeId) {
-        if self.views.has_views()
-            && let Some(Data::Shared(data)) = self.nodes.slab()[id].data()
-        {
+        if let Some(Data::Shared(data)) = self.nodes.slab()[id].data() {
             self.views.on_value_dropped(data);
+            self.lent.on_dropped(data);
         }
     }
 

@@ -1,6 +1,7 @@
 //! The reads of a tree that take several turns, while the tree keeps changing: snapshots, listings and read views.
 
 use super::Tree;
+use crate::LentValues;
 use crate::listing::ListingId;
 use crate::read_view::{self, ChildChange, ChildDiff, ReadView, Scope, ViewedNode};
 use crate::snapshot::run::SnapshotRun;
@@ -66,6 +67,12 @@ impl Tree {
     /// Cancels a listing, unless it has ended.
     pub fn listing_cancel(&mut self, id: ListingId) {
         self.store.listings_mut().cancel(id);
+    }
+
+    /// Returns the large values of the nodes, which replies send without a copy.
+    #[inline]
+    pub fn lent_values(&mut self) -> &mut LentValues {
+        self.store.lent_values()
     }
 
     /// Opens a view of some parts of the current state. The caller must read nothing else in it.

@@ -2,7 +2,8 @@
 //!
 //! `update` changes this frontend's total whenever a connection's usage changes. The total is published to `Shared`
 //! only when it has changed by a step (see `PUBLISH_STEPS`). Above `SHORT_PARTS` eighths of the limit, memory is
-//! *short*, and large requests and replies wait. The budget closes no connection; `eviction.rs` does.
+//! *short*: large requests wait, and so do the large replies of a client that has not read its earlier ones. The others
+//! wait only far above the limit. The budget closes no connection; `eviction.rs` does.
 //!
 //! Invariant: a frame that was admitted can always complete. It is charged in full before it is received, and then
 //! received to its end. A client that uses little memory never waits, and neither requests nor replies can take all
@@ -26,7 +27,8 @@ use tree::tree::Tree;
 pub use super::stall::Progress;
 
 use super::Conn;
-use super::shared_values::{SharedValues, ValueRefs};
+use super::pace::{Pace, PaceMeter};
+use super::shared_values::{SharedValues, Source, ValueRefs};
 use super::table::ConnTable;
 use super::unbuilt::UnbuiltReplies;
 use crate::frontend::context::Context;
@@ -44,10 +46,14 @@ const CROWDED_PARTS: usize = 7;
 const REQUEST_PARTS: usize = 1;
 /// What everything else may use while memory is short, before replies wait.
 const REPLY_PARTS: usize = 2;
-/// What notifications and views may use while the limit is exceeded, before connections are closed.
+/// If replies keep more than this of dropped values alive, the lent ones are expected to be dropped too.
+const REWRITTEN_PARTS: usize = 1;
+/// What notifications, views and dropped values may use while the limit is exceeded, before connections are closed.
 const LAG_PARTS: usize = 4;
-/// Above this usage, only one reply at a time is sent beyond the budget.
+/// Above this usage, slow clients wait, and only one of them at a time gets a reply beyond the budget.
 const OVERDRAWN_PARTS: usize = 10;
+/// Above this usage, prompt clients wait too.
+const EXHAUSTED_PARTS: usize = 11;
 /// Above this usage, no large request is received, because the earlier ones may be what holds the memory.
 const FULL_PARTS: usize = 12;
 /// An outbox can take this multiple of its unsent bytes: it grows by doubling, and half of its contents may be sent.
@@ -71,9 +77,9 @@ pub struct MemoryBudget {
     /// The sum over the connections.
     charged: Charge,
     values: SharedValues,
-    /// The memory of the views, less what the tree has shrunk by while they were open.
-    view_bytes: usize,
-    /// The most memory that the tree has used since the views last held nothing.
+    /// The memory of the views and the dropped values, less what the tree has shrunk by since there have been any.
+    earlier_state_bytes: usize,
+    /// The most memory that the tree has used in that time.
     tree_peak_bytes: usize,
     /// The memory that is reserved for shared lists.
     list_bytes: usize,
@@ -103,6 +109,7 @@ pub(crate) struct MemoryUse {
     values: ValueRefs,
     /// The values in the output that waits for unbuilt replies.
     held_values: ValueRefs,
+    pace: PaceMeter,
 }
 
 /// What connections add to a frontend's totals.
@@ -130,6 +137,11 @@ impl MemoryUse {
     /// Returns whether the connection used no memory when that was last computed.
     pub fn is_zero(&self) -> bool {
         self.used_bytes == 0
+    }
+
+    /// Returns how the client has read its last large reply.
+    pub fn pace(&self) -> Pace {
+        self.pace.pace()
     }
 
     /// Returns whether bytes have arrived that are not handled yet.
@@ -168,7 +180,7 @@ impl MemoryBudget {
             is_short: false,
             charged: Charge::default(),
             values: SharedValues::default(),
-            view_bytes: 0,
+            earlier_state_bytes: 0,
             tree_peak_bytes: 0,
             list_bytes: 0,
             published_bytes: 0,
@@ -210,8 +222,23 @@ impl MemoryBudget {
     /// Returns whether another large reply may be built.
     #[inline]
     pub(crate) fn has_room_for_replies(&self) -> bool {
-        !self.is_short
-            || self.held_bytes - self.charged.request_bytes < slice_len(self.share_bytes / PARTS * REPLY_PARTS)
+        let reply_bytes = || self.held_bytes + self.doomed_bytes() - self.charged.request_bytes;
+        !self.is_short || reply_bytes() < slice_len(self.share_bytes / PARTS * REPLY_PARTS)
+    }
+
+    /// Returns whether a client that has read everything gets its next reply although there is no room. Such a reply
+    /// usually needs little memory: a value is lent by the tree, and a list is streamed.
+    pub(crate) fn may_exceed_for(&self, pace: Pace) -> bool {
+        let is_below = |parts| self.held_by_all() < slice_len((self.limit_bytes / PARTS).saturating_mul(parts));
+        match pace {
+            Pace::Prompt => is_below(EXHAUSTED_PARTS),
+            Pace::Slow => is_below(OVERDRAWN_PARTS) && self.doomed_bytes() == 0,
+        }
+    }
+
+    /// Returns the length of the values that only this connection's replies, or those of others too, keep alive.
+    pub(crate) fn dropped_bytes_of(&self, conn: &Conn) -> usize {
+        self.values.dropped_bytes_of(&conn.memory.values) + self.values.dropped_bytes_of(&conn.memory.held_values)
     }
 
     /// Returns whether another reply may be built without room, although the previous such reply is not sent yet.
@@ -237,15 +264,16 @@ impl MemoryBudget {
         self.is_short && bytes > self.allowance_bytes()
     }
 
-    /// Returns whether the limit is exceeded, and notifications and views use more than their part of it.
+    /// Returns whether the limit is exceeded, and notifications and earlier states use more than their part of it.
     #[inline]
     pub(crate) fn is_overrun(&self) -> bool {
         self.held_bytes > self.share_bytes && self.held_by_all() > self.limit_bytes && self.is_short_by_lag()
     }
 
-    /// Returns whether memory is short, and notifications and views use more than their part of it.
+    /// Returns whether memory is short, and notifications and earlier states use more than their part of it.
     pub(crate) fn is_short_by_lag(&self) -> bool {
-        self.is_short && self.charged.notification_bytes + self.view_bytes > self.share_bytes / PARTS * LAG_PARTS
+        let lag_bytes = self.charged.notification_bytes + self.earlier_state_bytes;
+        self.is_short && lag_bytes > self.share_bytes / PARTS * LAG_PARTS
     }
 
     /// Recomputes a connection's memory usage. A closed one counts as 0, because it is dropped within a few turns.
@@ -263,17 +291,33 @@ impl MemoryBudget {
         self.update_total();
     }
 
+    /// Like [`update`](MemoryBudget::update), when a large reply has begun.
+    pub(crate) fn on_large_reply(&mut self, conn: &mut Conn) {
+        conn.memory.pace.on_large_reply();
+        self.update(conn);
+    }
+
+    /// Like [`update`](MemoryBudget::update), at the periodic check of a connection whose output a task is sending.
+    pub(crate) fn on_still_sending(&mut self, conn: &mut Conn) {
+        if conn.link().pending_bytes() > 0 {
+            conn.memory.pace.on_unsent();
+        }
+        self.update(conn);
+    }
+
     /// Recomputes the memory that belongs to no single connection.
     ///
-    /// A deleted value only moves from the tree to a view. It is not counted until the tree grows again, so that a
-    /// client can read and delete any amount of data in one pipeline.
+    /// A deleted value only moves from the tree to a view or a reply. It is not counted until the tree grows again, so
+    /// that a client can read and delete any amount of data in one pipeline.
     #[inline]
-    pub(crate) fn update_common(&mut self, tree: &Tree, lists: &SharedLists) {
+    pub(crate) fn update_common(&mut self, tree: &mut Tree, lists: &SharedLists) {
+        self.values.compare_with(tree.lent_values());
+        let kept_bytes = tree.view_bytes() + self.values.bytes(Source::Dropped);
         let tree_bytes = tree.memory_bytes() as usize;
-        if tree.view_bytes() == 0 || tree_bytes > self.tree_peak_bytes {
+        if kept_bytes == 0 || tree_bytes > self.tree_peak_bytes {
             self.tree_peak_bytes = tree_bytes;
         }
-        self.view_bytes = tree.view_bytes().saturating_sub(self.tree_peak_bytes - tree_bytes);
+        self.earlier_state_bytes = kept_bytes.saturating_sub(self.tree_peak_bytes - tree_bytes);
         self.list_bytes = lists.reserved_bytes();
         self.update_total();
     }
@@ -344,7 +388,7 @@ impl MemoryBudget {
         }
         assert_eq!(self.charged, sum);
         if conns.iter().all(|conn| conn.memory.is_zero()) {
-            assert_eq!(self.values.bytes(), 0);
+            assert!(self.values.is_empty());
         }
     }
 
@@ -409,7 +453,8 @@ impl MemoryBudget {
 
     /// Adds up this frontend's usage, and publishes it if it has changed by a step.
     fn update_total(&mut self) {
-        self.held_bytes = self.charged.own_bytes + self.values.bytes() + self.view_bytes + self.list_bytes;
+        let common_bytes = self.values.bytes(Source::Built) + self.earlier_state_bytes + self.list_bytes;
+        self.held_bytes = self.charged.own_bytes + common_bytes;
         self.peak_bytes = self.peak_bytes.max(self.held_bytes);
         if self.held_bytes.abs_diff(self.published_bytes) >= self.share_bytes / PUBLISH_STEPS {
             self.shared
@@ -417,7 +462,18 @@ impl MemoryBudget {
                 .change_held(self.published_bytes, self.held_bytes);
             self.published_bytes = self.held_bytes;
         }
-        self.is_short = self.held_by_all() > slice_len(self.limit_bytes / PARTS * SHORT_PARTS);
+        self.is_short = self.held_by_all() + self.doomed_bytes() > slice_len(self.limit_bytes / PARTS * SHORT_PARTS);
+    }
+
+    /// Returns the length of the lent values while writes replace such values before they are sent, and otherwise 0.
+    #[inline]
+    fn doomed_bytes(&self) -> usize {
+        let is_rewritten = self.values.bytes(Source::Dropped) > self.share_bytes / PARTS * REWRITTEN_PARTS;
+        if is_rewritten {
+            self.values.bytes(Source::Lent)
+        } else {
+            0
+        }
     }
 
     fn is_below(&self, parts: usize) -> bool {

@@ -2,12 +2,14 @@
 
 use std::rc::Rc;
 
+use probe::Probe;
 use proto::keeper::{ListFilter, ReadKind};
 use runtime::work;
 use tree::stat::Stat;
 use tree::tree::Tree;
 
 use super::chunked_reply::{ChunkedReply, Sink as _};
+use super::list_stream::{self, ListStream};
 use super::listing::PendingListing;
 use super::names::Names;
 use super::page::PageSelection;
@@ -17,6 +19,7 @@ use super::{ListRequest, ReadPoint, size};
 
 /// The state of such a reply.
 pub(super) struct ListReply {
+    xid: i32,
     path: Box<str>,
     kind: ReadKind,
     stat: Stat,
@@ -33,14 +36,17 @@ enum Source {
     Shared(Claim),
     /// From a listing with a filter or a page.
     Own(Box<PendingListing>),
+    /// From two passes, because there was no room for the whole list.
+    Stream(Box<ListStream>),
 }
 
 impl ListReply {
     /// Prepares the list of a node that exists in the current tree. It reserves, and a page has, at most `share_bytes`.
-    pub fn new(request: &ListRequest<'_>, tree: &Tree, share_bytes: usize) -> ListReply {
+    pub fn new(xid: i32, request: &ListRequest<'_>, tree: &Tree, share_bytes: usize) -> ListReply {
         let node = tree.get(&request.path).expect("the node was just found");
         let page = request.page.as_ref().map(|page| PageSelection::new(page, share_bytes));
         ListReply {
+            xid,
             path: (*request.path).into(),
             kind: request.kind,
             stat: node.stat(),
@@ -65,6 +71,7 @@ impl ListReply {
             Source::Undecided(page) => page.as_ref().map_or(0, PageSelection::held_bytes),
             Source::Shared(_) => 0,
             Source::Own(listing) => listing.held_bytes().max(self.expected_bytes),
+            Source::Stream(_) => list_stream::HELD_BYTES,
         };
         size_of::<ListReply>() + self.path.len() + names_bytes
     }
@@ -75,20 +82,31 @@ impl ListReply {
             Source::Undecided(_) => self.expected_bytes > allowed_bytes,
             Source::Shared(claim) => lists.needs_room(claim),
             Source::Own(listing) => listing.held_bytes() > self.expected_bytes,
+            Source::Stream(stream) => stream.is_streaming(),
         }
     }
 
     /// Writes one slice.
     pub fn step(&mut self, point: &ReadPoint, context: &mut StepContext<'_>) -> Result<Step, StepError> {
+        if self.must_stream(context) {
+            Probe::ListStreamed.reach();
+            let mut tail = ChunkedReply::default();
+            self.put_stat(&mut tail);
+            let stream = ListStream::new(context.tree, &self.path, self.stat, point, self.xid, tail);
+            self.source = Source::Stream(Box::new(stream));
+        }
+        if let Source::Stream(stream) = &mut self.source {
+            work::charge(STEP_UNITS);
+            return stream.step(point, context);
+        }
+
         let Some(names) = self.step_names(point, context)? else {
             return Ok(Step::Pending);
         };
         let mut record = ChunkedReply::default();
         let names_len = names.put(&mut record);
         context.traffic.read(&self.path, names_len);
-        if self.kind != ReadKind::Children {
-            codec::reply::encode_stat(&self.stat, &mut record.writer());
-        }
+        self.put_stat(&mut record);
         if let Some(page) = self.page() {
             record.writer().bool(page.has_more());
         }
@@ -104,13 +122,30 @@ impl ListReply {
                 listing.cancel(tree);
                 tree.close_view(point.view);
             }
+            Source::Stream(stream) => {
+                stream.cancel(tree);
+                tree.close_view(point.view);
+            }
+        }
+    }
+
+    /// Returns whether the reply is about to begin, and would need a whole list of its own for which there is no room.
+    fn must_stream(&self, context: &StepContext<'_>) -> bool {
+        let is_whole = matches!(self.source, Source::Undecided(None)) && self.kind.filter() == Some(ListFilter::All);
+        let lacks_room = !context.has_room && self.expected_bytes > context.preferred_bytes;
+        is_whole && lacks_room && !context.lists.has(&self.path, &self.stat)
+    }
+
+    fn put_stat(&self, out: &mut ChunkedReply) {
+        if self.kind != ReadKind::Children {
+            codec::reply::encode_stat(&self.stat, &mut out.writer());
         }
     }
 
     fn page(&self) -> Option<&PageSelection> {
         match &self.source {
             Source::Own(listing) => listing.page(),
-            Source::Undecided(_) | Source::Shared(_) => None,
+            Source::Undecided(_) | Source::Shared(_) | Source::Stream(_) => None,
         }
     }
 
@@ -130,6 +165,7 @@ impl ListReply {
                 let names = listing.step(context.tree, context.schemes)?;
                 (names.map(Rc::new), listing.held_bytes())
             }
+            Source::Stream(_) => unreachable!("a stream has no complete list"),
         };
         work::charge(STEP_UNITS);
         if len > context.list_max_bytes {

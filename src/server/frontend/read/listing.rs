@@ -162,7 +162,12 @@ impl PendingListing {
             return Ok(None);
         }
         let is_complete = self.write_page(slice_len);
-        Ok(is_complete.then(|| mem::take(&mut self.names).finish()))
+        Ok(is_complete.then(|| self.take_names()))
+    }
+
+    /// Takes the names that have been written so far.
+    pub(super) fn take_names(&mut self) -> Names {
+        mem::take(&mut self.names).finish()
     }
 
     /// Frees what the tree keeps for an incomplete listing, except for the view that it was given.

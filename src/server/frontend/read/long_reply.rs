@@ -57,10 +57,10 @@ impl Execution<'_> {
     }
 
     /// Returns the list of the children of a node that the client may read. A page has at most `share_bytes`.
-    pub fn list(self, request: &ListRequest<'_>, share_bytes: usize) -> LongReply {
+    pub fn list(self, xid: i32, request: &ListRequest<'_>, share_bytes: usize) -> LongReply {
         let filter = request.kind.filter().expect("it is a list");
         let view = self.tree.open_view(&[listing::scope_of(&request.path, filter)]);
-        let list = ListReply::new(request, self.tree, share_bytes);
+        let list = ListReply::new(xid, request, self.tree, share_bytes);
         self.reply(view, Content::List(Box::new(list)))
     }
 

@@ -28,10 +28,15 @@ impl Names {
     /// Writes the list, and returns the sum of the names' lengths.
     pub fn put(&self, out: &mut impl Sink) -> usize {
         out.writer().count(Some(self.count));
+        self.put_without_count(out);
+        self.encoded_bytes - self.count * size_of::<i32>()
+    }
+
+    /// Writes the names as a part of a longer list.
+    pub fn put_without_count(&self, out: &mut impl Sink) {
         for chunk in &self.chunks {
             out.shared_raw(chunk);
         }
-        self.encoded_bytes - self.count * size_of::<i32>()
     }
 }
 

@@ -92,6 +92,13 @@ impl SharedLists {
         Some(Rc::clone(&list.names))
     }
 
+    /// Returns whether the names of the children of a node with this stat are complete or in progress.
+    pub(super) fn has(&self, path: &str, stat: &Stat) -> bool {
+        let version = ListVersion::of(stat);
+        let is_recent = self.recent.get(path).is_some_and(|list| list.version == version);
+        is_recent || self.builds.contains_key(&(path.into(), version))
+    }
+
     /// Encodes a list that needs no slices, and keeps it.
     pub(super) fn encode(&mut self, path: &str, node: NodeRef<'_>) -> Rc<Names> {
         work::charge((node.child_count() / NAMES_PER_UNIT) as u64);

@@ -17,6 +17,8 @@ pub struct StepContext<'a> {
     pub schemes: &'a Schemes,
     pub lists: &'a mut SharedLists,
     pub traffic: &'a mut Namespaces,
+    /// Whether the budget has room for a large reply.
+    pub has_room: bool,
     /// The memory that the reply should not exceed, if it can choose.
     pub preferred_bytes: usize,
     /// The length beyond which a list of children fails, because it must be in memory as a whole.

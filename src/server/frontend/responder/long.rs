@@ -79,7 +79,7 @@ impl Responder<'_> {
                 if request.watch {
                     self.watches.add(id, &request.path, Watch::Child);
                 }
-                execution.list(&request, self.budget.reply_share_bytes())
+                execution.list(permit.xid, &request, self.budget.reply_share_bytes())
             }
             OpCode::GetAcl => {
                 let request: GetAclRequest<'_> = decoded(body).expect(DECODED);
@@ -94,7 +94,7 @@ impl Responder<'_> {
 
         let request = self.conn.pipeline_mut().end(permit);
         self.conn.push_unbuilt(request, reply);
-        self.budget.update(self.conn);
+        self.budget.on_large_reply(self.conn);
     }
 
     /// Writes one slice of the oldest unbuilt reply. If more follow, the connection waits.
@@ -109,7 +109,8 @@ impl Responder<'_> {
 
         self.schedule.spend(slice.units());
         self.budget.update(self.conn);
-        self.budget.update_common(&self.context.tree.borrow(), self.lists);
+        self.budget
+            .update_common(&mut self.context.tree.borrow_mut(), self.lists);
         // Keep the session alive: a client may send no further ping while one waits for this reply.
         self.conn.touch(self.context, self.now);
         if has_more {
@@ -129,7 +130,8 @@ impl Responder<'_> {
 
     /// Writes one slice, and returns the outcome after the last.
     fn write_slice(&mut self) -> Option<Outcome> {
-        let preferred_bytes = if self.budget.has_room_for_replies() {
+        let has_room = self.budget.has_room_for_replies();
+        let preferred_bytes = if has_room {
             self.budget.reply_share_bytes()
         } else {
             self.budget.allowance_bytes()
@@ -140,6 +142,7 @@ impl Responder<'_> {
             schemes: &self.context.settings.schemes,
             lists: self.lists,
             traffic: &mut self.metrics.namespaces,
+            has_room,
             preferred_bytes,
             list_max_bytes: self.budget.limit_bytes(),
         });

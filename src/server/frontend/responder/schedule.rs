@@ -3,6 +3,9 @@
 //! A reply waits for one of three things: for its client to read the earlier ones, for memory, or for a later turn once
 //! this turn has done a slice of such work. The last two are queues in the order of arrival.
 //!
+//! A client that has read everything waits for memory only if the limit is far exceeded, or if it is slow and writes
+//! replace the values that such clients are reading.
+//!
 //! The memory that is short may be held by replies that need more to complete. One connection at a time therefore has
 //! the *overdraft*: it builds its next reply regardless, and passes the overdraft on when that reply is sent. The
 //! queue does not wait long for a slow client to read it, unless the limit is far exceeded.
@@ -18,6 +21,7 @@ use runtime::work;
 
 use crate::frontend::connection::Conn;
 use crate::frontend::connection::budget::MemoryBudget;
+use crate::frontend::connection::pace::Pace;
 use crate::frontend::connection::table::ConnTable;
 use crate::frontend::connection::unbuilt::ReplyWait;
 use crate::frontend::context::Context;
@@ -52,7 +56,7 @@ impl ReplySchedule {
             return self.for_turn.pop_front();
         }
         self.admitted = self.for_memory.pop_front();
-        if !budget.has_room_for_replies() {
+        if !has_room_for_queue(budget) {
             Probe::ReplyOverdrawsBudget.reach();
             self.overdraft = self.admitted;
         }
@@ -114,9 +118,10 @@ impl ReplySchedule {
     /// Returns whether this connection may.
     #[inline]
     pub(super) fn has_room_for(&self, conn: &Conn, budget: &MemoryBudget) -> bool {
+        let may_exceed = || self.has_overdraft(conn) || budget.may_exceed_for(conn.memory().pace());
         self.has_room(budget)
             || (self.admitted == Some(conn.id()) && budget.has_room_for_replies())
-            || (self.has_overdraft(conn) && conn.link().pending_bytes() == 0)
+            || (conn.link().pending_bytes() == 0 && may_exceed())
     }
 
     /// Returns whether this turn has done a slice of work.
@@ -154,6 +159,11 @@ impl ReplySchedule {
 
     #[inline]
     fn may_admit(&self, budget: &MemoryBudget) -> bool {
-        !self.for_memory.is_empty() && (budget.has_room_for_replies() || self.overdraft.is_none())
+        !self.for_memory.is_empty() && (has_room_for_queue(budget) || self.overdraft.is_none())
     }
+}
+
+/// Returns whether any connection in the queue for memory could continue without the overdraft.
+fn has_room_for_queue(budget: &MemoryBudget) -> bool {
+    budget.has_room_for_replies() || budget.may_exceed_for(Pace::Slow)
 }

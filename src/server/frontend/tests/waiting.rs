@@ -6,17 +6,17 @@ use proto::record::{AddWatchRequest, GetChildrenRequest, GetDataResponse, MultiR
 
 use super::*;
 
-const LIMIT_BYTES: usize = 16 << 20;
-const VALUE_LEN: usize = 500_000;
+pub(super) const LIMIT_BYTES: usize = 16 << 20;
+pub(super) const VALUE_LEN: usize = 500_000;
 /// Enough values to need more than twice the limit.
-const VALUES: usize = 70;
+pub(super) const VALUES: usize = 70;
 
-fn path_of(number: usize) -> String {
+pub(super) fn path_of(number: usize) -> String {
     format!("/v{number}")
 }
 
 /// Returns a frontend with a small budget, in which every byte of a value is its number.
-fn with_values() -> Harness {
+pub(super) fn with_values() -> Harness {
     let mut harness = Harness::with(&["ringkeeper.connectionMemoryMb=16", "maxClientCnxns=0"]);
     for number in 0..VALUES {
         create_value(&mut harness, number);
@@ -24,7 +24,7 @@ fn with_values() -> Harness {
     harness
 }
 
-fn create_value(harness: &mut Harness, number: usize) {
+pub(super) fn create_value(harness: &mut Harness, number: usize) {
     let TxnOp::Create(mut txn) = create_txn(&path_of(number)) else {
         unreachable!()
     };
@@ -32,12 +32,12 @@ fn create_value(harness: &mut Harness, number: usize) {
     harness.commit(SessionId::NONE, None, TxnOp::Create(txn));
 }
 
-fn delete_value(harness: &mut Harness, number: usize) {
+pub(super) fn delete_value(harness: &mut Harness, number: usize) {
     let path = path_of(number).as_str().into();
     harness.commit(SessionId::NONE, None, TxnOp::Delete { path });
 }
 
-fn short_read_in_slices() -> Request<'static> {
+pub(super) fn short_read_in_slices() -> Request<'static> {
     let read = MultiReadOp::GetData(GetDataRequest {
         path: "/".into(),
         watch: false,
@@ -45,32 +45,23 @@ fn short_read_in_slices() -> Request<'static> {
     Request::MultiRead(MultiReadRequest { ops: vec![read; 300] })
 }
 
-fn assert_value(reply: &Reply, number: usize) {
+pub(super) fn assert_value(reply: &Reply, number: usize) {
     let response: GetDataResponse<'_> = proto::jute::decode(&reply.record).unwrap();
     assert!(response.data == Some(&vec![number as u8; VALUE_LEN]));
 }
 
-fn assert_within_limit(harness: &Harness) {
+pub(super) fn assert_within_limit(harness: &Harness) {
     let held_bytes = harness.frontend.budget.held_bytes();
     assert!(held_bytes < LIMIT_BYTES, "{held_bytes} bytes");
 }
 
 /// Connects a client that sends `request` and does not read yet.
-fn stalled_client(harness: &mut Harness, request: &Request<'_>) -> Client {
+pub(super) fn stalled_client(harness: &mut Harness, request: &Request<'_>) -> Client {
     harness.discard_replica_messages();
     let mut client = harness.connect();
     client.stop_reading();
     harness.send(&mut client, 1, request);
     client
-}
-
-/// Connects a stalled client for each value.
-fn stalled_herd(harness: &mut Harness) -> Vec<Client> {
-    let herd = (0..VALUES)
-        .map(|number| stalled_client(harness, &get_data(&path_of(number))))
-        .collect();
-    harness.build_replies();
-    herd
 }
 
 /// Returns a stalled client that has read and watched every value between two committed writes.
@@ -88,68 +79,13 @@ fn reader_between_writes(harness: &mut Harness) -> Client {
 }
 
 /// Runs the periodic check at each of these seconds from now.
-fn check_at(harness: &mut Harness, seconds: &[u64]) {
+pub(super) fn check_at(harness: &mut Harness, seconds: &[u64]) {
     for &second in seconds {
         let mut now = Now::read();
         now.instant += Duration::from_secs(second);
         harness.frontend.check_connections(now);
         harness.frontend.end_turn();
     }
-}
-
-#[test]
-fn readers_beyond_the_budget_wait_while_short_reads_continue() {
-    let mut harness = with_values();
-    let mut bystander = harness.connect();
-    let herd = stalled_herd(&mut harness);
-
-    harness.send(&mut bystander, 1, &get_data("/"));
-    assert_eq!(bystander.xids_and_errors(), [(1, OK)]);
-    for (number, client) in herd.iter().enumerate() {
-        assert_within_limit(&harness);
-        client.resume_reading();
-        harness.build_replies();
-        assert_value(&client.replies()[0], number);
-    }
-    assert_eq!(harness.frontend.budget.held_bytes(), 0);
-}
-
-#[test]
-fn clients_that_stop_reading_are_closed_but_not_those_that_wait_for_them() {
-    let mut harness = with_values();
-    let herd = stalled_herd(&mut harness);
-
-    check_at(&mut harness, &[0, 3]);
-
-    assert!(herd[0].link.is_closed());
-    assert!(!herd[VALUES - 1].link.is_closed());
-}
-
-#[test]
-fn a_slow_client_does_not_keep_the_overdraft() {
-    let mut harness = with_values();
-    let herd = stalled_herd(&mut harness);
-    let first_waiting = herd.iter().find(|client| client.link.pending_bytes() == 0).unwrap();
-
-    check_at(&mut harness, &[0]);
-    harness.build_replies();
-
-    assert!(first_waiting.link.pending_bytes() > VALUE_LEN);
-}
-
-#[test]
-fn replies_that_overdraw_the_budget_leave_room_for_large_requests() {
-    let mut harness = with_values();
-    let _herd = stalled_herd(&mut harness);
-
-    for _ in 0..VALUES {
-        check_at(&mut harness, &[0]);
-        harness.build_replies();
-    }
-
-    let budget = &harness.frontend.budget;
-    assert!((LIMIT_BYTES..LIMIT_BYTES / 2 * 3).contains(&budget.held_bytes()));
-    assert!(budget.has_room_for_requests());
 }
 
 #[test]
@@ -170,18 +106,6 @@ fn shared_events_count_once_while_they_wait_for_unbuilt_replies() {
     harness.build_replies();
 
     assert!(herd.iter().all(|client| !client.link.is_closed()));
-}
-
-#[test]
-fn a_short_reply_in_slices_does_not_wait_for_memory() {
-    let mut harness = with_values();
-    let mut bystander = harness.connect();
-    let _herd = stalled_herd(&mut harness);
-
-    harness.send(&mut bystander, 1, &short_read_in_slices());
-    harness.build_replies();
-
-    assert_eq!(bystander.xids_and_errors(), [(1, OK)]);
 }
 
 /// Regression: the received parts of waiting requests filled the budget, so that none was ever admitted.
