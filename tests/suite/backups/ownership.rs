@@ -124,7 +124,7 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
 #[ignore = "needs root"]
 fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
     needs::root();
-    let settings = ensemble::Settings::new().line("ringkeeper.suspectAfterMs", 60_000);
+    let settings = ensemble::Settings::new();
     let mut ensemble = Ensemble::start(&vec![Kind::Ringkeeper(binary()); 3], settings);
 
     // `recover` needs a member with data. Opening a session is a write, so it provides some.

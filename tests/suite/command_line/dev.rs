@@ -51,10 +51,7 @@ impl Dev {
 
         let mut command = Command::new(wrapper[0]);
         command.args(&wrapper[1..]).arg(binary());
-        command
-            .args(["dev", "-Dringkeeper.suspectAfterMs=8000"])
-            .args(words)
-            .env("TMPDIR", temporary);
+        command.args(["dev"]).args(words).env("TMPDIR", temporary);
         command
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("the descriptor can be duplicated"))

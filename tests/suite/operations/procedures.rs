@@ -15,8 +15,8 @@ use crate::command_line::assertions::{assert_contains, assert_refused};
 
 const GUIDES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating");
 const CLIENT_PORT: u16 = 2181;
-/// Settings that keep a busy test machine from causing an election, or the end of a session.
-const LONG_TIMEOUTS: &str = "ringkeeper.suspectAfterMs=8000\nmaxSessionTimeout=300000\n";
+/// Settings that keep a busy test machine from causing the end of a session.
+const LONG_TIMEOUTS: &str = "maxSessionTimeout=300000\n";
 
 /// Returns the code blocks in the section `## heading` of a page in docs/operating.
 fn code_blocks<const COUNT: usize>(page: &str, heading: &str) -> [String; COUNT] {

@@ -18,9 +18,7 @@ const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
 /// Returns three stopped servers without any member list.
 fn prepare_servers() -> Ensemble {
-    let settings = Settings::new()
-        .line("syncLimit", 60)
-        .line("ringkeeper.suspectAfterMs", 10_000);
+    let settings = Settings::new().line("syncLimit", 60);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     for index in 0..3 {
         for sid in 1..=3 {

@@ -32,9 +32,7 @@ const EXIT_DATA_DIRECTORY: i32 = 3;
 const JOIN_ADVICE: &str = "move version-2/ringkeeper out of its dataDir";
 
 fn settings() -> Settings {
-    Settings::new()
-        .line("syncLimit", 60)
-        .line("ringkeeper.suspectAfterMs", 10_000)
+    Settings::new().line("syncLimit", 60)
 }
 
 /// Starts `size` members, all of which have the znode `/kept`.

@@ -71,11 +71,10 @@ fn configure(settings: server::Settings, host: Host, deployment: Deployment) -> 
         .property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
 }
 
-/// Starts three members and a load for them. The timeouts are so long that a leader is replaced only if it is killed.
+/// Starts three members and a load for them.
 fn start_ensemble(host: Host) -> (Ensemble, Load) {
     let settings = Settings::new()
         .line("syncLimit", 120)
-        .line("ringkeeper.suspectAfterMs", 20_000)
         .each(|settings| configure(settings, host, Deployment::Member));
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let load = Load::new(&ensemble.addresses(), number("RINGKEEPER_SEED", 1));
