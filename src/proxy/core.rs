@@ -54,9 +54,9 @@ pub struct Settings {
 }
 
 impl Default for Settings {
-    /// Returns the defaults. A client may be kept waiting for a quarter of its session timeout, which is 1 s for the
-    /// shortest usual timeout of 4 s. The check interval and the check timeout together detect a hung member within
-    /// that second.
+    /// Returns the defaults. A request may be kept waiting for at least a quarter of its session timeout, which is 1 s
+    /// for the shortest usual timeout of 4 s. The check interval and the check timeout together detect a hung
+    /// member within that second.
     fn default() -> Settings {
         Settings {
             policy: Policy::LeastConnections,

@@ -79,6 +79,8 @@ pub struct Session {
     deadline: Option<Millis>,
     /// When the session last took a frame from the client.
     heard_at: Millis,
+    /// When the client last received a reply, or the response to its handshake.
+    answered_at: Millis,
     /// When the client last received a reply, or began to wait for one.
     waiting_since: Millis,
     /// Whether the proxy has abandoned a handshake of this session on a stalled member. If that member processes the
@@ -107,6 +109,7 @@ impl Session {
             timeout_ms: 0,
             deadline: Some(now.plus(HANDSHAKE_TIMEOUT_MS)),
             heard_at: now,
+            answered_at: now,
             waiting_since: now,
             has_stray_handshake: false,
             is_holding_frame: false,
@@ -353,6 +356,7 @@ impl Session {
             let xid = if request.op.is_write() { client_xid } else { header.xid };
             let after_xid = &frame[size_of::<i32>()..];
             cx.links.send_to_client(&[&xid.to_be_bytes(), after_xid]);
+            self.answered_at = cx.now;
         }
         self.waiting_since = cx.now;
         if request.op == OpCode::Ping {

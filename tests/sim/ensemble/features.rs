@@ -200,12 +200,22 @@ pub fn draw(random: &mut Random, profile: Profile, params: &mut RunParams) {
     }
 }
 
-/// Draws the features of a run in which no client may lose its connection. It has a real server's proportions: clients
-/// neither move nor fall silent, leadership moves only after a fault, and the log outlasts every fault.
+/// Draws the features of a run with the `blips` profile and without proxies.
 pub fn draw_for_blips(random: &mut Random, params: &mut RunParams) {
     let RunParams { setup, span, .. } = params;
-    setup.keeps_all_connections = true;
     draw_limits(random, setup);
+    prepare_for_blips(setup);
+    draw_lull(random, *span, &mut setup.workload);
+    if random.chance(LOCAL_SESSION_PERCENT) {
+        setup.deployment.set("localSessionsEnabled=true");
+        setup.deployment.set("localSessionsUpgradingEnabled=true");
+    }
+}
+
+/// Prepares a run in which no client may lose its connection. It has a real server's proportions: clients neither move
+/// nor fall silent, leadership moves only after a fault, and the log outlasts every fault.
+pub fn prepare_for_blips(setup: &mut Setup) {
+    setup.keeps_all_connections = true;
     setup.has_slow_work = false;
 
     let workload = &mut setup.workload;
@@ -213,20 +223,15 @@ pub fn draw_for_blips(random: &mut Random, params: &mut RunParams) {
     workload.reconnect_percent = 0;
     workload.silence_permille = 0;
     workload.last_ping_percent = 0;
-    draw_lull(random, *span, workload);
 
     let deployment = &mut setup.deployment;
-    deployment.limits.short_log_bytes = u64::MAX / 2;
+    deployment.limits.short_log_bytes = u64::MAX;
     // The longest session timeout is 20 ticks.
     deployment.set("tickTime=500");
     deployment.set("syncLimit=10");
     deployment.set("snapCount=100000");
     deployment.set("snapSizeLimitInKb=0");
     deployment.set("testingonly.initialZxid=0");
-    if random.chance(LOCAL_SESSION_PERCENT) {
-        deployment.set("localSessionsEnabled=true");
-        deployment.set("localSessionsUpgradingEnabled=true");
-    }
 }
 
 /// In some runs, lets all clients rest for a part of the fault phase, which has the duration `span`.

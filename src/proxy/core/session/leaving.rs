@@ -13,8 +13,11 @@ use crate::core::portable::Portable;
 use crate::core::requests::Requests;
 use crate::core::{CloseReason, Context, MoveCause};
 
+/// A client may be kept waiting until this percentage of its timeout after its last reply. It gives up at two thirds.
+const HELD_PERCENT: i64 = 60;
+
 impl Session {
-    /// Returns how long the client may be kept waiting, which is a quarter of the session timeout. A client pings after
+    /// Returns how long any request may be kept waiting, which is a quarter of the session timeout. A client pings after
     /// a third of the timeout without traffic, and gives up after two thirds. That leaves a third for the reply, and a
     /// quarter stays safely below it.
     pub(super) fn hold_ms(&self) -> i64 {
@@ -28,7 +31,9 @@ impl Session {
         } else {
             now
         };
-        self.deadline.unwrap_or(since.plus(self.hold_ms()))
+        let after_last_reply = self.answered_at.plus(self.timeout_ms * HELD_PERCENT / 100);
+        self.deadline
+            .unwrap_or(after_last_reply.max(since.plus(self.hold_ms())))
     }
 
     /// Starts to find out why the member has closed the connection. A member also closes a connection because its
@@ -91,8 +96,9 @@ impl Session {
             .member
             .as_ref()
             .is_some_and(|name| cx.pool.check_stranded(name, self.key, waited_ms));
-        if is_stranded && waited_ms < self.hold_ms() && self.move_obstacle(cx).is_none() {
-            self.deadline = Some(self.hold_deadline(cx.now));
+        let deadline = self.hold_deadline(cx.now);
+        if is_stranded && cx.now < deadline && self.move_obstacle(cx).is_none() {
+            self.deadline = Some(deadline);
             self.start_move(MoveCause::MemberClosed, None, cx);
         }
     }

@@ -134,6 +134,7 @@ impl Session {
         }
         self.phase = Phase::Forwarding;
         self.deadline = None;
+        self.answered_at = cx.now;
         self.reconsider_at = cx.now.plus(self.hold_ms());
     }
 }

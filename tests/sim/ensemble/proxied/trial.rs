@@ -62,7 +62,7 @@ impl ProxyTrial {
 
     /// Returns whether the proxies must hide all faults of the profile.
     pub fn is_seamless(&self) -> bool {
-        matches!(self.ensemble.profile, Profile::Calm | Profile::Rolling)
+        matches!(self.ensemble.profile, Profile::Calm | Profile::Rolling | Profile::Blips)
     }
 
     fn draw(&self, random: &mut Random) -> (RunParams, ProxySetup) {
@@ -94,6 +94,10 @@ impl ProxyTrial {
             self.draw_non_seamless(random, setup, &mut proxies);
         }
 
+        if self.ensemble.profile == Profile::Blips {
+            proxies.break_percent = 0;
+            features::prepare_for_blips(setup);
+        }
         features::draw_lull(random, params.span, &mut setup.workload);
 
         if self.targets_skipped_sync(setup) {

@@ -11,19 +11,23 @@ fn a_silent_client_is_not_kept_alive_by_a_move() {
     assert_eq!(fixture.session.close_reason(), Some(CloseReason::ClientSilent));
 }
 
+/// Regression: a move ended after a quarter of the timeout, so a short fault of all members disconnected the client.
 #[test]
-fn a_move_ends_a_quarter_of_the_timeout_after_the_oldest_request() {
-    let mut fixture = Fixture::new(RINGKEEPER);
-    fixture.send(&write(1, "/a"));
-    fixture.advance(500);
-    fixture.kill_member();
+fn a_move_ends_shortly_before_the_client_gives_up() {
+    // The timeout is 8 s. A request may wait for 2 s, or until 4.8 s after the last reply.
+    for (idle_ms, wait_ms) in [(0, 4_800), (2_000, 2_800), (4_000, 2_000)] {
+        let mut fixture = Fixture::new(RINGKEEPER);
+        fixture.advance(idle_ms);
+        fixture.send(&write(1, "/a"));
+        fixture.advance(500);
+        fixture.kill_member();
 
-    // A quarter of the timeout is 2 s, of which 500 ms have passed.
-    fixture.advance(1_400);
-    assert_eq!(fixture.session.close_reason(), None);
+        fixture.advance(wait_ms - 600);
+        assert_eq!(fixture.session.close_reason(), None);
 
-    fixture.advance(100);
-    assert_eq!(fixture.session.close_reason(), Some(CloseReason::TimedOut));
+        fixture.advance(100);
+        assert_eq!(fixture.session.close_reason(), Some(CloseReason::TimedOut));
+    }
 }
 
 #[test]
@@ -34,8 +38,8 @@ fn a_sasl_session_stays_on_a_frozen_member_until_it_must_close() {
     let sasl = frames::request(1, OpCode::Sasl.to_wire(), &empty_token);
     fixture.call(&sasl, 0);
     fixture.inject_fault(Fault::Frozen);
-    // The member fails its check after 800 ms. The proxy then holds the session for another 2 s.
-    fixture.advance(2_000);
+    // The member fails its check after 800 ms. The proxy holds the session until 4.8 s after its last reply.
+    fixture.advance(4_000);
     assert_eq!(fixture.member(), first);
 
     fixture.advance(1_000);
