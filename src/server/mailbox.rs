@@ -14,7 +14,7 @@
 //! At most [`BATCHES_MAX`] batches are in flight, each limited to [`BATCH_LEN_MAX`] messages or [`BATCH_MAX_BYTES`].
 //! Further messages are queued at the sender, and [`Outlet::is_full`] returns true. The sending role then takes no more
 //! input until there is room, so the excess is limited to what one turn posts. The exception is a member's mailbox to
-//! its log, which `replica/database.rs` limits.
+//! its log, which `replica/log_backlog.rs` limits.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

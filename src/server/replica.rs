@@ -24,6 +24,7 @@ mod expiry_delay;
 mod frontends;
 mod leading;
 mod learning;
+mod log_backlog;
 pub mod log_port;
 mod looking;
 pub mod member;

@@ -19,6 +19,7 @@ use tree::prep::PrepSettings;
 use tree::tree::Tree;
 
 use super::ReplicaParts;
+use super::log_backlog::LogBacklog;
 use super::log_port::LogPort;
 use super::snapshots::SnapshotControl;
 use super::space_wait::SpaceWait;
@@ -27,10 +28,6 @@ use crate::mailbox::messages::{Committed, ToLog};
 /// The capacity to which the empty queue of outstanding transactions shrinks, for example after catching up. It is a
 /// few times the default `globalOutstandingLimit`.
 pub const OUTSTANDING_KEPT_MAX: usize = 4096;
-
-/// While the other members commit without its log, a member buffers this multiple of `behind_bytes`. That is half a
-/// segment, which the log may buffer anyway.
-const LAG_FACTOR: u64 = 4;
 
 /// The replica's data. The fields that come from [`ReplicaParts`] are described there.
 pub struct Database {
@@ -51,12 +48,8 @@ pub struct Database {
     durable: Zxid,
     committed: Zxid,
     announced: Zxid,
-    /// The total size of all entries given to the log, and of those it has synced.
-    logged_bytes: u64,
-    synced_bytes: u64,
-    behind_bytes: u64,
+    log_backlog: LogBacklog,
     force_sync: bool,
-    is_member: bool,
     is_accepting: bool,
     /// Set while no write can commit through this member for lack of disk space.
     space_wait: Option<SpaceWait>,
@@ -69,6 +62,10 @@ impl Database {
     /// Creates the database with the recovered tree, all of whose transactions count as announced.
     pub fn new(parts: &ReplicaParts) -> Database {
         let last = parts.tree.borrow().last_zxid();
+        let log_backlog = match parts.member {
+            Some(_) => LogBacklog::of_member(parts.behind_bytes),
+            None => LogBacklog::standalone(parts.behind_bytes),
+        };
         Database {
             tree: Rc::clone(&parts.tree),
             effects: parts.applies.then(Effects::without_changes),
@@ -82,11 +79,8 @@ impl Database {
             durable: last,
             committed: last,
             announced: last,
-            logged_bytes: 0,
-            synced_bytes: 0,
-            behind_bytes: parts.behind_bytes,
+            log_backlog,
             force_sync: parts.force_sync || parts.member.is_some(),
-            is_member: parts.member.is_some(),
             is_accepting: true,
             space_wait: None,
             is_tree_discarded: false,
@@ -162,7 +156,7 @@ impl Database {
 
     /// Returns the total size of the entries given to the log since startup.
     pub fn logged_bytes(&self) -> u64 {
-        self.logged_bytes
+        self.log_backlog.logged_bytes()
     }
 
     /// Describes how far each stage has come, for the thread dump.
@@ -221,32 +215,25 @@ impl Database {
     /// Whether too many bytes wait for a sync. The bound is a quarter of the log's own, so that requests already
     /// received always fit. It does not apply while the other members commit without this log.
     pub fn is_behind(&self) -> bool {
-        self.unsynced_bytes() > self.behind_bytes && !(self.committed > self.durable && self.may_lag())
+        self.log_backlog.is_behind() && !(self.committed > self.durable && self.may_lag())
     }
 
     /// Whether a member's next entries may wait in memory until its log takes them. A frozen disk then delays no write
     /// that the other members can commit.
     pub fn may_lag(&self) -> bool {
-        self.is_member
-            && self.unsynced_bytes() < LAG_FACTOR * self.behind_bytes
-            && !self.snapshots.space.is_short.get()
-            && !self.is_log_backlog_too_large()
+        self.log_backlog.may_grow() && !self.snapshots.space.is_short.get() && !self.is_log_backlog_too_large()
     }
 
     /// Whether the unsynced entries take more than half of the disk space left for the log. A learner then stops
     /// reading proposals. A snapshot can free space only once the log has every transaction that is in the tree, so the
     /// backlog must remain small enough to fit on the disk.
     pub fn is_log_backlog_too_large(&self) -> bool {
-        let unsynced_bytes = self.unsynced_bytes();
-        if unsynced_bytes <= self.behind_bytes {
+        if !self.log_backlog.is_behind() {
             return false;
         }
+        let unsynced_bytes = self.log_backlog.unsynced_bytes();
         let bytes_max = self.snapshots.space.log_bytes_max.get();
         bytes_max.is_some_and(|bytes_max| unsynced_bytes > bytes_max / 2)
-    }
-
-    fn unsynced_bytes(&self) -> u64 {
-        self.logged_bytes - self.synced_bytes
     }
 
     /// Makes a leader's first transaction follow `start`.
@@ -272,7 +259,7 @@ impl Database {
 
     /// Counts an entry that was given to the log.
     pub fn on_logged(&mut self, entry_len: usize) {
-        self.logged_bytes += entry_len as u64;
+        self.log_backlog.on_logged(entry_len);
         self.snapshots.count(1, entry_len as u64);
     }
 
@@ -283,11 +270,7 @@ impl Database {
 
     /// Records that the log has synced the entries up to `upto`, which have a total size of `synced_bytes`.
     pub fn on_synced(&mut self, upto: Zxid, synced_bytes: u64) {
-        assert!(
-            synced_bytes <= self.logged_bytes,
-            "more bytes are durable than were written"
-        );
-        self.synced_bytes = synced_bytes;
+        self.log_backlog.on_synced(synced_bytes);
         self.durable = self.durable.max(upto);
     }
 
