@@ -6,7 +6,7 @@
 //! child that is created later goes to the front of the parent's list, which the listing has already passed, and is
 //! marked as visited. If a child is deleted before it is visited, its name is saved and returned by a later step.
 //!
-//! A listing uses one bit per visited child, plus the saved names.
+//! A listing uses one bit per visited child and per saved name. A name is saved once for all listings.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -21,11 +21,12 @@ pub const NAME_UNIT_BYTES: usize = 512;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListingId(u64);
 
-/// All listings in progress. There are rarely more than a few.
+/// All listings in progress.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Listings {
     active: Vec<Listing>,
     last_id: u64,
+    saved: SavedNames,
 }
 
 #[derive(Clone, Debug)]
@@ -35,8 +36,47 @@ struct Listing {
     /// The next child to visit, or `NONE` if the end of the list has been reached.
     cursor: NodeId,
     visited: IdSet,
-    /// Names of children that were deleted before they were visited.
-    deleted_names: Vec<Box<str>>,
+    /// The slots of the children that were deleted before they were visited.
+    deleted: IdSet,
+}
+
+/// The names of deleted children, by slot.
+#[derive(Clone, Default, Debug)]
+struct SavedNames {
+    slots: Vec<SavedName>,
+    free: Vec<u32>,
+}
+
+#[derive(Clone, Default, Debug)]
+struct SavedName {
+    name: Box<str>,
+    /// The number of listings that have yet to return it.
+    listings: usize,
+}
+
+impl SavedNames {
+    /// Saves a name for no listing yet, and returns its slot.
+    fn insert(&mut self, name: &str) -> u32 {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(SavedName::default());
+            self.slots.len() as u32 - 1
+        });
+        self.slots[slot as usize].name = name.into();
+        slot
+    }
+
+    /// Records that one listing no longer needs a name.
+    fn release(&mut self, slot: u32) {
+        let saved = &mut self.slots[slot as usize];
+        saved.listings -= 1;
+        if saved.listings == 0 {
+            saved.name = Box::default();
+            self.free.push(slot);
+        }
+        if self.free.len() == self.slots.len() {
+            *self = SavedNames::default();
+        }
+    }
 }
 
 impl Listings {
@@ -49,7 +89,7 @@ impl Listings {
             parent,
             cursor: slab[parent].first_child(),
             visited: IdSet::default(),
-            deleted_names: Vec::new(),
+            deleted: IdSet::default(),
         });
         id
     }
@@ -67,10 +107,15 @@ impl Listings {
         let listing = &mut self.active[position];
 
         let mut spent = 0;
+        let mut next_deleted = listing.deleted.next_from(0);
         while spent < budget {
-            if let Some(name) = listing.deleted_names.pop() {
-                spent += cost_of(&name);
-                out(&name);
+            if let Some(slot) = next_deleted {
+                let name = &self.saved.slots[slot as usize].name;
+                spent += cost_of(name);
+                out(name);
+                self.saved.release(slot);
+                listing.deleted.remove(slot);
+                next_deleted = listing.deleted.next_from(slot);
             } else if listing.cursor != NONE {
                 let child = &slab[listing.cursor];
                 let name = child.name();
@@ -88,7 +133,11 @@ impl Listings {
 
     /// Ends a listing early. Ignores one that has ended.
     pub(crate) fn cancel(&mut self, id: ListingId) {
-        self.active.retain(|listing| listing.id != id);
+        for listing in self.active.extract_if(.., |listing| listing.id == id) {
+            for slot in listing.deleted.iter_from(0) {
+                self.saved.release(slot);
+            }
+        }
     }
 
     /// Hides a new child of `parent` from its listings. The child's id may have belonged to an earlier child.
@@ -108,6 +157,7 @@ impl Listings {
         }
 
         let node = &slab[id];
+        let mut slot = None;
         for listing in &mut self.active {
             if listing.parent == id {
                 assert_eq!(listing.cursor, NONE, "a node is removed after its children");
@@ -118,7 +168,9 @@ impl Listings {
             }
 
             if !listing.visited.contains(id) {
-                listing.deleted_names.push(node.name().into());
+                let slot = *slot.get_or_insert_with(|| self.saved.insert(node.name()));
+                self.saved.slots[slot as usize].listings += 1;
+                listing.deleted.insert(slot);
             }
             if listing.cursor == id {
                 listing.cursor = node.next;

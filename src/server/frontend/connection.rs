@@ -58,6 +58,7 @@ use budget::MemoryUse;
 use client_link::ClientLink;
 use credentials::{AddOutcome, Credentials};
 use notifications::Notifications;
+use pace::{Pace, PaceMeter};
 use restoration::Restoration;
 use route::Route;
 use session::ClientSession;
@@ -105,6 +106,7 @@ pub(crate) struct Conn {
     pause: Pause,
     memory: MemoryUse,
     stall: StallTimer,
+    pace: PaceMeter,
     stats: ConnStats,
 }
 
@@ -132,6 +134,7 @@ impl Conn {
             pause: Pause::default(),
             memory: MemoryUse::default(),
             stall: StallTimer::default(),
+            pace: PaceMeter::default(),
             stats: ConnStats::new(established),
         }
     }
@@ -231,6 +234,16 @@ impl Conn {
         if self.pause.waits_for_own_backlog() {
             self.reader.notify();
         }
+    }
+
+    /// Returns how the client has read its last large reply.
+    pub fn pace(&self) -> Pace {
+        self.pace.pace()
+    }
+
+    /// Returns the measurement of that pace, to advance it.
+    pub fn pace_meter(&mut self) -> &mut PaceMeter {
+        &mut self.pace
     }
 
     /// Returns for how long a large request or the unsent replies have made no progress, if there are any.

@@ -207,8 +207,12 @@ impl Output {
     pub fn account_for_sent(&mut self, conns: &mut ConnTable, budget: &mut MemoryBudget) {
         self.sending.retain(|_, id| {
             let Some(conn) = conns.get(*id) else { return false };
-            budget.on_still_sending(conn);
-            conn.link().pending_bytes() > 0
+            budget.update(conn);
+            let is_sending = conn.link().pending_bytes() > 0;
+            if is_sending {
+                conn.pace_meter().on_unsent();
+            }
+            is_sending
         });
     }
 

@@ -31,6 +31,7 @@ use tree::watch::Watches;
 use super::connection::Conn;
 use super::connection::backpressure::OUTBOX_HIGH_BYTES;
 use super::connection::budget::MemoryBudget;
+use super::connection::pace::Pace;
 use super::connection::unbuilt::ReplyWait;
 use super::context::Context;
 use super::output::Output;
@@ -129,7 +130,7 @@ impl Responder<'_> {
     /// Returns what the oldest request, a read, must wait for.
     #[inline]
     fn read_wait(&self) -> Option<ReplyWait> {
-        let needs_room = |allowed_bytes| !self.next_read_fits(allowed_bytes);
+        let needs_room = |allowed_bytes| !self.is_next_read_lent() && !self.next_read_fits(allowed_bytes);
         self.conn.reply_wait().or_else(|| self.reply_wait(needs_room))
     }
 
@@ -156,6 +157,14 @@ impl Responder<'_> {
             });
         }
         self.schedule.is_spent().then_some(ReplyWait::Turn)
+    }
+
+    /// Returns whether the oldest request, a read, gets a value that the tree lends. It then needs no memory, unless
+    /// its client is so slow that a write may replace the value meanwhile.
+    #[cold]
+    fn is_next_read_lent(&self) -> bool {
+        let read = self.conn.pipeline().next_read().expect("the caller has checked that");
+        op_of_read(read.kind) == Op::ZooKeeper(OpCode::GetData) && self.conn.pace() != Pace::Slow
     }
 
     /// Returns whether the reply to the oldest request, a read, has at most about `len_max` bytes.
@@ -252,7 +261,9 @@ impl Responder<'_> {
                 }
                 self.end_reply(permit, zxid, len);
                 if len >= SHARED_MIN_BYTES {
-                    self.budget.on_large_reply(self.conn);
+                    self.conn.pace_meter().on_reply_begun();
+                    self.conn.pace_meter().on_reply_built();
+                    self.budget.update(self.conn);
                 }
             }
             Err(Unanswered::Refused(code)) => self.reply_code(permit, zxid, code.to_i32()),

@@ -27,7 +27,7 @@ use tree::tree::Tree;
 pub use super::stall::Progress;
 
 use super::Conn;
-use super::pace::{Pace, PaceMeter};
+use super::pace::Pace;
 use super::shared_values::{SharedValues, Source, ValueRefs};
 use super::table::ConnTable;
 use super::unbuilt::UnbuiltReplies;
@@ -50,7 +50,7 @@ const REPLY_PARTS: usize = 2;
 const REWRITTEN_PARTS: usize = 1;
 /// What notifications, views and dropped values may use while the limit is exceeded, before connections are closed.
 const LAG_PARTS: usize = 4;
-/// Above this usage, slow clients wait, and only one of them at a time gets a reply beyond the budget.
+/// Above this usage, only clients that read promptly get a reply beyond the budget, and one other at a time.
 const OVERDRAWN_PARTS: usize = 10;
 /// Above this usage, prompt clients wait too.
 const EXHAUSTED_PARTS: usize = 11;
@@ -77,8 +77,9 @@ pub struct MemoryBudget {
     /// The sum over the connections.
     charged: Charge,
     values: SharedValues,
-    /// The memory of the views and the dropped values, less what the tree has shrunk by since there have been any.
-    earlier_state_bytes: usize,
+    /// The memory of the views, and of the dropped values, less what the tree has shrunk by since there have been any.
+    view_bytes: usize,
+    dropped_bytes: usize,
     /// The most memory that the tree has used in that time.
     tree_peak_bytes: usize,
     /// The memory that is reserved for shared lists.
@@ -109,7 +110,6 @@ pub(crate) struct MemoryUse {
     values: ValueRefs,
     /// The values in the output that waits for unbuilt replies.
     held_values: ValueRefs,
-    pace: PaceMeter,
 }
 
 /// What connections add to a frontend's totals.
@@ -137,11 +137,6 @@ impl MemoryUse {
     /// Returns whether the connection used no memory when that was last computed.
     pub fn is_zero(&self) -> bool {
         self.used_bytes == 0
-    }
-
-    /// Returns how the client has read its last large reply.
-    pub fn pace(&self) -> Pace {
-        self.pace.pace()
     }
 
     /// Returns whether bytes have arrived that are not handled yet.
@@ -180,7 +175,8 @@ impl MemoryBudget {
             is_short: false,
             charged: Charge::default(),
             values: SharedValues::default(),
-            earlier_state_bytes: 0,
+            view_bytes: 0,
+            dropped_bytes: 0,
             tree_peak_bytes: 0,
             list_bytes: 0,
             published_bytes: 0,
@@ -232,11 +228,12 @@ impl MemoryBudget {
         let is_below = |parts| self.held_by_all() < slice_len((self.limit_bytes / PARTS).saturating_mul(parts));
         match pace {
             Pace::Prompt => is_below(EXHAUSTED_PARTS),
+            Pace::Unknown => is_below(OVERDRAWN_PARTS),
             Pace::Slow => is_below(OVERDRAWN_PARTS) && self.doomed_bytes() == 0,
         }
     }
 
-    /// Returns the length of the values that only this connection's replies, or those of others too, keep alive.
+    /// Returns the length of the values in a connection's output that the tree has dropped.
     pub(crate) fn dropped_bytes_of(&self, conn: &Conn) -> usize {
         self.values.dropped_bytes_of(&conn.memory.values) + self.values.dropped_bytes_of(&conn.memory.held_values)
     }
@@ -272,7 +269,13 @@ impl MemoryBudget {
 
     /// Returns whether memory is short, and notifications and earlier states use more than their part of it.
     pub(crate) fn is_short_by_lag(&self) -> bool {
-        let lag_bytes = self.charged.notification_bytes + self.earlier_state_bytes;
+        // Dropped values are sent without help, and slow clients get no further ones, so they count only much later.
+        let dropped_bytes = if self.is_below(FULL_PARTS) {
+            0
+        } else {
+            self.dropped_bytes
+        };
+        let lag_bytes = self.charged.notification_bytes + self.view_bytes + dropped_bytes;
         self.is_short && lag_bytes > self.share_bytes / PARTS * LAG_PARTS
     }
 
@@ -291,20 +294,6 @@ impl MemoryBudget {
         self.update_total();
     }
 
-    /// Like [`update`](MemoryBudget::update), when a large reply has begun.
-    pub(crate) fn on_large_reply(&mut self, conn: &mut Conn) {
-        conn.memory.pace.on_large_reply();
-        self.update(conn);
-    }
-
-    /// Like [`update`](MemoryBudget::update), at the periodic check of a connection whose output a task is sending.
-    pub(crate) fn on_still_sending(&mut self, conn: &mut Conn) {
-        if conn.link().pending_bytes() > 0 {
-            conn.memory.pace.on_unsent();
-        }
-        self.update(conn);
-    }
-
     /// Recomputes the memory that belongs to no single connection.
     ///
     /// A deleted value only moves from the tree to a view or a reply. It is not counted until the tree grows again, so
@@ -317,7 +306,9 @@ impl MemoryBudget {
         if kept_bytes == 0 || tree_bytes > self.tree_peak_bytes {
             self.tree_peak_bytes = tree_bytes;
         }
-        self.earlier_state_bytes = kept_bytes.saturating_sub(self.tree_peak_bytes - tree_bytes);
+        let shrunk_bytes = self.tree_peak_bytes - tree_bytes;
+        self.view_bytes = tree.view_bytes().saturating_sub(shrunk_bytes);
+        self.dropped_bytes = kept_bytes.saturating_sub(shrunk_bytes) - self.view_bytes;
         self.list_bytes = lists.reserved_bytes();
         self.update_total();
     }
@@ -453,7 +444,7 @@ impl MemoryBudget {
 
     /// Adds up this frontend's usage, and publishes it if it has changed by a step.
     fn update_total(&mut self) {
-        let common_bytes = self.values.bytes(Source::Built) + self.earlier_state_bytes + self.list_bytes;
+        let common_bytes = self.values.bytes(Source::Built) + self.view_bytes + self.dropped_bytes + self.list_bytes;
         self.held_bytes = self.charged.own_bytes + common_bytes;
         self.peak_bytes = self.peak_bytes.max(self.held_bytes);
         if self.held_bytes.abs_diff(self.published_bytes) >= self.share_bytes / PUBLISH_STEPS {

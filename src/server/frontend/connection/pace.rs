@@ -6,33 +6,46 @@ const CHECKS_OF_SLOW_REPLY: u8 = 2;
 /// How a client has read its last large reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pace {
-    /// At once, or it has had none.
+    /// At once.
     Prompt,
+    /// It has had none.
+    Unknown,
     /// Slowly.
     Slow,
 }
 
-/// The number of periodic checks that have found unsent output since the last large reply began.
+/// Measures the pace of one client.
 #[derive(Default)]
-pub struct PaceMeter(u8);
+pub struct PaceMeter {
+    has_had_reply: bool,
+    /// The periodic checks that have found unsent output since the last large reply began.
+    unsent_checks: u8,
+}
 
 impl PaceMeter {
     /// Returns the client's pace.
     pub fn pace(&self) -> Pace {
-        if self.0 < CHECKS_OF_SLOW_REPLY {
+        if self.unsent_checks >= CHECKS_OF_SLOW_REPLY {
+            Pace::Slow
+        } else if self.has_had_reply {
             Pace::Prompt
         } else {
-            Pace::Slow
+            Pace::Unknown
         }
     }
 
     /// Starts the measurement again.
-    pub fn on_large_reply(&mut self) {
-        self.0 = 0;
+    pub fn on_reply_begun(&mut self) {
+        self.unsent_checks = 0;
+    }
+
+    /// Records that a large reply is completely in the outbox.
+    pub fn on_reply_built(&mut self) {
+        self.has_had_reply = true;
     }
 
     /// Counts a periodic check that has found unsent output.
     pub fn on_unsent(&mut self) {
-        self.0 = self.0.saturating_add(1);
+        self.unsent_checks = self.unsent_checks.saturating_add(1);
     }
 }

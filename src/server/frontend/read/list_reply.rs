@@ -9,7 +9,7 @@ use tree::stat::Stat;
 use tree::tree::Tree;
 
 use super::chunked_reply::{ChunkedReply, Sink as _};
-use super::list_stream::{self, ListStream};
+use super::list_stream::ListStream;
 use super::listing::PendingListing;
 use super::names::Names;
 use super::page::PageSelection;
@@ -71,7 +71,7 @@ impl ListReply {
             Source::Undecided(page) => page.as_ref().map_or(0, PageSelection::held_bytes),
             Source::Shared(_) => 0,
             Source::Own(listing) => listing.held_bytes().max(self.expected_bytes),
-            Source::Stream(_) => list_stream::HELD_BYTES,
+            Source::Stream(stream) => stream.held_bytes(),
         };
         size_of::<ListReply>() + self.path.len() + names_bytes
     }
@@ -92,7 +92,7 @@ impl ListReply {
             Probe::ListStreamed.reach();
             let mut tail = ChunkedReply::default();
             self.put_stat(&mut tail);
-            let stream = ListStream::new(context.tree, &self.path, self.stat, point, self.xid, tail);
+            let stream = ListStream::new(context.tree, &self.path, &self.stat, point, self.xid, tail);
             self.source = Source::Stream(Box::new(stream));
         }
         if let Source::Stream(stream) = &mut self.source {

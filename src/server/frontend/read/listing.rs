@@ -134,6 +134,12 @@ impl PendingListing {
         self.names.encoded_bytes() + self.page.as_ref().map_or(0, PageSelection::held_bytes)
     }
 
+    /// Returns the memory of the names that this listing has yet to skip, roughly.
+    pub(super) fn skipped_bytes(&self) -> usize {
+        let entry_bytes = |name: &str| 2 * size_of::<Box<str>>() + name.len();
+        self.created.len() * self.created.first().map_or(0, |name| entry_bytes(name))
+    }
+
     /// Returns the path of the node whose children are listed.
     pub(super) fn path(&self) -> &str {
         &self.path

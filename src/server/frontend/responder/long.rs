@@ -94,7 +94,8 @@ impl Responder<'_> {
 
         let request = self.conn.pipeline_mut().end(permit);
         self.conn.push_unbuilt(request, reply);
-        self.budget.on_large_reply(self.conn);
+        self.conn.pace_meter().on_reply_begun();
+        self.budget.update(self.conn);
     }
 
     /// Writes one slice of the oldest unbuilt reply. If more follow, the connection waits.
@@ -206,6 +207,7 @@ impl Responder<'_> {
             }
         };
         self.conn.release_held_output();
+        self.conn.pace_meter().on_reply_built();
 
         let record_len = len - REPLY_HEADER_LEN;
         if is_long_list(record_len, self.context)

@@ -118,7 +118,7 @@ impl ReplySchedule {
     /// Returns whether this connection may.
     #[inline]
     pub(super) fn has_room_for(&self, conn: &Conn, budget: &MemoryBudget) -> bool {
-        let may_exceed = || self.has_overdraft(conn) || budget.may_exceed_for(conn.memory().pace());
+        let may_exceed = || self.has_overdraft(conn) || budget.may_exceed_for(conn.pace());
         self.has_room(budget)
             || (self.admitted == Some(conn.id()) && budget.has_room_for_replies())
             || (conn.link().pending_bytes() == 0 && may_exceed())

@@ -12,6 +12,7 @@ use super::*;
 
 /// The children of the root in [`with_children`], whose list has about [`VALUE_LEN`] bytes.
 const CHILDREN: usize = 10_000;
+const USAGE_MAX_BYTES: usize = LIMIT_BYTES / 2 * 3;
 
 fn with_children() -> Harness {
     let mut harness = Harness::with(&["ringkeeper.connectionMemoryMb=16", "maxClientCnxns=0"]);
@@ -94,11 +95,11 @@ fn replies_cannot_keep_more_replaced_values_than_the_budget_holds() {
     for number in 0..VALUES {
         delete_value(&mut harness, number);
         create_value(&mut harness, number);
-        assert_within_limit(&harness);
+        assert!(harness.frontend.budget.held_bytes() < USAGE_MAX_BYTES);
     }
 
     let open = herd.iter().filter(|client| !client.link.is_closed()).count();
-    assert!((1..=LIMIT_BYTES / VALUE_LEN).contains(&open), "{open}");
+    assert!((LIMIT_BYTES / VALUE_LEN..VALUES).contains(&open), "{open}");
 }
 
 #[test]
@@ -147,6 +148,40 @@ fn lists_are_streamed_while_there_is_no_room_for_them() {
 }
 
 #[test]
+fn streamed_lists_have_the_children_that_are_deleted_meanwhile() {
+    let mut harness = with_children();
+    let mut herd = herd_of_listers(&mut harness, &Request::GetChildren2(list_root()));
+    let leaving = herd.pop().unwrap();
+
+    for number in 0..CHILDREN {
+        let path = format!("/{number:046}").as_str().into();
+        harness.commit(SessionId::NONE, None, TxnOp::Delete { path });
+    }
+    harness.disconnect(&leaving);
+
+    for (number, client) in herd.iter().enumerate().rev() {
+        client.resume_reading();
+        harness.build_replies();
+        assert_children(&client.replies()[0], number + 1);
+    }
+}
+
+#[test]
+fn a_client_that_has_read_promptly_waits_for_no_herd() {
+    let mut harness = with_children();
+    create_value(&mut harness, 0);
+    let mut bystander = harness.connect();
+    harness.send(&mut bystander, 1, &get_data(&path_of(0)));
+    let _herd = herd_beyond_the_budget(&mut harness);
+
+    harness.send(&mut bystander, 2, &get_data(&path_of(0)));
+    harness.send(&mut bystander, 3, &Request::GetChildren2(list_root()));
+    harness.build_replies();
+
+    assert_eq!(bystander.xids_and_errors(), [(1, OK), (2, OK), (3, OK)]);
+}
+
+#[test]
 fn a_short_reply_in_slices_does_not_wait_for_memory() {
     let mut harness = with_children();
     let mut bystander = harness.connect();
@@ -164,7 +199,7 @@ fn readers_far_beyond_the_budget_wait_while_short_reads_continue() {
     let mut bystander = harness.connect();
     let herd = herd_beyond_the_budget(&mut harness);
     let held_bytes = harness.frontend.budget.held_bytes();
-    assert!(held_bytes < LIMIT_BYTES / 2 * 3, "{held_bytes}");
+    assert!(held_bytes < USAGE_MAX_BYTES, "{held_bytes}");
 
     harness.send(&mut bystander, 1, &get_data("/"));
     assert_eq!(bystander.xids_and_errors(), [(1, OK)]);

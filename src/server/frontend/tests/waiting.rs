@@ -11,6 +11,7 @@ pub(super) const VALUE_LEN: usize = 500_000;
 /// Enough values to need more than twice the limit.
 pub(super) const VALUES: usize = 70;
 
+/// Returns the path of a value.
 pub(super) fn path_of(number: usize) -> String {
     format!("/v{number}")
 }
@@ -24,6 +25,7 @@ pub(super) fn with_values() -> Harness {
     harness
 }
 
+/// Creates the znode with this value.
 pub(super) fn create_value(harness: &mut Harness, number: usize) {
     let TxnOp::Create(mut txn) = create_txn(&path_of(number)) else {
         unreachable!()
@@ -32,11 +34,13 @@ pub(super) fn create_value(harness: &mut Harness, number: usize) {
     harness.commit(SessionId::NONE, None, TxnOp::Create(txn));
 }
 
+/// Deletes the znode with this value.
 pub(super) fn delete_value(harness: &mut Harness, number: usize) {
     let path = path_of(number).as_str().into();
     harness.commit(SessionId::NONE, None, TxnOp::Delete { path });
 }
 
+/// Returns a multiRead with a short reply, but more reads than one slice has.
 pub(super) fn short_read_in_slices() -> Request<'static> {
     let read = MultiReadOp::GetData(GetDataRequest {
         path: "/".into(),
@@ -45,11 +49,13 @@ pub(super) fn short_read_in_slices() -> Request<'static> {
     Request::MultiRead(MultiReadRequest { ops: vec![read; 300] })
 }
 
+/// Checks that a reply has this value.
 pub(super) fn assert_value(reply: &Reply, number: usize) {
     let response: GetDataResponse<'_> = proto::jute::decode(&reply.record).unwrap();
     assert!(response.data == Some(&vec![number as u8; VALUE_LEN]));
 }
 
+/// Checks that the connections use less memory than their limit.
 pub(super) fn assert_within_limit(harness: &Harness) {
     let held_bytes = harness.frontend.budget.held_bytes();
     assert!(held_bytes < LIMIT_BYTES, "{held_bytes} bytes");
