@@ -210,6 +210,8 @@ pub enum ProxyEvent {
     GapEnds(Zxid),
     /// It closes the connection, instead of passing on that the session has expired.
     WithholdsRefusal,
+    /// A fault that is not in the plan breaks its connection to the member.
+    LosesMember,
 }
 
 /// The cause of a transaction that records a session's new connection.

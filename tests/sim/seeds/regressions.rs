@@ -358,3 +358,9 @@ fn a_failed_sync_of_the_identity_during_a_truncation_is_fatal() {
     };
     assert_passes(&trial, [702_878]);
 }
+
+/// A bug of the check, which took the wait for a move as a lack of progress, although a fault had broken the link.
+#[test]
+fn a_request_may_wait_anew_after_the_proxy_has_lost_its_member() {
+    assert_passes(&ProxyTrial::new(Profile::Crashes, None), [1_001_375, 1_001_398]);
+}

@@ -69,6 +69,8 @@ pub struct Connection {
     closing_since: Option<Micros>,
     /// When the client sent the newest write that the server has executed.
     last_write_sent_at: Micros,
+    /// When a fault last broke the proxy's connection to the session's member.
+    member_lost_at: Micros,
     /// When the last reply arrived.
     replied_at: Micros,
     /// The total length of the long paths (see [`COUNTED_PATH_LEN_MIN`]) that the client has asked to watch.
@@ -121,6 +123,7 @@ impl Connection {
             received_at: facts.now,
             closing_since: None,
             last_write_sent_at: 0,
+            member_lost_at: 0,
             replied_at: facts.now,
             requested_watch_bytes: 0,
             confirmed_watch_bytes: 0,
@@ -150,6 +153,9 @@ impl Connection {
         facts: Facts<'_>,
     ) -> Result<(), String> {
         self.watcher.on_proxy_event(event, facts.history);
+        if let ProxyEvent::LosesMember = event {
+            self.member_lost_at = facts.now;
+        }
         let ProxyEvent::Moves(member) = event else {
             return Ok(());
         };
@@ -401,7 +407,7 @@ impl Connection {
             return true;
         }
 
-        let is_late = |since: Micros| now > since + WAIT_MAX + rules.round_trips(3);
+        let is_late = |since: Micros| now > since.max(self.member_lost_at) + WAIT_MAX + rules.round_trips(3);
         // A fault can hide the end of the connection from the client, unless a frame has arrived since.
         let is_undisturbed = || rules.plan.is_undisturbed(self.route.nodes(), self.received_at, now);
         if self.is_read_only {

@@ -165,7 +165,7 @@ impl Watcher {
                     gap.upto = upto;
                 }
             }
-            ProxyEvent::Moves(_) | ProxyEvent::WithholdsRefusal => {}
+            ProxyEvent::Moves(_) | ProxyEvent::WithholdsRefusal | ProxyEvent::LosesMember => {}
         }
     }
 

@@ -184,6 +184,9 @@ impl Proxy {
     /// Breaks a session's connection, and the health connections to its member too, so that the session moves.
     fn break_connection(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
         context.note(|| format!("FAULT the connection c{} breaks", conn.0));
+        if let Some(client) = self.wires.client_of(conn) {
+            report(client, ProxyEvent::LosesMember, context);
+        }
         let mut broken = self.wires.health_links_to_same_member(conn);
         broken.push(conn);
         self.program.run(&mut self.wires, context);

@@ -105,7 +105,12 @@ impl Wires {
 
     /// Returns whether `conn` is a session's connection to a member.
     pub fn carries_session(&self, conn: StreamId) -> bool {
-        self.links.get(&conn).is_some_and(|link| link.client.is_some())
+        self.client_of(conn).is_some()
+    }
+
+    /// Returns the client's connection whose session a connection to a member carries.
+    pub fn client_of(&self, conn: StreamId) -> Option<StreamId> {
+        self.links.get(&conn)?.client
     }
 
     /// Returns the health connections to the member of a session's connection.
