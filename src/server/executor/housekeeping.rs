@@ -193,8 +193,11 @@ impl<H: Host> Housekeeping<H> {
         let never_used_ms = settings
             .never_used_interval_ms
             .map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX));
+        let mut last_started = runtime::now();
         loop {
-            sleep(interval).await;
+            // As in ZooKeeper, the time that a pass takes is part of the interval.
+            sleep(interval.saturating_sub(runtime::since(last_started))).await;
+            last_started = runtime::now();
 
             let mut due = Vec::new();
             let mut sweep = ReaperSweep::new(Now::read().wall.to_i64(), never_used_ms);

@@ -134,3 +134,31 @@ fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
         });
     }
 }
+
+/// Regression: a whole interval followed each pass, so znodes piled up well below the permitted rate of deletions.
+#[test]
+fn the_time_of_a_pass_is_part_of_the_interval() {
+    for_seeds(2, |seed| {
+        let lines = [
+            ALLOWS_TTL,
+            "-Dznode.container.checkIntervalMs=10000",
+            "-Dznode.container.maxPerMinute=60",
+        ];
+        let server = SimEnsemble::start(seed, 1, Settings::with(&lines));
+        let mut session = server.session(0);
+        for number in 0..8 {
+            create_ttl(&mut session, &format!("/n{number}"), 1);
+        }
+        while session.exists("/n0", NO_WATCH).is_ok() {
+            server.run_for(SECOND / 10);
+        }
+
+        // The pass that has just begun takes 8 s, and does not know of this znode.
+        create_ttl(&mut session, "/late", 1);
+        for _ in 0..11 {
+            server.run_for(SECOND);
+            session.exists("/", NO_WATCH).expect("the root exists");
+        }
+        assert_eq!(root_children(&mut session), "zookeeper");
+    });
+}
