@@ -20,7 +20,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -280,5 +280,9 @@ async fn resolve_endpoint(peers: &Peers, endpoint: &Endpoint) -> io::Result<List
     };
     let addresses = peers.names.resolve(host, endpoint.port).await;
     let addresses = addresses.map_err(io::Error::other)?;
+    // As in Java, 0.0.0.0 includes IPv6.
+    if addresses[0].ip() == Ipv4Addr::UNSPECIFIED {
+        return Ok(ListenAddress::Any { port: endpoint.port });
+    }
     Ok(ListenAddress::At(addresses[0]))
 }

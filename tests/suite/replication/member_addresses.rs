@@ -126,6 +126,29 @@ fn members_listen_on_the_address_to_which_their_name_has_moved() {
     });
 }
 
+/// Regression: the members listened only on IPv4, and formed no quorum on a network that has only IPv6.
+#[test]
+#[ignore = "needs root"]
+fn the_wildcard_in_the_own_line_includes_ipv6() {
+    // Only the loopback interface of the private network is needed.
+    let hosts = 0;
+    network::within(hosts, |_| {
+        let mut ensemble = prepare_three(&under_test(), Settings::new());
+        for listed in 0..3 {
+            let key = format!("server.{}", listed + 1);
+            let quorum_port = ensemble.quorum_address(listed).port();
+            let election_port = ensemble.election_address(listed).port();
+            for index in 0..3 {
+                let host = if index == listed { "0.0.0.0" } else { "[::1]" };
+                let line = format!("{host}:{quorum_port}:{election_port}");
+                ensemble.change_settings(index, |settings| settings.line(&key, &line));
+            }
+        }
+        start_all(&mut ensemble);
+        assert_fails_over(&mut ensemble);
+    });
+}
+
 /// What happens to a DNS query.
 enum Dns {
     /// The query is refused at once, because no socket is bound to the name server's port.
