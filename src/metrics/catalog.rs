@@ -297,6 +297,14 @@ const OTHERS: &[(&str, &str)] = &[
         "The resident memory size of the process.",
     ),
     (
+        "ringkeeper_anonymous_memory_bytes",
+        "The resident memory of the process without mapped files. The kernel cannot reclaim it.",
+    ),
+    (
+        "ringkeeper_memory_limit_bytes",
+        "The memory limit of the container, or else the memory of the host.",
+    ),
+    (
         "ringkeeper_certificate_expiry_seconds",
         "The time until a certificate expires. Reported only with TLS.",
     ),

@@ -102,7 +102,7 @@ pub fn directory_bytes(path: &Path) -> u64 {
     entries.flatten().map(len).sum()
 }
 
-/// Returns the name, type and value of Prometheus's standard process metrics. Unavailable ones are omitted.
+/// Returns the name, type and value of the metrics about this process. Unavailable ones are omitted.
 pub fn process() -> Vec<(&'static str, &'static str, f64)> {
     // The numbers of the fields in proc(5).
     const FIRST_AFTER_NAME: usize = 3;
@@ -139,7 +139,20 @@ pub fn process() -> Vec<(&'static str, &'static str, f64)> {
         let bytes = pages * rustix::param::page_size() as f64;
         metrics.push(("process_resident_memory_bytes", "gauge", bytes));
     }
+    if let Some(bytes) = anonymous_bytes() {
+        metrics.push(("ringkeeper_anonymous_memory_bytes", "gauge", bytes));
+    }
+    let limit_bytes = tuning::cgroup::memory_bytes() as f64;
+    metrics.push(("ringkeeper_memory_limit_bytes", "gauge", limit_bytes));
     metrics
+}
+
+/// Returns the resident memory that the kernel cannot reclaim, which excludes the mapped log.
+fn anonymous_bytes() -> Option<f64> {
+    let status = proc_text("/proc/self/status")?;
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+    let kib: f64 = line.split_whitespace().next()?.parse().ok()?;
+    Some(kib * 1024.0)
 }
 
 /// Returns when the host booted, in seconds since 1970.
@@ -208,7 +221,9 @@ mod tests {
         let age = now.as_secs_f64() - metrics["process_start_time_seconds"];
         assert!((-2.0..86_400.0).contains(&age), "{age}");
         assert!(metrics["process_resident_memory_bytes"] > 1e6, "{metrics:?}");
-        assert_eq!(metrics.len(), 6, "{metrics:?}");
+        let usable_bytes = 1e4..metrics["ringkeeper_memory_limit_bytes"];
+        assert!(usable_bytes.contains(&metrics["ringkeeper_anonymous_memory_bytes"]));
+        assert_eq!(metrics.len(), 8, "{metrics:?}");
     }
 
     #[test]

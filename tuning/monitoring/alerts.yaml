@@ -185,6 +185,15 @@ groups:
           summary: 'The data of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its limit.'
           runbook: docs/operating/alerts.md#ringkeeperdatanearlimit
 
+      - alert: RingkeeperMemoryNearLimit
+        expr: ringkeeper_anonymous_memory_bytes{job=~".*ringkeeper.*"} / ringkeeper_memory_limit_bytes{job=~".*ringkeeper.*"} > 0.85
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory, and may be killed.'
+          runbook: docs/operating/alerts.md#ringkeepermemorynearlimit
+
       - alert: RingkeeperWatchesNearLimit
         expr: watch_memory_bytes{job=~".*ringkeeper.*"} / (watch_memory_limit_bytes{job=~".*ringkeeper.*"} > 0) > 0.8
         for: 15m

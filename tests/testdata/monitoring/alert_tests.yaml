@@ -345,6 +345,23 @@ tests:
               summary: The data of ringkeeper-a takes 90% of its limit.
               runbook: docs/operating/alerts.md#ringkeeperdatanearlimit
 
+  - name: the memory nears its limit
+    interval: 1m
+    input_series:
+      - { series: 'ringkeeper_anonymous_memory_bytes{job="ringkeeper-a", instance="a1"}', values: 90+0x20 }
+      - { series: 'ringkeeper_memory_limit_bytes{job="ringkeeper-a", instance="a1"}', values: 100+0x20 }
+      - { series: 'ringkeeper_anonymous_memory_bytes{job="ringkeeper-a", instance="a2"}', values: 84+0x20 }
+      - { series: 'ringkeeper_memory_limit_bytes{job="ringkeeper-a", instance="a2"}', values: 100+0x20 }
+    alert_rule_test:
+      - { alertname: RingkeeperMemoryNearLimit, eval_time: 4m, exp_alerts: [] }
+      - alertname: RingkeeperMemoryNearLimit
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringkeeper-a, instance: a1 }
+            exp_annotations:
+              summary: a1 uses 90% of its memory, and may be killed.
+              runbook: docs/operating/alerts.md#ringkeepermemorynearlimit
+
   - name: the watches near their limit, but not a distant one, or none
     interval: 1m
     input_series:
