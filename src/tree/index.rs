@@ -12,11 +12,12 @@
 //! In a large tree a shard holds 1/4096 of the nodes (2,441 of 10 million), so growing one takes well under 1 ms. The
 //! split at 16,384 nodes takes 0.8 ms on a slow machine.
 //!
-//! The index stores no paths, cannot be iterated, and never shrinks.
+//! The index stores no paths, and cannot be iterated. Only compaction shrinks it.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use crate::compaction::region::Region;
 use crate::path_cursor::PathCursor;
 use crate::znode::{NONE, NodeId, ROOT, Slab};
 
@@ -121,6 +122,29 @@ impl Index {
         self.shards[self.shard_of(hash)].remove(Slot { hash, id }, self.shard_bits);
         self.count -= 1;
     }
+
+    /// Moves a shard out of `region`, and shrinks it to its entries. Returns the number of bytes read, or `None` if
+    /// there are not that many shards.
+    pub(crate) fn compact_shard(&mut self, shard: usize, region: Region) -> Option<usize> {
+        let shard = self.shards.get_mut(shard)?;
+        if !region.contains(&*shard.slots) {
+            return Some(0);
+        }
+        let bytes = size_of_val(&*shard.slots);
+        shard.resize(homes_for(shard.count as usize), self.shard_bits);
+        Some(bytes)
+    }
+
+    /// Returns the number of slots.
+    #[cfg(test)]
+    pub(crate) fn capacity(&self) -> usize {
+        self.shards.iter().map(|shard| shard.slots.len()).sum()
+    }
+}
+
+/// Returns the number of home slots that hold `count` entries at a load of at most 7/8.
+fn homes_for(count: usize) -> u32 {
+    u32::try_from(count * 8 / 7 + 1).expect("fewer nodes than ids")
 }
 
 /// Returns the 32 bits of a path's hash that the index uses.
@@ -231,17 +255,16 @@ impl Shard {
         self.count -= 1;
     }
 
-    /// Makes room for `count` entries at a load of at most 7/8.
+    /// Makes room for `count` entries.
     fn reserve(&mut self, count: usize, shard_bits: u32) {
-        let homes = u32::try_from(count * 8 / 7 + 1).expect("fewer nodes than ids");
+        let homes = homes_for(count);
         if homes > self.homes {
             self.resize(homes, shard_bits);
         }
     }
 
-    /// Rebuilds the shard with a larger number of home slots.
+    /// Rebuilds the shard in a new allocation, with this number of home slots.
     fn resize(&mut self, homes: u32, shard_bits: u32) {
-        assert!(homes > self.homes, "a shard only grows");
         self.homes = homes;
 
         let old = core::mem::take(&mut self.slots);

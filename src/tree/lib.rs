@@ -40,7 +40,7 @@
 //! those transactions yields the leader's tree, because every record assigns state instead of incrementing it.
 //!
 //! A new node's hashes can be computed in advance on another thread ([`node_hashes`]). [`reaper`] searches, in steps,
-//! for containers and TTL nodes that are due for deletion.
+//! for containers and TTL nodes that are due for deletion. [`compaction`] frees the memory between surviving nodes.
 //!
 //! # State
 //!
@@ -93,6 +93,7 @@ pub mod session;
 // Applying transactions and reading the tree.
 pub mod apply;
 mod check;
+pub mod compaction;
 mod descendants;
 pub mod digest;
 pub mod effects;

@@ -1,13 +1,13 @@
 //! Estimates the memory of a tree's znodes and ACLs, and of watches.
 //!
-//! The estimate depends only on the contents, so a delete always lowers it. The resident memory of the process may not
-//! fall.
+//! The estimate depends only on the contents, so a delete always lowers it. The resident memory of the process
+//! follows after the next compaction.
 
 use crate::acl::Acl;
 use crate::znode::Node;
 
 /// A node's slot, its index entry, and a share of the fields and sets that only some nodes have.
-const NODE_BYTES: u64 = 128;
+pub(crate) const NODE_BYTES: u64 = 128;
 /// An ACL list's entry in the table and in its index, and its reference counts.
 const ACL_LIST_BYTES: u64 = 80;
 /// A watch's registration, with its entry in the table.
@@ -39,12 +39,36 @@ pub(crate) fn of_acl(list: &[Acl]) -> u64 {
 }
 
 /// Rounds up as the allocator does, which has four sizes between two powers of two.
-fn allocated(len: usize) -> u64 {
+pub(crate) fn allocated(len: usize) -> u64 {
+    let below_step = (1 << step_bits(len)) - 1;
+    (len as u64 + below_step) & !below_step
+}
+
+/// Returns the position of [`allocated`] for `len` among all of the allocator's sizes.
+pub(crate) const fn size_class(len: usize) -> usize {
+    let doublings = step_bits(len) - step_bits(0);
+    let steps = len.div_ceil(1 << step_bits(len));
+    4 * doublings as usize + steps
+}
+
+/// Returns the logarithm of the step between the allocator's sizes around `len`.
+const fn step_bits(len: usize) -> u32 {
     // The allocator's sizes below 64 bytes are 16 bytes apart, like those from 64 to 128. Setting the bit for 64 makes
     // a short length use that step, and does not change the highest bit of a longer one.
     let power_of_two_bits = (len | 64).ilog2();
     // The step between two sizes is a quarter of the power of two at or below the length.
-    let step_bits = power_of_two_bits - 2;
-    let below_step = (1 << step_bits) - 1;
-    (len as u64 + below_step) & !below_step
+    power_of_two_bits - 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_size_has_its_own_class() {
+        for len in 1..=1 << 20 {
+            let is_next_size = allocated(len) > allocated(len - 1);
+            assert_eq!(size_class(len), size_class(len - 1) + usize::from(is_next_size));
+        }
+    }
 }

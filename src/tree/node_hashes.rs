@@ -98,13 +98,13 @@ mod tests {
     fn an_id_is_used_only_if_it_belongs_to_the_same_node() {
         let mut server = Server::new();
         let mut other = Server::new();
-        // Freeing the slots in a different order gives equal trees with different ids.
-        for (server, freed) in [(&mut server, ["/x", "/y"]), (&mut other, ["/y", "/x"])] {
+        // Freeing different slots gives equal trees with different ids.
+        for (server, freed_first, freed_second) in [(&mut server, "/x", "/y"), (&mut other, "/y", "/x")] {
             server.create_all(&["/x", "/y"]);
-            for path in freed {
-                server.ok(&delete(path, ANY_VERSION));
-            }
-            server.create_all(&["/a", "/b"]);
+            server.ok(&delete(freed_first, ANY_VERSION));
+            server.ok(&create("/a"));
+            server.ok(&delete(freed_second, ANY_VERSION));
+            server.ok(&create("/b"));
         }
 
         assert_eq!(server.id_of("/a"), other.id_of("/b"));

@@ -9,6 +9,7 @@
 
 pub(crate) mod hierarchy;
 pub(crate) mod lent;
+mod moves;
 pub(crate) mod owned;
 mod readers;
 pub(crate) mod sizes;

@@ -4,7 +4,7 @@
 //! (`Quotas`), the sessions (`SessionTable`), and the position in the history (`History`). `Tree` only lends them to
 //! the code that does the work.
 //!
-//! This file has the writes and the totals. `reads` has the lookups, and `incremental` the reads that take several
+//! This file has the writes and the totals. `reads` has the lookups, and `incremental` the work that takes several
 //! turns.
 
 mod incremental;

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use crate::compaction::region::Region;
 use crate::stat::StatPersisted;
 use crate::txn::LARGE_DATA_BYTES;
 pub(crate) use slab::Slab;
@@ -69,7 +70,6 @@ pub(crate) struct Node {
     pub(crate) mtime: i64,
     pub(crate) owner: i64,
     pub(crate) version: i32,
-    /// The parent's id. In a free slot, the next free slot.
     pub(crate) parent: NodeId,
     pub(crate) next: NodeId,
     pub(crate) prev: NodeId,
@@ -103,8 +103,8 @@ const _: () = assert!(
 const _: () = assert!(size_of::<NodeExtra>() == 40);
 
 impl Node {
-    /// Returns the placeholder for a free slot, which links to the next free slot.
-    fn free(next_free: NodeId) -> Node {
+    /// Returns the placeholder for a free slot.
+    fn free() -> Node {
         Node {
             block: Box::default(),
             extra: None,
@@ -114,7 +114,7 @@ impl Node {
             mtime: 0,
             owner: 0,
             version: 0,
-            parent: next_free,
+            parent: NONE,
             next: NONE,
             prev: NONE,
             acl: 0,
@@ -131,7 +131,7 @@ impl Node {
             "a name fits in a frame, which is smaller than 256 MiB"
         );
 
-        let mut node = Node::free(NONE);
+        let mut node = Node::free();
         node.meta = name.len() as u32;
         node.set_stat(stat);
         let in_block = node.set_data_outside_block(data, shared);
@@ -257,6 +257,22 @@ impl Node {
         }
     }
 
+    /// Reallocates what the node has in `region`, except for a large value. Returns the number of bytes copied.
+    pub(crate) fn move_out_of(&mut self, region: Region) -> usize {
+        let mut copied_bytes = 0;
+        if region.contains(&*self.block) {
+            self.block = Box::from(&*self.block);
+            copied_bytes += self.block.len();
+        }
+        if let Some(extra) = &mut self.extra {
+            copied_bytes += move_box(extra, region, NodeExtra::take);
+            if let Some(large) = &mut extra.large {
+                copied_bytes += move_box(large, region, core::mem::take);
+            }
+        }
+        copied_bytes
+    }
+
     /// Returns whether the node is excluded from the tree digest, as is everything below /zookeeper.
     pub(crate) fn is_outside_digest(&self) -> bool {
         self.meta & NO_DIGEST != 0
@@ -312,6 +328,26 @@ impl Node {
     pub(crate) fn first_child(&self) -> NodeId {
         self.extra.as_ref().map_or(NONE, |extra| extra.first_child)
     }
+}
+
+impl NodeExtra {
+    /// Returns the fields, and leaves no large value behind.
+    fn take(&mut self) -> NodeExtra {
+        NodeExtra {
+            large: self.large.take(),
+            ..*self
+        }
+    }
+}
+
+/// Replaces a box in `region` with a new one, whose contents `take` returns. Returns the number of bytes copied.
+fn move_box<T>(boxed: &mut Box<T>, region: Region, take: fn(&mut T) -> T) -> usize {
+    if !region.contains(&**boxed) {
+        return 0;
+    }
+    let moved = Box::new(take(boxed));
+    *boxed = moved;
+    size_of::<T>()
 }
 
 /// Allocates a node's block.

@@ -28,6 +28,11 @@ impl LargeValues {
         self.bytes
     }
 
+    /// Returns whether a state refers to this value.
+    pub fn contains(&self, data: &Bytes) -> bool {
+        self.by_address.contains_key(&data.as_ptr().addr())
+    }
+
     /// Adds a reference to a value that the tree has.
     pub fn add(&mut self, data: &Bytes) {
         self.by_address.entry(data.as_ptr().addr()).or_default().references += 1;

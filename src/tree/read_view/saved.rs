@@ -147,6 +147,11 @@ impl SavedNodes {
         self.assign(StateId { path, view }, bytes, owner);
     }
 
+    /// Returns whether a saved state refers to this large value.
+    pub(crate) fn has_value(&self, data: &Bytes) -> bool {
+        self.values.contains(data)
+    }
+
     /// Accounts for a large value that the tree is about to drop.
     pub(crate) fn on_value_dropped(&mut self, data: &Bytes) {
         self.values.on_dropped(data);

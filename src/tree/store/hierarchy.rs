@@ -5,6 +5,7 @@
 
 use alloc::string::String;
 
+use crate::compaction::region::Region;
 use crate::descendants::PendingCounts;
 use crate::hash;
 use crate::index::{Index, short_hash};
@@ -111,6 +112,16 @@ impl Hierarchy {
     /// Reserves room in the index for this many nodes.
     pub(super) fn reserve(&mut self, nodes: usize) {
         self.index.reserve(nodes);
+    }
+
+    /// Compacts a chunk of the slab. See [`Slab::compact_chunk`].
+    pub(super) fn compact_slab_chunk(&mut self, chunk: usize, region: Region) -> Option<usize> {
+        self.slab.compact_chunk(chunk, region)
+    }
+
+    /// Compacts a shard of the index. See [`Index::compact_shard`].
+    pub(super) fn compact_index_shard(&mut self, shard: usize, region: Region) -> Option<usize> {
+        self.index.compact_shard(shard, region)
     }
 
     /// Adds `node`, whose hash is set, as the first child of `parent`. `path_len` is the length of its path.

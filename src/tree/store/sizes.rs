@@ -2,6 +2,7 @@
 //!
 //! Invariant: each total is the sum over the current nodes.
 
+use crate::compaction::holes::Holes;
 use crate::memory;
 use crate::znode::Node;
 
@@ -14,6 +15,7 @@ pub(crate) struct Sizes {
     multibyte_bytes: u64,
     memory_bytes: u64,
     name_len_max: usize,
+    holes: Holes,
 }
 
 impl Sizes {
@@ -25,6 +27,7 @@ impl Sizes {
             multibyte_bytes: 0,
             memory_bytes: memory::of_node(root),
             name_len_max: 0,
+            holes: Holes::new(),
         }
     }
 
@@ -52,6 +55,17 @@ impl Sizes {
         self.name_len_max
     }
 
+    /// Returns the memory that earlier nodes have left unused.
+    #[inline]
+    pub(crate) fn holes(&self) -> &Holes {
+        &self.holes
+    }
+
+    /// Returns the holes, to record the start or the end of a compaction.
+    pub(super) fn holes_mut(&mut self) -> &mut Holes {
+        &mut self.holes
+    }
+
     /// Counts a new node.
     #[inline]
     pub(super) fn add(&mut self, node_path: &str, name_len: usize, data_len: usize) {
@@ -60,6 +74,8 @@ impl Sizes {
         self.multibyte_bytes += node_path.len() as u64 - path_len;
         self.memory_bytes += memory::of_node_with(name_len, data_len);
         self.name_len_max = self.name_len_max.max(name_len);
+        self.holes.take_slot();
+        self.holes.take_block(name_len, data_len);
     }
 
     /// Stops counting a deleted node.
@@ -69,6 +85,8 @@ impl Sizes {
         self.java_size -= path_len + node.data_len() as u64;
         self.multibyte_bytes -= node_path.len() as u64 - path_len;
         self.memory_bytes -= memory::of_node(node);
+        self.holes.free_slot();
+        self.holes.free_block(node.name_bytes().len(), node.data_len());
     }
 
     /// Updates the totals for `node`, whose data is about to be replaced with `new_len` bytes.
@@ -76,9 +94,12 @@ impl Sizes {
     pub(super) fn resize(&mut self, node: &Node, new_len: usize) {
         let old_len = node.data_len();
         if old_len != new_len {
+            let name_len = node.name_bytes().len();
             self.java_size = self.java_size - old_len as u64 + new_len as u64;
             self.memory_bytes -= memory::of_node(node);
-            self.memory_bytes += memory::of_node_with(node.name_bytes().len(), new_len);
+            self.memory_bytes += memory::of_node_with(name_len, new_len);
+            self.holes.free_block(name_len, old_len);
+            self.holes.take_block(name_len, new_len);
         }
     }
 }

@@ -1,7 +1,8 @@
-//! The reads of a tree that take several turns, while the tree keeps changing: snapshots, listings and read views.
+//! The work that takes several turns, while the tree keeps changing: snapshots, listings, read views and compaction.
 
 use super::Tree;
 use crate::LentValues;
+use crate::compaction::{self, Round};
 use crate::listing::ListingId;
 use crate::read_view::{self, ChildChange, ChildDiff, ReadView, Scope, ViewedNode};
 use crate::snapshot::run::SnapshotRun;
@@ -115,5 +116,31 @@ impl Tree {
     /// Advances a comparison of two views by one node. Returns `None` once it is complete.
     pub fn diff_step(&self, diff: &mut ChildDiff) -> Option<ChildChange<'_>> {
         diff.step(&self.store)
+    }
+
+    /// Returns an estimate of the memory that deleted and resized znodes have left unused, which compaction would free.
+    #[inline]
+    pub fn hole_bytes(&self) -> u64 {
+        self.store.sizes().holes().bytes()
+    }
+
+    /// Returns whether a compaction would free enough memory to be worth the work.
+    #[inline]
+    pub fn is_compaction_due(&self) -> bool {
+        compaction::is_due(&self.store)
+    }
+
+    /// Does one short step of `round`. Returns false once the round has finished with this tree.
+    ///
+    /// A large value stays where it is if `is_being_sent` returns true for it, because the reply would keep it anyway.
+    pub fn compaction_step(&mut self, round: &mut Round, is_being_sent: impl Fn(&[u8]) -> bool) -> bool {
+        round.step(&mut self.store, &is_being_sent)
+    }
+
+    /// Does a whole compaction at once, for a tree that has no readers and no clones.
+    pub fn compact(&mut self) {
+        for mut round in Round::all() {
+            while self.compaction_step(&mut round, |_| false) {}
+        }
     }
 }

@@ -1,25 +1,27 @@
 //! The chunked slab that stores a tree's nodes.
 //!
-//! A chunk's memory is freed with its last node. After an operator has deleted many leaked nodes, their memory can
-//! therefore hold other data.
+//! A chunk's memory is freed with its last node, and compaction packs a chunk that has lost many. After an operator has
+//! deleted leaked nodes, their memory can therefore hold other data.
 //!
-//! Invariant: growing the slab copies no nodes. A chunk reuses its ids in LIFO order, and free slots are marked.
+//! Invariant: growing the slab copies no nodes, and free slots are marked. The id of a new node depends only on earlier
+//! inserts and removals, never on compaction, so all clones of a tree assign the same ids.
 
-use alloc::boxed::Box;
+mod chunk;
+mod offsets;
+
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
 use super::{NONE, Node, NodeId};
-
-const CHUNK_NODES: usize = 1024;
-
-type Slots = Box<[Node; CHUNK_NODES]>;
+use crate::compaction::region::Region;
+use chunk::Chunk;
+use offsets::{CHUNK_NODES, Offsets};
 
 /// All nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Slab {
-    /// The slots of each chunk, or `None` while it has no nodes. Lookups read nothing else.
-    chunks: Vec<Option<Slots>>,
+    /// The slots of each chunk. Lookups read nothing else.
+    chunks: Vec<Chunk>,
     usage: Vec<ChunkUsage>,
     /// The indexes of the chunks that are not full. The next node goes into the last of them.
     non_full: Vec<usize>,
@@ -29,21 +31,11 @@ pub(crate) struct Slab {
 }
 
 /// Which slots of a chunk have a node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct ChunkUsage {
-    /// The id of the most recently freed slot, or `NONE` if there is none. Each free slot links to the next.
-    first_free: NodeId,
-    /// The number of slots that were used since the chunk was allocated.
-    used: usize,
-    count: usize,
-}
-
-impl ChunkUsage {
-    const UNUSED: ChunkUsage = ChunkUsage {
-        first_free: NONE,
-        used: 0,
-        count: 0,
-    };
+    used: Offsets,
+    /// Whether the chunk has been full since it was last freed.
+    was_full: bool,
 }
 
 impl Slab {
@@ -72,28 +64,19 @@ impl Slab {
     pub(crate) fn insert(&mut self, node: Node) -> NodeId {
         assert!(!node.is_free());
         let chunk = self.chunk_with_room();
-        let mut usage = self.usage[chunk];
-
-        let mut id = usage.first_free;
-        if id == NONE {
-            // No slot was freed, so take the first one that was never used.
-            id = u32::try_from(chunk * CHUNK_NODES + usage.used).unwrap_or(NONE);
-            assert!(id < NONE, "node ids are exhausted");
-            usage.used += 1;
-        }
-
-        let slot = self.slot_mut(id);
-        assert!(slot.is_free(), "slot {id} is in use");
-        // In a free slot, `parent` is the next free slot.
-        usage.first_free = slot.parent;
-        *slot = node;
-
-        usage.count += 1;
-        if usage.count == CHUNK_NODES {
+        let usage = &mut self.usage[chunk];
+        let offset = usage.used.insert_lowest();
+        if usage.used.is_full() {
+            usage.was_full = true;
             self.non_full.pop();
         }
 
-        self.usage[chunk] = usage;
+        let id = u32::try_from(chunk * CHUNK_NODES + offset).unwrap_or(NONE);
+        assert!(id < NONE, "node ids are exhausted");
+        let slot = self.slot_mut(id);
+        assert!(slot.is_free(), "slot {id} is in use");
+        *slot = node;
+
         self.bound = self.bound.max(id + 1);
         self.count += 1;
         id
@@ -101,23 +84,22 @@ impl Slab {
 
     /// Frees a node's slot, and returns the node.
     pub(crate) fn remove(&mut self, id: NodeId) -> Node {
-        let chunk = id as usize / CHUNK_NODES;
-        let mut usage = self.usage[chunk];
-        let node = core::mem::replace(self.slot_mut(id), Node::free(usage.first_free));
+        let node = core::mem::replace(self.slot_mut(id), Node::free());
         assert!(!node.is_free(), "node {id} was already removed");
-        if usage.count == CHUNK_NODES {
+
+        let (chunk, offset) = position(id);
+        let usage = &mut self.usage[chunk];
+        if usage.used.is_full() {
             self.non_full.push(chunk);
         }
+        usage.used.remove(offset);
 
-        usage.first_free = id;
-        usage.count -= 1;
         // Free an empty chunk only if all of its slots were used. Otherwise a single node that is created and deleted
         // repeatedly would allocate the chunk each time.
-        if usage.count == 0 && usage.used == CHUNK_NODES {
-            self.chunks[chunk] = None;
-            usage = ChunkUsage::UNUSED;
+        if usage.used.len() == 0 && usage.was_full {
+            self.chunks[chunk] = Chunk::Unallocated;
+            usage.was_full = false;
         }
-        self.usage[chunk] = usage;
         self.count -= 1;
         node
     }
@@ -131,30 +113,42 @@ impl Slab {
 
     /// Returns the node, or `None` for a free slot.
     pub(crate) fn get(&self, id: NodeId) -> Option<&Node> {
-        let slots = self.chunks.get(id as usize / CHUNK_NODES)?.as_ref()?;
-        let node = &slots[id as usize % CHUNK_NODES];
+        let (chunk, offset) = position(id);
+        let node = self.chunks.get(chunk)?.slot(offset)?;
         (!node.is_free()).then_some(node)
     }
 
-    /// Returns an allocated chunk that has a free slot.
+    /// Packs a chunk if it is sparse, and moves it out of `region`. Returns the number of bytes copied, or `None` if
+    /// there are not that many chunks.
+    pub(crate) fn compact_chunk(&mut self, chunk: usize, region: Region) -> Option<usize> {
+        let usage = self.usage.get(chunk)?;
+        Some(self.chunks[chunk].compact(&usage.used, region))
+    }
+
+    /// Returns the number of slots that have memory.
+    #[cfg(test)]
+    pub(crate) fn capacity(&self) -> usize {
+        self.chunks.iter().map(Chunk::capacity).sum()
+    }
+
+    /// Returns a chunk that has a free slot, and memory for all of its slots.
     fn chunk_with_room(&mut self) -> usize {
         if self.non_full.is_empty() {
             self.non_full.push(self.chunks.len());
-            self.chunks.push(None);
-            self.usage.push(ChunkUsage::UNUSED);
+            self.chunks.push(Chunk::Unallocated);
+            self.usage.push(ChunkUsage::default());
         }
         let chunk = self.non_full[self.non_full.len() - 1];
-        self.chunks[chunk].get_or_insert_with(free_slots);
+        self.chunks[chunk].make_whole();
         chunk
     }
 
+    #[inline]
     fn slot_mut(&mut self, id: NodeId) -> &mut Node {
         #[cfg(test)]
         crate::tests::effort::visit();
-        let slots = self.chunks[id as usize / CHUNK_NODES]
-            .as_mut()
-            .expect("the chunk of a node is allocated");
-        &mut slots[id as usize % CHUNK_NODES]
+        let (chunk, offset) = position(id);
+        self.chunks[chunk].slot_mut(offset).expect("a node's slot has memory")
     }
 }
 
@@ -165,10 +159,8 @@ impl Index<NodeId> for Slab {
     fn index(&self, id: NodeId) -> &Node {
         #[cfg(test)]
         crate::tests::effort::visit();
-        let slots = self.chunks[id as usize / CHUNK_NODES]
-            .as_ref()
-            .expect("the chunk of a node is allocated");
-        let node = &slots[id as usize % CHUNK_NODES];
+        let (chunk, offset) = position(id);
+        let node = self.chunks[chunk].slot(offset).expect("a node's slot has memory");
         debug_assert!(!node.is_free(), "node {id} is free");
         node
     }
@@ -183,21 +175,37 @@ impl IndexMut<NodeId> for Slab {
     }
 }
 
-#[cold]
-fn free_slots() -> Slots {
-    let slots: Box<[Node]> = (0..CHUNK_NODES).map(|_| Node::free(NONE)).collect();
-    slots.try_into().expect("the chunk has CHUNK_NODES slots")
+/// Returns the chunk of an id, and its offset there.
+#[inline]
+fn position(id: NodeId) -> (usize, usize) {
+    (id as usize / CHUNK_NODES, id as usize % CHUNK_NODES)
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
     use super::*;
     use crate::stat::StatPersisted;
 
+    /// Inserts nodes that have their own id as their version.
     fn fill(slab: &mut Slab, count: usize) -> Vec<NodeId> {
-        (0..count)
-            .map(|_| slab.insert(Node::new("x", None, None, &StatPersisted::default())))
-            .collect()
+        let mut insert = || {
+            let id = slab.insert(Node::new("x", None, None, &StatPersisted::default()));
+            slab[id].version = id.cast_signed();
+            id
+        };
+        (0..count).map(|_| insert()).collect()
+    }
+
+    fn compact(slab: &mut Slab) {
+        for region in Region::all() {
+            let mut chunk = 0;
+            while slab.compact_chunk(chunk, region).is_some() {
+                chunk += 1;
+            }
+        }
     }
 
     #[test]
@@ -210,7 +218,7 @@ mod tests {
         assert!(slab.get(NONE).is_none());
         let reused = fill(&mut slab, 3);
         let never_used = slab.id_bound() - 1;
-        assert_eq!(reused, [ids[7], ids[5], never_used]);
+        assert_eq!(reused, [ids[5], ids[7], never_used]);
         assert_eq!(slab.len() as usize, CHUNK_NODES + 3);
     }
 
@@ -223,11 +231,39 @@ mod tests {
         for &id in &ids[1..] {
             slab.remove(id);
         }
-        assert_eq!(slab.chunks.iter().flatten().count(), 1);
+        assert_eq!(slab.capacity(), CHUNK_NODES);
         assert!(slab.get(ids[3 * CHUNK_NODES]).is_none());
 
         let mut again = fill(&mut slab, ids.len() - 1);
         again.sort_unstable();
         assert_eq!(again, ids[1..]);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn compaction_frees_unused_slots_and_changes_no_id(
+            phases in vec((0..3 * CHUNK_NODES, 0..=100_u64, any::<u64>()), 1..6),
+        ) {
+            let mut plain = Slab::new();
+            let mut compacted = Slab::new();
+            for (inserts, removed_percent, seed) in phases {
+                prop_assert_eq!(fill(&mut compacted, inserts), fill(&mut plain, inserts));
+                for id in 0..plain.id_bound() {
+                    let is_chosen = crate::hash::number(seed ^ u64::from(id)) % 100 < removed_percent;
+                    if is_chosen && plain.get(id).is_some() {
+                        prop_assert_eq!(compacted.remove(id).version, plain.remove(id).version);
+                    }
+                }
+
+                compact(&mut compacted);
+                prop_assert!(compacted.capacity() * 7 <= compacted.len() as usize * 8);
+                for id in 0..plain.id_bound() {
+                    let version = |slab: &Slab| slab.get(id).map(|node| node.version);
+                    prop_assert_eq!(version(&compacted), version(&plain));
+                }
+            }
+        }
     }
 }
