@@ -7,6 +7,7 @@
 //! flight. It then sends `End` to the frontends and the log, which stop after receiving it.
 
 pub mod barrier;
+mod compaction;
 pub mod connections;
 mod founder;
 pub mod frontend_tasks;

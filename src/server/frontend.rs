@@ -329,6 +329,11 @@ impl Frontend {
         self.budget.should_release(now)
     }
 
+    /// Returns whether a reply that is not sent yet refers to this large value.
+    pub(crate) fn is_sending(&self, value: &[u8]) -> bool {
+        self.budget.has_value(value)
+    }
+
     /// Removes a connection and one slice of its watches. The session stays alive.
     ///
     /// Returns true if watches remain, and the caller must then call again. After it has returned false, it must not be

@@ -26,6 +26,11 @@ const WARN_PERCENT: u64 = 80;
 /// The share of the limit that the data may reach with the reserve for ephemerals.
 const WITH_RESERVE_PERCENT: u64 = 110;
 
+/// The holes in the tree's memory that do not count towards the limit: the limit divided by the divisor, plus the
+/// minimum. Compaction starts well below that, so more holes mean that writes make them faster than it removes them.
+const FREE_HOLES_DIVISOR: u64 = 4;
+const FREE_HOLES_MIN_BYTES: u64 = 16 << 20;
+
 /// With less room than this, hardly any create fits.
 const ROOM_MIN_BYTES: u64 = 1024;
 /// Neither a smaller change of the data's size nor less room than this ends a refusal, so that the report is steady
@@ -126,12 +131,18 @@ impl DataLimit {
         is_enforced.then(|| self.auto_bytes.load(Relaxed))
     }
 
+    /// Like [`enforced`](DataLimit::enforced), but lower while the compaction of `tree` is behind.
+    #[inline]
+    pub fn for_next_write(&self, tree: &Tree) -> Option<u64> {
+        self.enforced(tree).map(|limit_bytes| less_holes(limit_bytes, tree))
+    }
+
     /// Records that the leader has refused a write at its limit, which may differ from this server's.
     pub fn on_refused(&self, tree: &Tree, now: Millis) {
         *self.last_refusal() = Some(Refusal {
             at: now,
             data_bytes: tree.memory_bytes(),
-            own_limit_bytes: self.bytes(),
+            own_limit_bytes: less_holes(self.bytes(), tree),
         });
     }
 
@@ -161,7 +172,7 @@ impl DataLimit {
         let Some(refusal) = *self.last_refusal() else {
             return false;
         };
-        let limit_bytes = self.bytes();
+        let limit_bytes = less_holes(self.bytes(), tree);
         let has_new_size = tree.memory_bytes().abs_diff(refusal.data_bytes) >= MARGIN_BYTES;
         let has_new_limit = limit_bytes != refusal.own_limit_bytes;
         let had_room = limit_bytes == 0 || refusal.data_bytes + MARGIN_BYTES <= limit_bytes;
@@ -201,8 +212,21 @@ impl DataLimit {
     }
 }
 
+/// Returns what remains of a limit after the holes in `tree` that count towards it.
+#[inline]
+fn less_holes(limit_bytes: u64, tree: &Tree) -> u64 {
+    let free_hole_bytes = limit_bytes / FREE_HOLES_DIVISOR + FREE_HOLES_MIN_BYTES;
+    let counted_hole_bytes = tree.hole_bytes().saturating_sub(free_hole_bytes);
+    limit_bytes.saturating_sub(counted_hole_bytes)
+}
+
 #[cfg(test)]
 mod tests {
+    use ids::{SessionId, Xid, Zxid};
+    use tree::effects::Effects;
+    use tree::loader::TreeLoader;
+    use tree::txn::{Txn, TxnOp};
+
     use super::*;
 
     const AS_FOLLOWER: bool = false;
@@ -211,6 +235,30 @@ mod tests {
     fn tree_of(bytes: usize) -> Tree {
         let mut tree = Tree::new(1, Default::default());
         tree.set_config(&"x".repeat(bytes), Default::default(), 0);
+        tree
+    }
+
+    /// Returns an empty tree that has had at least `bytes` of znodes.
+    fn tree_with_holes(bytes: u64) -> Tree {
+        const VALUE: &[u8] = &[7; 64 << 10];
+        let paths = (0..bytes.div_ceil(VALUE.len() as u64)).map(|number| format!("/n{number}"));
+        let mut loader = TreeLoader::new(1, Default::default(), 0);
+        for path in paths.clone() {
+            loader.node(&path, Some(VALUE), -1, Default::default()).unwrap();
+        }
+
+        let mut tree = loader.finish(Zxid::ZERO);
+        for (path, zxid) in paths.zip(1..) {
+            let delete = Txn {
+                session: SessionId::NONE,
+                cxid: Xid::new(0),
+                zxid: Zxid::from_u64(zxid),
+                time: 0,
+                op: TxnOp::Delete { path: path.into() },
+                digest: None,
+            };
+            tree.apply(&delete, &mut Effects::without_changes());
+        }
         tree
     }
 
@@ -278,6 +326,23 @@ mod tests {
 
         limit.set(None);
         assert_eq!(limit.enforced(&large), None);
+    }
+
+    #[test]
+    fn the_limit_is_lower_until_large_holes_are_compacted() {
+        const LIMIT_BYTES: u64 = 4 << 20;
+        let limit = auto(LIMIT_BYTES);
+        let mut tree = tree_with_holes(LIMIT_BYTES / FREE_HOLES_DIVISOR + FREE_HOLES_MIN_BYTES + (1 << 20));
+        assert!(tree.is_compaction_due());
+        assert!(limit.for_next_write(&tree) <= Some(LIMIT_BYTES - (1 << 20)));
+
+        limit.on_refused(&tree, Millis::new(0));
+        assert!(limit.refusal(&tree, AS_FOLLOWER, Millis::new(1)).is_some());
+
+        tree.compact();
+        assert_eq!(limit.refusal(&tree, AS_FOLLOWER, Millis::new(1)), None);
+        assert_eq!(limit.for_next_write(&tree), Some(LIMIT_BYTES));
+        assert_eq!(limit.for_next_write(&tree_with_holes(1 << 20)), Some(LIMIT_BYTES));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 mod aliases;
 pub mod channels;
 pub mod client_limits;
+pub mod compaction;
 mod connection_counts;
 mod counters;
 pub mod data_limit;
@@ -28,6 +29,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use metrics::Metrics;
 
 use client_limits::ClientLimits;
+use compaction::Compaction;
 pub use connection_counts::{ConnectionCounts, ConnectionLimits, HandshakeGuard, LimitReached};
 pub use counters::{Counters, PlainConnections};
 use data_limit::DataLimit;
@@ -67,6 +69,8 @@ pub struct Shared {
     pub client_limits: ClientLimits,
     /// The coordination of disk space between the log and the snapshots.
     pub disk_space: DiskSpace,
+    /// The copies of the tree, for compacting their memory.
+    pub compaction: Compaction,
     trace_mask: AtomicI64,
 }
 
@@ -86,6 +90,7 @@ impl Shared {
             data_limit: DataLimit::default(),
             client_limits: ClientLimits::default(),
             disk_space: DiskSpace::default(),
+            compaction: Compaction::default(),
             trace_mask: AtomicI64::new(trace_mask),
         }
     }

@@ -6,6 +6,7 @@ mod defects;
 mod differential;
 mod keeper_extensions;
 pub mod layouts;
+mod old_trees;
 mod overload;
 mod protocol;
 mod reaping;

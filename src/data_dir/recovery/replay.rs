@@ -7,9 +7,11 @@ use std::io;
 use std::sync::Arc;
 
 use ids::{Epoch, Zxid};
+use process::memory;
 use proto::error::DecodeError;
 use runtime::task_limit::explain_thread;
 use storage::{Disk, DiskMap, Log, LogReader, LogScan, OpenError, ReadError};
+use tree::compaction::Round;
 use tree::effects::Effects;
 use tree::node_hashes::{NodeHasher, NodeHashes};
 use tree::tree::Tree;
@@ -137,7 +139,15 @@ pub fn replay<M: DiskMap + Send>(
     let hasher = tree.hasher();
     let mut applier = Applier::new(tree);
     let read = |submit: &mut dyn FnMut(&mut Batch)| decode(reader.with_last_covered(), hasher, progress, submit);
-    let read_result = read_ahead(threads, read, |batch| applier.apply(batch)).map_err(spawn_error)?;
+    let apply = |batch: &mut Batch| {
+        applier.apply(batch);
+        // Without this, the replay would need more memory than the server that wrote the log.
+        if applier.tree.is_compaction_due() {
+            applier.tree.compact();
+            memory::release();
+        }
+    };
+    let read_result = read_ahead(threads, read, apply).map_err(spawn_error)?;
     let scan = read_result?;
     Ok((scan, applier.replayed))
 }
@@ -190,11 +200,24 @@ pub async fn catch_up<D: Disk>(
                 applier.apply(&mut batch);
                 batch.clear();
                 yield_now().await;
+                compact_if_due(applier.tree, &yield_now).await;
             }
         }
     }
     applier.apply(&mut batch);
     Ok(())
+}
+
+/// Compacts `tree` if it needs that, and calls `yield_now` between the steps.
+async fn compact_if_due(tree: &mut Tree, yield_now: &impl AsyncFn()) {
+    if !tree.is_compaction_due() {
+        return;
+    }
+    for mut round in Round::all() {
+        while tree.compaction_step(&mut round, |_| false) {
+            yield_now().await;
+        }
+    }
 }
 
 /// Decodes all transactions and calls `submit` with each batch.

@@ -19,6 +19,7 @@ use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
 use tree::code::Code;
 
+use super::compaction;
 use super::turn::Roles;
 use crate::frontend::connection::budget::CHECK_INTERVAL;
 use crate::frontend::context::Context;
@@ -37,7 +38,7 @@ pub async fn step_long_replies(roles: Rc<Roles>) {
     }
 }
 
-/// Periodically checks paused and stalled connections, reports to the replica, and returns free memory to the OS.
+/// Periodically checks paused and stalled connections, reports to the replica, and frees unused memory.
 pub async fn check_connections(roles: Rc<Roles>) {
     let pool = ThreadPool::serial("memory");
     roles.serve(Now::read(), |frontend| report_running(frontend.context()));
@@ -46,7 +47,9 @@ pub async fn check_connections(roles: Rc<Roles>) {
         let now = Now::read();
         roles.serve(now, |frontend| {
             frontend.check_connections(now);
-            report_running(frontend.context());
+            let context = frontend.context();
+            report_running(context);
+            compaction::start_if_due(&context.tree.borrow(), &context.shared);
         });
         let should_release = roles.frontend().should_release_memory(now);
         if should_release {

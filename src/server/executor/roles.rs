@@ -25,7 +25,7 @@ use super::housekeeping::Housekeeping;
 use super::shutdown::DRAIN_PAUSE;
 use super::turn::Roles;
 use super::wiring::{FrontendEnds, RecoveredData, RecoveredMember, ReplicaEnds, ReplicaInlets};
-use super::{ExecutorState, barrier, frontend_tasks, member, saturation};
+use super::{ExecutorState, barrier, compaction, frontend_tasks, member, saturation};
 use crate::frontend::Frontend;
 use crate::frontend::connection::incoming::IncomingConnection;
 use crate::frontend::connection::tls::ClientTlsAcceptor;
@@ -87,11 +87,13 @@ impl<H: Host> ExecutorState<H> {
         if let Some((replica, _)) = &mut replica {
             record_recovery_cost(loaded.cost, &mut replica.metrics);
         }
-        let frontend = frontend.map(|ends| self.new_frontend(ends, tree, settings));
+        let frontend = frontend.map(|ends| self.new_frontend(ends, Rc::clone(&tree), settings));
         let (frontend, sockets) = frontend.unzip();
 
         let roles = Roles::start(frontend, replica, self.links.clone(), mailbox_room);
         self.roles = Some(Rc::clone(&roles));
+        let rounds = self.context.shared.compaction.add_tree();
+        runtime::spawn(compaction::serve_rounds(Rc::clone(&roles), tree, rounds)).detach();
         if has_replica {
             Housekeeping::<H>::start(&roles, &self.context, loaded.cost.records);
             runtime::spawn(barrier::serve(Rc::clone(&roles), self.context.backups.barriers.clone())).detach();

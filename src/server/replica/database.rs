@@ -100,7 +100,7 @@ impl Database {
 
     /// Returns the limit on the tree's memory that writes must keep.
     pub fn data_limit_bytes(&self) -> Option<u64> {
-        self.shared.data_limit.enforced(&self.tree.borrow())
+        self.shared.data_limit.for_next_write(&self.tree.borrow())
     }
 
     /// Returns the last transaction that a follower of this server may have committed early, or 0.

@@ -238,6 +238,11 @@ impl MemoryBudget {
         self.values.dropped_bytes_of(&conn.memory.values) + self.values.dropped_bytes_of(&conn.memory.held_values)
     }
 
+    /// Returns whether a reply that is not sent yet refers to this large value.
+    pub(crate) fn has_value(&self, value: &[u8]) -> bool {
+        self.values.contains(value)
+    }
+
     /// Returns whether another reply may be built without room, although the previous such reply is not sent yet.
     pub(crate) fn may_overdraw_again(&self) -> bool {
         self.is_below(OVERDRAWN_PARTS)

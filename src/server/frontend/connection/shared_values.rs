@@ -55,6 +55,11 @@ impl SharedValues {
         self.bytes[source as usize]
     }
 
+    /// Returns whether an outbox has `value`, or the rest of it.
+    pub fn contains(&self, value: &[u8]) -> bool {
+        self.by_end.contains_key(&value.as_ptr_range().end.addr())
+    }
+
     /// Returns whether no value is counted.
     pub fn is_empty(&self) -> bool {
         self.by_end.is_empty()
