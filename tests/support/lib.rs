@@ -15,6 +15,7 @@
 mod boot;
 pub mod browser;
 pub mod certificates;
+pub mod cgroup;
 mod checkout;
 pub mod client;
 pub mod command;

@@ -181,7 +181,7 @@ impl Server {
         }
     }
 
-    /// Builds the command line, wrapped for the server's sandbox, disk and host.
+    /// Builds the command line, wrapped for the server's sandbox, disk, host and cgroup.
     fn command(&self) -> Command {
         let properties = self
             .settings
@@ -202,6 +202,9 @@ impl Server {
         }
         if let Some(host) = &self.settings.host {
             command = host.inside(&command);
+        }
+        if let Some(cgroup) = &self.settings.cgroup {
+            command = cgroup.inside(&command);
         }
 
         command.envs(self.settings.environment.iter().cloned());

@@ -1,8 +1,9 @@
-//! What a test can choose about a server: its configuration, environment, disk, host and sandbox.
+//! What a test can choose about a server: its configuration, environment, disk, host, sandbox and cgroup.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crate::cgroup::MemoryCgroup;
 use crate::disk::FileSystem;
 use crate::driver::{self, Driver};
 use crate::network::Host;
@@ -36,6 +37,7 @@ pub struct Settings {
     pub(super) host: Option<Arc<Host>>,
     pub(super) driver: Option<Driver>,
     pub(super) sandbox: Option<Sandbox>,
+    pub(super) cgroup: Option<Arc<MemoryCgroup>>,
     pub(super) is_logged: bool,
     pub(super) lacks_plain_port: bool,
     pub(super) has_proxy_protocol_port: bool,
@@ -154,6 +156,13 @@ impl Settings {
             sandbox: Some(sandbox),
             ..self
         }
+    }
+
+    /// Runs the server in `cgroup`, at every start.
+    #[must_use]
+    pub fn cgroup(mut self, cgroup: &Arc<MemoryCgroup>) -> Self {
+        self.cgroup = Some(Arc::clone(cgroup));
+        self
     }
 
     /// Enables logging for a Java server. Ringkeeper always logs.
