@@ -320,7 +320,7 @@ fn storage(settings: &mut Settings) -> Storage {
     Storage {
         snap_count: settings.u32("snapCount"),
         snap_size_limit_kib: settings.int_over_zero("snapSizeLimitInKb"),
-        force_sync: &*settings.text("forceSync") == "yes",
+        force_sync: force_sync(settings),
         sync_warning_ms: settings.u32("fsync.warningthresholdms"),
         create_directories: settings.bool("datadir.autocreate"),
         create_database: settings.bool("db.autocreate"),
@@ -336,6 +336,19 @@ fn storage(settings: &mut Settings) -> Storage {
             purge: purge(settings),
         },
     }
+}
+
+/// Returns whether writes wait for the disk, and warns if they do not.
+fn force_sync(settings: &mut Settings) -> bool {
+    let is_on = &*settings.text("forceSync") == "yes";
+    if !is_on {
+        settings.warning(
+            "forceSync",
+            "writes are acknowledged before they reach the disk, so a crash or a power cut can lose the newest ones; \
+             remove this setting unless the data is disposable",
+        );
+    }
+    is_on
 }
 
 /// Returns when old files are purged. ZooKeeper's users often switch that off because a job does it, so this warns.

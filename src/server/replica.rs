@@ -369,13 +369,29 @@ impl Replica {
 
     /// Sends the messages posted in this turn.
     pub fn dispatch(&mut self, now: Now) {
+        if self.db.commits_unsynced() {
+            self.commit_unsynced(now);
+        }
         self.with_zab(now, |zab| zab.end_turn());
-        self.db.dispatch();
+        self.db.log().dispatch();
         self.update_backpressure();
         for outlet in self.clients.frontends.outlets() {
             outlet.dispatch();
         }
         monitor::notify(|_| self.state.check(&self.clients, &self.db));
+    }
+
+    /// Acknowledges this turn's transactions without waiting for the disk. The next turn announces what that commits.
+    fn commit_unsynced(&mut self, now: Now) {
+        let committed_before = self.db.committed();
+        if self.member().is_some() {
+            self.with_zab(now, |zab| zab.accept_unsynced());
+        } else {
+            self.db.commit_unsynced();
+        }
+        if self.db.committed() > committed_before {
+            self.db.backlog().notify();
+        }
     }
 
     /// Whether the log or a mailbox is so far behind that requests from frontends must wait.

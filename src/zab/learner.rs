@@ -441,31 +441,33 @@ impl Learner {
 
     /// Called when more of the local log is durable.
     pub fn on_durable(&mut self, history: &mut History, epochs: Epochs, out: &mut Outbox) {
-        match self.stage {
-            LearnerStage::Syncing => self.adopt_epoch(history, epochs, out),
-            LearnerStage::Serving => {
-                self.acknowledge(history, out);
-                self.commit_early(history, out);
-            }
-            _ => {}
+        self.adopt_epoch(history, epochs, out);
+        self.on_accepted(history, out);
+    }
+
+    /// Called when more proposals count towards a quorum.
+    pub fn on_accepted(&mut self, history: &mut History, out: &mut Outbox) {
+        if self.stage == LearnerStage::Serving {
+            self.acknowledge(history, out);
+            self.commit_early(history, out);
         }
     }
 
-    /// Acknowledges durable proposals: one cumulative ACK to Ringkeeper, or one per proposal to Java.
+    /// Acknowledges accepted proposals: one cumulative ACK to Ringkeeper, or one per proposal to Java.
     fn acknowledge(&mut self, history: &History, out: &mut Outbox) {
-        let durable = history.durable();
-        if self.is_observer || durable <= self.acked {
+        let accepted = history.accepted();
+        if self.is_observer || accepted <= self.acked {
             return;
         }
 
         if self.leader_is_ringkeeper {
-            self.send(Packet::Ack { zxid: durable }, out);
+            self.send(Packet::Ack { zxid: accepted }, out);
         } else {
-            for (zxid, _) in history.after(self.acked).take_while(|(zxid, _)| *zxid <= durable) {
+            for (zxid, _) in history.after(self.acked).take_while(|(zxid, _)| *zxid <= accepted) {
                 self.send(Packet::Ack { zxid: *zxid }, out);
             }
         }
-        self.acked = durable;
+        self.acked = accepted;
     }
 
     /// Handles timers: the next connection attempt, and the timeouts for connecting and for a silent leader.

@@ -225,10 +225,7 @@ impl Checks {
             CheckEvent::Votes { last } => self.promises.on_vote(node, last)?,
             CheckEvent::Elects(winner) => self.progress.on_elected(now, node, winner),
             CheckEvent::SendsVote => self.quorums.check_vote(node, self.facts(now))?,
-            CheckEvent::Acknowledged(zxid) => {
-                self.roles.on_confirmation(now, node);
-                self.promises.on_acknowledged(node, zxid)?;
-            }
+            CheckEvent::Acknowledged(zxid) => self.on_acknowledged(now, node, zxid)?,
             CheckEvent::Confirms => self.roles.on_confirmation(now, node),
             CheckEvent::LogsMembers { zxid, committed } => {
                 self.promises.on_logs_members(node, zxid, committed, &self.history);
@@ -458,6 +455,15 @@ impl Checks {
         }
         self.quorums.on_promise(member, promise);
         self.promises.on_promise(member, promise, &self.history)
+    }
+
+    fn on_acknowledged(&mut self, now: Micros, member: NodeId, zxid: Zxid) -> Result<(), String> {
+        self.roles.on_confirmation(now, member);
+        let is_of_epoch = zxid == history::start_of_epoch(history::epoch_of(zxid));
+        if self.rules.commits_unsynced && !is_of_epoch {
+            return Ok(());
+        }
+        self.promises.on_acknowledged(member, zxid)
     }
 
     fn on_recovered(&mut self, member: NodeId, stored: Stored) -> Result<(), String> {

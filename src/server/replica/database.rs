@@ -80,7 +80,7 @@ impl Database {
             committed: last,
             announced: last,
             log_backlog,
-            force_sync: parts.force_sync || parts.member.is_some(),
+            force_sync: parts.force_sync,
             is_accepting: true,
             space_wait: None,
             is_tree_discarded: false,
@@ -169,6 +169,11 @@ impl Database {
             ..
         } = self;
         format!("prepared up to {prepared}, durable {durable}, committed {committed}, announced {announced}")
+    }
+
+    /// Whether a transaction may commit before it is synced, because of `forceSync=no`.
+    pub fn commits_unsynced(&self) -> bool {
+        !self.force_sync
     }
 
     /// Whether shutdown has not begun.
@@ -290,13 +295,10 @@ impl Database {
         self.committed = self.committed.max(upto);
     }
 
-    /// Sends this turn's entries to the log.
-    pub fn dispatch(&mut self) {
-        self.log.dispatch();
-        if !self.force_sync && self.durable < self.prepared {
-            // With `forceSync=no`, a transaction in memory is treated as durable. Any crash can lose it.
+    /// Commits all that a standalone server has prepared, although a crash can still lose it.
+    pub fn commit_unsynced(&mut self) {
+        if self.durable < self.prepared {
             self.commit_durable(self.prepared);
-            self.backlog.notify();
         }
     }
 

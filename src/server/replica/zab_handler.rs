@@ -145,6 +145,14 @@ impl ZabHandler<'_> {
         self.retry_blocked();
     }
 
+    /// Acknowledges the logged proposals without waiting for the disk.
+    pub fn accept_unsynced(&mut self) {
+        let history = self.member.peer().history();
+        if history.accepted() < history.last() {
+            self.drive(|peer, clock, out| peer.accept_unsynced(clock, out));
+        }
+    }
+
     /// Flushes the proposals, and sends the encoded packets to the link.
     pub fn end_turn(&mut self) {
         self.member.input(|peer, _, out| peer.flush(out));

@@ -33,6 +33,8 @@ pub struct Quorums {
     /// servers start with different lists: a server that will join later has a longer one than the others. The initial
     /// list is therefore fixed only when the first leader serves.
     may_initial_list_change: bool,
+    /// Whether only changes of the members must be on the disks of a quorum when they commit.
+    commits_unsynced: bool,
     members: Vec<MemberDisk>,
     /// For each epoch and leader, the members that have promised that epoch to that leader.
     promises: BTreeMap<(u32, NodeId), Vec<Promiser>>,
@@ -85,6 +87,7 @@ impl Quorums {
         Quorums {
             initial_list: Rc::clone(&rules.members),
             may_initial_list_change: rules.is_dynamic,
+            commits_unsynced: rules.commits_unsynced,
             members: vec![MemberDisk::default(); rules.servers],
             promises: BTreeMap::new(),
             foreign: 0,
@@ -286,6 +289,11 @@ impl Quorums {
             return Ok(());
         }
         let entry = history.entry(zxid);
+        let changes_members = entry.members.as_ref().is_some_and(|members| members.zxid == zxid);
+        if self.commits_unsynced && !changes_members {
+            return Ok(());
+        }
+
         let holders = self.holders(zxid, history);
         let old_list = self.list_of(history.entry(entry.prev).members.as_deref());
         let new_list = self.list_of(entry.members.as_deref());

@@ -20,6 +20,8 @@ pub struct Rules {
     pub is_standalone: bool,
     /// Whether clients may change the member list.
     pub is_dynamic: bool,
+    /// Whether `forceSync=no` lets the members acknowledge transactions that are not on their disks yet.
+    pub commits_unsynced: bool,
     /// Whether a script injects the faults and sends the requests. Only the checks of replication apply then.
     pub is_scripted: bool,
     /// Whether the run has no fault of any kind, and no slow network.

@@ -246,6 +246,7 @@ fn rules(config: &WorldConfig<Setup>, profile: Profile) -> Rules {
         members: convert::members(&setup.config),
         is_standalone: deployment.is_standalone,
         is_dynamic: setup.operator.is_some(),
+        commits_unsynced: deployment.commits_unsynced(),
         is_scripted: setup.is_scripted,
         has_proxies: setup.proxies.is_some(),
         is_seamless: matches!(profile, Profile::Calm | Profile::Rolling),

@@ -187,6 +187,11 @@ impl Deployment {
         }
     }
 
+    /// Returns whether `forceSync=no` is set.
+    pub fn commits_unsynced(&self) -> bool {
+        self.value("forceSync") == Some("no")
+    }
+
     /// Returns `snapCount`.
     pub fn snap_count(&self) -> usize {
         self.number("snapCount").map_or(usize::MAX, |count| count as usize)

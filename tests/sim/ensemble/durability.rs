@@ -6,11 +6,14 @@
 //! | A proposal, on the leader | sends DURABLE for it |
 //! | A proposal, on a follower | applies it without a COMMIT |
 //! | The committed member list | adopts a snapshot |
+//!
+//! With `forceSync=no`, only the last rule applies.
 
 use std::collections::BTreeMap;
 
 use proto::quorum::kind;
 
+use super::deployment::Deployment;
 use super::quorum_tap::Packets;
 use crate::files::OnDisk;
 use crate::model::Zxid;
@@ -19,6 +22,7 @@ use crate::stream::StreamId;
 /// What a server has stored, and what it has exchanged on the quorum port. Its methods panic if a rule is broken.
 #[derive(Default)]
 pub struct Durability {
+    commits_unsynced: bool,
     disk: OnDisk,
     to_learners: BTreeMap<StreamId, Packets>,
     /// The last transaction that any leader has sent as committed.
@@ -28,6 +32,14 @@ pub struct Durability {
 }
 
 impl Durability {
+    /// Creates the checks of a server with these settings.
+    pub fn new(deployment: &Deployment) -> Durability {
+        Durability {
+            commits_unsynced: deployment.commits_unsynced(),
+            ..Durability::default()
+        }
+    }
+
     /// Checks a change of the files. `list_at_adoption` is the version of the member list that was committed when the
     /// server last began to adopt a snapshot.
     pub fn on_disk(&mut self, disk: OnDisk, list_at_adoption: Zxid) {
@@ -59,7 +71,7 @@ impl Durability {
         while let Some(packet) = packets.next() {
             let zxid = packet.zxid as Zxid;
             assert!(
-                packet.kind != kind::DURABLE || zxid <= stored,
+                packet.kind != kind::DURABLE || zxid <= stored || self.commits_unsynced,
                 "durability: a leader reports {zxid:#x} as durable, but its disk has {stored:#x}"
             );
         }
@@ -79,7 +91,7 @@ impl Durability {
 
         let stored = self.disk.durable.last;
         assert!(
-            zxid <= self.committed.max(stored),
+            zxid <= self.committed.max(stored) || self.commits_unsynced,
             "durability: a follower applies {zxid:#x} without a COMMIT, but its disk has {stored:#x}"
         );
     }

@@ -302,7 +302,7 @@ impl ServerTap {
             earlier_version_percent: setup.earlier_version_percent,
             checks_ack_order: setup.checks_ack_order,
             repeater: (setup.bug == Some(ServerBug::RepeatsEarly)).then(Repeater::default),
-            durability: Durability::default(),
+            durability: Durability::new(&setup.deployment),
             may_lose_files: setup.may_lose_files,
             volume: VolumeTap::default(),
             healing_bytes: healing_bytes(&setup.deployment),

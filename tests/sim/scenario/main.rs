@@ -42,6 +42,7 @@ mod sessions;
 mod slow_transfers;
 mod standalone_runs;
 mod unreachable;
+mod unsynced;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

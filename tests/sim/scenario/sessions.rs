@@ -345,10 +345,6 @@ fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write(
     for force_sync in ["forceSync=yes", "forceSync=no"] {
         for_seeds(SEEDS, |seed| {
             let mut server = SimEnsemble::start(seed, 1, Settings::with(&[force_sync]));
-            if force_sync == "forceSync=no" {
-                // The checks require a sync before each commit, so they must be switched off for `forceSync=no`.
-                server.allow_data_loss();
-            }
             let mut session = server.session(0);
             server.inject(Fault::SlowDisk { node: 0, times: 20 });
             let set = request::set_data("/", Some(&[7; 2000]));
