@@ -14,6 +14,7 @@ pub mod frontend_tasks;
 pub mod housekeeping;
 mod limits;
 mod member;
+mod release;
 mod roles;
 pub mod saturation;
 mod shutdown;

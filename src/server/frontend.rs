@@ -61,6 +61,7 @@ use runtime::notify::Notify;
 use runtime::work::{self, Slice};
 use shared::ConnectionLimits;
 use status::roles::Mode;
+use tree::compaction::{Footprint, Round};
 use tree::effects::Effects;
 use tree::tree::Tree;
 use tree::watch::Watches;
@@ -327,6 +328,26 @@ impl Frontend {
     /// OS.
     pub fn should_release_memory(&mut self, now: Now) -> bool {
         self.budget.should_release(now)
+    }
+
+    /// Frees the memory that the connections no longer need.
+    pub(crate) fn trim_connections(&mut self) {
+        self.conns.trim();
+    }
+
+    /// Returns the number of connections, with or without a session.
+    pub(crate) fn connection_count(&self) -> usize {
+        self.conns.len()
+    }
+
+    /// Returns the memory of this frontend's tree and watches.
+    pub(crate) fn footprint(&self) -> Footprint {
+        self.context.tree.borrow().footprint() + self.watches.footprint()
+    }
+
+    /// Does one step of `round` on the watches. Returns false once the round has finished with them.
+    pub(crate) fn compaction_step(&mut self, round: &mut Round) -> bool {
+        self.watches.compaction_step(round)
     }
 
     /// Returns whether a reply that is not sent yet refers to this large value.

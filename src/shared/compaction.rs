@@ -26,6 +26,11 @@ impl Compaction {
         channel
     }
 
+    /// Returns the number of copies of the tree.
+    pub fn tree_count(&self) -> usize {
+        self.trees().len()
+    }
+
     /// Begins a compaction and returns the channels of all trees, unless one is running.
     pub fn try_begin(&self) -> Option<Vec<RoundChannel>> {
         let was_running = self.is_running.swap(true, Ordering::Relaxed);

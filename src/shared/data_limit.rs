@@ -216,7 +216,7 @@ impl DataLimit {
 #[inline]
 fn less_holes(limit_bytes: u64, tree: &Tree) -> u64 {
     let free_hole_bytes = limit_bytes / FREE_HOLES_DIVISOR + FREE_HOLES_MIN_BYTES;
-    let counted_hole_bytes = tree.hole_bytes().saturating_sub(free_hole_bytes);
+    let counted_hole_bytes = tree.footprint().hole_bytes.saturating_sub(free_hole_bytes);
     limit_bytes.saturating_sub(counted_hole_bytes)
 }
 
@@ -333,7 +333,7 @@ mod tests {
         const LIMIT_BYTES: u64 = 4 << 20;
         let limit = auto(LIMIT_BYTES);
         let mut tree = tree_with_holes(LIMIT_BYTES / FREE_HOLES_DIVISOR + FREE_HOLES_MIN_BYTES + (1 << 20));
-        assert!(tree.is_compaction_due());
+        assert!(tree.footprint().is_compaction_due());
         assert!(limit.for_next_write(&tree) <= Some(LIMIT_BYTES - (1 << 20)));
 
         limit.on_refused(&tree, Millis::new(0));

@@ -117,6 +117,11 @@ impl AclList {
         matches!(&**self, [entry] if entry.perms == perms::ALL && entry.is_anyone())
     }
 
+    /// Returns whether nothing else refers to this list.
+    pub(crate) fn is_unique(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+
     /// Returns whether the list consists of exactly these `entries`, in this order.
     pub(crate) fn has_entries(&self, entries: &[AclEntry<'_>]) -> bool {
         self.len() == entries.len() && self.iter().map(Acl::as_entry).eq(entries.iter().copied())

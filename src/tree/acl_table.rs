@@ -8,55 +8,68 @@
 
 use alloc::vec::Vec;
 
-use hashbrown::HashTable;
-
 use crate::acl::{Acl, AclEntry, AclList};
+use crate::arena::Arena;
+use crate::compaction::holes::Holes;
+use crate::compaction::mover::Mover;
+use crate::compaction::region::Region;
+use crate::idset::IdSet;
+use crate::memory::ACL_LIST_BYTES;
+use crate::sharded_table::ShardedTable;
 use crate::{hash, memory};
 
 /// The id of the open list, which allows everything.
 pub(crate) const OPEN: u32 = 0;
 
 /// A list and the number of its users.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Entry {
-    /// `None` if the id is free.
+    /// `None` only in a free slot.
     list: Option<AclList>,
     references: u32,
+}
+
+/// The changes since a snapshot has begun. It uses the ids as ACL keys, and emits nodes with the ACLs that they had
+/// then, so no entry is freed meanwhile.
+#[derive(Clone, Debug, Default)]
+struct Hold {
+    added: IdSet,
+    /// The entries that have lost their last reference.
+    unused: Vec<u32>,
 }
 
 /// The interned ACL lists.
 #[derive(Clone, Debug)]
 pub(crate) struct AclTable {
-    entries: Vec<Entry>,
-    by_content: HashTable<u32>,
+    entries: Arena<Entry>,
+    by_content: ShardedTable,
+    /// The list of [`OPEN`], which nearly every request needs.
+    open: AclList,
     /// The id that `intern` returned last, apart from [`OPEN`]. The next list is usually the same, and is then found
     /// without hashing it. The id may have been freed or reused since.
     last_interned: u32,
-    free: Vec<u32>,
     seed: u64,
-    /// Whether a snapshot is in progress. While set, no entry is freed and no id is reused, because the snapshot uses
-    /// the ids as ACL keys, and emits nodes with the ACLs that they had when it began.
-    is_held: bool,
-    /// Entries that lost their last reference while `is_held` was set.
-    unused_while_held: Vec<u32>,
+    /// Set while a snapshot is in progress.
+    hold: Option<Hold>,
     /// The estimated memory of the entries that have references, in bytes.
     bytes: u64,
+    holes: Holes,
 }
 
 impl AclTable {
     /// Creates a table with only the open list. `seed` keys the hash, because clients choose the lists.
     pub(crate) fn new(seed: u64) -> AclTable {
         let mut table = AclTable {
-            entries: Vec::new(),
-            by_content: HashTable::new(),
+            entries: Arena::new(),
+            by_content: ShardedTable::new(),
+            open: AclList::open(),
             last_interned: OPEN,
-            free: Vec::new(),
             seed,
-            is_held: false,
-            unused_while_held: Vec::new(),
+            hold: None,
             bytes: 0,
+            holes: Holes::new(),
         };
-        let open = table.intern(&AclList::open());
+        let open = table.add(table.open.clone());
         assert_eq!(open, OPEN);
         table
     }
@@ -68,45 +81,36 @@ impl AclTable {
     }
 
     /// Returns the list with this id.
+    #[inline]
     pub(crate) fn list(&self, id: u32) -> &AclList {
-        self.entries[id as usize]
-            .list
-            .as_ref()
-            .expect("the caller holds a reference to this ACL id")
+        if id == OPEN {
+            return &self.open;
+        }
+        self.entries[id].list()
     }
 
     /// Returns whether `list` is the open list.
     pub(crate) fn is_open(&self, list: &AclList) -> bool {
-        self.list(OPEN) == list
+        self.open == *list
     }
 
     /// Returns the id of `list`, adding it if necessary. The caller owns one reference.
     pub(crate) fn intern(&mut self, list: &AclList) -> u32 {
         // Fast path: nearly every list is the open list, and prep returns the table's own copy of it.
-        if let Some(open) = self.entries.first()
-            && open.list.as_ref() == Some(list)
-        {
+        if self.is_open(list) {
             return OPEN;
         }
 
-        if let Some(id) = self.find_id(list) {
-            self.last_interned = id;
-            let entry = &mut self.entries[id as usize];
-            if entry.references == 0 {
-                self.bytes += memory::of_acl(list);
-            }
-            entry.references += 1;
-            return id;
-        }
-
-        self.bytes += memory::of_acl(list);
-        let id = self.insert_entry(Entry {
-            list: Some(list.clone()),
-            references: 1,
-        });
-        let hash = self.hash_of(list.iter().map(Acl::as_entry));
-        self.insert_by_content(hash, id);
+        let Some(id) = self.find_id(list) else {
+            self.last_interned = self.add(list.clone());
+            return self.last_interned;
+        };
         self.last_interned = id;
+        let entry = &mut self.entries[id];
+        if entry.references == 0 {
+            self.bytes += memory::of_acl(list);
+        }
+        entry.references += 1;
         id
     }
 
@@ -115,52 +119,47 @@ impl AclTable {
         if self.get(self.last_interned) == Some(list) {
             return Some(self.last_interned);
         }
-        let hash = self.hash_of(list.iter().map(Acl::as_entry));
-        self.by_content.find(hash, |&id| self.list(id) == list).copied()
+        self.by_content
+            .find(hash_list(self.seed, list), |id| self.list(id) == list)
     }
 
-    /// Stores an entry under a free id, or under a new one while a snapshot is in progress.
-    fn insert_entry(&mut self, entry: Entry) -> u32 {
-        if !self.is_held
-            && let Some(id) = self.free.pop()
-        {
-            self.entries[id as usize] = entry;
-            return id;
+    /// Adds a new list with one reference, and returns its id.
+    fn add(&mut self, list: AclList) -> u32 {
+        self.bytes += memory::of_acl(&list);
+        self.holes.take_slot(ACL_LIST_BYTES);
+        for len in memory::acl_block_lens(&list) {
+            self.holes.take_block(len);
         }
-        self.entries.push(entry);
-        u32::try_from(self.entries.len() - 1).expect("fewer lists than nodes")
-    }
 
-    /// Adds the entry `id`, whose list has `hash`, to the index by content.
-    fn insert_by_content(&mut self, hash: u64, id: u32) {
-        let entries = &self.entries;
-        let seed = self.seed;
-        self.by_content.insert_unique(hash, id, |&other| {
-            let list = entries[other as usize]
-                .list
-                .as_ref()
-                .expect("only live entries are indexed");
-            hash_entries(seed, list.iter().map(Acl::as_entry))
+        let hash = hash_list(self.seed, &list);
+        let id = self.entries.insert(Entry {
+            list: Some(list),
+            references: 1,
         });
+        self.by_content
+            .insert(hash, id, |other| hash_list(self.seed, self.entries[other].list()));
+        if let Some(hold) = &mut self.hold {
+            hold.added.insert(id);
+        }
+        id
     }
 
     /// Returns the interned list that equals the request's entries, if there is one.
     pub(crate) fn find(&self, request: &[AclEntry<'_>]) -> Option<&AclList> {
-        let hash = self.hash_of(request.iter().copied());
-        let is_same = |&id: &u32| self.list(id).has_entries(request);
-        self.by_content.find(hash, is_same).map(|&id| self.list(id))
+        let hash = hash_entries(self.seed, request.iter().copied());
+        let id = self.by_content.find(hash, |id| self.list(id).has_entries(request))?;
+        Some(self.list(id))
     }
 
     /// Returns whether any node uses `list`.
     pub(crate) fn is_used(&self, list: &AclList) -> bool {
-        self.find_id(list)
-            .is_some_and(|id| self.entries[id as usize].references > 0)
+        self.find_id(list).is_some_and(|id| self.entries[id].references > 0)
     }
 
     /// Adds a reference to the list `id`, to which the caller already holds one. Returns `id`.
     pub(crate) fn share(&mut self, id: u32) -> u32 {
         if id != OPEN {
-            self.entries[id as usize].references += 1;
+            self.entries[id].references += 1;
         }
         id
     }
@@ -170,7 +169,7 @@ impl AclTable {
         if id == OPEN {
             return;
         }
-        let entry = &mut self.entries[id as usize];
+        let entry = &mut self.entries[id];
         entry.references = entry
             .references
             .checked_sub(1)
@@ -180,40 +179,33 @@ impl AclTable {
         }
 
         self.bytes -= memory::of_acl(self.list(id));
-        if self.is_held {
-            self.unused_while_held.push(id);
-        } else {
-            self.free_entry(id);
+        match &mut self.hold {
+            Some(hold) => hold.unused.push(id),
+            None => self.free_entry(id),
         }
     }
 
     /// Removes a list that has no references, and makes its id available again.
     fn free_entry(&mut self, id: u32) {
-        let list = self.entries[id as usize]
-            .list
-            .take()
-            .expect("the last reference frees once");
-        let hash = self.hash_of(list.iter().map(Acl::as_entry));
-        self.by_content
-            .find_entry(hash, |&other| other == id)
-            .expect("live entries are indexed")
-            .remove();
-        self.free.push(id);
+        let entry = self.entries.remove(id);
+        self.by_content.remove(hash_list(self.seed, entry.list()), id);
+        self.holes.free_slot(ACL_LIST_BYTES);
+        for len in memory::acl_block_lens(entry.list()) {
+            self.holes.free_block(len);
+        }
     }
 
     /// Stops freeing entries until [`AclTable::release_hold`]. Returns an exclusive upper bound of the existing ids.
     pub(crate) fn hold(&mut self) -> u32 {
-        assert!(!self.is_held, "one snapshot at a time");
-        self.is_held = true;
-        self.entries.len() as u32
+        assert!(self.hold.is_none(), "one snapshot at a time");
+        self.hold = Some(Hold::default());
+        self.entries.id_bound()
     }
 
     /// Frees the entries that became unused since [`AclTable::hold`].
     pub(crate) fn release_hold(&mut self) {
-        self.is_held = false;
-        for id in core::mem::take(&mut self.unused_while_held) {
-            let entry = &self.entries[id as usize];
-            if entry.references == 0 && entry.list.is_some() {
+        for id in self.hold.take().unwrap_or_default().unused {
+            if self.entries.get(id).is_some_and(|entry| entry.references == 0) {
                 self.free_entry(id);
             }
         }
@@ -221,12 +213,60 @@ impl AclTable {
 
     /// Returns the list with this id, or `None` if the id is free.
     pub(crate) fn get(&self, id: u32) -> Option<&AclList> {
-        self.entries.get(id as usize)?.list.as_ref()
+        self.entries.get(id).map(Entry::list)
     }
 
-    fn hash_of<'a>(&self, entries: impl Iterator<Item = AclEntry<'a>>) -> u64 {
-        hash_entries(self.seed, entries)
+    /// Returns the list that had this id at [`AclTable::hold`], if there was one.
+    pub(crate) fn get_held(&self, id: u32) -> Option<&AclList> {
+        let is_newer = self.hold.as_ref().is_some_and(|hold| hold.added.contains(id));
+        self.get(id).filter(|_| !is_newer)
     }
+}
+
+/// Compaction. Each step returns the number of bytes copied, or `None` after the last item.
+impl AclTable {
+    /// Returns the memory that earlier lists have left unused.
+    #[inline]
+    pub(crate) fn holes(&self) -> &Holes {
+        &self.holes
+    }
+
+    /// Returns the holes, to record the start or the end of a compaction.
+    pub(crate) fn holes_mut(&mut self) -> &mut Holes {
+        &mut self.holes
+    }
+
+    /// Compacts a chunk of the entries.
+    pub(crate) fn compact_chunk(&mut self, chunk: usize, region: Region) -> Option<usize> {
+        self.entries.compact_chunk(chunk, region)
+    }
+
+    /// Compacts a shard of the index by content.
+    pub(crate) fn compact_shard(&mut self, shard: usize, region: Region) -> Option<usize> {
+        let hash_of = |id| hash_list(self.seed, self.entries[id].list());
+        self.by_content.compact_shard(shard, region, hash_of)
+    }
+
+    /// Moves the list with this id, if there is one.
+    pub(crate) fn move_list(&mut self, id: u32, mover: &mut Mover) -> Option<usize> {
+        if id >= self.entries.id_bound() {
+            return None;
+        }
+        match self.entries.get_mut(id) {
+            Some(Entry { list: Some(list), .. }) if id != OPEN => Some(mover.move_list(list)),
+            _ => Some(0),
+        }
+    }
+}
+
+impl Entry {
+    fn list(&self) -> &AclList {
+        self.list.as_ref().expect("an entry in use has a list")
+    }
+}
+
+fn hash_list(seed: u64, list: &AclList) -> u64 {
+    hash_entries(seed, list.iter().map(Acl::as_entry))
 }
 
 fn hash_entries<'a>(seed: u64, entries: impl Iterator<Item = AclEntry<'a>>) -> u64 {
@@ -263,13 +303,16 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_not_freed_or_reused_during_a_snapshot() {
+    fn a_snapshot_sees_the_lists_from_its_start() {
         let mut table = AclTable::new(HASH_SEED);
         let read = table.intern(&AclList::anyone(perms::READ));
+        let freed = table.intern(&AclList::anyone(perms::ADMIN));
+        table.release(freed);
         table.hold();
         table.release(read);
-        assert!(table.get(read).is_some());
-        assert_ne!(table.intern(&AclList::anyone(perms::WRITE)), read);
+        assert!(table.get_held(read).is_some());
+        assert_eq!(table.intern(&AclList::anyone(perms::WRITE)), freed);
+        assert!(table.get_held(freed).is_none());
         assert_eq!(
             table.intern(&AclList::anyone(perms::READ)),
             read,

@@ -1,50 +1,40 @@
-//! A chunked arena for small records, and a sharded hash table of arena indexes.
+//! Stores records in chunks of slots, under ids that never change. It holds nodes, ACL lists and watches.
 //!
-//! Growing the arena copies no records, and a chunk that was full is freed with its last record. Sharding keeps each
-//! rehash short.
+//! A chunk's memory is freed with its last value, and compaction packs a chunk that has lost many. After an operator has
+//! deleted leaked nodes, their memory can therefore hold other data.
+//!
+//! Invariant: growing an arena copies no values. The id of a new value depends only on earlier inserts and removals,
+//! never on compaction, so all clones of a tree assign the same ids.
 
-use alloc::boxed::Box;
+mod chunk;
+mod offsets;
+
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
-use hashbrown::HashTable;
+use crate::compaction::region::Region;
+use chunk::Chunk;
+use offsets::{CHUNK_LEN, Offsets};
 
-/// The number of slots in a chunk.
-const CHUNK_LEN: usize = 1024;
-
-/// Indexed slots of `T`. A freed slot holds the default value until it is reused.
-#[derive(Debug)]
+/// Slots of `T`. A free one that has memory holds the default value.
+#[derive(Clone, Debug)]
 pub(crate) struct Arena<T> {
+    /// The slots of each chunk. Lookups read nothing else.
     chunks: Vec<Chunk<T>>,
+    usage: Vec<ChunkUsage>,
     /// The indexes of the chunks that are not full. The next value goes into the last of them.
     non_full: Vec<usize>,
+    /// All ids that were ever assigned are below this.
+    bound: u32,
+    count: u32,
 }
 
-#[derive(Debug, Default)]
-struct Chunk<T> {
-    slots: Vec<T>,
-    /// The offsets of the freed slots.
-    free: Vec<u16>,
-}
-
-impl<T> Chunk<T> {
-    /// Stores a value in a freed slot, or else in a new one. Returns its offset. The chunk must not be full.
-    fn insert(&mut self, value: T) -> usize {
-        if let Some(offset) = self.free.pop() {
-            let offset = usize::from(offset);
-            self.slots[offset] = value;
-            return offset;
-        }
-
-        let offset = self.slots.len();
-        self.slots.reserve_exact(CHUNK_LEN - offset);
-        self.slots.push(value);
-        offset
-    }
-
-    fn is_full(&self) -> bool {
-        self.slots.len() == CHUNK_LEN && self.free.is_empty()
-    }
+/// Which slots of a chunk have a value.
+#[derive(Clone, Copy, Debug, Default)]
+struct ChunkUsage {
+    used: Offsets,
+    /// Whether the chunk has been full since it was last freed.
+    was_full: bool,
 }
 
 impl<T: Default> Arena<T> {
@@ -52,136 +42,238 @@ impl<T: Default> Arena<T> {
     pub(crate) fn new() -> Arena<T> {
         Arena {
             chunks: Vec::new(),
+            usage: Vec::new(),
             non_full: Vec::new(),
+            bound: 0,
+            count: 0,
         }
     }
 
-    /// Stores a value in a free slot, and returns the slot's index.
-    pub(crate) fn insert(&mut self, value: T) -> u32 {
-        if self.non_full.is_empty() {
-            self.non_full.push(self.chunks.len());
-            self.chunks.push(Chunk::default());
-        }
+    /// Returns the number of values.
+    pub(crate) fn len(&self) -> u32 {
+        self.count
+    }
 
-        let chunk_index = self.non_full[self.non_full.len() - 1];
-        let chunk = &mut self.chunks[chunk_index];
-        let offset = chunk.insert(value);
-        if chunk.is_full() {
+    /// Returns one more than the greatest id ever assigned.
+    pub(crate) fn id_bound(&self) -> u32 {
+        self.bound
+    }
+
+    /// Stores a value in a free slot, and returns its id.
+    pub(crate) fn insert(&mut self, value: T) -> u32 {
+        let chunk = self.chunk_with_room();
+        let usage = &mut self.usage[chunk];
+        let offset = usage.used.insert_lowest();
+        if usage.used.is_full() {
+            usage.was_full = true;
             self.non_full.pop();
         }
-        u32::try_from(chunk_index * CHUNK_LEN + offset).expect("the slot index fits in u32")
+
+        let id = u32::try_from(chunk * CHUNK_LEN + offset).unwrap_or(u32::MAX);
+        assert!(id < u32::MAX, "the ids are exhausted");
+        *self.slot_mut(id) = value;
+
+        self.bound = self.bound.max(id + 1);
+        self.count += 1;
+        id
     }
 
-    /// Frees a slot, and returns its value.
-    pub(crate) fn remove(&mut self, slot: u32) -> T {
-        let chunk_index = slot as usize / CHUNK_LEN;
-        let offset = slot as usize % CHUNK_LEN;
-        let chunk = &mut self.chunks[chunk_index];
-        if chunk.is_full() {
-            self.non_full.push(chunk_index);
-        }
+    /// Frees a value's slot, and returns the value.
+    pub(crate) fn remove(&mut self, id: u32) -> T {
+        assert!(self.contains(id), "slot {id} is in use");
+        let value = core::mem::take(self.slot_mut(id));
 
-        let value = core::mem::take(&mut chunk.slots[offset]);
-        chunk.free.push(offset as u16);
-        if chunk.free.len() == CHUNK_LEN {
-            *chunk = Chunk::default();
+        let (chunk, offset) = position(id);
+        let usage = &mut self.usage[chunk];
+        if usage.used.is_full() {
+            self.non_full.push(chunk);
         }
+        usage.used.remove(offset);
+
+        // Free an empty chunk only if all of its slots were used. Otherwise a single value that is created and deleted
+        // repeatedly would allocate the chunk each time.
+        if usage.used.len() == 0 && usage.was_full {
+            self.chunks[chunk] = Chunk::Unallocated;
+            usage.was_full = false;
+        }
+        self.count -= 1;
         value
     }
 
-    /// Returns an exclusive upper bound of the slot indexes that are in use.
-    pub(crate) fn bound(&self) -> u32 {
-        let Some(last) = self.chunks.last() else {
-            return 0;
-        };
-        let bound = (self.chunks.len() - 1) * CHUNK_LEN + last.slots.len();
-        u32::try_from(bound).expect("the slot index fits in u32")
+    /// Returns the value, or `None` for a free slot.
+    #[inline]
+    pub(crate) fn get(&self, id: u32) -> Option<&T> {
+        let (chunk, offset) = position(id);
+        self.contains(id).then(|| self.chunks[chunk].slot(offset))?
     }
 
-    /// Returns the value in a slot, which may be freed, or `None` if the slot is not allocated.
-    pub(crate) fn get(&self, slot: u32) -> Option<&T> {
-        self.chunks
-            .get(slot as usize / CHUNK_LEN)?
-            .slots
-            .get(slot as usize % CHUNK_LEN)
+    /// Returns the value for a change, or `None` for a free slot.
+    pub(crate) fn get_mut(&mut self, id: u32) -> Option<&mut T> {
+        self.contains(id).then(|| self.slot_mut(id))
     }
-}
 
-impl<T> Index<u32> for Arena<T> {
-    type Output = T;
-
-    fn index(&self, slot: u32) -> &T {
-        &self.chunks[slot as usize / CHUNK_LEN].slots[slot as usize % CHUNK_LEN]
+    /// Packs a chunk if it is sparse, and moves it out of `region`. Returns the number of bytes copied, or `None` if
+    /// there are not that many chunks.
+    pub(crate) fn compact_chunk(&mut self, chunk: usize, region: Region) -> Option<usize> {
+        let used = &self.usage.get(chunk)?.used;
+        let chunk = &mut self.chunks[chunk];
+        if !chunk.is_sparse(used) && !chunk.is_in(region) {
+            return Some(0);
+        }
+        chunk.rebuild(used);
+        Some(used.len() * size_of::<T>())
     }
-}
 
-impl<T> IndexMut<u32> for Arena<T> {
-    fn index_mut(&mut self, slot: u32) -> &mut T {
-        &mut self.chunks[slot as usize / CHUNK_LEN].slots[slot as usize % CHUNK_LEN]
-    }
-}
-
-/// The number of hash bits that select the shard, and the position of the lowest of them.
-const SHARD_BITS: u32 = 8;
-const SHARD_SHIFT: u32 = 40;
-
-/// A sharded hash table of slot indexes.
-#[derive(Debug)]
-pub(crate) struct ShardedTable {
-    tables: Box<[HashTable<u32>]>,
-}
-
-impl ShardedTable {
-    /// Creates a table whose shards are all empty.
-    pub(crate) fn new() -> ShardedTable {
-        ShardedTable {
-            tables: (0..1 << SHARD_BITS).map(|_| HashTable::new()).collect(),
+    /// Packs all sparse chunks at once.
+    pub(crate) fn pack(&mut self) {
+        for (chunk, usage) in self.chunks.iter_mut().zip(&self.usage) {
+            if chunk.is_sparse(&usage.used) {
+                chunk.rebuild(&usage.used);
+            }
         }
     }
 
-    /// Returns the slot with this hash for which `is_match` holds.
-    pub(crate) fn find(&self, hash: u64, is_match: impl Fn(u32) -> bool) -> Option<u32> {
-        self.tables[shard_of(hash)].find(hash, |&slot| is_match(slot)).copied()
+    /// Returns the number of slots that have memory.
+    #[cfg(test)]
+    pub(crate) fn capacity(&self) -> usize {
+        self.chunks.iter().map(Chunk::capacity).sum()
     }
 
-    /// Adds a slot that is not in the table. `hash_of` returns the hash of any slot, for growing a shard.
-    pub(crate) fn insert(&mut self, hash: u64, slot: u32, hash_of: impl Fn(u32) -> u64) {
-        self.tables[shard_of(hash)].insert_unique(hash, slot, |&other| hash_of(other));
+    #[inline]
+    fn contains(&self, id: u32) -> bool {
+        let (chunk, offset) = position(id);
+        self.usage.get(chunk).is_some_and(|usage| usage.used.contains(offset))
     }
 
-    /// Removes a slot, which must be in the table under `hash`.
-    pub(crate) fn remove(&mut self, hash: u64, slot: u32) {
-        let entry = self.tables[shard_of(hash)].find_entry(hash, |&other| other == slot);
-        entry.expect("the removed slot is in the table").remove();
+    /// Returns a chunk that has a free slot, and memory for all of its slots.
+    fn chunk_with_room(&mut self) -> usize {
+        if self.non_full.is_empty() {
+            self.non_full.push(self.chunks.len());
+            self.chunks.push(Chunk::Unallocated);
+            self.usage.push(ChunkUsage::default());
+        }
+        let chunk = self.non_full[self.non_full.len() - 1];
+        self.chunks[chunk].make_whole();
+        chunk
+    }
+
+    #[inline]
+    fn slot_mut(&mut self, id: u32) -> &mut T {
+        #[cfg(test)]
+        crate::tests::effort::visit();
+        let (chunk, offset) = position(id);
+        self.chunks[chunk].slot_mut(offset).expect("a value's slot has memory")
     }
 }
 
-/// Returns the shard for a hash. It uses the middle bits, because each shard's table uses the low bits to choose a
-/// bucket, and the top 7 as the entry's tag.
-fn shard_of(hash: u64) -> usize {
-    (hash >> SHARD_SHIFT) as usize & ((1 << SHARD_BITS) - 1)
+impl<T: Default> Index<u32> for Arena<T> {
+    type Output = T;
+
+    #[inline]
+    fn index(&self, id: u32) -> &T {
+        #[cfg(test)]
+        crate::tests::effort::visit();
+        debug_assert!(self.contains(id), "slot {id} is in use");
+        let (chunk, offset) = position(id);
+        self.chunks[chunk].slot(offset).expect("a value's slot has memory")
+    }
+}
+
+impl<T: Default> IndexMut<u32> for Arena<T> {
+    #[inline]
+    fn index_mut(&mut self, id: u32) -> &mut T {
+        debug_assert!(self.contains(id), "slot {id} is in use");
+        self.slot_mut(id)
+    }
+}
+
+/// Returns the chunk of an id, and its offset there.
+#[inline]
+fn position(id: u32) -> (usize, usize) {
+    (id as usize / CHUNK_LEN, id as usize % CHUNK_LEN)
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
     use super::*;
 
-    #[test]
-    fn empty_chunks_are_freed_and_their_slots_are_used_again() {
-        let mut arena = Arena::new();
-        let slots: Vec<u32> = (0..3 * CHUNK_LEN).map(|value| arena.insert(value)).collect();
-        let all_but_last = &slots[..slots.len() - 1];
-        for &slot in all_but_last {
-            assert_eq!(arena.remove(slot), slot as usize);
+    /// Inserts values that equal their id.
+    fn fill(arena: &mut Arena<u32>, count: usize) -> Vec<u32> {
+        let mut insert = || {
+            let id = arena.insert(0);
+            arena[id] = id;
+            id
+        };
+        (0..count).map(|_| insert()).collect()
+    }
+
+    fn compact(arena: &mut Arena<u32>) {
+        for region in Region::all() {
+            let mut chunk = 0;
+            while arena.compact_chunk(chunk, region).is_some() {
+                chunk += 1;
+            }
         }
+    }
 
-        let capacity: usize = arena.chunks.iter().map(|chunk| chunk.slots.capacity()).sum();
-        assert_eq!(capacity, CHUNK_LEN, "only the last chunk is still allocated");
-        assert_eq!(arena.get(0), None);
-        assert_eq!(arena.bound() as usize, 3 * CHUNK_LEN);
+    #[test]
+    fn freed_slots_are_used_again() {
+        let mut arena = Arena::new();
+        let ids = fill(&mut arena, CHUNK_LEN + 2);
+        arena.remove(ids[5]);
+        arena.remove(ids[7]);
+        assert!(arena.get(ids[5]).is_none());
+        assert!(arena.get(u32::MAX).is_none());
+        let reused = fill(&mut arena, 3);
+        let never_used = arena.id_bound() - 1;
+        assert_eq!(reused, [ids[5], ids[7], never_used]);
+        assert_eq!(arena.len() as usize, CHUNK_LEN + 3);
+    }
 
-        let mut again: Vec<u32> = (1..3 * CHUNK_LEN).map(|value| arena.insert(value)).collect();
+    /// Regression: after many leaked values were deleted, their slots stayed allocated, in addition to the data that
+    /// later filled the memory limit.
+    #[test]
+    fn empty_chunks_are_freed_and_their_ids_are_used_again() {
+        let mut arena = Arena::new();
+        let ids = fill(&mut arena, 4 * CHUNK_LEN);
+        for &id in &ids[1..] {
+            arena.remove(id);
+        }
+        assert_eq!(arena.capacity(), CHUNK_LEN);
+        assert!(arena.get(ids[3 * CHUNK_LEN]).is_none());
+
+        let mut again = fill(&mut arena, ids.len() - 1);
         again.sort_unstable();
-        assert_eq!(again, all_but_last);
+        assert_eq!(again, ids[1..]);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn compaction_frees_unused_slots_and_changes_no_id(
+            phases in vec((0..3 * CHUNK_LEN, 0..=100_u64, any::<u64>()), 1..6),
+        ) {
+            let mut plain = Arena::new();
+            let mut compacted = Arena::new();
+            for (inserts, removed_percent, seed) in phases {
+                prop_assert_eq!(fill(&mut compacted, inserts), fill(&mut plain, inserts));
+                for id in 0..plain.id_bound() {
+                    let is_chosen = crate::hash::number(seed ^ u64::from(id)) % 100 < removed_percent;
+                    if is_chosen && plain.get(id).is_some() {
+                        prop_assert_eq!(compacted.remove(id), plain.remove(id));
+                    }
+                }
+
+                compact(&mut compacted);
+                prop_assert!(compacted.capacity() * 7 <= compacted.len() as usize * 8);
+                for id in 0..plain.id_bound() {
+                    prop_assert_eq!(compacted.get(id), plain.get(id));
+                }
+            }
+        }
     }
 }

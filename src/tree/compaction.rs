@@ -1,28 +1,28 @@
-//! Moves a tree's allocations together, so that the allocator can free the pages that a few survivors keep in use.
+//! Moves the allocations of a tree and of watches together, so that the allocator can free the pages that a few
+//! survivors keep in use.
 //!
-//! A compaction has one [`Round`] for each *region* of the address space. A round reallocates everything that the tree
-//! has in its region. The allocator puts the copies into the holes of other pages, and the pages of the region become
-//! empty. If there are too few holes, a round needs new pages for at most the contents of its region.
+//! A compaction has one [`Round`] for each *region* of the address space. A round reallocates everything in its region.
+//! The allocator puts the copies into the holes of other pages, and the pages of the region become empty. If there are
+//! too few holes, a round needs new pages for at most the contents of its region.
 //!
-//! The clones of a tree share their large values. They keep doing so if each round runs on all of them before the next
-//! round starts.
+//! The clones of a tree share their large values and their ACL lists. They keep doing so if each round runs on all of
+//! them before the next round starts.
 //!
-//! Invariant: compaction changes no id, no content and no order, so the tree may change between any two steps.
+//! The tables of sessions have few allocations, and [shrink by themselves](is_sparse).
 //!
-//! ACL lists, sessions and watches are not moved.
+//! Invariant: compaction changes no id, no content and no order, so the data may change between any two steps.
 
 pub(crate) mod holes;
+pub(crate) mod mover;
 pub(crate) mod region;
 
-use alloc::collections::BTreeMap;
+use core::ops::{Add, Mul};
 
-use bytes::Bytes;
-
-use crate::store::NodeStore;
-use crate::znode::NodeId;
+use holes::Holes;
+use mover::Mover;
 use region::Region;
 
-/// A tree is compacted once its holes exceed its size divided by [`HOLES_DIVISOR`], plus this.
+/// Compaction is due once the holes exceed the used memory divided by [`HOLES_DIVISOR`], plus this.
 const HOLES_MIN_BYTES: u64 = 8 << 20;
 const HOLES_DIVISOR: u64 = 8;
 
@@ -32,109 +32,126 @@ const STEP_COST: usize = 128 << 10;
 const VISIT_COST: usize = 64;
 const ALLOCATION_COST: usize = 512;
 
+/// A table with at most this capacity never shrinks.
+const KEPT_CAPACITY: usize = 1024;
+
+/// An estimate of the memory that some data takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Footprint {
+    /// The memory of the contents.
+    pub used_bytes: u64,
+    /// The memory that removed and resized contents have left unused, and that a compaction would free.
+    pub hole_bytes: u64,
+}
+
+impl Footprint {
+    /// Returns whether a compaction would free enough memory to be worth the work.
+    #[inline]
+    pub fn is_compaction_due(self) -> bool {
+        self.hole_bytes > HOLES_MIN_BYTES + self.used_bytes / HOLES_DIVISOR
+    }
+}
+
+impl Add for Footprint {
+    type Output = Footprint;
+
+    fn add(self, other: Footprint) -> Footprint {
+        Footprint {
+            used_bytes: self.used_bytes + other.used_bytes,
+            hole_bytes: self.hole_bytes + other.hole_bytes,
+        }
+    }
+}
+
+impl Mul<u64> for Footprint {
+    type Output = Footprint;
+
+    fn mul(self, copies: u64) -> Footprint {
+        Footprint {
+            used_bytes: self.used_bytes * copies,
+            hole_bytes: self.hole_bytes * copies,
+        }
+    }
+}
+
+/// Returns whether a table that shrinks by itself, instead of in a compaction, should do so now. The removals since it
+/// last grew have then paid for the work.
+#[inline]
+pub fn is_sparse(len: usize, capacity: usize) -> bool {
+    capacity > KEPT_CAPACITY && len < capacity / 3
+}
+
 /// The part of a compaction that empties one region.
 #[derive(Debug)]
 pub struct Round {
-    region: Region,
-    next: Position,
-    /// The large values that were moved while others still referred to them, by their old address.
-    moved: BTreeMap<usize, MovedValue>,
+    mover: Mover,
+    /// The index of the part that the round visits, in the data that it runs on.
+    part: usize,
+    /// The next item of that part.
+    item: u32,
 }
 
-/// What a round visits next in the current tree.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Position {
-    Start,
-    SlabChunk(usize),
-    IndexShard(usize),
-    Node(NodeId),
-}
+/// Data that a [`Round`] can run on. It consists of parts, each of which has numbered items.
+pub(crate) trait Compact {
+    /// Identifies a part.
+    type Part: Copy + 'static;
 
-#[derive(Debug)]
-struct MovedValue {
-    /// Prevents another value from getting the same address.
-    _old: Bytes,
-    new: Bytes,
+    /// The parts, in the order of their compaction.
+    const PARTS: &'static [Self::Part];
+
+    /// Compacts one item. Returns the number of bytes copied, or `None` if the part has no further items.
+    fn compact_item(&mut self, part: Self::Part, item: u32, mover: &mut Mover) -> Option<usize>;
+
+    /// Calls `change` with each estimate of holes.
+    fn change_holes(&mut self, change: fn(&mut Holes));
 }
 
 impl Round {
     /// Returns the rounds of one compaction, in order.
     pub fn all() -> impl Iterator<Item = Round> {
         Region::all().map(|region| Round {
-            region,
-            next: Position::Start,
-            moved: BTreeMap::new(),
+            mover: Mover::new(region),
+            part: 0,
+            item: 0,
         })
     }
 
-    /// Does one step. Returns false once the round has finished with `store`, and is ready for the next clone.
-    pub(crate) fn step(&mut self, store: &mut NodeStore, is_being_sent: &dyn Fn(&[u8]) -> bool) -> bool {
+    /// Does one step. Returns false once the round has finished with `data`, and is ready for the next.
+    pub(crate) fn step<D: Compact>(&mut self, data: &mut D) -> bool {
+        let region = self.mover.region();
+        let is_at_start = self.part == 0 && self.item == 0;
+        if is_at_start && region == Region::FIRST {
+            data.change_holes(Holes::begin_compaction);
+        }
+
         let mut cost = 0;
-        while cost < STEP_COST {
-            let copied_bytes = self.visit_next(store, is_being_sent);
-            if self.next == Position::Start {
-                return false;
+        while let Some(&part) = D::PARTS.get(self.part) {
+            if cost >= STEP_COST {
+                return true;
             }
-            cost += VISIT_COST;
-            if copied_bytes > 0 {
-                cost += ALLOCATION_COST + copied_bytes;
-            }
+            cost += self.visit_next(data, part);
         }
-        true
+
+        self.part = 0;
+        if region == Region::LAST {
+            data.change_holes(Holes::end_compaction);
+        }
+        false
     }
 
-    /// Visits one position and advances. Returns the number of bytes copied.
-    fn visit_next(&mut self, store: &mut NodeStore, is_being_sent: &dyn Fn(&[u8]) -> bool) -> usize {
-        let region = self.region;
-        let (next, copied_bytes) = match self.next {
-            Position::Start => {
-                if region == Region::FIRST {
-                    store.holes_mut().begin_compaction();
-                }
-                (Position::SlabChunk(0), 0)
-            }
-            Position::SlabChunk(chunk) => match store.compact_slab_chunk(chunk, region) {
-                Some(bytes) => (Position::SlabChunk(chunk + 1), bytes),
-                None => (Position::IndexShard(0), 0),
-            },
-            Position::IndexShard(shard) => match store.compact_index_shard(shard, region) {
-                Some(bytes) => (Position::IndexShard(shard + 1), bytes),
-                None => (Position::Node(0), 0),
-            },
-            Position::Node(id) if id < store.nodes().slab().id_bound() => {
-                let copy = |value: &Bytes| (!is_being_sent(value)).then(|| self.copy_of(value));
-                let bytes = store.move_node(id, region, copy);
-                (Position::Node(id + 1), bytes)
-            }
-            Position::Node(_) => {
-                if region == Region::LAST {
-                    store.holes_mut().end_compaction();
-                }
-                (Position::Start, 0)
-            }
+    /// Visits the next item of `part`, or advances to the next part. Returns the cost.
+    fn visit_next<D: Compact>(&mut self, data: &mut D, part: D::Part) -> usize {
+        let Some(copied_bytes) = data.compact_item(part, self.item, &mut self.mover) else {
+            self.part += 1;
+            self.item = 0;
+            return VISIT_COST;
         };
-        self.next = next;
-        copied_bytes
-    }
-
-    /// Returns a copy of a large value, which is the same for all trees that share the value.
-    fn copy_of(&mut self, value: &Bytes) -> Bytes {
-        if value.is_unique() {
-            return Bytes::copy_from_slice(value);
+        self.item += 1;
+        match copied_bytes {
+            0 => VISIT_COST,
+            _ => VISIT_COST + ALLOCATION_COST + copied_bytes,
         }
-        let moved = self.moved.entry(value.as_ptr().addr()).or_insert_with(|| MovedValue {
-            _old: value.clone(),
-            new: Bytes::copy_from_slice(value),
-        });
-        moved.new.clone()
     }
-}
-
-/// Returns whether compacting `store` would free enough memory to be worth the work.
-#[inline]
-pub(crate) fn is_due(store: &NodeStore) -> bool {
-    let sizes = store.sizes();
-    sizes.holes().bytes() > HOLES_MIN_BYTES + sizes.memory_bytes() / HOLES_DIVISOR
 }
 
 #[cfg(test)]

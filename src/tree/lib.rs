@@ -125,6 +125,7 @@ mod arena;
 mod hash;
 mod idset;
 mod index;
+mod sharded_table;
 pub mod x500;
 mod znode;
 

@@ -9,11 +9,11 @@ use crate::znode::Node;
 /// A node's slot, its index entry, and a share of the fields and sets that only some nodes have.
 pub(crate) const NODE_BYTES: u64 = 128;
 /// An ACL list's entry in the table and in its index, and its reference counts.
-const ACL_LIST_BYTES: u64 = 80;
+pub(crate) const ACL_LIST_BYTES: u64 = 80;
 /// A watch's registration, with its entry in the table.
 pub(crate) const WATCH_BYTES: u64 = 44;
 /// The record of a watched path, with its entry in the table.
-const WATCHED_PATH_BYTES: u64 = 44;
+pub(crate) const WATCHED_PATH_BYTES: u64 = 44;
 
 /// Returns the memory of a watched path, without its registrations.
 pub(crate) fn of_watched_path(path: &str) -> u64 {
@@ -32,10 +32,13 @@ pub(crate) fn of_node_with(name_len: usize, data_len: usize) -> u64 {
 
 /// Returns the memory of an interned ACL list.
 pub(crate) fn of_acl(list: &[Acl]) -> u64 {
-    let texts = list
-        .iter()
-        .map(|acl| allocated(acl.scheme.len()) + allocated(acl.id.len()));
-    ACL_LIST_BYTES + allocated(size_of_val(list)) + texts.sum::<u64>()
+    ACL_LIST_BYTES + acl_block_lens(list).map(allocated).sum::<u64>()
+}
+
+/// Returns the lengths of the allocations of an ACL list.
+pub(crate) fn acl_block_lens(list: &[Acl]) -> impl Iterator<Item = usize> {
+    let texts = list.iter().flat_map(|acl| [acl.scheme.len(), acl.id.len()]);
+    texts.chain([size_of_val(list)])
 }
 
 /// Rounds up as the allocator does, which has four sizes between two powers of two.

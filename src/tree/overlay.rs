@@ -202,6 +202,10 @@ impl Overlay {
         }
 
         self.queue.drop_oldest(count);
+        if self.latest.capacity() > 2 * KEPT_CHANGES_MAX && self.latest.is_empty() {
+            self.latest = HashTable::new();
+            self.owned.shrink_to_fit();
+        }
         count as u64
     }
 

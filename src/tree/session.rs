@@ -16,7 +16,9 @@ use alloc::vec::Vec;
 
 use ids::{Millis, SessionId};
 
+use crate::arena::Arena;
 use crate::code::Code;
+use crate::compaction::is_sparse;
 use crate::hash::NumberMap;
 
 /// A session's state at the time one of its requests is prepared.
@@ -82,7 +84,7 @@ const POSTPONEMENTS_MAX: u8 = 3;
 const NONE: u32 = u32::MAX;
 
 /// A tracked session, linked to its neighbours in its bucket.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Slot {
     id: i64,
     timeout_ms: i32,
@@ -111,9 +113,7 @@ impl Slot {
 #[derive(Debug)]
 pub struct SessionTracker {
     tick_ms: i64,
-    slots: Vec<Slot>,
-    /// The indexes of the slots whose sessions were removed.
-    free: Vec<u32>,
+    slots: Arena<Slot>,
     /// The index of each session's slot.
     by_id: NumberMap<i64, u32>,
     /// The slot of the first session in each bucket, by expiry time. The times are multiples of the tick.
@@ -132,8 +132,7 @@ impl SessionTracker {
         assert!(tick_ms > 0, "the tick must be positive");
         SessionTracker {
             tick_ms,
-            slots: Vec::new(),
-            free: Vec::new(),
+            slots: Arena::new(),
             by_id: NumberMap::default(),
             buckets: BTreeMap::new(),
             stalled_ms: 0,
@@ -150,7 +149,7 @@ impl SessionTracker {
             return;
         }
 
-        let at = self.insert_slot(Slot {
+        let at = self.slots.insert(Slot {
             id: id.to_i64(),
             timeout_ms,
             is_closing: false,
@@ -179,7 +178,7 @@ impl SessionTracker {
         let Some(at) = self.find_open_session(id) else {
             return false;
         };
-        self.slots[at as usize].timeout_ms = timeout_ms;
+        self.slots[at].timeout_ms = timeout_ms;
         self.reschedule(at, now);
         true
     }
@@ -188,23 +187,21 @@ impl SessionTracker {
     pub fn state(&self, id: SessionId) -> SessionState {
         match self.by_id.get(&id.to_i64()) {
             None => SessionState::Unknown,
-            Some(&at) if self.slots[at as usize].is_closing => SessionState::Closing,
+            Some(&at) if self.slots[at].is_closing => SessionState::Closing,
             Some(_) => SessionState::Open,
         }
     }
 
     /// Returns the last negotiated timeout.
     pub fn timeout_ms(&self, id: SessionId) -> Option<i32> {
-        self.by_id
-            .get(&id.to_i64())
-            .map(|&at| self.slots[at as usize].timeout_ms)
+        self.by_id.get(&id.to_i64()).map(|&at| self.slots[at].timeout_ms)
     }
 
     /// Marks a session as closing, so that touches and requests fail. Ignores unknown sessions.
     pub fn set_closing(&mut self, id: SessionId) {
         if let Some(at) = self.find_open_session(id) {
             self.unlink(at);
-            self.slots[at as usize].is_closing = true;
+            self.slots[at].is_closing = true;
         }
     }
 
@@ -212,7 +209,11 @@ impl SessionTracker {
     pub fn remove(&mut self, id: SessionId) {
         self.set_closing(id);
         if let Some(at) = self.by_id.remove(&id.to_i64()) {
-            self.free.push(at);
+            self.slots.remove(at);
+        }
+        if is_sparse(self.by_id.len(), self.by_id.capacity()) {
+            self.by_id.shrink_to_fit();
+            self.slots.pack();
         }
     }
 
@@ -231,7 +232,7 @@ impl SessionTracker {
             self.buckets.remove(&expiry);
             let mut at = head;
             while at != NONE {
-                let slot = self.slots[at as usize];
+                let slot = self.slots[at];
                 assert!(
                     !slot.is_closing && slot.expiry == expiry,
                     "a bucket holds only open sessions with its expiry time"
@@ -239,7 +240,7 @@ impl SessionTracker {
                 if let Some(postponed) = self.postpone(at, now) {
                     self.link(at, postponed);
                 } else {
-                    self.slots[at as usize].is_closing = true;
+                    self.slots[at].is_closing = true;
                     due.push(SessionId::new(slot.id));
                 }
                 at = slot.next;
@@ -268,30 +269,13 @@ impl SessionTracker {
     /// Each item is a slot's index and its session. The session is `None` if the slot is free or its session is
     /// closing.
     pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<SessionExpiry>)> {
-        (first..).map_while(|index| {
-            let slot = self.slots.get(index as usize)?;
-            Some((index, slot.session_expiry()))
-        })
-    }
-
-    /// Stores a session in a free slot or a new one, and returns the slot's index.
-    fn insert_slot(&mut self, slot: Slot) -> u32 {
-        if let Some(at) = self.free.pop() {
-            self.slots[at as usize] = slot;
-            return at;
-        }
-        self.slots.push(slot);
-        u32::try_from(self.slots.len() - 1).expect("the slot index fits in u32")
+        (first..self.slots.id_bound()).map(|index| (index, self.slots.get(index).and_then(Slot::session_expiry)))
     }
 
     /// Returns the index of a session's slot, or `None` if the session is closing or unknown.
     fn find_open_session(&self, id: SessionId) -> Option<u32> {
         let at = *self.by_id.get(&id.to_i64())?;
-        if self.slots[at as usize].is_closing {
-            None
-        } else {
-            Some(at)
-        }
+        if self.slots[at].is_closing { None } else { Some(at) }
     }
 
     /// Returns the end of the tick that contains `deadline_ms`.
@@ -302,7 +286,7 @@ impl SessionTracker {
 
     /// Starts a session's timeout at `now`, and returns the bucket in which it elapses.
     fn restart_timeout(&mut self, at: u32, now: Millis) -> i64 {
-        let slot = &mut self.slots[at as usize];
+        let slot = &mut self.slots[at];
         let deadline_ms = now.plus(i64::from(slot.timeout_ms)).to_i64();
         slot.running_deadline_ms = deadline_ms - self.stalled_ms;
         slot.postponements = 0;
@@ -312,7 +296,7 @@ impl SessionTracker {
     /// Moves a session to the bucket in which its timeout, counted from `now`, elapses.
     fn reschedule(&mut self, at: u32, now: Millis) {
         let expiry = self.restart_timeout(at, now);
-        if expiry != self.slots[at as usize].expiry {
+        if expiry != self.slots[at].expiry {
             self.unlink(at);
             self.link(at, expiry);
         }
@@ -322,7 +306,7 @@ impl SessionTracker {
     /// expired anyway.
     fn postpone(&mut self, at: u32, now: Millis) -> Option<i64> {
         let stall = self.last_stall?;
-        let slot = self.slots[at as usize];
+        let slot = self.slots[at];
         // A session that was touched during a stall has lost only the rest of it.
         let latest_ms = stall.ended_at.plus(i64::from(slot.timeout_ms)).to_i64();
         let earliest_ms = stall.ended_at.plus(stall.grace_ms).to_i64();
@@ -333,7 +317,7 @@ impl SessionTracker {
         if expiry <= now.to_i64() || slot.postponements == POSTPONEMENTS_MAX {
             return None;
         }
-        let slot = &mut self.slots[at as usize];
+        let slot = &mut self.slots[at];
         slot.running_deadline_ms = deadline_ms - self.stalled_ms;
         slot.postponements += 1;
         Some(expiry)
@@ -343,9 +327,9 @@ impl SessionTracker {
     fn link(&mut self, at: u32, expiry: i64) {
         let head = self.buckets.insert(expiry, at).unwrap_or(NONE);
         if head != NONE {
-            self.slots[head as usize].prev = at;
+            self.slots[head].prev = at;
         }
-        let slot = &mut self.slots[at as usize];
+        let slot = &mut self.slots[at];
         slot.expiry = expiry;
         slot.prev = NONE;
         slot.next = head;
@@ -353,12 +337,12 @@ impl SessionTracker {
 
     /// Takes a session out of its bucket, and removes the bucket if that leaves it empty.
     fn unlink(&mut self, at: u32) {
-        let Slot { expiry, prev, next, .. } = self.slots[at as usize];
+        let Slot { expiry, prev, next, .. } = self.slots[at];
         if next != NONE {
-            self.slots[next as usize].prev = prev;
+            self.slots[next].prev = prev;
         }
         if prev != NONE {
-            self.slots[prev as usize].next = next;
+            self.slots[prev].next = next;
         } else if next != NONE {
             self.buckets.insert(expiry, next);
         } else {
@@ -427,7 +411,7 @@ mod tests {
             let mut ids = Vec::new();
             let mut next = head;
             while next != NONE {
-                let slot = &tracker.slots[next as usize];
+                let slot = &tracker.slots[next];
                 ids.push(slot.id);
                 next = slot.next;
             }

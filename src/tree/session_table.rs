@@ -10,6 +10,7 @@ use alloc::collections::BTreeMap;
 
 use ids::{SessionId, Zxid};
 
+use crate::compaction::is_sparse;
 use crate::hash::NumberMap;
 
 /// How a client has last resumed its session.
@@ -34,6 +35,8 @@ impl LastResume {
 #[derive(Clone, Debug)]
 pub(crate) struct SessionTable {
     timeouts_ms: BTreeMap<i64, i32>,
+    /// The most sessions since `timeouts_ms` was built.
+    peak_len: usize,
     /// The last resume of each open session by its client. Snapshots do not contain this.
     resumes: NumberMap<i64, LastResume>,
     /// The zxid of the snapshot from which the tree was loaded, or zero if it was not loaded from one.
@@ -45,6 +48,7 @@ impl SessionTable {
     pub(crate) fn new() -> SessionTable {
         SessionTable {
             timeouts_ms: BTreeMap::new(),
+            peak_len: 0,
             resumes: NumberMap::default(),
             loaded_zxid: Zxid::ZERO,
         }
@@ -53,12 +57,19 @@ impl SessionTable {
     /// Adds a session, or replaces its timeout.
     pub(crate) fn open(&mut self, session: SessionId, timeout_ms: i32) {
         self.timeouts_ms.insert(session.to_i64(), timeout_ms);
+        self.peak_len = self.peak_len.max(self.timeouts_ms.len());
     }
 
     /// Removes a session and its last resume. Ignores unknown sessions.
     pub(crate) fn close(&mut self, session: SessionId) {
         self.timeouts_ms.remove(&session.to_i64());
         self.resumes.remove(&session.to_i64());
+        if is_sparse(self.timeouts_ms.len(), self.peak_len) {
+            // The map's remaining nodes are spread over the pages of all that it has had.
+            self.timeouts_ms = self.timeouts_ms.clone();
+            self.resumes.shrink_to_fit();
+            self.peak_len = self.timeouts_ms.len();
+        }
     }
 
     /// Returns whether the session is open.

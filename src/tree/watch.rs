@@ -9,107 +9,26 @@
 //!
 //! ZooKeeper's *data* table corresponds to the lists `Data` and `Recursive` together, and its *child* table to `Child`.
 
+mod compaction;
 mod fire;
+mod kinds;
 mod report;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::arena::{Arena, ShardedTable};
+use crate::arena::Arena;
+use crate::compaction::holes::Holes;
 use crate::hash::{self, PrefixHashes};
-use crate::memory::{self, WATCH_BYTES};
+use crate::memory::{self, WATCH_BYTES, WATCHED_PATH_BYTES};
+use crate::sharded_table::ShardedTable;
+use kinds::{ALL_MODES, LIST_COUNT, ONE_SHOT, PERSISTENT, RegistrationList};
+pub use kinds::{Watch, WatcherType};
 
 /// Identifies a watching connection by its slot on this server. The caller chooses it, and can reuse it after
 /// `remove_watcher`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WatcherId(pub u32);
-
-/// The kind of watch to register.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Watch {
-    /// A one-shot watch set by getData or exists.
-    Data,
-    /// A one-shot watch set by getChildren.
-    Child,
-    /// addWatch mode 0: a persistent data and child watch.
-    Persistent,
-    /// addWatch mode 1: a persistent watch on the node and all descendants. It never reports NodeChildrenChanged.
-    PersistentRecursive,
-}
-
-impl Watch {
-    /// Converts from addWatch's mode.
-    pub const fn from_add_mode(mode: i32) -> Option<Watch> {
-        match mode {
-            0 => Some(Watch::Persistent),
-            1 => Some(Watch::PersistentRecursive),
-            _ => None,
-        }
-    }
-}
-
-/// The kind of watch that checkWatches and removeWatches select.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WatcherType {
-    /// 1: watches set by getChildren.
-    Children,
-    /// 2: watches set by getData and exists.
-    Data,
-    /// 3: any watch.
-    Any,
-    /// 4: addWatch mode 0.
-    Persistent,
-    /// 5: addWatch mode 1.
-    PersistentRecursive,
-}
-
-impl WatcherType {
-    /// Converts from the wire value.
-    pub const fn from_wire(raw: i32) -> Option<WatcherType> {
-        match raw {
-            1 => Some(WatcherType::Children),
-            2 => Some(WatcherType::Data),
-            3 => Some(WatcherType::Any),
-            4 => Some(WatcherType::Persistent),
-            5 => Some(WatcherType::PersistentRecursive),
-            _ => None,
-        }
-    }
-
-    /// Returns the lists and mode bits under which such watches are stored.
-    const fn lists_and_modes(self) -> &'static [(RegistrationList, u8)] {
-        match self {
-            WatcherType::Children => &[(RegistrationList::Child, ONE_SHOT)],
-            WatcherType::Data => &[(RegistrationList::Data, ONE_SHOT)],
-            WatcherType::Any => &[
-                (RegistrationList::Data, ALL_MODES),
-                (RegistrationList::Child, ALL_MODES),
-                (RegistrationList::Recursive, ALL_MODES),
-            ],
-            WatcherType::Persistent => &[
-                (RegistrationList::Data, PERSISTENT),
-                (RegistrationList::Child, PERSISTENT),
-            ],
-            WatcherType::PersistentRecursive => &[(RegistrationList::Recursive, PERSISTENT)],
-        }
-    }
-}
-
-/// One of the three registration lists of a path.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum RegistrationList {
-    Data,
-    Child,
-    Recursive,
-}
-
-const LIST_COUNT: usize = 3;
-
-/// Mode bit of a one-shot watch, which is removed when it fires.
-const ONE_SHOT: u8 = 1;
-/// Mode bit of a watch that remains after it fires.
-const PERSISTENT: u8 = 2;
-const ALL_MODES: u8 = ONE_SHOT | PERSISTENT;
 
 /// The end of a list of registrations.
 const NONE: u32 = u32::MAX;
@@ -127,8 +46,14 @@ struct Registration {
     watcher_prev: u32,
     watcher_next: u32,
     list: RegistrationList,
-    /// The mode bits. They are 0 only in a free slot.
+    /// The mode bits.
     modes: u8,
+}
+
+impl Registration {
+    fn key_hash(&self) -> u64 {
+        key_hash(self.watcher, self.path, self.list)
+    }
 }
 
 impl Default for Registration {
@@ -220,6 +145,7 @@ pub struct Watches {
     visits: u64,
     /// The memory of all registrations, paths and withheld events.
     bytes: u64,
+    holes: Holes,
 }
 
 /// Totals of the data table, as reported by the `wchs` command.
@@ -248,6 +174,7 @@ impl Watches {
             trigger: 0,
             visits: 0,
             bytes: 0,
+            holes: Holes::new(),
         }
     }
 
@@ -388,6 +315,8 @@ impl Watches {
         }
         let hash = hash::bytes(self.seed, path.as_bytes());
         self.bytes += memory::of_watched_path(path);
+        self.holes.take_slot(WATCHED_PATH_BYTES);
+        self.holes.take_block(path.len());
         let at = self.paths.insert(WatchedPath {
             path: path.into(),
             ..WatchedPath::default()
@@ -418,16 +347,15 @@ impl Watches {
         let path_bytes = memory::of_watched_path(&self.paths[path].path);
         self.find_or_add_watcher(watcher).bytes += WATCH_BYTES + path_bytes;
         self.bytes += WATCH_BYTES;
+        self.holes.take_slot(WATCH_BYTES);
         if !self.is_counted_elsewhere(watcher, path, list) {
             self.count_data_pair(watcher, path);
         }
 
         let at = self.link(watcher, path, list, mode);
         let registrations = &self.registrations;
-        self.by_key.insert(key_hash(watcher.0, path, list), at, |other| {
-            let other = &registrations[other];
-            key_hash(other.watcher, other.path, other.list)
-        });
+        let hash = key_hash(watcher.0, path, list);
+        self.by_key.insert(hash, at, |other| registrations[other].key_hash());
         self.counts[list as usize] += 1;
     }
 
@@ -492,7 +420,7 @@ impl Watches {
             path, watcher, list, ..
         } = removed;
         self.unlink(&removed);
-        self.by_key.remove(key_hash(watcher, path, list), at);
+        self.by_key.remove(removed.key_hash(), at);
         self.counts[list as usize] -= 1;
         if !self.is_counted_elsewhere(WatcherId(watcher), path, list) {
             self.discount_data_pair(watcher, path);
@@ -502,9 +430,12 @@ impl Watches {
         let path_bytes = memory::of_watched_path(&self.paths[path].path);
         self.watchers[watcher as usize].bytes -= WATCH_BYTES + path_bytes;
         self.bytes -= WATCH_BYTES;
+        self.holes.free_slot(WATCH_BYTES);
         if self.paths[path].heads == [NONE; LIST_COUNT] {
             self.bytes -= path_bytes;
             let entry = self.paths.remove(path);
+            self.holes.free_slot(WATCHED_PATH_BYTES);
+            self.holes.free_block(entry.path.len());
             self.by_path.remove(hash::bytes(self.seed, entry.path.as_bytes()), path);
         }
     }

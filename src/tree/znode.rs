@@ -5,18 +5,19 @@
 //! allocator, a leaf costs under 128 bytes in addition to its name and data. Full paths are not stored; they are built
 //! by following `parent`.
 
-mod slab;
-
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use crate::arena::Arena;
 use crate::compaction::region::Region;
 use crate::stat::StatPersisted;
 use crate::txn::LARGE_DATA_BYTES;
-pub(crate) use slab::Slab;
+
+/// All nodes of a tree.
+pub(crate) type Slab = Arena<Node>;
 
 /// Index of a node in the slab.
 pub(crate) type NodeId = u32;
@@ -26,12 +27,11 @@ pub(crate) const NONE: NodeId = u32::MAX;
 /// The root's id. The root is always the first node created.
 pub(crate) const ROOT: NodeId = 0;
 
-// The bits of `Node::meta`: four flags, and the length of the name below them.
+// The bits of `Node::meta`: three flags, and the length of the name below them.
 const NULL_DATA: u32 = 1 << 31;
 const LARGE: u32 = 1 << 30;
 const NO_DIGEST: u32 = 1 << 29;
-const FREE: u32 = 1 << 28;
-const NAME_LEN_MASK: u32 = FREE - 1;
+const NAME_LEN_MASK: u32 = (1 << 28) - 1;
 
 /// A znode's data. The variant tells a reply whether to copy or share it.
 #[derive(Clone, Copy, Debug)]
@@ -102,9 +102,18 @@ const _: () = assert!(
 );
 const _: () = assert!(size_of::<NodeExtra>() == 40);
 
-impl Node {
-    /// Returns the placeholder for a free slot.
-    fn free() -> Node {
+impl Slab {
+    /// Returns the ids of the children of `parent`, newest first.
+    pub(crate) fn children(&self, parent: NodeId) -> impl Iterator<Item = NodeId> {
+        let unless_none = |id: NodeId| (id != NONE).then_some(id);
+        let first = unless_none(self[parent].first_child());
+        core::iter::successors(first, move |&child| unless_none(self[child].next))
+    }
+}
+
+impl Default for Node {
+    /// Returns a node without a name and without links.
+    fn default() -> Node {
         Node {
             block: Box::default(),
             extra: None,
@@ -120,10 +129,12 @@ impl Node {
             acl: 0,
             content_crc: 0,
             hash: 0,
-            meta: FREE,
+            meta: 0,
         }
     }
+}
 
+impl Node {
     /// Creates a node that is not yet linked to a parent.
     pub(crate) fn new(name: &str, data: Option<&[u8]>, shared: Option<&Bytes>, stat: &StatPersisted) -> Node {
         assert!(
@@ -131,7 +142,7 @@ impl Node {
             "a name fits in a frame, which is smaller than 256 MiB"
         );
 
-        let mut node = Node::free();
+        let mut node = Node::default();
         node.meta = name.len() as u32;
         node.set_stat(stat);
         let in_block = node.set_data_outside_block(data, shared);
@@ -181,11 +192,6 @@ impl Node {
     /// Returns the node's heap block, for prefetching.
     pub(crate) fn block(&self) -> &[u8] {
         &self.block
-    }
-
-    /// Returns whether this is the placeholder in a free slot.
-    pub(crate) fn is_free(&self) -> bool {
-        self.meta & FREE != 0
     }
 
     fn name_len(&self) -> usize {

@@ -142,7 +142,7 @@ pub fn replay<M: DiskMap + Send>(
     let apply = |batch: &mut Batch| {
         applier.apply(batch);
         // Without this, the replay would need more memory than the server that wrote the log.
-        if applier.tree.is_compaction_due() {
+        if applier.tree.footprint().is_compaction_due() {
             applier.tree.compact();
             memory::release();
         }
@@ -210,7 +210,7 @@ pub async fn catch_up<D: Disk>(
 
 /// Compacts `tree` if it needs that, and calls `yield_now` between the steps.
 async fn compact_if_due(tree: &mut Tree, yield_now: &impl AsyncFn()) {
-    if !tree.is_compaction_due() {
+    if !tree.footprint().is_compaction_due() {
         return;
     }
     for mut round in Round::all() {

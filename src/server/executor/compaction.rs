@@ -1,4 +1,4 @@
-//! Compacts all copies of the tree in short steps, and returns the freed memory to the operating system.
+//! Compacts all copies of the tree and all watches in short steps, and returns the freed memory to the operating system.
 //!
 //! A frontend starts a compaction from its periodic check, so an idle server has no timer for it.
 
@@ -11,7 +11,7 @@ use runtime::blocking::ThreadPool;
 use runtime::work;
 use shared::Shared;
 use shared::compaction::RoundChannel;
-use tree::compaction::Round;
+use tree::compaction::{Footprint, Round};
 use tree::tree::Tree;
 
 use super::turn::Roles;
@@ -19,35 +19,45 @@ use super::turn::Roles;
 /// The units of work in one step of a round.
 const STEP_UNITS: u64 = 64;
 
-/// Runs the rounds that arrive on `rounds` on this executor's tree.
+/// Runs the rounds that arrive on `rounds` on this executor's tree and watches.
 pub(super) async fn serve_rounds(roles: Rc<Roles>, tree: Rc<RefCell<Tree>>, rounds: RoundChannel) {
     let is_being_sent = |value: &[u8]| roles.has_frontend() && roles.frontend().is_sending(value);
     loop {
         let mut request = rounds.next().await;
-        while tree.borrow_mut().compaction_step(&mut request.body, is_being_sent) {
-            work::charge(STEP_UNITS);
-            runtime::yield_now().await;
+        let round = &mut request.body;
+        run_steps(|| tree.borrow_mut().compaction_step(round, is_being_sent)).await;
+        if roles.has_frontend() {
+            run_steps(|| roles.frontend().compaction_step(round)).await;
         }
         // The executor that has started the compaction may have stopped.
         drop(request.reply.send(request.body));
     }
 }
 
-/// Starts a compaction if `tree` needs one, and none is running.
-pub(super) fn start_if_due(tree: &Tree, shared: &Arc<Shared>) {
-    if !tree.is_compaction_due() {
+/// Calls `step` until it returns false, and lets the other tasks run in between.
+async fn run_steps(mut step: impl FnMut() -> bool) {
+    while step() {
+        work::charge(STEP_UNITS);
+        runtime::yield_now().await;
+    }
+}
+
+/// Starts a compaction if one is due, and none is running. `footprint` is that of one frontend's tree and watches.
+pub(super) fn start_if_due(footprint: Footprint, shared: &Arc<Shared>) {
+    let footprint = footprint * shared.compaction.tree_count() as u64;
+    if !footprint.is_compaction_due() {
         return;
     }
     let Some(trees) = shared.compaction.try_begin() else {
         return;
     };
 
-    let holes_mib = tree.hole_bytes() >> 20;
+    let holes_mib = footprint.hole_bytes >> 20;
     let shared = Arc::clone(shared);
     let compaction = async move {
         let started = runtime::now();
         if compact(&trees).await.is_some() {
-            tracing::info!(holes_mib, took = ?runtime::since(started), "compacted the tree's memory");
+            tracing::info!(holes_mib, took = ?runtime::since(started), "compacted the memory of znodes and watches");
         }
         shared.compaction.end();
     };

@@ -20,6 +20,7 @@ use status::status_report::StatusReport;
 use tree::code::Code;
 
 use super::compaction;
+use super::release::{Activity, ReleaseTimer};
 use super::turn::Roles;
 use crate::frontend::connection::budget::CHECK_INTERVAL;
 use crate::frontend::context::Context;
@@ -41,6 +42,7 @@ pub async fn step_long_replies(roles: Rc<Roles>) {
 /// Periodically checks paused and stalled connections, reports to the replica, and frees unused memory.
 pub async fn check_connections(roles: Rc<Roles>) {
     let pool = ThreadPool::serial("memory");
+    let mut release_timer = ReleaseTimer::default();
     roles.serve(Now::read(), |frontend| report_running(frontend.context()));
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -49,10 +51,12 @@ pub async fn check_connections(roles: Rc<Roles>) {
             frontend.check_connections(now);
             let context = frontend.context();
             report_running(context);
-            compaction::start_if_due(&context.tree.borrow(), &context.shared);
+            compaction::start_if_due(frontend.footprint(), &context.shared);
         });
-        let should_release = roles.frontend().should_release_memory(now);
-        if should_release {
+        let is_below_peak = roles.frontend().should_release_memory(now);
+        let is_release_due = release_timer.is_due(Activity::of(&roles.frontend()), now.instant);
+        if is_below_peak || is_release_due {
+            roles.frontend().trim_connections();
             // If no thread can be started, the allocator keeps the memory for reuse.
             drop(pool.run(memory::release).await);
         }

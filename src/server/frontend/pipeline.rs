@@ -200,6 +200,13 @@ impl Pipeline {
         }
     }
 
+    /// Frees the memory of the queue, if it is empty.
+    pub fn trim(&mut self) {
+        if self.entries.is_empty() {
+            self.entries = VecDeque::new();
+        }
+    }
+
     /// Returns whether every request has been answered.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && !self.is_answering

@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use ahash::HashMap;
 use ids::{Millis, SessionId, Sid, Zxid};
+use tree::compaction::is_sparse;
 use tree::session::{SessionState, SessionTracker};
 use zab::message::LinkId;
 
@@ -302,6 +303,9 @@ impl Sessions {
 
     fn remove(&mut self, session: SessionId) -> Option<Owner> {
         self.reports.end(session);
+        if is_sparse(self.owners.len(), self.owners.capacity()) {
+            self.owners.shrink_to_fit();
+        }
         self.owners.remove(&session)
     }
 }

@@ -1,20 +1,19 @@
-//! Estimates the *holes* that deleted and resized nodes leave in the allocator's pages and in the slab.
+//! Estimates the *holes* that removed and resized records leave in the allocator's pages and in arenas.
 //!
-//! A hole can only take a block of the same size class, and the allocator fills holes before it takes a new page. Nodes
-//! that come and go at a steady rate therefore leave none. The estimate is an upper bound, because a page whose blocks
+//! A hole can only take a block of the same size class, and the allocator fills holes before it takes a new page.
+//! Records that come and go at a steady rate therefore leave none. The estimate is an upper bound, because a page whose blocks
 //! are all freed can take any size. Such pages count too, because they stay resident until a compaction releases them.
 //!
 //! Invariant: `bytes` is the sum over all classes.
 
 use alloc::boxed::Box;
 
-use crate::memory::{self, NODE_BYTES};
-use crate::txn::LARGE_DATA_BYTES;
+use crate::memory;
 
-/// The index of the slab's slots, which follows those of the size classes.
+/// The index of the arenas' slots, which follows those of the size classes.
 const SLOTS: usize = memory::size_class(u32::MAX as usize) + 1;
 
-/// The holes of one tree.
+/// The holes between the nodes, the ACL lists or the watches of one executor.
 #[derive(Clone, Debug)]
 pub(crate) struct Holes {
     classes: Box<[ClassHoles; SLOTS + 1]>,
@@ -30,7 +29,7 @@ struct ClassHoles {
 }
 
 impl Holes {
-    /// Creates the estimate for a new tree.
+    /// Creates an estimate without holes.
     pub(crate) fn new() -> Holes {
         Holes {
             classes: Box::new([ClassHoles::default(); SLOTS + 1]),
@@ -44,29 +43,27 @@ impl Holes {
         self.bytes
     }
 
-    /// Records that a new node takes a slot.
+    /// Records that a new record takes a slot, and its entries in the indexes, of this total size.
     #[inline]
-    pub(crate) fn take_slot(&mut self) {
-        self.fill(SLOTS, NODE_BYTES);
+    pub(crate) fn take_slot(&mut self, bytes: u64) {
+        self.fill(SLOTS, bytes);
     }
 
-    /// Records that a deleted node frees its slot.
+    /// Undoes [`Holes::take_slot`].
     #[inline]
-    pub(crate) fn free_slot(&mut self) {
-        self.open(SLOTS, NODE_BYTES);
+    pub(crate) fn free_slot(&mut self, bytes: u64) {
+        self.open(SLOTS, bytes);
     }
 
-    /// Records that a node takes the block for a name and data of these lengths.
+    /// Records an allocation of this length.
     #[inline]
-    pub(crate) fn take_block(&mut self, name_len: usize, data_len: usize) {
-        let len = block_len(name_len, data_len);
+    pub(crate) fn take_block(&mut self, len: usize) {
         self.fill(memory::size_class(len), memory::allocated(len));
     }
 
     /// Undoes [`Holes::take_block`].
     #[inline]
-    pub(crate) fn free_block(&mut self, name_len: usize, data_len: usize) {
-        let len = block_len(name_len, data_len);
+    pub(crate) fn free_block(&mut self, len: usize) {
         self.open(memory::size_class(len), memory::allocated(len));
     }
 
@@ -93,19 +90,10 @@ impl Holes {
 
     fn fill(&mut self, class: usize, bytes: u64) {
         let class = &mut self.classes[class];
-        if class.bytes > 0 {
+        if class.bytes >= bytes {
             class.bytes -= bytes;
             class.old_bytes = class.old_bytes.saturating_sub(bytes);
             self.bytes -= bytes;
         }
-    }
-}
-
-/// Returns the length of the allocation that holds a node's data.
-fn block_len(name_len: usize, data_len: usize) -> usize {
-    if data_len >= LARGE_DATA_BYTES {
-        data_len
-    } else {
-        name_len + data_len
     }
 }

@@ -50,17 +50,21 @@ fn only_holes_that_stay_unused_make_a_compaction_due() {
         delete_all(&mut server, number..=number);
         create_all(&mut server, number..=number, 2_000);
     }
-    assert_eq!(server.tree.hole_bytes(), 0, "each new znode has filled a hole");
+    assert_eq!(
+        server.tree.footprint().hole_bytes,
+        0,
+        "each new znode has filled a hole"
+    );
 
     // Values of another size need other pages, although the tree has grown.
     delete_all(&mut server, (0..10_000).filter(|number| number % 4 != 0));
     create_all(&mut server, 10_000..17_500, 3_000);
-    assert_eq!(server.tree.hole_bytes(), 7_500 * 2_048);
-    assert!(server.tree.is_compaction_due());
+    assert_eq!(server.tree.footprint().hole_bytes, 7_500 * 2_048);
+    assert!(server.tree.footprint().is_compaction_due());
 
     server.tree.compact();
-    assert_eq!(server.tree.hole_bytes(), 0);
-    assert!(!server.tree.is_compaction_due());
+    assert_eq!(server.tree.footprint().hole_bytes, 0);
+    assert!(!server.tree.footprint().is_compaction_due());
 }
 
 #[test]
@@ -68,16 +72,16 @@ fn holes_that_appear_during_a_compaction_are_left_for_the_next() {
     let mut server = Server::new();
     create_all(&mut server, 0..3, 2_000);
     delete_all(&mut server, 0..1);
-    let one_hole_bytes = server.tree.hole_bytes();
+    let one_hole_bytes = server.tree.footprint().hole_bytes;
 
     for (number, mut round) in Round::all().enumerate() {
         if number == 1 {
             delete_all(&mut server, 1..3);
-            assert_eq!(server.tree.hole_bytes(), 3 * one_hole_bytes);
+            assert_eq!(server.tree.footprint().hole_bytes, 3 * one_hole_bytes);
         }
         while server.tree.compaction_step(&mut round, |_| false) {}
     }
-    assert_eq!(server.tree.hole_bytes(), 2 * one_hole_bytes);
+    assert_eq!(server.tree.footprint().hole_bytes, 2 * one_hole_bytes);
 }
 
 #[test]
@@ -148,12 +152,16 @@ fn a_hole_that_is_filled_during_a_compaction_no_longer_counts() {
     for (number, mut round) in Round::all().enumerate() {
         if number == 1 {
             create_all(&mut server, 0..2, 2_000);
-            assert_eq!(server.tree.hole_bytes(), 0);
+            assert_eq!(server.tree.footprint().hole_bytes, 0);
             delete_all(&mut server, 0..1);
         }
         while server.tree.compaction_step(&mut round, |_| false) {}
     }
-    assert_eq!(server.tree.hole_bytes(), 128 + 2_048, "one slot and one block");
+    assert_eq!(
+        server.tree.footprint().hole_bytes,
+        128 + 2_048,
+        "one slot and one block"
+    );
 }
 
 proptest! {

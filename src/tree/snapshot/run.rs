@@ -179,7 +179,7 @@ impl SnapshotRun {
             let key = gaps::ACL_KEY;
             out(SnapshotItem::Acl { key, list });
         } else if self.next_acl < self.acl_bound {
-            if let Some(list) = acls.get(self.next_acl) {
+            if let Some(list) = acls.get_held(self.next_acl) {
                 let key = i64::from(self.next_acl);
                 out(SnapshotItem::Acl { key, list });
             }

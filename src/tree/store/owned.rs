@@ -5,6 +5,7 @@
 
 use ids::SessionId;
 
+use crate::compaction::is_sparse;
 use crate::hash::{NumberMap, NumberSet};
 use crate::idset::IdSet;
 use crate::owner::Owner;
@@ -112,6 +113,11 @@ impl OwnedNodes {
 
         if owned.ids.is_empty() {
             self.by_session.remove(&session);
+            if is_sparse(self.by_session.len(), self.by_session.capacity()) {
+                self.by_session.shrink_to_fit();
+            }
+        } else if is_sparse(owned.ids.len(), owned.ids.capacity()) {
+            owned.ids.shrink_to_fit();
         }
         self.ephemerals.remove(id);
     }

@@ -3,7 +3,8 @@
 //! Invariant: each total is the sum over the current nodes.
 
 use crate::compaction::holes::Holes;
-use crate::memory;
+use crate::memory::{self, NODE_BYTES};
+use crate::txn::LARGE_DATA_BYTES;
 use crate::znode::Node;
 
 /// Running totals over all nodes.
@@ -74,8 +75,8 @@ impl Sizes {
         self.multibyte_bytes += node_path.len() as u64 - path_len;
         self.memory_bytes += memory::of_node_with(name_len, data_len);
         self.name_len_max = self.name_len_max.max(name_len);
-        self.holes.take_slot();
-        self.holes.take_block(name_len, data_len);
+        self.holes.take_slot(NODE_BYTES);
+        self.holes.take_block(block_len(name_len, data_len));
     }
 
     /// Stops counting a deleted node.
@@ -85,8 +86,9 @@ impl Sizes {
         self.java_size -= path_len + node.data_len() as u64;
         self.multibyte_bytes -= node_path.len() as u64 - path_len;
         self.memory_bytes -= memory::of_node(node);
-        self.holes.free_slot();
-        self.holes.free_block(node.name_bytes().len(), node.data_len());
+        self.holes.free_slot(NODE_BYTES);
+        self.holes
+            .free_block(block_len(node.name_bytes().len(), node.data_len()));
     }
 
     /// Updates the totals for `node`, whose data is about to be replaced with `new_len` bytes.
@@ -98,8 +100,8 @@ impl Sizes {
             self.java_size = self.java_size - old_len as u64 + new_len as u64;
             self.memory_bytes -= memory::of_node(node);
             self.memory_bytes += memory::of_node_with(name_len, new_len);
-            self.holes.free_block(name_len, old_len);
-            self.holes.take_block(name_len, new_len);
+            self.holes.free_block(block_len(name_len, old_len));
+            self.holes.take_block(block_len(name_len, new_len));
         }
     }
 }
@@ -110,5 +112,14 @@ pub(crate) fn java_len(node_path: &str) -> u64 {
         node_path.len() as u64
     } else {
         node_path.chars().count() as u64
+    }
+}
+
+/// Returns the length of the allocation that holds a node's data.
+fn block_len(name_len: usize, data_len: usize) -> usize {
+    if data_len >= LARGE_DATA_BYTES {
+        data_len
+    } else {
+        name_len + data_len
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Tree;
 use crate::LentValues;
-use crate::compaction::{self, Round};
+use crate::compaction::{Footprint, Round};
 use crate::listing::ListingId;
 use crate::read_view::{self, ChildChange, ChildDiff, ReadView, Scope, ViewedNode};
 use crate::snapshot::run::SnapshotRun;
@@ -118,23 +118,20 @@ impl Tree {
         diff.step(&self.store)
     }
 
-    /// Returns an estimate of the memory that deleted and resized znodes have left unused, which compaction would free.
+    /// Returns the memory of the znodes and ACLs, and that of the holes between them.
     #[inline]
-    pub fn hole_bytes(&self) -> u64 {
-        self.store.sizes().holes().bytes()
-    }
-
-    /// Returns whether a compaction would free enough memory to be worth the work.
-    #[inline]
-    pub fn is_compaction_due(&self) -> bool {
-        compaction::is_due(&self.store)
+    pub fn footprint(&self) -> Footprint {
+        Footprint {
+            used_bytes: self.memory_bytes(),
+            hole_bytes: self.store.sizes().holes().bytes() + self.store.acls().holes().bytes(),
+        }
     }
 
     /// Does one short step of `round`. Returns false once the round has finished with this tree.
     ///
     /// A large value stays where it is if `is_being_sent` returns true for it, because the reply would keep it anyway.
     pub fn compaction_step(&mut self, round: &mut Round, is_being_sent: impl Fn(&[u8]) -> bool) -> bool {
-        round.step(&mut self.store, &is_being_sent)
+        self.store.compaction_step(round, &is_being_sent)
     }
 
     /// Does a whole compaction at once, for a tree that has no readers and no clones.

@@ -39,14 +39,13 @@ impl Watches {
     /// Each item is a slot's index and its watch, which is `None` if the slot is free or has a child watch. A watcher's
     /// recursive watch and its other watches on the same path have separate slots.
     pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<WatcherAndPath<'_>>)> {
-        (first..self.registrations.bound()).map(|slot| (slot, self.data_watch_in(slot)))
+        (first..self.registrations.id_bound()).map(|slot| (slot, self.data_watch_in(slot)))
     }
 
     /// Returns the watcher and the path of the registration in `slot`, if it is in the data table.
     fn data_watch_in(&self, slot: u32) -> Option<WatcherAndPath<'_>> {
         let registration = self.registrations.get(slot)?;
-        let is_free = registration.modes == 0;
-        if is_free || registration.list == RegistrationList::Child {
+        if registration.list == RegistrationList::Child {
             return None;
         }
         let path = &self.paths[registration.path].path;

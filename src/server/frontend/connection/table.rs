@@ -4,8 +4,10 @@
 //! slot has a new generation. A session maps only to a connection that serves that session.
 
 use std::collections::HashMap;
+use std::mem::MaybeUninit;
 
 use ids::SessionId;
+use tree::compaction::is_sparse;
 
 use super::Conn;
 use crate::mailbox::messages::ConnId;
@@ -13,11 +15,14 @@ use crate::mailbox::messages::ConnId;
 /// A frontend's connections.
 #[derive(Default)]
 pub struct ConnTable {
-    slots: Vec<Option<Conn>>,
+    /// The connections are boxed, so that the slots of a past crowd take little memory.
+    slots: Vec<Option<Box<Conn>>>,
     /// The ids for new connections: one for each free slot, already with that slot's next generation.
     free: Vec<ConnId>,
     by_session: HashMap<SessionId, ConnId>,
     len: usize,
+    /// The most connections since the last [`compact`](ConnTable::compact).
+    peak_len: usize,
 }
 
 impl ConnTable {
@@ -45,7 +50,8 @@ impl ConnTable {
         let slot = &mut self.slots[id.slot as usize];
         assert!(slot.is_none(), "a free slot is empty");
         self.len += 1;
-        slot.insert(create(id))
+        self.peak_len = self.peak_len.max(self.len);
+        slot.insert(Box::new(create(id)))
     }
 
     /// Returns a connection, unless it has been removed.
@@ -56,24 +62,24 @@ impl ConnTable {
 
     /// Like [`get`](ConnTable::get), for callers that need several connections at once.
     pub fn peek(&self, id: ConnId) -> Option<&Conn> {
-        let conn = self.slots.get(id.slot as usize)?.as_ref();
+        let conn = self.slots.get(id.slot as usize)?.as_deref();
         conn.filter(|conn| conn.id() == id)
     }
 
     /// Returns the connection that has a slot now, whatever its generation.
     #[inline]
     pub fn in_slot(&mut self, slot: u32) -> Option<&mut Conn> {
-        self.slots.get_mut(slot as usize)?.as_mut()
+        self.slots.get_mut(slot as usize)?.as_deref_mut()
     }
 
     /// Iterates over the connections in the order of their slots.
     pub fn iter(&self) -> impl Iterator<Item = &Conn> {
-        self.slots.iter().flatten()
+        self.slots.iter().filter_map(Option::as_deref)
     }
 
     /// Iterates over the connections in the order of their slots, to change them.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Conn> {
-        self.slots.iter_mut().flatten()
+        self.slots.iter_mut().filter_map(Option::as_deref_mut)
     }
 
     /// Records that a connection serves `session`, instead of any earlier one.
@@ -95,7 +101,7 @@ impl ConnTable {
         if self.by_session.get(&conn.session()) == Some(&id) {
             self.by_session.remove(&conn.session());
         }
-        Some(conn)
+        Some(*conn)
     }
 
     /// Makes the slot of a removed connection available, with the next generation.
@@ -104,6 +110,16 @@ impl ConnTable {
             generation: id.generation.wrapping_add(1),
             ..id
         });
+    }
+
+    /// Frees the memory that past bursts of requests and of connections have left behind.
+    pub fn trim(&mut self) {
+        for conn in self.iter_mut() {
+            conn.pipeline_mut().trim();
+        }
+        if is_sparse(self.len, self.peak_len) {
+            self.compact();
+        }
     }
 
     /// Asserts that the counts match the slots, and that each session finds a connection that has it.
@@ -117,6 +133,17 @@ impl ConnTable {
             assert_eq!(conn.id(), *id);
             assert_eq!(conn.session(), *session);
         }
+    }
+
+    /// Moves the connections together, because a few survivors would keep the pages of a whole crowd in use.
+    fn compact(&mut self) {
+        // All new boxes come first, or each would take the place of the previous old one.
+        let moved: Vec<Box<MaybeUninit<Conn>>> = (0..self.len).map(|_| Box::new_uninit()).collect();
+        for (slot, new_box) in self.slots.iter_mut().filter(|slot| slot.is_some()).zip(moved) {
+            *slot = slot.take().map(|old_box| Box::write(new_box, *old_box));
+        }
+        self.by_session.shrink_to_fit();
+        self.peak_len = self.len;
     }
 
     /// Appends an empty slot, and returns its first id.

@@ -14,6 +14,7 @@ use std::collections::{HashSet, VecDeque};
 
 use config::LocalSessions;
 use ids::{Millis, SessionId, Sid};
+use tree::compaction::is_sparse;
 use tree::session::SessionTracker;
 
 /// How long a leader remembers a closed global session, in ms. A lagging learner may still forward its writes, which
@@ -90,6 +91,11 @@ impl LocalSessionSet {
         while let Some((_, session)) = self.closed.pop_front_if(is_old) {
             self.closed_ids.remove(&session);
         }
+        if is_sparse(self.closed.len(), self.closed.capacity()) {
+            self.closed.shrink_to_fit();
+            self.closed_ids.shrink_to_fit();
+        }
+
         let mut due = Vec::new();
         self.tracker.expire(now, &mut due);
         due

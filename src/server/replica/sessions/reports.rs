@@ -2,6 +2,7 @@
 
 use ahash::HashMap;
 use ids::{Millis, SessionId};
+use tree::compaction::is_sparse;
 
 /// The global sessions of a learner's clients.
 #[derive(Default)]
@@ -42,6 +43,10 @@ impl Reports {
     /// Stops reporting a session.
     pub fn end(&mut self, session: SessionId) {
         self.last.remove(&session);
+        if is_sparse(self.last.len(), self.last.capacity()) {
+            self.last.shrink_to_fit();
+            self.touched.shrink_to_fit();
+        }
     }
 
     /// Stops reporting all sessions, and returns them with their timeouts in ms.

@@ -1,16 +1,16 @@
-//! A set of the slots in one chunk of the slab.
+//! A set of the slots in one chunk of an arena.
 //!
 //! Invariant: `len` is the number of set bits.
 
 /// The number of slots in a chunk.
-pub(super) const CHUNK_NODES: usize = 1024;
+pub(super) const CHUNK_LEN: usize = 1024;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-/// A set of offsets below [`CHUNK_NODES`].
+/// A set of offsets below [`CHUNK_LEN`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Offsets {
-    words: [u64; CHUNK_NODES / WORD_BITS],
+    words: [u64; CHUNK_LEN / WORD_BITS],
     len: usize,
 }
 
@@ -24,7 +24,7 @@ impl Offsets {
     /// Returns whether the set has every offset.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        self.len == CHUNK_NODES
+        self.len == CHUNK_LEN
     }
 
     /// Returns whether the set has `offset`.
