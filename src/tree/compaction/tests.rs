@@ -9,7 +9,8 @@ use proptest::prelude::*;
 
 use super::Round;
 use crate::Data;
-use crate::fixture::{Server, create_data, delete};
+use crate::acl::perms;
+use crate::fixture::{Server, acl_entry, create_acl, create_data, delete};
 use crate::model::ops::{prepare, steps};
 use crate::model::reference::model_of;
 use crate::request::ANY_VERSION;
@@ -100,6 +101,29 @@ fn the_slab_and_the_index_shrink_to_the_survivors() {
 
     create_all(&mut server, 100_000..120_000, 1);
     server.tree.check();
+}
+
+#[test]
+fn the_acls_of_the_survivors_are_still_found() {
+    let mut server = Server::new();
+    let create_with_own_acl = |server: &mut Server, path: &str, number: usize| {
+        let user = format!("user-{number}:hash");
+        server.ok(&create_acl(path, &[acl_entry(perms::ALL, "digest", &user)]));
+    };
+    for number in 0..50_000 {
+        create_with_own_acl(&mut server, &path(number), number);
+    }
+    delete_all(&mut server, (0..50_000).filter(|number| number % 100 != 0));
+    let before = model_of(&server.tree);
+
+    server.tree.compact();
+    server.tree.check();
+    assert_eq!(model_of(&server.tree), before);
+    assert_eq!(server.tree.footprint().hole_bytes, 0);
+
+    let acl_bytes = server.tree.store().acls().bytes();
+    create_with_own_acl(&mut server, "/shares-a-list", 100);
+    assert_eq!(server.tree.store().acls().bytes(), acl_bytes);
 }
 
 #[test]
