@@ -9,13 +9,17 @@
 use alloc::collections::VecDeque;
 
 use bytes::Bytes;
-use ids::Zxid;
+use ids::{Millis, Zxid};
 
 use crate::settings::ZabLimits;
 
 /// The maximum number of cached entries. The last entry and uncommitted entries are always kept. ZooKeeper keeps 500,
 /// but a restarting member usually misses more.
 pub const CACHED_ENTRIES_MAX: usize = 50_000;
+/// An entry expires after one to two of these intervals, so that a quiet member does not keep the memory of a burst.
+pub const EXPIRY_INTERVAL_MS: i64 = 15_000;
+/// One tick evicts at most this many expired entries, which takes about 50 µs.
+const EXPIRED_PER_TICK_MAX: usize = 1024;
 
 /// The cached proposals and the log's positions.
 #[derive(Debug)]
@@ -30,6 +34,18 @@ pub struct History {
     durable: Zxid,
     accepted: Zxid,
     committed: Zxid,
+    expiry: Expiry,
+}
+
+/// Tracks the age of the entries, without a time for each.
+#[derive(Debug, Default)]
+struct Expiry {
+    /// The end of the current interval.
+    due_at: Option<Millis>,
+    /// The last proposal at the start of the current interval.
+    aging: Zxid,
+    /// The last proposal at the start of the previous interval.
+    expired: Zxid,
 }
 
 impl History {
@@ -45,6 +61,7 @@ impl History {
             durable: last,
             accepted: last,
             committed: last,
+            expiry: Expiry::default(),
         }
     }
 
@@ -128,6 +145,26 @@ impl History {
         self.evict();
     }
 
+    /// Evicts some of the entries that have expired. Call this regularly.
+    pub fn on_tick(&mut self, now: Millis) {
+        if self.expiry.due_at.is_none_or(|due_at| due_at <= now) {
+            self.expiry = Expiry {
+                due_at: Some(now.plus(EXPIRY_INTERVAL_MS)),
+                aging: self.last(),
+                expired: self.expiry.aging,
+            };
+        }
+
+        for _ in 0..EXPIRED_PER_TICK_MAX {
+            if !self.evict_oldest(self.expiry.expired) {
+                break;
+            }
+        }
+        if self.entries.len() == 1 {
+            self.entries.shrink_to(EXPIRED_PER_TICK_MAX);
+        }
+    }
+
     /// Discards the proposals after `last`, which the leader does not have.
     pub fn truncate(&mut self, last: Zxid) {
         while let Some((_, entry)) = self.entries.pop_back_if(|(zxid, _)| *zxid > last) {
@@ -180,16 +217,23 @@ impl History {
         *zxid
     }
 
-    /// Drops the oldest entries while the cache is too large, as far as they are committed and durable.
+    /// Drops the oldest entries while the cache is too large.
     fn evict(&mut self) {
-        let evictable = self.committed.min(self.durable);
-        while self.is_over_limit() && self.entries.len() > 1 {
-            let Some((zxid, entry)) = self.entries.pop_front_if(|(zxid, _)| *zxid <= evictable) else {
-                return;
-            };
-            self.bytes -= entry.len();
-            self.before = zxid;
+        while self.is_over_limit() && self.evict_oldest(self.committed) {}
+    }
+
+    /// Drops the oldest entry if it is at most `upto`, committed, durable and not the last. Returns whether it was.
+    fn evict_oldest(&mut self, upto: Zxid) -> bool {
+        if self.entries.len() <= 1 {
+            return false;
         }
+        let evictable = upto.min(self.committed).min(self.durable);
+        let Some((zxid, entry)) = self.entries.pop_front_if(|(zxid, _)| *zxid <= evictable) else {
+            return false;
+        };
+        self.bytes -= entry.len();
+        self.before = zxid;
+        true
     }
 
     fn is_over_limit(&self) -> bool {
@@ -261,5 +305,27 @@ mod tests {
 
         history.commit(zxid(8));
         assert_eq!(history.before(), zxid(4));
+    }
+
+    /// Regression: a member kept the entries of its last burst for as long as it ran.
+    #[test]
+    fn entries_expire_in_steps_once_they_are_old_and_committed() {
+        let after_intervals = |count| Millis::new(count * EXPIRY_INTERVAL_MS);
+        let mut history = filled(3000);
+        history.on_durable(zxid(3000));
+        history.commit(zxid(2000));
+        history.on_tick(after_intervals(0));
+        history.on_tick(after_intervals(1).plus(-1));
+        assert_eq!(history.before(), Zxid::ZERO);
+
+        history.on_tick(after_intervals(1));
+        assert_eq!(history.before(), zxid(1024));
+        history.on_tick(after_intervals(1));
+        assert_eq!(history.before(), zxid(2000));
+
+        history.commit(zxid(3000));
+        history.on_tick(after_intervals(1));
+        assert_eq!(history.before(), zxid(2999));
+        assert!(history.entries.capacity() < 3000);
     }
 }
