@@ -1,11 +1,14 @@
 //! Reads and writes by namespace, which is ZooKeeper's term for the first component of a path.
 //!
 //! Clients choose the names, so their number and length are bounded, and [`key`] escapes them. Only operations on
-//! existing znodes are recorded. Recording allocates only for the first operation in a namespace.
+//! existing znodes are recorded, and deleted namespaces make room for new ones. Recording allocates only for the first
+//! operation in a namespace.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::mem;
 
+use tree::tree::Tree;
 use tree::txn::TxnOp;
 
 use crate::stats::{Extremes, QUANTILES, SummaryStats};
@@ -36,6 +39,8 @@ pub struct Namespaces {
 struct Traffic {
     reads: OperationSizes,
     writes: OperationSizes,
+    /// The number of operations at the last call of [`Namespaces::forget_deleted`].
+    checked_count: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -99,6 +104,16 @@ impl Namespaces {
         }
     }
 
+    /// Drops the namespaces that are not in `tree`, and have had no traffic since the last call. A znode that is deleted
+    /// and created again and again therefore keeps its counts.
+    pub fn forget_deleted(&mut self, tree: &Tree) {
+        self.by_name.retain_mut(|(name, traffic)| {
+            let count = traffic.reads.extremes.count + traffic.writes.extremes.count;
+            let is_active = mem::replace(&mut traffic.checked_count, count) != count;
+            is_active || may_exist(name, tree)
+        });
+    }
+
     /// Adds another frontend's traffic.
     pub(super) fn merge(&mut self, other: &Namespaces) {
         for (name, traffic) in &other.by_name {
@@ -116,7 +131,7 @@ impl Namespaces {
         }
 
         let mut all = Vec::new();
-        for (key, Traffic { reads, writes }) in by_key {
+        for (key, Traffic { reads, writes, .. }) in by_key {
             for (name, sizes) in [("read_per_namespace", reads), ("write_per_namespace", writes)] {
                 if sizes.extremes.count > 0 {
                     all.push((name, key.clone(), sizes.stats()));
@@ -157,6 +172,12 @@ impl Namespaces {
         };
         &mut self.by_name[self.last_index].1
     }
+}
+
+/// Returns whether `tree` has this top-level znode. A name that may have been truncated cannot be looked up.
+fn may_exist(name: &[u8], tree: &Tree) -> bool {
+    let path = format!("/{}", String::from_utf8_lossy(name));
+    name.len() == NAME_LEN_MAX || tree.get(&path).is_some()
 }
 
 /// Returns whether `name` is the first component of a relative path.
@@ -210,6 +231,8 @@ impl OperationSizes {
 
 #[cfg(test)]
 mod tests {
+    use tree::tree::TreeOptions;
+
     use super::*;
 
     #[test]
@@ -224,5 +247,24 @@ mod tests {
             .map(|(_, key, stats)| (&key[..], stats.count))
             .collect();
         assert_eq!(counts, [("ap", 1), ("app", 2), ("apple", 1)]);
+    }
+
+    /// Regression: deleted namespaces kept their series, and left no room for those of new applications.
+    #[test]
+    fn a_deleted_namespace_is_dropped_once_it_has_no_traffic() {
+        let tree = Tree::new(0, TreeOptions::default());
+        let long_name = "x".repeat(NAME_LEN_MAX);
+        let mut namespaces = Namespaces::default();
+        for name in ["zookeeper", "deleted", "recreated", &long_name] {
+            namespaces.read(&format!("/{name}"), 0);
+        }
+
+        namespaces.forget_deleted(&tree);
+        assert_eq!(namespaces.summaries().len(), 4);
+        namespaces.read("/recreated", 0);
+        namespaces.forget_deleted(&tree);
+
+        let keys: Vec<_> = namespaces.summaries().into_iter().map(|(_, key, _)| key).collect();
+        assert_eq!(keys, ["recreated", &long_name, "zookeeper"]);
     }
 }

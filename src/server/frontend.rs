@@ -335,6 +335,11 @@ impl Frontend {
         self.conns.trim();
     }
 
+    /// Drops the metrics of deleted top-level znodes that have had no traffic since the last call.
+    pub(crate) fn forget_deleted_namespaces(&mut self) {
+        self.metrics.namespaces.forget_deleted(&self.context.tree.borrow());
+    }
+
     /// Returns the number of connections, with or without a session.
     pub(crate) fn connection_count(&self) -> usize {
         self.conns.len()

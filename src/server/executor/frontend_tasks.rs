@@ -55,6 +55,9 @@ pub async fn check_connections(roles: Rc<Roles>) {
         });
         let is_below_peak = roles.frontend().should_release_memory(now);
         let is_release_due = release_timer.is_due(Activity::of(&roles.frontend()), now.instant);
+        if is_release_due {
+            roles.frontend().forget_deleted_namespaces();
+        }
         if is_below_peak || is_release_due {
             roles.frontend().trim_connections();
             // If no thread can be started, the allocator keeps the memory for reuse.
