@@ -212,11 +212,13 @@ impl DataLimit {
     }
 }
 
-/// Returns what remains of a limit after the holes in `tree` that count towards it.
+/// Returns what remains of a limit after the holes in `tree` that count towards it. What a snapshot keeps becomes a hole
+/// when the snapshot ends, so it counts too.
 #[inline]
 fn less_holes(limit_bytes: u64, tree: &Tree) -> u64 {
     let free_hole_bytes = limit_bytes / FREE_HOLES_DIVISOR + FREE_HOLES_MIN_BYTES;
-    let counted_hole_bytes = tree.footprint().hole_bytes.saturating_sub(free_hole_bytes);
+    let hole_bytes = tree.footprint().hole_bytes + tree.snapshot_backlog_bytes() as u64;
+    let counted_hole_bytes = hole_bytes.saturating_sub(free_hole_bytes);
     limit_bytes.saturating_sub(counted_hole_bytes)
 }
 

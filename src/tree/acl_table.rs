@@ -6,8 +6,6 @@
 //! Invariant: an entry exists while it has references, or while a snapshot in progress may refer to it. Entry 0 is the
 //! open list and is never freed.
 
-use alloc::vec::Vec;
-
 use crate::acl::{Acl, AclEntry, AclList};
 use crate::arena::Arena;
 use crate::compaction::holes::Holes;
@@ -30,12 +28,14 @@ struct Entry {
 }
 
 /// The changes since a snapshot has begun. It uses the ids as ACL keys, and emits nodes with the ACLs that they had
-/// then, so no entry is freed meanwhile.
+/// then, so no entry that existed then is freed meanwhile.
 #[derive(Clone, Debug, Default)]
 struct Hold {
     added: IdSet,
     /// The entries that have lost their last reference.
-    unused: Vec<u32>,
+    unused: IdSet,
+    /// The estimated memory of those entries.
+    unused_bytes: u64,
 }
 
 /// The interned ACL lists.
@@ -108,6 +108,9 @@ impl AclTable {
         self.last_interned = id;
         let entry = &mut self.entries[id];
         if entry.references == 0 {
+            let hold = self.hold.as_mut().expect("only a snapshot keeps an unused list");
+            hold.unused.remove(id);
+            hold.unused_bytes -= memory::of_acl(list);
             self.bytes += memory::of_acl(list);
         }
         entry.references += 1;
@@ -178,10 +181,14 @@ impl AclTable {
             return;
         }
 
-        self.bytes -= memory::of_acl(self.list(id));
+        let list_bytes = memory::of_acl(self.list(id));
+        self.bytes -= list_bytes;
         match &mut self.hold {
-            Some(hold) => hold.unused.push(id),
-            None => self.free_entry(id),
+            Some(hold) if !hold.added.contains(id) => {
+                hold.unused.insert(id);
+                hold.unused_bytes += list_bytes;
+            }
+            _ => self.free_entry(id),
         }
     }
 
@@ -204,11 +211,15 @@ impl AclTable {
 
     /// Frees the entries that became unused since [`AclTable::hold`].
     pub(crate) fn release_hold(&mut self) {
-        for id in self.hold.take().unwrap_or_default().unused {
-            if self.entries.get(id).is_some_and(|entry| entry.references == 0) {
-                self.free_entry(id);
-            }
+        for id in self.hold.take().unwrap_or_default().unused.iter_from(0) {
+            self.free_entry(id);
         }
+    }
+
+    /// Returns the estimated memory of the lists that only a snapshot still needs.
+    #[inline]
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.hold.as_ref().map_or(0, |hold| hold.unused_bytes)
     }
 
     /// Returns the list with this id, or `None` if the id is free.
@@ -323,5 +334,23 @@ mod tests {
         assert!(table.get(read).is_some());
         table.release(read);
         assert!(table.get(read).is_none());
+    }
+
+    /// Regression: a snapshot kept every list that was replaced meanwhile, uncounted, until the kernel killed the server.
+    #[test]
+    fn a_snapshot_keeps_only_earlier_lists_and_counts_them() {
+        let mut table = AclTable::new(HASH_SEED);
+        let earlier_list = AclList::anyone(perms::READ);
+        let earlier = table.intern(&earlier_list);
+        table.hold();
+
+        let later = table.intern(&AclList::anyone(perms::WRITE));
+        table.release(later);
+        assert!(table.get(later).is_none());
+
+        table.release(earlier);
+        assert_eq!(table.held_bytes(), memory::of_acl(&earlier_list));
+        table.intern(&earlier_list);
+        assert_eq!(table.held_bytes(), 0);
     }
 }

@@ -5,7 +5,6 @@ use crate::LentValues;
 use crate::compaction::{Footprint, Round};
 use crate::listing::ListingId;
 use crate::read_view::{self, ChildChange, ChildDiff, ReadView, Scope, ViewedNode};
-use crate::snapshot::run::SnapshotRun;
 use crate::snapshot::{SnapshotHead, SnapshotItem, SnapshotProgress};
 
 impl Tree {
@@ -32,10 +31,13 @@ impl Tree {
         self.store.snapshot_step(budget, out)
     }
 
-    /// Returns the memory of the earlier states of nodes that the snapshot in progress has yet to emit.
+    /// Returns the memory of the earlier states of nodes and ACLs that the tree keeps for the snapshot in progress.
     #[inline]
     pub fn snapshot_backlog_bytes(&self) -> usize {
-        self.store.snapshot().map_or(0, SnapshotRun::queued_bytes)
+        let Some(run) = self.store.snapshot() else {
+            return 0;
+        };
+        run.queued_bytes() + self.store.acls().held_bytes() as usize
     }
 
     /// Cancels the snapshot in progress, for example if its file could not be written.
