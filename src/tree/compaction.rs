@@ -16,7 +16,7 @@ pub(crate) mod holes;
 pub(crate) mod mover;
 pub(crate) mod region;
 
-use core::ops::{Add, Mul};
+use core::ops::Add;
 
 use holes::Holes;
 use mover::Mover;
@@ -32,8 +32,8 @@ const STEP_COST: usize = 128 << 10;
 const VISIT_COST: usize = 64;
 const ALLOCATION_COST: usize = 512;
 
-/// A table with at most this capacity never shrinks.
-const KEPT_CAPACITY: usize = 1024;
+/// A table with at most this capacity never shrinks. It is small, because each session can have a table.
+const KEPT_CAPACITY: usize = 16;
 
 /// An estimate of the memory that some data takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +45,15 @@ pub struct Footprint {
 }
 
 impl Footprint {
+    /// Returns the footprint of several copies of this data. They may share most of their contents, so those count at
+    /// most twice. The holes that are then tolerated are at most a quarter of the contents.
+    pub fn of_copies(self, copies: u64) -> Footprint {
+        Footprint {
+            used_bytes: self.used_bytes * copies.min(2),
+            hole_bytes: self.hole_bytes * copies,
+        }
+    }
+
     /// Returns whether a compaction would free enough memory to be worth the work.
     #[inline]
     pub fn is_compaction_due(self) -> bool {
@@ -59,17 +68,6 @@ impl Add for Footprint {
         Footprint {
             used_bytes: self.used_bytes + other.used_bytes,
             hole_bytes: self.hole_bytes + other.hole_bytes,
-        }
-    }
-}
-
-impl Mul<u64> for Footprint {
-    type Output = Footprint;
-
-    fn mul(self, copies: u64) -> Footprint {
-        Footprint {
-            used_bytes: self.used_bytes * copies,
-            hole_bytes: self.hole_bytes * copies,
         }
     }
 }

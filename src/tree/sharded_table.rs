@@ -1,4 +1,4 @@
-//! A hash table of arenan ids. It has many shards, which keeps each rehash short.
+//! A hash table of ids in an arena. It has many shards, which keeps each rehash short.
 
 use alloc::boxed::Box;
 

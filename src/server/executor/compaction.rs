@@ -44,7 +44,7 @@ async fn run_steps(mut step: impl FnMut() -> bool) {
 
 /// Starts a compaction if one is due, and none is running. `footprint` is that of one frontend's tree and watches.
 pub(super) fn start_if_due(footprint: Footprint, shared: &Arc<Shared>) {
-    let footprint = footprint * shared.compaction.tree_count() as u64;
+    let footprint = footprint.of_copies(shared.compaction.tree_count() as u64);
     if !footprint.is_compaction_due() {
         return;
     }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use proptest::prelude::*;
 
-use super::Round;
+use super::{Footprint, Round};
 use crate::Data;
 use crate::acl::perms;
 use crate::fixture::{Server, acl_entry, create_acl, create_data, delete};
@@ -66,6 +66,17 @@ fn only_holes_that_stay_unused_make_a_compaction_due() {
     server.tree.compact();
     assert_eq!(server.tree.footprint().hole_bytes, 0);
     assert!(!server.tree.footprint().is_compaction_due());
+}
+
+/// Regression: large values were counted once for each copy, so more copies could keep more holes.
+#[test]
+fn many_copies_tolerate_no_more_holes_than_two() {
+    let footprint = Footprint {
+        used_bytes: 600 << 20,
+        hole_bytes: 60 << 20,
+    };
+    assert!(!footprint.of_copies(2).is_compaction_due());
+    assert!(footprint.of_copies(3).is_compaction_due());
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::mailbox::messages::ConnId;
 /// A frontend's connections.
 #[derive(Default)]
 pub struct ConnTable {
-    /// The connections are boxed, so that the slots of a past crowd take little memory.
+    /// The connections are boxed, so that free slots take little memory.
     slots: Vec<Option<Box<Conn>>>,
     /// The ids for new connections: one for each free slot, already with that slot's next generation.
     free: Vec<ConnId>,
@@ -135,7 +135,7 @@ impl ConnTable {
         }
     }
 
-    /// Moves the connections together, because a few survivors would keep the pages of a whole crowd in use.
+    /// Moves the connections together, because a few survivors would keep the pages of many closed ones in use.
     fn compact(&mut self) {
         // All new boxes come first, or each would take the place of the previous old one.
         let moved: Vec<Box<MaybeUninit<Conn>>> = (0..self.len).map(|_| Box::new_uninit()).collect();
