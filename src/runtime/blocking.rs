@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 use futures_channel::oneshot;
@@ -17,8 +17,9 @@ use rustix::thread::{sched_getaffinity, sched_setaffinity};
 use crate::task_limit::explain_thread;
 use crate::{environment, file_guard};
 
-/// A thread exits after it has been idle for this long, unless its pool keeps it.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A thread of this age exits as soon as no call is queued. A limit on its idle time would not do: occasional calls wake
+/// the threads in turn, so all threads of a burst would stay, each with the free memory that the allocator keeps for it.
+const LIFETIME: Duration = Duration::from_secs(10);
 
 /// A bounded set of threads, which are started on demand. Calls start in the order in which they were submitted.
 pub struct ThreadPool {
@@ -48,16 +49,17 @@ struct Shared {
     threads_max: usize,
     calls_max: usize,
     idle_policy: IdlePolicy,
+    lifetime: Duration,
     state: Mutex<State>,
     /// Signalled when a call is added to the queue.
     queued: Condvar,
 }
 
-/// What becomes of a pool's threads after [`IDLE_TIMEOUT`].
+/// What becomes of a pool's threads after their [`LIFETIME`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IdlePolicy {
     AllExit,
-    /// The last thread stays for as long as the pool exists.
+    /// The last thread starts its successor, or stays, for as long as the pool exists.
     OneStays,
 }
 
@@ -101,6 +103,7 @@ impl ThreadPool {
             threads_max,
             calls_max,
             idle_policy,
+            lifetime: LIFETIME,
             state: Mutex::default(),
             queued: Condvar::new(),
         });
@@ -172,10 +175,8 @@ impl ThreadPool {
             return Ok(());
         }
 
-        let shared = Arc::clone(&self.shared);
-        let builder = thread::Builder::new().name(self.shared.name.into());
-        match builder.spawn(move || shared.run_worker()) {
-            Ok(_) => state.threads += 1,
+        match self.shared.start_thread() {
+            Ok(()) => state.threads += 1,
             Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(explain_thread(error))),
             // The new thread could not be started, but the pool has others. The call waits for one of them.
             Err(_) => {}
@@ -214,7 +215,13 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs queued calls on this thread, until it has been idle for too long.
+    fn start_thread(self: &Arc<Self>) -> io::Result<()> {
+        let shared = Arc::clone(self);
+        let builder = thread::Builder::new().name(self.name.into());
+        builder.spawn(move || shared.run_worker()).map(drop)
+    }
+
+    /// Runs queued calls on this thread, until its lifetime has ended.
     fn run_worker(self: Arc<Self>) {
         // A new thread inherits the CPU of a pinned executor. Switch to the CPUs of the whole process, to leave that
         // CPU to the executor. If the kernel refuses, the thread still works.
@@ -223,22 +230,37 @@ impl Shared {
         }
 
         loop {
-            let waited = self
-                .queued
-                .wait_timeout_while(self.state(), IDLE_TIMEOUT, |state| state.queue.is_empty());
-            let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-            let Some(call) = state.queue.pop_front() else {
-                let has_pool = Arc::strong_count(&self) > 1;
-                if self.idle_policy == IdlePolicy::OneStays && has_pool && state.threads == 1 {
-                    continue;
-                }
+            let (mut state, has_worked) = self.work_for_lifetime();
+            let has_pool = Arc::strong_count(&self) > 1;
+            let is_needed = self.idle_policy == IdlePolicy::OneStays && has_pool && state.threads == 1;
+            if !is_needed {
                 state.threads -= 1;
                 return;
+            }
+            if has_worked && self.start_thread().is_ok() {
+                return;
+            }
+        }
+    }
+
+    /// Runs calls for one lifetime, and then until the queue is empty. Returns the lock, and whether there was a call.
+    fn work_for_lifetime(&self) -> (MutexGuard<'_, State>, bool) {
+        let end = Instant::now() + self.lifetime;
+        let mut has_worked = false;
+        loop {
+            let time_left = end.saturating_duration_since(Instant::now());
+            let waited = self
+                .queued
+                .wait_timeout_while(self.state(), time_left, |state| state.queue.is_empty());
+            let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            let Some(call) = state.queue.pop_front() else {
+                return (state, has_worked);
             };
 
             drop(state);
             // The panic hook has logged the panic, and the caller sees its channel close.
             self.run_counted(|| drop(catch_unwind(AssertUnwindSafe(call))));
+            has_worked = true;
         }
     }
 
@@ -302,5 +324,34 @@ mod tests {
             Err(BlockingError::Panicked)
         ));
         assert_eq!(block_on(pool.run(|| 7)).unwrap(), 7);
+    }
+
+    /// Regression: occasional calls kept all threads of a burst, and their memory.
+    #[test]
+    fn the_threads_of_a_burst_end_although_calls_continue() {
+        let mut pool = ThreadPool::new("test", 4, usize::MAX, IdlePolicy::OneStays);
+        Arc::get_mut(&mut pool.shared).unwrap().lifetime = Duration::from_millis(50);
+        let barrier = Arc::new(Barrier::new(4));
+        let (sender, started) = mpsc::channel();
+        for _ in 0..4 {
+            let barrier = Arc::clone(&barrier);
+            let sender = sender.clone();
+            let call = move || {
+                barrier.wait();
+                sender.send(thread::current().id()).unwrap();
+            };
+            pool.spawn(call).unwrap();
+        }
+        let first_threads: Vec<_> = started.iter().take(4).collect();
+
+        loop {
+            let ran_on = block_on(pool.run(|| thread::current().id())).unwrap();
+            let threads = pool.shared.state().threads;
+            assert!(threads > 0);
+            if threads < 4 && !first_threads.contains(&ran_on) {
+                break;
+            }
+            thread::sleep(Duration::from_millis(1));
+        }
     }
 }
