@@ -45,6 +45,7 @@ pub mod command {
     /// Parses the command line, runs the subcommand, and returns the exit code.
     pub fn run() -> ExitCode {
         ::process::memory::set_release(crate::sys::release_memory);
+        ::process::memory::set_collect(crate::sys::collect_memory);
         let commit = Some(env!("RINGKEEPER_COMMIT")).filter(|commit| !commit.is_empty());
         ::command::run(commit)
     }

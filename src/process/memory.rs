@@ -1,4 +1,4 @@
-//! Returns unused memory to the operating system. The executable chooses the allocator, so it supplies the function.
+//! Returns unused memory to the operating system. The executable chooses the allocator, so it supplies the functions.
 
 use std::sync::OnceLock;
 
@@ -9,10 +9,16 @@ use tree::tree::Tree;
 const DISCARD_ON_THREAD_NODES_MIN: usize = 10_000;
 
 static RELEASE: OnceLock<fn()> = OnceLock::new();
+static COLLECT: OnceLock<fn()> = OnceLock::new();
 
 /// Registers the function that makes the allocator release its free memory. Only the first call has an effect.
 pub fn set_release(release: fn()) {
     let _ = RELEASE.set(release);
+}
+
+/// Registers the function behind [`collect`]. Only the first call has an effect.
+pub fn set_collect(collect: fn()) {
+    let _ = COLLECT.set(collect);
 }
 
 /// Frees a tree that has been replaced. A large one is freed on another thread, if one can be started.
@@ -32,5 +38,13 @@ pub fn discard_contents(tree: &mut Tree) {
 pub fn release() {
     if let Some(release) = RELEASE.get() {
         release();
+    }
+}
+
+/// Makes the calling thread's empty pages available to [`release`]. If another thread has freed their contents, only
+/// this thread can tell that they are empty.
+pub fn collect() {
+    if let Some(collect) = COLLECT.get() {
+        collect();
     }
 }

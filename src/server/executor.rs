@@ -158,6 +158,7 @@ impl ExecutorContext {
 /// A role failed to start, or the server had to stop.
 pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
     work::set_slice_halvings(H::limits().slice_halvings);
+    runtime::spawn(release::serve_collections(context.shared.compaction.add_executor())).detach();
     let mailbox_room = Rc::new(Notify::default());
     let Wired {
         frontend,

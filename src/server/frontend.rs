@@ -345,6 +345,11 @@ impl Frontend {
         self.conns.len()
     }
 
+    /// Returns the number of requests since startup, without pings.
+    pub(crate) fn request_count(&self) -> u64 {
+        self.context.requests.get() - self.stats.pings
+    }
+
     /// Returns the memory of this frontend's tree and watches.
     pub(crate) fn footprint(&self) -> Footprint {
         self.context.tree.borrow().footprint() + self.watches.footprint()

@@ -21,3 +21,8 @@ pub(crate) fn release_memory() {
     drop(black_box(Box::new(0_u8)));
     mi_collect(true);
 }
+
+/// Makes the allocator take back the calling thread's empty pages.
+pub(crate) fn collect_memory() {
+    mi_collect(false);
+}

@@ -3,13 +3,12 @@
 pub(super) mod reports;
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use config::Config;
 use futures_channel::oneshot;
 use futures_lite::StreamExt as _;
-use process::memory;
 use process::reload::Reloads;
-use runtime::blocking::ThreadPool;
 use runtime::clock::Now;
 use runtime::request_channel::RequestChannel;
 use runtime::sleep;
@@ -20,7 +19,7 @@ use status::status_report::StatusReport;
 use tree::code::Code;
 
 use super::compaction;
-use super::release::{Activity, ReleaseTimer};
+use super::release::Releaser;
 use super::turn::Roles;
 use crate::frontend::connection::budget::CHECK_INTERVAL;
 use crate::frontend::context::Context;
@@ -41,8 +40,8 @@ pub async fn step_long_replies(roles: Rc<Roles>) {
 
 /// Periodically checks paused and stalled connections, reports to the replica, and frees unused memory.
 pub async fn check_connections(roles: Rc<Roles>) {
-    let pool = ThreadPool::serial("memory");
-    let mut release_timer = ReleaseTimer::default();
+    let shared = Arc::clone(&roles.frontend().context().shared);
+    let mut releaser = Releaser::start(shared);
     roles.serve(Now::read(), |frontend| report_running(frontend.context()));
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -52,17 +51,8 @@ pub async fn check_connections(roles: Rc<Roles>) {
             let context = frontend.context();
             report_running(context);
             compaction::start_if_due(frontend.footprint(), &context.shared);
+            releaser.check(frontend, now);
         });
-        let is_below_peak = roles.frontend().should_release_memory(now);
-        let is_release_due = release_timer.is_due(Activity::of(&roles.frontend()), now.instant);
-        if is_release_due {
-            roles.frontend().forget_deleted_namespaces();
-        }
-        if is_below_peak || is_release_due {
-            roles.frontend().trim_connections();
-            // If no thread can be started, the allocator keeps the memory for reuse.
-            drop(pool.run(memory::release).await);
-        }
     }
 }
 

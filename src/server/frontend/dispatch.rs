@@ -263,13 +263,16 @@ impl Dispatcher<'_> {
     /// Classifies a request. Authenticates the client with it, or starts it if the client is allowed to send it.
     #[inline]
     fn dispatch_request(&mut self, header: RequestHeader, frame: Frame<'_>) -> Option<ReaderAction> {
-        let Responder { conn, context, now, .. } = &self.client;
-        let kind = classify(header.op, conn);
+        let kind = classify(header.op, self.client.conn);
         // The reply to a ping has the reserved xid, whichever the client has sent.
         let xid = match kind {
-            RequestKind::PING => xid::PING,
+            RequestKind::PING => {
+                self.client.stats.pings += 1;
+                xid::PING
+            }
             _ => header.xid,
         };
+        let Responder { conn, context, now, .. } = &self.client;
         let received = conn.pause().held_since().unwrap_or(now.instant);
         let request = RequestContext { xid, kind, received };
         let body = &frame.bytes()[HEADER_LEN..];

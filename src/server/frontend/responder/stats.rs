@@ -24,6 +24,8 @@ pub struct ReplyStats {
     reads: u64,
     /// Set from the first pass of a turn until the passes are recorded.
     passes: Option<Passes>,
+    /// The number of pings since startup.
+    pub pings: u64,
     /// Samples requests to find the busiest clients and paths.
     pub sampler: RequestSampler,
     slow: SlowLog,
