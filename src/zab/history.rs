@@ -18,6 +18,9 @@ use crate::settings::ZabLimits;
 pub const CACHED_ENTRIES_MAX: usize = 50_000;
 /// An entry expires after one to two of these intervals, so that a quiet member does not keep the memory of a burst.
 pub const EXPIRY_INTERVAL_MS: i64 = 15_000;
+/// This many entries or bytes do not expire, so that a member that has missed little does not need the leader's disk.
+const KEPT_ENTRIES: usize = 500;
+const KEPT_BYTES: usize = 1 << 20;
 /// One tick evicts at most this many expired entries, which takes about 50 µs.
 const EXPIRED_PER_TICK_MAX: usize = 1024;
 
@@ -156,12 +159,12 @@ impl History {
         }
 
         for _ in 0..EXPIRED_PER_TICK_MAX {
-            if !self.evict_oldest(self.expiry.expired) {
+            if self.is_small() || !self.evict_oldest(self.expiry.expired) {
                 break;
             }
         }
-        if self.entries.len() == 1 {
-            self.entries.shrink_to(EXPIRED_PER_TICK_MAX);
+        if self.is_small() && self.entries.capacity() > CACHED_ENTRIES_MAX / 10 {
+            self.entries.shrink_to_fit();
         }
     }
 
@@ -234,6 +237,10 @@ impl History {
         self.bytes -= entry.len();
         self.before = zxid;
         true
+    }
+
+    fn is_small(&self) -> bool {
+        self.entries.len() <= KEPT_ENTRIES && self.bytes <= KEPT_BYTES
     }
 
     fn is_over_limit(&self) -> bool {
@@ -311,8 +318,8 @@ mod tests {
     #[test]
     fn entries_expire_in_steps_once_they_are_old_and_committed() {
         let after_intervals = |count| Millis::new(count * EXPIRY_INTERVAL_MS);
-        let mut history = filled(3000);
-        history.on_durable(zxid(3000));
+        let mut history = filled(6000);
+        history.on_durable(zxid(6000));
         history.commit(zxid(2000));
         history.on_tick(after_intervals(0));
         history.on_tick(after_intervals(1).plus(-1));
@@ -323,9 +330,11 @@ mod tests {
         history.on_tick(after_intervals(1));
         assert_eq!(history.before(), zxid(2000));
 
-        history.commit(zxid(3000));
-        history.on_tick(after_intervals(1));
-        assert_eq!(history.before(), zxid(2999));
-        assert!(history.entries.capacity() < 3000);
+        history.commit(zxid(6000));
+        for _ in 0..5 {
+            history.on_tick(after_intervals(1));
+        }
+        assert_eq!(history.before(), zxid(5500));
+        assert!(history.entries.capacity() < 6000);
     }
 }
