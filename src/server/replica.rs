@@ -147,8 +147,8 @@ impl Replica {
             .as_ref()
             .map_or(LocalSessions::Never, |member| member.local_sessions);
 
+        db.snapshots().set_durable(db.announced());
         let ensemble = member.map(|parts| {
-            db.snapshots().set_durable(db.announced());
             let zab = ZabState::new(&parts, Arc::clone(&shared), now);
             let member = Member::new(parts, &db.tree().borrow(), &shared, now);
             Box::new(Ensemble { member, zab })
@@ -251,6 +251,7 @@ impl Replica {
         {
             self.db.on_synced(upto, synced_bytes);
             self.db.on_padded(padding_bytes);
+            self.db.snapshots().set_durable(upto);
             if self.ensemble.is_none() {
                 self.db.commit_durable(upto);
             }

@@ -224,8 +224,11 @@ impl Database {
     }
 
     /// Whether a member's next entries may wait in memory until its log takes them. A frozen disk then delays no write
-    /// that the other members can commit.
+    /// that the other members can commit. With `forceSync=no` they do not, because all disks could lag at once.
     pub fn may_lag(&self) -> bool {
+        if self.commits_unsynced() {
+            return false;
+        }
         self.log_backlog.may_grow() && !self.snapshots.space.is_short.get() && !self.is_log_backlog_too_large()
     }
 

@@ -112,8 +112,8 @@ pub struct SnapshotControl {
     is_lent: Cell<bool>,
     /// Whether a [`SnapshotGuard`] exists.
     is_busy: Cell<bool>,
-    /// On a member, the last durable zxid of its own log. The tree can be ahead of that log, because the tree has
-    /// whatever a quorum has committed.
+    /// The last durable zxid of this server's log. The tree can be ahead of that log, because it has whatever a quorum
+    /// has committed, and with `forceSync=no`.
     durable: Cell<Option<Zxid>>,
     /// Wakes a snapshot that waits for the log, when the log advances or the snapshot is abandoned.
     wake_writer: Notify,
@@ -292,7 +292,7 @@ impl SnapshotControl {
         self.wake_writer.notify();
     }
 
-    /// Records that this member's log is durable up to `upto`.
+    /// Records that this server's log is durable up to `upto`.
     pub fn set_durable(&self, upto: Zxid) {
         self.durable.set(Some(upto));
         self.wake_writer.notify();
@@ -303,7 +303,7 @@ impl SnapshotControl {
         self.wake_writer.notify();
     }
 
-    /// Returns whether a snapshot at `zxid` must still wait for this member's log.
+    /// Returns whether a snapshot at `zxid` must still wait for this server's log.
     pub(super) fn is_ahead_of_log(&self, zxid: Zxid) -> bool {
         self.durable.get().is_some_and(|durable| durable < zxid)
     }

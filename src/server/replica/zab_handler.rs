@@ -125,7 +125,6 @@ impl ZabHandler<'_> {
                 if upto <= self.member.peer().history().last() {
                     self.drive(|peer, clock, out| peer.on_durable(upto, clock, out));
                 }
-                self.db.snapshots().set_durable(upto);
             }
             FromLog::Saved { snapshot_dir } => {
                 self.db.allow_snapshots(snapshot_dir);

@@ -70,6 +70,51 @@ fn writes_do_not_wait_for_the_disks() {
     }
 }
 
+/// Regression: the leader took its followers' early acknowledgements for faster disks, and resigned again and again.
+#[test]
+fn writes_that_outrun_all_disks_wait_without_an_election() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::with(&[UNSYNCED]));
+        let [leader, ..] = ensemble.roles();
+        let mut session = ensemble.session(leader);
+        let set = request::set_data("/", Some(&[7; 2000]));
+        // A sync takes longer than `suspectAfterMs`.
+        let times = 3 * SLOWNESS;
+        for node in ensemble.all() {
+            ensemble.inject(Fault::SlowDisk { node, times });
+        }
+
+        let before = ensemble.status();
+        let started_at = ensemble.now();
+        for _ in 0..60 {
+            session.call(opcode::SET_DATA, &set).expect("the leader stays");
+        }
+        assert!(ensemble.now() - started_at > 500 * MILLI, "no write has waited");
+        assert_eq!(ensemble.status(), before);
+    });
+}
+
+/// Regression: a snapshot got ahead of the log, which the next start then took for damaged.
+#[test]
+fn a_standalone_server_starts_after_a_crash_during_snapshots() {
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings {
+            layout: Some("replica+serve=0/log=1"),
+            ..Settings::with(&[UNSYNCED, "snapCount=10"])
+        };
+        let mut server = SimEnsemble::start(seed, 1, settings);
+        server.allow_data_loss();
+        let stall = server.stall(0, "log");
+        create_numbered(&server, 0, "/unsynced", 12);
+        server.run_for(2 * SECOND);
+
+        server.kill(&[0]);
+        server.lift(stall);
+        server.restart(&[0]);
+        assert_eq!(server.status()[0].damaged_starts, 0);
+    });
+}
+
 #[test]
 fn a_member_that_has_lost_its_tail_gets_it_back() {
     for_seeds(SEEDS, |seed| {

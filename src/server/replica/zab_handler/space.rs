@@ -54,7 +54,9 @@ pub(super) fn update_wait(
 /// Tells the peer whether writes wait for the local log. Call it before the peer's tick.
 pub(super) fn report_log(member: &mut Member, db: &Database) {
     let waits_for_room = db.room() == LogRoom::Soon;
-    if waits_for_room || db.is_behind() || db.is_mailbox_full() {
+    let writes_wait = waits_for_room || db.is_behind() || db.is_mailbox_full();
+    // With `forceSync=no`, the followers' acknowledgements do not show that their disks are faster.
+    if writes_wait && !db.commits_unsynced() {
         member.input(|peer, clock, _| peer.on_writes_waiting(clock));
     }
 
