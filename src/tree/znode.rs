@@ -142,8 +142,10 @@ impl Node {
             "a name fits in a frame, which is smaller than 256 MiB"
         );
 
-        let mut node = Node::default();
-        node.meta = name.len() as u32;
+        let mut node = Node {
+            meta: name.len() as u32,
+            ..Node::default()
+        };
         node.set_stat(stat);
         let in_block = node.set_data_outside_block(data, shared);
         node.block = new_block(name.as_bytes(), in_block);

@@ -22,7 +22,8 @@ fn anonymous_mib(server: &Server) -> usize {
     let process_id = server.process_id().expect("it runs");
     let status = fs::read_to_string(format!("/proc/{process_id}/status")).expect("Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-    let kib: usize = line.expect("it runs").trim().trim_end_matches(" kB").parse().unwrap();
+    let digits = line.expect("it runs").trim().trim_end_matches(" kB");
+    let kib: usize = digits.parse().expect("it is a number");
     kib / 1024
 }
 

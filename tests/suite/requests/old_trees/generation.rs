@@ -97,14 +97,20 @@ impl Generation {
             let path = self.path(number);
             match self.kind {
                 Kind::Persistent | Kind::Ephemeral | Kind::Emptied => {
-                    let (value, _) = session.get(&path, false).unwrap();
+                    let (value, _) = session.get(&path, false).expect("it survives");
                     assert_eq!(value, Some(self.payload(number).into_bytes()));
                 }
                 Kind::OwnAcl => {
-                    let reply = session.call(opcode::GET_ACL, &record::path(&path)).unwrap();
+                    let reply = session
+                        .call(opcode::GET_ACL, &record::path(&path))
+                        .expect("it survives");
                     assert!(reply.starts_with(&self.own_acl(Writer::new(), number).done()));
                 }
-                Kind::Watch => drop(session.call(opcode::CHECK_WATCHES, &data_watch(&path)).unwrap()),
+                Kind::Watch => {
+                    session
+                        .call(opcode::CHECK_WATCHES, &data_watch(&path))
+                        .expect("it survives");
+                }
             }
         }
     }
@@ -195,7 +201,7 @@ fn pipeline(session: &mut Session, requests: &[Request]) {
         session.send(*op, body);
     }
     for _ in requests {
-        let reply = session.receive_reply().unwrap();
+        let reply = session.receive_reply().expect("the session stays open");
         assert!([code::OK, code::NO_NODE].contains(&reply.err));
     }
 }
