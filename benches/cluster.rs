@@ -4,12 +4,12 @@
 //! optionally, an HTML page. `pace`, `delay`, `volume`, `applications` and `failover` run their own rounds.
 //! Example: `benches/compare saturate pace --rounds 5`.
 //!
-//! Without `--bench` (as under `cargo test`), every experiment runs once, at a small size and without ZooKeeper or
-//! etcd, so that this code keeps working. There are no pass or fail thresholds: the results depend on the host, which
-//! is printed with them.
+//! Without `--bench` (as under `cargo test`), every experiment but `months` runs once, at a small size and without
+//! ZooKeeper or etcd, so that this code keeps working. Times and rates have no pass or fail thresholds: they depend on
+//! the host, which is printed with them.
 //!
-//! When called with `server` or `proxy`, this binary runs that command itself, so a stale binary is never measured.
-//! `--server` selects a different binary.
+//! When called with `server` or another of Ringkeeper's commands that the experiments use, this binary runs that command
+//! itself, so a stale binary is never measured. `--server` selects a different binary.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -27,7 +27,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tuning::probe;
 
 use benches::experiments::volume::options::VolumeOptions;
-use benches::experiments::{Experiment, applications, counts, delay, pace, volume};
+use benches::experiments::{Experiment, applications, counts, delay, months, pace, volume};
 use benches::layout::Layout;
 use benches::report::Report;
 use benches::server::Program;
@@ -44,7 +44,7 @@ const WARM_UP_MAX_SECONDS: f64 = 300.0;
 /// Compares Ringkeeper with ZooKeeper, end to end.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Experiments to run; all by default.
+    /// Experiments to run; by default, all but months.
     experiments: Vec<Experiment>,
     /// Ensemble sizes; 1 is a standalone server.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3])]
@@ -55,6 +55,9 @@ struct Arguments {
     /// Seconds per measurement [default: 5; for pace, 0.5]
     #[arg(long)]
     seconds: Option<f64>,
+    /// Minutes for which `months` runs its load.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    minutes: u32,
     /// Seconds for which a JVM runs a load before it is measured. Other servers get a tenth.
     #[arg(long, default_value_t = 6.0)]
     warm_up: f64,
@@ -92,8 +95,8 @@ struct Arguments {
     /// Write an HTML page with the curves and timelines of the median rounds.
     #[arg(long)]
     html: Option<PathBuf>,
-    /// Write the charts of `growth`, `pace`, `delay` and `volume` as SVG files into this directory. Use an absolute
-    /// path.
+    /// Write the charts of `growth`, `pace`, `delay`, `volume` and `months` as SVG files into this directory. Use an
+    /// absolute path.
     #[arg(long)]
     charts: Option<PathBuf>,
     /// Keep the Callgrind profiles of `instructions` in this directory. Use an absolute path.
@@ -192,7 +195,7 @@ fn main() -> ExitCode {
     // nextest passes the name of an experiment, and one of them is also called `proxy`.
     let is_test = env::args().any(|argument| argument == "--nocapture");
     let result = match (command.as_deref(), operand) {
-        (Some("server" | "proxy"), _) if !is_test => return ringkeeper::command::run(),
+        (Some("server" | "proxy" | "backup" | "transfer-leader"), _) if !is_test => return ringkeeper::command::run(),
         (Some(counts::STEPS), Some(operation)) => {
             counts::steps(&operation, count());
             Ok(())
@@ -220,7 +223,8 @@ fn parse_address(text: &str) -> io::Result<SocketAddr> {
 /// Lists the experiments if a test runner asks for them, and otherwise runs them.
 fn list_or_measure() -> io::Result<()> {
     let experiments = Experiment::value_variants().iter();
-    let names = experiments.map(|experiment| format!("{experiment:?}").to_lowercase());
+    let tests = experiments.filter(|experiment| experiment.is_default());
+    let names = tests.map(|experiment| format!("{experiment:?}").to_lowercase());
     if benches::list_tests(names) {
         return Ok(());
     }
@@ -249,6 +253,13 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
                 println!("\n{heading}\n\n{results}");
                 pace_results.push(results);
                 write_pace_chart(arguments, &pace_results)?;
+                continue;
+            }
+            if experiment == Experiment::Months {
+                let results = months::run(&programs, Duration::from_secs(60) * arguments.minutes)?;
+                println!("\n{heading}\n\n{results}");
+                failures.extend(results.failures());
+                write_chart(arguments, months::CHART_FILE, &results.chart())?;
                 continue;
             }
 
@@ -313,7 +324,10 @@ fn page_measurements(report: &Report, program: &Program, heading: &str) -> Vec<M
 fn selected_experiments(arguments: &Arguments, members: usize) -> Vec<Experiment> {
     let mut experiments = Experiment::value_variants().to_vec();
     experiments.retain(|experiment| {
-        let is_selected = arguments.experiments.is_empty() || arguments.experiments.contains(experiment);
+        let is_selected = match &arguments.experiments[..] {
+            [] => experiment.is_default(),
+            named => named.contains(experiment),
+        };
         is_selected && experiment.is_for(members)
     });
     experiments

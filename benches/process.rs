@@ -27,6 +27,14 @@ pub fn peak_resident_bytes(process_id: u32) -> io::Result<u64> {
     status_bytes(process_id, "VmHWM")
 }
 
+/// Returns the resident memory that is not backed by a file, in bytes.
+///
+/// # Errors
+/// Fails if the value cannot be read from /proc.
+pub fn anonymous_bytes(process_id: u32) -> io::Result<u64> {
+    status_bytes(process_id, "RssAnon")
+}
+
 fn status_bytes(process_id: u32, field: &str) -> io::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{process_id}/status"))?;
     let line = status

@@ -14,6 +14,7 @@ pub mod idle;
 pub mod instructions;
 mod members;
 pub mod million;
+pub mod months;
 pub mod pace;
 pub mod proxy;
 pub mod rejoin;
@@ -52,6 +53,7 @@ pub enum Experiment {
     Proxy,
     Clickhouse,
     Faults,
+    Months,
     Failover,
 }
 
@@ -70,7 +72,13 @@ impl Experiment {
             Self::Delay | Self::Applications | Self::Failover | Self::Faults | Self::Rejoin | Self::Clickhouse => {
                 members > 1
             }
+            Self::Months => members == months::MEMBERS,
         }
+    }
+
+    /// Returns whether the experiment runs without being named, and as a test. `Months` has no small size.
+    pub fn is_default(self) -> bool {
+        self != Self::Months
     }
 
     /// Returns whether `program` can take part in the experiment.
@@ -98,7 +106,7 @@ impl Experiment {
         match self {
             Self::Saturate => saturate::run(trial),
             Self::Busy => busy::run(trial),
-            Self::Pace | Self::Delay | Self::Volume | Self::Applications => {
+            Self::Pace | Self::Delay | Self::Volume | Self::Applications | Self::Months => {
                 unreachable!("{self:?} measures all programs together")
             }
             Self::Unpipelined => unpipelined::run(trial),

@@ -12,6 +12,7 @@ use std::{fs, io, thread};
 use load::generator::{Phase, Progress};
 use load::plan::Load;
 use load::workload::Pace;
+use rustls::ClientConfig;
 use support::certificates::{Authority, LOOPBACK};
 use support::four_letter;
 use support::server::free_address;
@@ -61,6 +62,16 @@ type Redirect<'r> = &'r dyn Fn(Load) -> Load;
 /// Returns a function that sends a load to the TLS port at `address`. Its sessions trust `authority`, and present a
 /// certificate from it.
 fn via_tls(authority: &Authority, address: SocketAddr) -> io::Result<impl Fn(Load) -> Load + use<>> {
+    let settings = client_config(authority)?;
+    Ok(move |load| Load {
+        servers: vec![address],
+        tls: Some(Arc::clone(&settings)),
+        ..load
+    })
+}
+
+/// Returns the settings of a client that trusts `authority`, and presents its certificate `client`.
+pub(super) fn client_config(authority: &Authority) -> io::Result<Arc<ClientConfig>> {
     let read = |name: &str| store::open(&fs::read(authority.path(name))?, "").map_err(io::Error::other);
     let contents = StoreContents {
         identities: identities(read("client.pem")?).map_err(io::Error::other)?,
@@ -73,12 +84,7 @@ fn via_tls(authority: &Authority, address: SocketAddr) -> io::Result<impl Fn(Loa
         client_auth: ClientAuth::None,
     };
     let settings = client_for_any_host(&contents, &rules).map_err(io::Error::other)?;
-    let settings = Arc::new(settings);
-    Ok(move |load| Load {
-        servers: vec![address],
-        tls: Some(Arc::clone(&settings)),
-        ..load
-    })
+    Ok(Arc::new(settings))
 }
 
 /// Measures gets and sets on both ports, at saturation and for one client.
