@@ -212,12 +212,12 @@ impl DataLimit {
     }
 }
 
-/// Returns what remains of a limit after the holes in `tree` that count towards it. What a snapshot keeps becomes a hole
-/// when the snapshot ends, so it counts too.
+/// Returns what remains of a limit after the holes in `tree` that count towards it. What a snapshot keeps counts too,
+/// but is not added, because a deleted znode is part of both figures.
 #[inline]
 fn less_holes(limit_bytes: u64, tree: &Tree) -> u64 {
     let free_hole_bytes = limit_bytes / FREE_HOLES_DIVISOR + FREE_HOLES_MIN_BYTES;
-    let hole_bytes = tree.footprint().hole_bytes + tree.snapshot_backlog_bytes() as u64;
+    let hole_bytes = tree.footprint().hole_bytes.max(tree.snapshot_backlog_bytes() as u64);
     let counted_hole_bytes = hole_bytes.saturating_sub(free_hole_bytes);
     limit_bytes.saturating_sub(counted_hole_bytes)
 }
