@@ -18,10 +18,10 @@ use crate::settings::ZabLimits;
 pub const CACHED_ENTRIES_MAX: usize = 50_000;
 /// An entry expires after one to two of these intervals, so that a quiet member does not keep the memory of a burst.
 pub const EXPIRY_INTERVAL_MS: i64 = 15_000;
-/// This many entries or bytes do not expire, so that a member that has missed little does not need the leader's disk.
+/// Expiry stops within both of these bounds, so that a member that has missed little does not need the leader's disk.
 const KEPT_ENTRIES: usize = 500;
 const KEPT_BYTES: usize = 1 << 20;
-/// One tick evicts at most this many expired entries, which takes about 50 µs.
+/// One tick evicts at most this many expired entries, so that the tick stays short.
 const EXPIRED_PER_TICK_MAX: usize = 1024;
 
 /// The cached proposals and the log's positions.
