@@ -1,7 +1,8 @@
 //! End-to-end benchmark: runs Ringkeeper and ZooKeeper under the same load, alternating within one run.
 //!
 //! In each round of each experiment, the programs run one after another. The result is a table of medians and,
-//! optionally, an HTML page. `pace`, `delay`, `volume`, `applications` and `failover` run their own rounds.
+//! optionally, an HTML page. `pace`, `delay`, `volume`, `uneven`, `applications` and `failover` run their
+//! own rounds.
 //! Example: `benches/compare saturate pace --rounds 5`.
 //!
 //! Without `--bench` (as under `cargo test`), every experiment but `months` runs once, at a small size and without
@@ -382,6 +383,7 @@ fn compare(
         _ if programs.is_empty() => 0,
         Experiment::Delay => return delay::run(&programs, members, setup),
         Experiment::Volume => return volume::run(&programs, members, setup),
+        Experiment::Uneven => return volume::uneven::run(&programs, members, setup),
         Experiment::Applications => return applications::run(&programs, members, setup),
         // Its one trial has all rounds.
         Experiment::Failover | Experiment::Faults => 1,

@@ -323,7 +323,7 @@ pub trait DiskFile: 'static {
     /// Like [`write_durable`](DiskFile::write_durable), but makes only these bytes durable, and never blocks the thread.
     ///
     /// While [`can_overlap`](DiskFile::can_overlap) is true, several of these calls may be in progress, for different
-    /// blocks. No other write may be in progress meanwhile.
+    /// blocks or with the same bytes. No other write may be in progress meanwhile.
     fn write_overlapping(&self, buffer: Self::Buffer, len: usize, offset: u64) -> impl Future<Output = io::Result<()>>;
     /// Returns whether another [`write_overlapping`](DiskFile::write_overlapping) may start while one is in progress.
     fn can_overlap(&self) -> bool;

@@ -53,7 +53,7 @@ pub use error::{
 pub use generation::{generation_dir, move_generation, prepare_generation, remove_generation};
 pub use inspect::{LogPresence, LogSummary};
 pub use lock::DirLock;
-pub use log::{Located, Log, LogCursor, LogOptions, Truncated, Window, Written};
+pub use log::{Located, Log, LogCursor, LogOptions, Truncated, Window, WindowEvent, Written, WrittenBy};
 pub use mem::MemDisk;
 pub use os::OsDisk;
 pub use recover::{LogReader, LogScan, Recovered, TornTail};

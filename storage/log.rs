@@ -51,7 +51,7 @@ pub use read::{Located, LogCursor};
 use state::ChunkKind;
 pub(crate) use state::{Prepared, SegmentInfo, State};
 pub use truncate::Truncated;
-pub use window::{Window, Written};
+pub use window::{Window, WindowEvent, Written, WrittenBy};
 
 /// The options of a log.
 #[derive(Clone, Debug)]

@@ -32,7 +32,10 @@ use crate::server::Program;
 use crate::trial::Trial;
 
 /// The experiments, in the order in which they run. `Failover` is last, because it ends the JVMs that the others share.
-#[expect(missing_docs, reason = "each variant names a module, whose header describes it")]
+#[expect(
+    missing_docs,
+    reason = "each variant names a module or a submodule, whose header describes it"
+)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Experiment {
     Saturate,
@@ -41,6 +44,7 @@ pub enum Experiment {
     Pace,
     Delay,
     Volume,
+    Uneven,
     Applications,
     Counts,
     Instructions,
@@ -61,7 +65,8 @@ impl Experiment {
     /// Returns whether the experiment is meaningful for an ensemble of this size.
     pub fn is_for(self, members: usize) -> bool {
         match self {
-            Self::Saturate | Self::Busy | Self::Unpipelined | Self::Pace | Self::Volume | Self::Million => true,
+            Self::Saturate | Self::Busy | Self::Unpipelined | Self::Pace | Self::Million => true,
+            Self::Volume | Self::Uneven => true,
             Self::Counts
             | Self::Instructions
             | Self::Idle
@@ -87,7 +92,7 @@ impl Experiment {
             _ if self == Self::Instructions => program.binary().is_some(),
             _ if self == Self::Applications => program.binary().is_some() || program.is_jvm(),
             _ if self == Self::Faults => program.binary().is_some() || *program == Program::ZooKeeper395,
-            Program::Etcd => matches!(self, Self::Saturate | Self::Delay | Self::Volume),
+            Program::Etcd => matches!(self, Self::Saturate | Self::Delay | Self::Volume | Self::Uneven),
             Program::Floor => matches!(self, Self::Saturate | Self::Unpipelined),
             Program::Echo => matches!(self, Self::Saturate | Self::Unpipelined | Self::Pace),
             _ if program.is_jvm() => self != Self::Snapshot,
@@ -106,7 +111,7 @@ impl Experiment {
         match self {
             Self::Saturate => saturate::run(trial),
             Self::Busy => busy::run(trial),
-            Self::Pace | Self::Delay | Self::Volume | Self::Applications | Self::Months => {
+            Self::Pace | Self::Delay | Self::Volume | Self::Uneven | Self::Applications | Self::Months => {
                 unreachable!("{self:?} measures all programs together")
             }
             Self::Unpipelined => unpipelined::run(trial),

@@ -9,6 +9,7 @@
 pub mod chart;
 mod loads;
 pub mod options;
+pub mod uneven;
 
 use std::time::Duration;
 use std::{fs, io};
@@ -52,7 +53,7 @@ pub fn run(programs: &[Program], members: usize, setup: &Setup) -> io::Result<Re
 
     let mut running = Vec::new();
     for program in programs {
-        running.push(Deployment::start(program, members, setup)?);
+        running.push(Deployment::start(program, members, setup, Shape::WARM_UP)?);
     }
 
     let mut report = Report::default();
@@ -155,7 +156,7 @@ struct Deployment<'d> {
 
 impl<'d> Deployment<'d> {
     /// Starts the members, and warms them up.
-    fn start(program: &'d Program, count: usize, setup: &'d Setup) -> io::Result<Self> {
+    fn start(program: &'d Program, count: usize, setup: &'d Setup, warm_up: Shape) -> io::Result<Self> {
         let mut relays = Relays::default();
         let members = Members::start(program, count, setup, &mut relays, Some(setup.volume))?;
         relays.set_delay(setup.delays[0]);
@@ -168,7 +169,7 @@ impl<'d> Deployment<'d> {
             _relays: relays,
         };
         // Ringkeeper needs the whole time too, to find out how many writes the volume serves at once.
-        deployment.measure(Shape::WARM_UP, setup.warm_up)?;
+        deployment.measure(warm_up, setup.warm_up)?;
         Ok(deployment)
     }
 

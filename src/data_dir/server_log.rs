@@ -1,6 +1,8 @@
 //! The server's log, with one record per transaction in ZooKeeper's format, keyed by zxid, and the locks that serialize
 //! conflicting operations on it.
 
+mod overlap;
+
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -15,6 +17,9 @@ use shared::disk_space::{PurgeRequest, RestOfLog, UrgentPurge};
 use storage::record::SegmentId;
 use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait, Written};
 
+use overlap::GapAllowance;
+pub use overlap::OverlapTotals;
+
 /// The log, with counters of appended and synced entries. When the server adopts another state, the underlying log is
 /// replaced by that state's log.
 ///
@@ -27,6 +32,7 @@ pub struct ServerLog<D: Disk = OsDisk> {
     queued: RefCell<VecDeque<(Zxid, Box<[u8]>)>>,
     appended: Cell<AppendTotals>,
     synced: Cell<Synced>,
+    gaps: GapAllowance,
     /// Whether the last attempt to create a segment failed.
     is_disk_full: Cell<bool>,
     /// The highest zxid below which a purge was requested since the last purge, or 0 if no purge is requested.
@@ -87,8 +93,8 @@ pub struct Synced {
     pub upto: Zxid,
     /// The entries and bytes made durable since startup.
     pub taken: AppendTotals,
-    /// The bytes that were left unused between overlapping writes since startup.
-    pub padding_bytes: u64,
+    /// What overlapping writes have cost since startup.
+    pub overlap: OverlapTotals,
 }
 
 impl AppendTotals {
@@ -106,6 +112,7 @@ impl<D: Disk> ServerLog<D> {
     /// Wraps an open log.
     pub fn new(log: Log<D>) -> ServerLog<D> {
         ServerLog {
+            gaps: GapAllowance::new(log.options().segment_len),
             log: RefCell::new(Rc::new(log)),
             queued: RefCell::default(),
             appended: Cell::default(),
@@ -253,11 +260,18 @@ impl<D: Disk> ServerLog<D> {
 
     /// Records a batch that a window of the log has written. `taken` holds the totals from when that batch was started.
     pub fn note_written<T>(&self, written: &Written<T>, taken: AppendTotals, _guard: &MutexGuard<'_>) {
+        let before = self.synced.get();
+        self.gaps.on_written(taken.since(before.taken).bytes, written.gap_bytes);
         self.synced.set(Synced {
             upto: Zxid::from_u64(written.durable_seq),
             taken,
-            padding_bytes: self.synced.get().padding_bytes + written.gap_bytes,
+            overlap: before.overlap.with(written),
         });
+    }
+
+    /// Returns whether gaps are still a small enough part of the log: at most two thirds, plus one segment.
+    pub fn has_gap_allowance(&self) -> bool {
+        self.gaps.remains()
     }
 
     /// Writes an empty batch that proves that the last batch was durable. See [`Log::mark`].

@@ -69,6 +69,10 @@ names! {
         SyncsAsync = "syncs_async_count",
         /// Bytes of the log that were left unused, so that its writes could overlap.
         LogPadding = "log_padding_bytes",
+        /// Late writes of the log that were sent again.
+        LogCopies = "log_resent_writes_count",
+        /// Late writes of the log that were sent again, and whose copy ended first.
+        LogCopiesWon = "log_resent_writes_won_count",
         /// Transactions that this leader has committed.
         Commits = "commit_count",
         /// Transactions committed at this member, under any leader.

@@ -203,6 +203,12 @@ probes! {
     BatchOverlaps,
     /// A batch is durable before an earlier one.
     LaterBatchCompletesFirst,
+    /// The copy of a late write ends before the original.
+    CopyOfWriteWins,
+    /// A late write ends before its copy.
+    CopyOfWriteLoses,
+    /// A batch starts a new block only because the slower write of a durable batch is still in flight.
+    BatchAvoidsStraggler,
     /// Recovery finds a batch that was in flight together with an earlier one that is missing or torn.
     StaleBatchWiped,
     /// Recovery finds a corrupt batch in a segment that another one follows.

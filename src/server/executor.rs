@@ -65,7 +65,7 @@ use crate::link::messages::{HeartbeatEnds, LinkEnds};
 use crate::log::backup_source::serve_log_ranges;
 use crate::log::backup_start::serve_starts;
 use crate::log::downgrade::leave_gapped_segments;
-use crate::log::pacer::Pacer;
+use crate::log::pacer::{CommitPath, Pacer};
 use crate::log::scrub::Scrubber;
 use crate::log::wait::{RecentLoad, WaitRule};
 use crate::log::{LogTasks, backup_retention};
@@ -326,7 +326,12 @@ impl<H: Host> ExecutorState<H> {
         // space counts as ample, so the log asks before it creates a segment and cannot use up the space for a
         // snapshot.
         context.shared.disk_space.set_ample_bytes(u64::MAX);
-        tasks.spawn(Pacer::new(H::limits().overlap_depth));
+        let commit_path = if context.has_peers {
+            CommitPath::Quorum
+        } else {
+            CommitPath::OwnDisk
+        };
+        tasks.spawn(Pacer::new(H::limits().overlap_depth, commit_path));
         if config::log_overlap(&context.added) == LogOverlap::Off {
             runtime::spawn(leave_gapped_segments(Rc::clone(&store), Arc::clone(&context.shared))).detach();
         }

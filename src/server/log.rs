@@ -41,7 +41,7 @@ use storage::{AppendError, Disk, OsDisk, SyncError, Wait};
 
 use crate::mailbox::messages::{FromLog, ToLog};
 use crate::mailbox::{Inlet, Outlet};
-use pacer::Pacer;
+use pacer::{Pacer, StoredBatch};
 use wait::WaitRule;
 
 /// How long the log must be idle before `Log::mark` confirms its last batch by writing an empty one. Without the mark,
@@ -142,7 +142,7 @@ where
         self.log.sync_by(wait).await?;
 
         let took = runtime::since(started);
-        pacer.on_lone_write(batch, took, started + took);
+        pacer.on_stored(StoredBatch::lone(batch, started), started + took);
         self.on_synced(took, wait);
         if wait == Wait::Async && self.log.log().needs_free_space() {
             self.log.log().check_free_space_async().await;
@@ -173,7 +173,7 @@ where
             self.report(FromLog::Durable {
                 upto: synced.upto,
                 synced_bytes: synced.taken.bytes,
-                padding_bytes: synced.padding_bytes - before.padding_bytes,
+                overlap: synced.overlap.since(before.overlap),
                 took,
                 batch,
                 wait,

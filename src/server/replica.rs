@@ -245,12 +245,12 @@ impl Replica {
         if let FromLog::Durable {
             upto,
             synced_bytes,
-            padding_bytes,
+            overlap,
             ..
         } = report
         {
             self.db.on_synced(upto, synced_bytes);
-            self.db.on_padded(padding_bytes);
+            self.db.snapshots().count_gaps(overlap.padding_bytes);
             self.db.snapshots().set_durable(upto);
             if self.ensemble.is_none() {
                 self.db.commit_durable(upto);

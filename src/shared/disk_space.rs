@@ -25,6 +25,8 @@ pub struct DiskSpace {
     log_floor_bytes: AtomicU64,
     /// Whether the log has run out of space since the task that frees space last looked.
     has_log_failed: AtomicBool,
+    /// Whether the log must limit the gaps between its batches, because they stay on the disk for long.
+    are_gaps_rationed: AtomicBool,
     obstacle: Mutex<Option<WriteRefusal>>,
     free_bytes: Mutex<FreeBytes>,
 }
@@ -72,6 +74,16 @@ pub enum RestOfLog {
 }
 
 impl DiskSpace {
+    /// Returns whether the log must limit the gaps between its batches.
+    pub fn are_gaps_rationed(&self) -> bool {
+        self.are_gaps_rationed.load(Relaxed)
+    }
+
+    /// Sets whether the log must limit the gaps between its batches.
+    pub fn set_gaps_rationed(&self, are_rationed: bool) {
+        self.are_gaps_rationed.store(are_rationed, Relaxed);
+    }
+
     /// Returns whether the log may take space without waiting, if `left_bytes` then remain free.
     pub fn is_ample(&self, left_bytes: u64) -> bool {
         // A cleared flag must be seen together with the bound that was raised before.

@@ -140,7 +140,7 @@ impl<F: DiskFile> Chunk<F> {
             offset: self.end(),
         };
         let start = Position {
-            offset: self.file_offset + self.batch_at as u64,
+            offset: self.start(),
             ..end
         };
         Extent {
@@ -149,6 +149,11 @@ impl<F: DiskFile> Chunk<F> {
             last_seq: self.last_seq,
             has_records: self.count > 0,
         }
+    }
+
+    /// Returns the file offset at which the batch starts.
+    pub fn start(&self) -> u64 {
+        self.file_offset + self.batch_at as u64
     }
 
     /// Returns the file offset at which the batch ends.

@@ -11,10 +11,10 @@ use std::task::Waker;
 
 use super::Landmarks;
 use super::chunk::{Active, Chunk, Extent};
-use crate::disk::{DiskFile, block_up};
+use crate::disk::{DiskFile, block_down, block_up};
 use crate::error::SyncError;
 use crate::record::{self, BATCH_HEADER_LEN, FLAG_CLOSES, Position, SegmentId};
-use crate::segment::{Cursor, Format, Header};
+use crate::segment::{Cursor, Format, Header, WINDOW_LEN};
 
 /// The in-memory state of a log.
 pub(crate) struct State<F: DiskFile> {
@@ -365,9 +365,13 @@ impl<F: DiskFile> State<F> {
         self.open.as_ref().filter(|_| is_allowed)
     }
 
-    /// Returns whether `chunk`, which is open, would still leave space for the closing batch after a gap.
+    /// Returns whether `chunk`, which is open, would start within [`WINDOW_LEN`] after a gap, and would still leave space
+    /// for the closing batch.
     pub(super) fn fits_after_gap(&self, chunk: &Chunk<F>) -> bool {
-        chunk.end() + chunk.distance_to_block() + BATCH_HEADER_LEN as u64 <= self.active.segment_len
+        let start = chunk.start() + chunk.distance_to_block();
+        let end = chunk.end() + chunk.distance_to_block();
+        let is_in_window = start < block_down(self.durable.offset) + WINDOW_LEN as u64;
+        is_in_window && end + BATCH_HEADER_LEN as u64 <= self.active.segment_len
     }
 
     /// Moves the open chunk to the next block boundary. It must [fit](State::fits_after_gap) there.

@@ -3,33 +3,53 @@
 //! Invariants:
 //!
 //! - The durable position advances only over batches that are durable together with all earlier ones.
-//! - No two batches in flight share a block, and all are in one segment, whose header is durable.
+//! - No two batches with a write in flight share a block, and all are in one segment, whose header is durable.
+//! - A late write may get one *copy*: the same bytes for the same blocks. The first of the two to succeed counts. The
+//!   other is a *straggler*, and stays in the window until it ends.
 //! - A window excludes every sync, so rollovers, marks and truncations find nothing in flight.
-//! - The failure of any write closes the log.
+//! - The failure of any write closes the log, also that of a straggler.
 //!
-//! The caller decides when to start each write, and how many may be in flight.
+//! The caller decides when to start each write and each copy, and how many may be in flight.
+
+mod batch;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use probe::Probe;
 
 use super::Log;
-use super::chunk::Extent;
 use super::state::ChunkKind;
 use crate::disk::{Disk, DiskFile};
 use crate::error::SyncError;
-use crate::segment::{Format, WINDOW_LEN};
+use crate::segment::Format;
+pub use batch::WrittenBy;
+use batch::{Batch, Write};
 
-/// The batches of a log that are being written, oldest first. Each carries a tag of the caller's choice.
+/// The most stragglers in flight. Each may occupy a thread.
+const STRAGGLERS_MAX: usize = 3;
+
+/// The batches of a log that are being written. Each carries a tag of the caller's choice.
 ///
 /// Dropping a window that is not empty closes the log, as cancelling a sync does.
 pub struct Window<'a, D: Disk, T> {
     log: &'a Log<D>,
-    batches: VecDeque<InFlight<'a, T>>,
+    /// The batches that are not durable yet, oldest first.
+    batches: VecDeque<Batch<'a, D::File, T>>,
+    stragglers: Vec<Write<'a>>,
+}
+
+/// A step in the writing of a window's batches.
+#[derive(Debug)]
+pub enum WindowEvent<T> {
+    /// The batch with this tag is on the disk. Earlier ones may not be, so it must not be acknowledged yet.
+    Stored(T, WrittenBy),
+    /// The oldest batch is durable. It has been reported as stored before.
+    Durable(Written<T>),
+    /// A straggler has ended.
+    StragglerEnded,
 }
 
 /// A batch that is durable, together with all earlier ones.
@@ -39,20 +59,11 @@ pub struct Written<T> {
     pub durable_seq: u64,
     /// The number of bytes that were left unused before the batch.
     pub gap_bytes: u64,
+    /// Which write has stored it.
+    pub by: WrittenBy,
     /// The value that was passed to [`Window::start`].
     pub tag: T,
 }
-
-struct InFlight<'a, T> {
-    /// The write, or `None` once it has succeeded.
-    write: Option<Write<'a>>,
-    write_len: usize,
-    extent: Extent,
-    gap_bytes: u64,
-    tag: T,
-}
-
-type Write<'a> = Pin<Box<dyn Future<Output = io::Result<()>> + 'a>>;
 
 impl<D: Disk> Log<D> {
     /// Returns whether a new [`Window`] could write the pending records. Otherwise they need a [`sync`](Log::sync).
@@ -84,15 +95,25 @@ impl<D: Disk> Log<D> {
         Window {
             log: self,
             batches: VecDeque::new(),
+            stragglers: Vec::new(),
         }
     }
 }
 
-impl<D: Disk, T> Window<'_, D, T> {
-    /// Returns the number of batches that have been started, and not returned by
-    /// [`next_written`](Window::next_written).
+impl<D: Disk, T: Copy> Window<'_, D, T> {
+    /// Returns whether every batch is durable, and every straggler has ended.
+    pub fn is_empty(&self) -> bool {
+        self.batches.is_empty() && self.stragglers.is_empty()
+    }
+
+    /// Returns the number of batches that are not stored yet.
     pub fn in_flight(&self) -> usize {
-        self.batches.len()
+        self.batches.iter().filter(|batch| batch.written_by().is_none()).count()
+    }
+
+    /// Returns the tag of the oldest batch that is not durable yet.
+    pub fn oldest(&self) -> Option<T> {
+        self.batches.front().map(|batch| batch.tag)
     }
 
     /// Returns whether records are pending that can be written now.
@@ -101,42 +122,41 @@ impl<D: Disk, T> Window<'_, D, T> {
         let Some(chunk) = state.chunk_for_window() else {
             return false;
         };
-        if self.batches.is_empty() {
-            return true;
-        }
-        let in_flight_bytes: usize = self.batches.iter().map(|batch| batch.write_len).sum();
-        in_flight_bytes < WINDOW_LEN && chunk.file.can_overlap() && state.fits_after_gap(chunk)
+        self.is_empty() || (chunk.file.can_overlap() && state.fits_after_gap(chunk))
     }
 
-    /// Takes all pending records as one batch. Its write begins when [`next_written`](Window::next_written) is polled.
+    /// Takes all pending records as one batch. Its write begins when [`next_event`](Window::next_event) is polled.
     ///
     /// # Panics
     /// Unless [`can_start`](Window::can_start) is true.
     pub fn start(&mut self, tag: T) {
         assert!(self.can_start(), "the caller has checked that a write can start");
         let state = &mut *self.log.state.borrow_mut();
-        if !self.batches.is_empty() {
+        if !self.is_empty() {
             Probe::BatchOverlaps.reach();
+            Probe::BatchAvoidsStraggler.reach_if(self.batches.is_empty());
             state.insert_gap();
         }
 
         let (chunk, write_len) = state.take(ChunkKind::Open).expect("a chunk is open");
-        let extent = chunk.extent();
-        let gap_bytes = chunk.gap();
-        let write = async move {
-            let file = chunk.file;
-            file.write_overlapping(chunk.buffer, write_len, chunk.file_offset).await
-        };
-        self.batches.push_back(InFlight {
-            write: Some(Box::pin(write)),
-            write_len,
-            extent,
-            gap_bytes,
-            tag,
-        });
+        self.batches.push_back(Batch::start(chunk, write_len, tag));
     }
 
-    /// Drives all writes until the oldest batch is durable, and returns that batch.
+    /// Returns whether the [oldest](Window::oldest) batch can get a copy of its write.
+    pub fn can_resend(&self) -> bool {
+        self.stragglers.len() < STRAGGLERS_MAX && self.batches.front().is_some_and(Batch::can_resend)
+    }
+
+    /// Sends the write of the oldest batch again. The copy begins when [`next_event`](Window::next_event) is polled.
+    ///
+    /// # Panics
+    /// Unless [`can_resend`](Window::can_resend) is true.
+    pub fn resend(&mut self) {
+        assert!(self.can_resend(), "the caller has checked that a copy can start");
+        self.batches[0].resend();
+    }
+
+    /// Drives all writes until one ends, or a batch becomes durable.
     ///
     /// # Errors
     /// A write has failed. As after a failed [`sync`](Log::sync), the log is closed and the process must exit.
@@ -146,52 +166,71 @@ impl<D: Disk, T> Window<'_, D, T> {
     ///
     /// # Cancel safety
     /// Cancel safe: the writes belong to the window.
-    pub async fn next_written(&mut self) -> Result<Written<T>, SyncError> {
-        poll_fn(|context| self.poll_oldest(context)).await?;
-        let batch = self.batches.pop_front().expect("the oldest batch is durable");
+    pub async fn next_event(&mut self) -> Result<WindowEvent<T>, SyncError> {
+        if let Some(error) = &self.log.state.borrow().failed {
+            return Err(error.clone());
+        }
+        assert!(!self.is_empty(), "a write is in flight");
+        if let Some(written) = self.take_durable() {
+            return Ok(WindowEvent::Durable(written));
+        }
+
+        let ended = poll_fn(|context| self.poll_writes(context)).await;
+        ended.map_err(|source| self.fail("write and sync", source))
+    }
+
+    /// Removes the oldest batch if it is stored.
+    fn take_durable(&mut self) -> Option<Written<T>> {
+        let by = self.batches.front()?.written_by()?;
+        let batch = self.batches.pop_front()?;
         self.log.state.borrow_mut().on_durable(batch.extent);
-        Ok(Written {
+        Some(Written {
             durable_seq: batch.extent.last_seq,
             gap_bytes: batch.gap_bytes,
+            by,
             tag: batch.tag,
         })
     }
 
-    /// Polls every write, and returns whether the oldest has succeeded, or any has failed.
-    fn poll_oldest(&mut self, context: &mut Context<'_>) -> Poll<Result<(), SyncError>> {
-        if let Some(error) = &self.log.state.borrow().failed {
-            return Poll::Ready(Err(error.clone()));
+    /// Polls the writes, oldest first, until one has ended.
+    fn poll_writes(&mut self, context: &mut Context<'_>) -> Poll<io::Result<WindowEvent<T>>> {
+        if self.poll_stragglers(context)?.is_ready() {
+            return Poll::Ready(Ok(WindowEvent::StragglerEnded));
         }
-        assert!(!self.batches.is_empty(), "a batch is in flight");
-
-        let mut is_waiting = false;
-        for batch in &mut self.batches {
-            let Some(write) = &mut batch.write else { continue };
-            match write.as_mut().poll(context) {
-                Poll::Pending => is_waiting = true,
-                Poll::Ready(Ok(())) => {
-                    Probe::LaterBatchCompletesFirst.reach_if(is_waiting);
-                    batch.write = None;
-                }
-                Poll::Ready(Err(source)) => {
-                    let error = self.log.fail("write and sync", batch.extent.end.index, source);
-                    return Poll::Ready(Err(error));
-                }
+        for (position, batch) in self.batches.iter_mut().enumerate() {
+            if let Poll::Ready((by, straggler)) = batch.poll(context)? {
+                Probe::LaterBatchCompletesFirst.reach_if(position > 0);
+                self.stragglers.extend(straggler);
+                return Poll::Ready(Ok(WindowEvent::Stored(batch.tag, by)));
             }
         }
+        Poll::Pending
+    }
 
-        match self.batches[0].write {
-            None => Poll::Ready(Ok(())),
-            Some(_) => Poll::Pending,
+    /// Polls the stragglers, and removes the first that has ended.
+    fn poll_stragglers(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        for position in 0..self.stragglers.len() {
+            if let Poll::Ready(result) = self.stragglers[position].as_mut().poll(context) {
+                drop(self.stragglers.remove(position));
+                return Poll::Ready(result);
+            }
         }
+        Poll::Pending
+    }
+}
+
+impl<D: Disk, T> Window<'_, D, T> {
+    /// Closes the log. All writes of a window are in the segment that holds the durable position.
+    fn fail(&self, action: &'static str, source: io::Error) -> SyncError {
+        let index = self.log.state.borrow().durable.index;
+        self.log.fail(action, index, source)
     }
 }
 
 impl<D: Disk, T> Drop for Window<'_, D, T> {
     fn drop(&mut self) {
-        if let Some(oldest) = self.batches.front() {
-            let source = io::Error::from(io::ErrorKind::Interrupted);
-            self.log.fail("finish the sync of", oldest.extent.end.index, source);
+        if !self.batches.is_empty() || !self.stragglers.is_empty() {
+            self.fail("finish the sync of", io::ErrorKind::Interrupted.into());
         }
         self.log.syncing.set(false);
     }

@@ -68,9 +68,13 @@ impl DiskFile for MemFile {
 
     async fn write_overlapping(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
         self.disk.wait_for_copy_space(self.file, offset, len).await;
+        let data = Rc::from(&buffer[..len]);
         self.write(buffer, len, offset).await?;
-        self.disk.wait_for_release(offset).await;
-        self.sync_write(offset)
+        self.disk.wait_for_release(self.file, offset, data).await;
+        let synced = self.sync_write(offset);
+        self.disk
+            .repeat_writes_in_flight(self.file, offset..offset + len as u64);
+        synced
     }
 
     fn can_overlap(&self) -> bool {

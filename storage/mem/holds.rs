@@ -1,9 +1,21 @@
 //! A slow disk: syncs and overlapping writes wait until a test releases them.
 
 use std::future::poll_fn;
+use std::ops::Range;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use super::{Inner, MemDisk};
+use super::{FileId, Inner, MemDisk, Op};
+
+/// An overlapping write in flight.
+#[derive(Clone)]
+pub(super) struct OverlappingWrite {
+    file: FileId,
+    offset: u64,
+    data: Rc<[u8]>,
+    /// Whether it may complete although syncs are held.
+    is_released: bool,
+}
 
 impl MemDisk {
     /// Holds all syncs of files until [`release_syncs`](MemDisk::release_syncs) is called.
@@ -25,10 +37,19 @@ impl MemDisk {
         }
     }
 
-    /// Lets the overlapping write at `offset` complete when it is next polled, although syncs are held.
+    /// Lets the oldest overlapping write at `offset` complete when it is next polled, although syncs are held.
     #[cfg(test)]
     pub(crate) fn release_write(&self, offset: u64) {
-        self.inner.borrow_mut().released_writes.insert(offset);
+        let inner = &mut *self.inner.borrow_mut();
+        let write = inner.overlapping.iter_mut().find(|write| write.offset == offset);
+        write.expect("it is in flight").is_released = true;
+    }
+
+    /// Like [`release_write`](MemDisk::release_write), for the overlapping write that has started last.
+    #[cfg(test)]
+    pub(crate) fn release_newest_write(&self) {
+        let inner = &mut *self.inner.borrow_mut();
+        inner.overlapping.last_mut().expect("one is in flight").is_released = true;
     }
 
     /// Waits while syncs are [held](MemDisk::hold_syncs).
@@ -36,16 +57,39 @@ impl MemDisk {
         poll_fn(|context| self.inner.borrow_mut().poll_hold(context)).await;
     }
 
-    /// Waits while syncs are held, unless the write at `offset` is released.
-    pub(super) async fn wait_for_release(&self, offset: u64) {
+    /// Waits while syncs are held, unless this overlapping write is released.
+    pub(super) async fn wait_for_release(&self, file: FileId, offset: u64, data: Rc<[u8]>) {
+        self.inner.borrow_mut().overlapping.push(OverlappingWrite {
+            file,
+            offset,
+            data: Rc::clone(&data),
+            is_released: false,
+        });
         poll_fn(|context| {
             let inner = &mut *self.inner.borrow_mut();
-            if inner.released_writes.remove(&offset) {
-                return Poll::Ready(());
+            let is_this = |write: &OverlappingWrite| Rc::ptr_eq(&write.data, &data);
+            let position = inner.overlapping.iter().position(is_this).expect("it is in flight");
+            if !inner.overlapping[position].is_released && inner.poll_hold(context).is_pending() {
+                return Poll::Pending;
             }
-            inner.poll_hold(context)
+            inner.overlapping.remove(position);
+            Poll::Ready(())
         })
         .await;
+    }
+
+    /// Repeats the overlapping writes in flight that share some of `blocks`, whose write has just ended. They can reach
+    /// the disk after it.
+    pub(super) fn repeat_writes_in_flight(&self, file: FileId, blocks: Range<u64>) {
+        let inner = &mut *self.inner.borrow_mut();
+        for write in inner.overlapping.clone() {
+            let OverlappingWrite { offset, data, .. } = write;
+            let shares_block = offset < blocks.end && blocks.start < offset + data.len() as u64;
+            if write.file == file && shares_block {
+                inner.files[file][offset as usize..][..data.len()].copy_from_slice(&data);
+                inner.record(Op::Write { file, offset, data });
+            }
+        }
     }
 }
 

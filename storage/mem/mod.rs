@@ -171,8 +171,8 @@ struct Inner {
     is_copy_on_write: bool,
     /// How many more syncs complete before syncs are held, or `None` if none are held.
     syncs_until_hold: Option<usize>,
-    /// The offsets of the overlapping writes that may complete although syncs are held.
-    released_writes: BTreeSet<u64>,
+    /// The overlapping writes in flight, oldest first.
+    overlapping: Vec<holds::OverlappingWrite>,
     /// The tasks that wait for a held sync or for free space.
     waiting: Vec<Waker>,
 }

@@ -91,20 +91,27 @@ async fn check_overlapping_writes(dir: &Path, strategy: Strategy) -> u64 {
 
     let mut cursor = log.read_after(0).unwrap();
     let mut gap_bytes = 0;
+    let gap_of = |event| match event {
+        crate::WindowEvent::Durable(written) => written.gap_bytes,
+        _ => 0,
+    };
     for _ in 0..20 {
         log.prepare_next().await.unwrap();
         let mut window = log.window();
         for _ in 0..2 * IN_FLIGHT {
             append();
-            while window.in_flight() == IN_FLIGHT || (window.in_flight() > 0 && !window.can_start()) {
-                gap_bytes += window.next_written().await.unwrap().gap_bytes;
+            while window.in_flight() == IN_FLIGHT || (!window.is_empty() && !window.can_start()) {
+                gap_bytes += gap_of(window.next_event().await.unwrap());
             }
             if window.can_start() {
                 window.start(());
             }
+            if window.can_resend() {
+                window.resend();
+            }
         }
-        while window.in_flight() > 0 {
-            gap_bytes += window.next_written().await.unwrap().gap_bytes;
+        while !window.is_empty() {
+            gap_bytes += gap_of(window.next_event().await.unwrap());
         }
         drop(window);
 

@@ -1,6 +1,9 @@
 //! A seeded random number generator. Its output is the same on every platform and never changes, so reported seeds can
 //! be replayed.
 
+use std::f64::consts::TAU;
+use std::time::Duration;
+
 /// SplitMix64 (Steele, Lea, Flood 2014). It has one word of state and works with any seed.
 #[derive(Clone, Debug)]
 pub struct Random {
@@ -31,6 +34,22 @@ impl Random {
     /// Returns true with a probability of `percent` percent.
     pub fn chance(&mut self, percent: usize) -> bool {
         self.below(100) < percent
+    }
+
+    /// Returns a number in `0.0..1.0`.
+    pub fn fraction(&mut self) -> f64 {
+        (self.bits() >> 11) as f64 / (1_u64 << 53) as f64
+    }
+
+    /// Returns a number from the standard normal distribution (Box and Muller).
+    pub fn normal(&mut self) -> f64 {
+        let radius = (-2.0 * (1.0 - self.fraction()).ln()).sqrt();
+        radius * (TAU * self.fraction()).cos()
+    }
+
+    /// Returns the time until the next of some independent events, of which there are this many in a second.
+    pub fn interval(&mut self, per_second: f64) -> Duration {
+        Duration::from_secs_f64((1.0 - self.fraction()).ln().abs() / per_second)
     }
 
     /// Picks an element uniformly.

@@ -20,11 +20,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
+use std::time::Instant;
 
 pub use self::device::{Cut, Written};
 use self::device::{Device, lock};
 use self::fuse::Connection;
-pub use self::timing::Model;
+pub use self::timing::{Model, Schedule};
 use crate::disk::FileSystem;
 use crate::namespace::{Kind, Namespace, first_line};
 use crate::random::Random;
@@ -48,7 +49,7 @@ const MOUNT: &str = r#"trap '' PIPE
     umount --lazy --quiet "$1" 2>/dev/null"#;
 
 /// What a volume is like.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct VolumeConfig {
     /// Ext4 or XFS.
     pub system: FileSystem,
@@ -64,6 +65,8 @@ pub struct Volume {
     device: Arc<Mutex<Device>>,
     /// The process that runs [`MOUNT`].
     mounter: Option<Child>,
+    /// How often it has been mounted.
+    mounts: u64,
     namespace: Namespace,
 }
 
@@ -96,6 +99,7 @@ impl Volume {
             directory: directory.to_owned(),
             device,
             mounter: None,
+            mounts: 0,
             namespace,
         };
         volume.attach(&format!("{mkfs} {mkfs_options}"));
@@ -116,6 +120,11 @@ impl Volume {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "`{script}`: {errors}");
         String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// Changes the speed of the writes that arrive from now on. Volumes with different seeds are independent.
+    pub fn set_model(&self, model: Model, seed: u64) {
+        lock(&self.device).set_schedule(Some(Schedule::new(model, seed, Instant::now())));
     }
 
     /// Returns the totals of the writes that have completed.
@@ -173,11 +182,12 @@ impl Volume {
         let line = first_line(&mut mounter);
         self.mounter = Some(mounter);
         assert_eq!(line, "mounted\n", "cannot mount the volume");
-        lock(&self.device).set_model(Some(self.config.model));
+        self.mounts += 1;
+        self.set_model(self.config.model, self.mounts);
     }
 
     fn detach(&mut self) {
-        lock(&self.device).set_model(None);
+        lock(&self.device).set_schedule(None);
         if let Some(mut mounter) = self.mounter.take() {
             // `wait` closes the script's standard input. An error is ignored, because the thread may be panicking.
             let _ = mounter.wait();
@@ -202,6 +212,11 @@ impl Pause<'_> {
     /// Returns the number of writes in flight that contain `text`.
     pub fn writes_with(&self, text: &[u8]) -> usize {
         self.0.writes_with(text)
+    }
+
+    /// Returns whether a write in flight contains `text`, and would only repeat what the volume has stored.
+    pub fn has_repeated_write(&self, text: &[u8]) -> bool {
+        self.0.has_repeated_write(text)
     }
 
     /// Cuts the power. Each write in flight is stored whole, in part or not at all. These writes fail, and so does

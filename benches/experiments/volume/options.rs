@@ -48,10 +48,10 @@ impl VolumeOptions {
         };
         let model = Model {
             delay: Duration::from_micros(self.volume_delay_us),
-            jitter: Duration::ZERO,
             writes_per_second: self.volume_iops,
             bytes_per_second: self.volume_mb_per_second * BYTES_PER_MB,
             is_serial: self.volume_serial,
+            ..Model::CLOUD
         };
         VolumeConfig { system, model }
     }

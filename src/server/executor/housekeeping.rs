@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{AddedSettings, Config, Purge};
+use config::{AddedSettings, Config, LogOverlap, Purge};
 use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::recovery::data_paths::DataPaths;
@@ -42,11 +42,13 @@ use crate::replica::snapshots::{self, Interruption, Outcome, RETRY_DELAY, Snapsh
 /// the log that the retained snapshots need.
 const VOLUME_DIVISOR: u64 = 8;
 
-/// A snapshot is not due until the log has grown by the snapshot's estimated size divided by this.
+/// A snapshot is not due until the log has grown by the snapshot's estimated size divided by this, or by up to twice
+/// that. All members have the same tree and the same log, so without the random part they would write their snapshots
+/// together, and a quorum could not hide any.
 ///
-/// The server therefore writes at most two snapshot bytes per log byte, however small `snapCount` is. At startup,
-/// replaying that much log takes about as long as loading the snapshot.
-const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 2;
+/// On average the server writes two snapshot bytes per log byte, however small `snapCount` is. At startup, replaying
+/// that much log takes about as long as loading the snapshot.
+const SNAPSHOT_BYTES_PER_LOG_BYTE_MAX: u64 = 3;
 
 /// The delay before a failed snapshot is retried while some data exists only in memory. It is shorter than the default
 /// shutdown timeout, so that a stopping server tries again.
@@ -114,6 +116,7 @@ impl<H: Host> Housekeeping<H> {
             host: PhantomData,
         });
         drop(replica);
+        housekeeping.apply_gap_policy();
 
         if !context.has_peers {
             runtime::spawn(count_ticks(Arc::clone(&context.shared))).detach();
@@ -257,8 +260,10 @@ impl<H: Host> Housekeeping<H> {
 
         let is_wanted = !self.snapshot_requests.borrow().is_empty() || self.snapshot_control.space.is_wanted.get();
         if !skips_size_check && !is_wanted {
-            let bytes_min = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE;
-            self.snapshot_control.wait_until_due(u64::MAX, bytes_min).await;
+            let bytes_min = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE_MAX;
+            self.snapshot_control
+                .wait_until_due(u64::MAX, randomise(2 * bytes_min))
+                .await;
         }
     }
 
@@ -272,7 +277,17 @@ impl<H: Host> Housekeeping<H> {
         loop {
             let config = reloads.next(&mut seen).await;
             self.config.replace(config);
+            self.apply_gap_policy();
         }
+    }
+
+    /// Limits the gaps of a log that is purged only at intervals. Earlier snapshots would free none of them, and would
+    /// shorten the history that a purge keeps.
+    fn apply_gap_policy(&self) {
+        let is_purged_at_once = self.config().local.storage.retention.purge == Purge::EverySnapshot;
+        let are_rationed = !is_purged_at_once && config::log_overlap(&self.added.get()) == LogOverlap::Auto;
+        self.shared.disk_space.set_gaps_rationed(are_rationed);
+        self.snapshot_control.set_counts_gaps(!are_rationed);
     }
 
     /// Receives the reloaded [`AddedSettings`], and applies the leader priority.

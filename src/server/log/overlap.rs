@@ -1,6 +1,7 @@
 //! Keeps several batches of the log in flight, so that an entry does not wait for the previous write of a slow disk.
 //!
-//! The log's `Window` keeps the order, and the [`Pacer`] decides when a write starts.
+//! The log's `Window` keeps the order, and the [`Pacer`] decides when a write starts, and when a late one is sent
+//! again.
 //!
 //! Invariant: a task that waits for `ServerLog::syncing` gets it as soon as the writes in flight have ended.
 
@@ -10,10 +11,10 @@ use data_dir::server_log::AppendTotals;
 use futures_lite::future;
 use runtime::mutex::MutexGuard;
 use storage::disk::FreeSpace;
-use storage::{Disk, SyncError, Wait, Window, Written};
+use storage::{Disk, SyncError, Wait, Window, WindowEvent, WrittenBy};
 
 use super::LogTasks;
-use super::pacer::Pacer;
+use super::pacer::{Pacer, StoredBatch};
 
 /// Gaps can make the log twenty times as long. Writes therefore overlap only while the free space is this many times the
 /// ample amount, and at least the volume's size divided by the second number.
@@ -21,6 +22,7 @@ const FREE_PER_AMPLE_BYTE: u64 = 2;
 const VOLUME_DIVISOR: u64 = 4;
 
 /// The start of a batch's write.
+#[derive(Clone, Copy)]
 struct Start {
     at: Instant,
     /// The entries of this batch.
@@ -85,12 +87,26 @@ impl<D: Disk> Writer<'_, D> {
         if self.window.can_start() {
             self.start_batch();
         }
-        while self.window.in_flight() > 0 {
-            if let Some(written) = self.next_written().await? {
-                self.tasks.log.note_written(&written, written.tag.taken, guard);
-                self.on_written(&written.tag);
+        while !self.window.is_empty() {
+            match self.next_event().await? {
+                Some(WindowEvent::Stored(start, by)) => {
+                    self.on_stored(start, by);
+                    // The batch may be durable now. That is reported first.
+                    continue;
+                }
+                Some(WindowEvent::Durable(written)) => {
+                    self.tasks.log.note_written(&written, written.tag.taken, guard);
+                    self.tasks.on_synced(runtime::since(written.tag.at), Wait::Async);
+                }
+                Some(WindowEvent::StragglerEnded) | None => {}
             }
-            if self.next_start().is_some_and(|at| at <= runtime::now()) {
+
+            let now = runtime::now();
+            if self.next_resend().is_some_and(|at| at <= now) {
+                self.pacer.on_resend(now);
+                self.window.resend();
+            }
+            if self.next_start(now).is_some_and(|at| at <= now) {
                 self.start_batch();
             }
         }
@@ -98,12 +114,25 @@ impl<D: Disk> Writer<'_, D> {
     }
 
     /// Returns when the next write may start, or `None` if something else has to happen first.
-    fn next_start(&self) -> Option<Instant> {
+    fn next_start(&self, now: Instant) -> Option<Instant> {
         let is_contended = self.tasks.log.syncing.is_contended();
         if is_contended || !self.window.can_start() || !is_wanted(self.tasks, self.pacer) {
             return None;
         }
-        self.pacer.next_start(self.window.in_flight(), runtime::now())
+        if !self.window.is_empty() && !self.may_leave_gap() {
+            return None;
+        }
+        self.pacer.next_start(self.window.in_flight(), now)
+    }
+
+    fn may_leave_gap(&self) -> bool {
+        !self.tasks.shared.disk_space.are_gaps_rationed() || self.tasks.log.has_gap_allowance()
+    }
+
+    /// Returns when the oldest write is to be sent again, if it can be.
+    fn next_resend(&self) -> Option<Instant> {
+        let oldest = self.window.oldest().filter(|_| self.window.can_resend())?;
+        self.pacer.next_resend(oldest.at)
     }
 
     /// Starts the write of the pending entries.
@@ -120,28 +149,38 @@ impl<D: Disk> Writer<'_, D> {
         self.window.start(start);
     }
 
-    /// Waits for the oldest batch. Returns `None` earlier, when another write may be able to start.
-    async fn next_written(&mut self) -> Result<Option<Written<Start>>, SyncError> {
-        let next_start = self.next_start();
-        let written = async { self.window.next_written().await.map(Some) };
-        let may_start = async {
-            match next_start {
+    /// Waits for the window's next event. Returns `None` earlier, when another write or a copy may be able to start.
+    async fn next_event(&mut self) -> Result<Option<WindowEvent<Start>>, SyncError> {
+        let next_start = self.next_start(runtime::now());
+        let deadline = next_start.into_iter().chain(self.next_resend()).min();
+        let event = async { self.window.next_event().await.map(Some) };
+        let timer = async {
+            match deadline {
                 Some(at) => runtime::sleep_until(at).await,
+                None => future::pending().await,
+            }
+        };
+        let work = async {
+            match next_start {
+                Some(_) => future::pending().await,
                 None => self.tasks.log.work.wait().await,
             }
+        };
+        let may_start = async {
+            future::or(timer, work).await;
             Ok(None)
         };
-        future::or(written, may_start).await
+        future::or(event, may_start).await
     }
 
-    fn on_written(&mut self, start: &Start) {
-        let now = runtime::now();
-        let took = now.saturating_duration_since(start.at);
-        if start.overlaps {
-            self.pacer.on_overlapping_write(took, now);
-        } else {
-            self.pacer.on_lone_write(start.batch, took, now);
-        }
-        self.tasks.on_synced(took, Wait::Async);
+    fn on_stored(&mut self, start: Start, by: WrittenBy) {
+        let batch = StoredBatch {
+            size: start.batch,
+            started: start.at,
+            overlaps: start.overlaps,
+            by,
+            oldest_started: self.window.oldest().map_or(start.at, |oldest| oldest.at),
+        };
+        self.pacer.on_stored(batch, runtime::now());
     }
 }

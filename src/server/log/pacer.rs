@@ -1,238 +1,133 @@
-//! Decides how many writes of the log are in flight, and when each one starts.
-//!
-//! A cloud volume serves many writes at once, up to a number of operations per second. Other disks serve one at a time.
-//! The pacer tells them apart by comparing each overlapping write with a lone one. It raises the *depth*, the number of
-//! writes in flight, while they are about as fast, and halves it when they wait for each other.
+//! Decides how many writes of the log are in flight, when each one starts, and when a late one is sent again.
 //!
 //! The code is pure: the caller supplies the time.
+
+mod depth;
+mod resends;
+mod write_time;
 
 use std::time::{Duration, Instant};
 
 use data_dir::server_log::AppendTotals;
+use storage::WrittenBy;
+
+pub(crate) use depth::CommitPath;
+use depth::Depth;
+use resends::Resends;
+use write_time::WriteTime;
 
 /// The shortest time between two starts. It keeps the log below 3,000 operations per second, the limit of common small
 /// volumes.
 const SPACING_MIN: Duration = Duration::from_micros(350);
 
-/// Writes overlap only if a lone one takes at least this long. On a faster disk, the spacing leaves nothing to gain.
-const LONE_TIME_MIN: Duration = Duration::from_micros(600);
-
-/// The most writes in flight. Each may occupy a file thread.
-const DEPTH_MAX: usize = 8;
-
-/// Only a batch up to this size measures the disk. A larger one also measures its bandwidth, or a busy executor.
-const SAMPLE_MAX: AppendTotals = AppendTotals {
-    entries: 64,
-    bytes: 64 << 10,
-};
-
-/// Each sample contributes `1 / SMOOTHING` to the time of a lone write.
-const SMOOTHING: u32 = 8;
-
-/// A disk counts as slow after this many slow samples in a row. A busy host delays only some writes of a fast disk, and
-/// thus does not change the format of its log.
-const SLOW_SAMPLES_MIN: u32 = 16;
-
-/// The first sample counts with at most this time.
-const FIRST_SAMPLE_MAX: Duration = Duration::from_millis(2);
-
-/// The depth is raised after this many fast writes, and at most once in this time. The time lets a volume's allowance
-/// for bursts run out.
-const FAST_WRITES_PER_RAISE: usize = 16;
-const RAISE_INTERVAL: Duration = Duration::from_millis(250);
-
-/// After the depth was lowered, it is not raised for a pause between these. The pause grows by `PAUSE_FACTOR` if the
-/// disk was slow within `TRIAL_TIME` of a raise.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
-const PAUSE_FACTOR: u32 = 4;
-
-/// A load slightly above a volume's limit takes seconds to use up its allowance for bursts.
-const TRIAL_TIME: Duration = Duration::from_secs(10);
-
 /// The pace of the log's writes.
 #[derive(Debug)]
-pub(crate) enum Pacer {
-    /// Follows the disk's behaviour.
-    Adaptive(Measurements),
-    /// Starts each write at once, up to this depth. The simulator uses it.
-    Fixed(usize),
-}
-
-/// What is known about the disk.
-#[derive(Debug)]
-pub(crate) struct Measurements {
-    /// The usual duration of a write to the idle disk. It is zero before the first.
-    lone_time: Duration,
-    /// The slow samples since the disk last seemed fast.
-    slow_samples: u32,
+pub(crate) struct Pacer {
+    /// If set, each write starts at once, up to this depth. The simulator uses it.
+    fixed_depth: Option<usize>,
+    time: WriteTime,
+    depth: Depth,
+    resends: Resends,
     last_start: Option<Instant>,
     last_end: Option<Instant>,
-    depth: Depth,
 }
 
-/// The limit on the writes in flight, and the evidence for changing it.
-#[derive(Debug)]
-struct Depth {
-    limit: usize,
-    /// By how many the slow writes have recently outnumbered the fast ones.
-    slow_lead: usize,
-    /// The fast writes since the limit changed.
-    fast_writes: usize,
-    /// When the limit was last raised, unless it has been lowered since.
-    raised_at: Option<Instant>,
-    next_raise: Option<Instant>,
-    pause: Duration,
+/// A batch that has reached the disk, whether or not the earlier ones have.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StoredBatch {
+    pub size: AppendTotals,
+    pub started: Instant,
+    /// Whether the write of another batch was in flight when it started.
+    pub overlaps: bool,
+    pub by: WrittenBy,
+    /// When the oldest batch that is not durable yet has started. That may be this batch.
+    pub oldest_started: Instant,
+}
+
+impl StoredBatch {
+    /// Describes a batch that was written once, while nothing else was in flight.
+    pub fn lone(size: AppendTotals, started: Instant) -> StoredBatch {
+        StoredBatch {
+            size,
+            started,
+            overlaps: false,
+            by: WrittenBy::OnlyWrite,
+            oldest_started: started,
+        }
+    }
 }
 
 impl Pacer {
     /// Creates a pacer with a fixed depth, or one that adapts.
-    pub fn new(fixed_depth: Option<usize>) -> Pacer {
-        match fixed_depth {
-            Some(depth) => Pacer::Fixed(depth),
-            None => Pacer::Adaptive(Measurements {
-                lone_time: Duration::ZERO,
-                slow_samples: 0,
-                last_start: None,
-                last_end: None,
-                depth: Depth::new(),
-            }),
+    pub fn new(fixed_depth: Option<usize>, path: CommitPath) -> Pacer {
+        Pacer {
+            fixed_depth,
+            time: WriteTime::default(),
+            depth: Depth::new(path),
+            resends: Resends::default(),
+            last_start: None,
+            last_end: None,
         }
     }
 
     /// Returns whether more than one write may be in flight.
     pub fn allows_overlap(&self) -> bool {
-        match self {
-            Pacer::Adaptive(disk) => disk.is_slow() && disk.depth.limit > 1,
-            Pacer::Fixed(depth) => *depth > 1,
+        match self.fixed_depth {
+            Some(depth) => depth > 1,
+            None => self.time.is_slow() && self.depth.limit() > 1,
         }
     }
 
     /// Returns when a write may start while `in_flight` others are, or `None` if one of them must end first.
     pub fn next_start(&self, in_flight: usize, now: Instant) -> Option<Instant> {
-        match self {
-            _ if in_flight == 0 => Some(now),
-            Pacer::Adaptive(disk) if in_flight < disk.depth.limit => {
-                let spacing = SPACING_MIN.max(disk.lone_time / disk.depth.limit as u32);
-                Some(disk.last_start.map_or(now, |last| last + spacing))
-            }
-            Pacer::Fixed(depth) if in_flight < *depth => Some(now),
-            Pacer::Adaptive(_) | Pacer::Fixed(_) => None,
+        let limit = self.fixed_depth.unwrap_or(self.depth.limit());
+        if in_flight >= limit {
+            return None;
         }
+        if in_flight == 0 || self.fixed_depth.is_some() {
+            return Some(now);
+        }
+        let spacing = SPACING_MIN.max(self.time.usual() / limit as u32);
+        Some(self.last_start.map_or(now, |last| last + spacing))
+    }
+
+    /// Returns when a write that has `started` should be sent again, or `None` if no copy may be sent.
+    pub fn next_resend(&self, started: Instant) -> Option<Instant> {
+        self.resends.earliest(started + self.time.late()?)
     }
 
     /// Records the start of a write that others may overlap.
     pub fn on_start(&mut self, now: Instant) {
-        if let Pacer::Adaptive(disk) = self {
-            disk.last_start = Some(now);
-        }
+        self.last_start = Some(now);
     }
 
-    /// Records the end of a write that started on an idle disk.
-    pub fn on_lone_write(&mut self, batch: AppendTotals, took: Duration, now: Instant) {
-        let Pacer::Adaptive(disk) = self else { return };
-        disk.last_end = Some(now);
-        if batch.entries <= SAMPLE_MAX.entries && batch.bytes <= SAMPLE_MAX.bytes {
-            disk.add_sample(took);
-        }
-        // Only a write that overlaps can show whether the disk has changed.
-        if disk.depth.limit == 1 {
-            disk.depth.raise_if_due(now);
-        }
+    /// Records the start of a copy. It takes the next write's turn, because it is an operation too.
+    pub fn on_resend(&mut self, now: Instant) {
+        let turn = self.last_start.map_or(now, |last| now.max(last + SPACING_MIN));
+        self.last_start = Some(turn);
+        self.resends.on_sent(now);
     }
 
-    /// Records the end of a write that started while others were in flight. Those have been recorded.
-    pub fn on_overlapping_write(&mut self, took: Duration, now: Instant) {
-        let Pacer::Adaptive(disk) = self else { return };
-        let previous_end = disk.last_end.replace(now).unwrap_or(now);
-        let overlap = took.saturating_sub(now.saturating_duration_since(previous_end));
-        // The effect of a short overlap is lost in the disk's own variation.
-        if overlap < disk.lone_time / 4 {
-            return;
+    /// Records the end of a batch's write.
+    pub fn on_stored(&mut self, batch: StoredBatch, now: Instant) {
+        let took = now.saturating_duration_since(batch.started);
+        let previous_end = self.last_end.replace(now).unwrap_or(now);
+        let since_previous = now.saturating_duration_since(previous_end);
+        if !batch.overlaps {
+            self.time.add_sample(batch.size, took);
         }
+        let Some(late) = self.time.late() else { return };
+        self.resends.on_stored(batch.by, late, now);
 
-        // A disk that serves one write at a time delays this one by the whole overlap.
-        let delay = took.saturating_sub(disk.lone_time);
-        if delay > overlap / 3 {
-            disk.depth.on_slow_write(now);
-        } else {
-            disk.depth.on_fast_write(now);
+        let in_writes = |time: Duration| time.div_duration_f64(self.time.usual());
+        if batch.overlaps {
+            let overlap = took.saturating_sub(since_previous);
+            self.depth
+                .on_overlapping_write(in_writes(took), in_writes(overlap), now);
         }
-    }
-}
-
-impl Measurements {
-    fn is_slow(&self) -> bool {
-        self.slow_samples >= SLOW_SAMPLES_MIN
-    }
-
-    fn add_sample(&mut self, took: Duration) {
-        let stays_slow = self.is_slow() && self.lone_time >= LONE_TIME_MIN;
-        if took >= LONE_TIME_MIN {
-            self.slow_samples = self.slow_samples.saturating_add(1);
-        } else if !stays_slow {
-            self.slow_samples = 0;
-        }
-
-        if self.lone_time.is_zero() {
-            self.lone_time = took.min(FIRST_SAMPLE_MAX);
-            return;
-        }
-        // One stall must not make a fast disk look slow.
-        let sample = took.min(2 * self.lone_time);
-        self.lone_time = (self.lone_time * (SMOOTHING - 1) + sample) / SMOOTHING;
-    }
-}
-
-impl Depth {
-    fn new() -> Depth {
-        Depth {
-            limit: 2,
-            slow_lead: 0,
-            fast_writes: 0,
-            raised_at: None,
-            next_raise: None,
-            pause: PAUSE_MIN,
-        }
-    }
-
-    fn on_fast_write(&mut self, now: Instant) {
-        self.slow_lead = self.slow_lead.saturating_sub(1);
-        self.fast_writes += 1;
-        if self.fast_writes >= FAST_WRITES_PER_RAISE && self.slow_lead == 0 {
-            self.raise_if_due(now);
-        }
-    }
-
-    fn on_slow_write(&mut self, now: Instant) {
-        self.slow_lead += 1;
-        // A single stall delays every write in flight, so the evidence must span more than two rounds.
-        if self.slow_lead <= 2 * self.limit || self.limit == 1 {
-            return;
-        }
-
-        match self.raised_at.take() {
-            Some(at) if now < at + TRIAL_TIME => self.pause = PAUSE_MAX.min(self.pause * PAUSE_FACTOR),
-            Some(_) => self.pause = PAUSE_MIN,
-            None => {}
-        }
-        self.set_limit(self.limit.div_ceil(2));
-        self.next_raise = Some(now + self.pause);
-    }
-
-    fn raise_if_due(&mut self, now: Instant) {
-        if self.limit == DEPTH_MAX || self.next_raise.is_some_and(|at| now < at) {
-            return;
-        }
-        self.set_limit(self.limit + 1);
-        self.raised_at = Some(now);
-        self.next_raise = Some(now + RAISE_INTERVAL);
-    }
-
-    fn set_limit(&mut self, limit: usize) {
-        self.limit = limit;
-        self.slow_lead = 0;
-        self.fast_writes = 0;
+        // The oldest batch is so late that a copy would have ended too, and yet the disk has served a later one.
+        let is_held = batch.oldest_started < batch.started && now > batch.oldest_started + 2 * late;
+        self.depth.on_progress(in_writes(since_previous), is_held, now);
     }
 }
 

@@ -65,7 +65,7 @@ impl Harness {
             requests: Rc::default(),
         };
 
-        tasks.spawn(Pacer::new(None));
+        tasks.spawn(Pacer::new(None, pacer::CommitPath::OwnDisk));
         runtime::spawn(tasks.take_entries(entries, Rc::default())).detach();
         Harness {
             commands,

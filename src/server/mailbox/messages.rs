@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use data_dir::server_log::OverlapTotals;
 use futures_channel::oneshot;
 use ids::{SessionId, Xid, Zxid};
 use proto::keeper::KeeperOp;
@@ -522,8 +523,8 @@ pub enum FromLog {
         upto: Zxid,
         /// The total size of all entries synced since startup.
         synced_bytes: u64,
-        /// The bytes of the log that were left unused before these transactions.
-        padding_bytes: u64,
+        /// What overlapping has cost for these transactions.
+        overlap: OverlapTotals,
         /// The duration of the sync.
         took: Duration,
         /// The number of transactions in the sync.

@@ -51,7 +51,7 @@ impl Announcer {
         match *report {
             FromLog::Durable {
                 upto,
-                padding_bytes,
+                overlap,
                 took,
                 batch,
                 wait,
@@ -66,7 +66,9 @@ impl Announcer {
                     Wait::Async => Counter::SyncsAsync,
                 };
                 metrics.count(syncs, 1);
-                metrics.count(Counter::LogPadding, padding_bytes);
+                metrics.count(Counter::LogPadding, overlap.padding_bytes);
+                metrics.count(Counter::LogCopies, overlap.copies);
+                metrics.count(Counter::LogCopiesWon, overlap.winning_copies);
                 self.syncs.record(upto, CompletedSync { at: now.instant, took });
             }
             FromLog::Failed => metrics.count(Counter::UnrecoverableErrors, 1),

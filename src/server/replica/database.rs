@@ -271,11 +271,6 @@ impl Database {
         self.snapshots.count(1, entry_len as u64);
     }
 
-    /// Counts bytes that the log has left unused towards the next snapshot.
-    pub fn on_padded(&self, bytes: u64) {
-        self.snapshots.count(0, bytes);
-    }
-
     /// Records that the log has synced the entries up to `upto`, which have a total size of `synced_bytes`.
     pub fn on_synced(&mut self, upto: Zxid, synced_bytes: u64) {
         self.log_backlog.on_synced(synced_bytes);

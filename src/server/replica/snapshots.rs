@@ -106,6 +106,8 @@ pub struct SnapshotControl {
     /// The growth at which the next snapshot is due, or `None` unless the writer is waiting for that growth.
     thresholds: Cell<Option<LogGrowth>>,
     due: Notify,
+    /// Whether the gaps between the log's batches count as its growth.
+    counts_gaps: Cell<bool>,
     /// Whether snapshot work is forbidden, because the tree or its files are being replaced.
     is_suspended: Cell<bool>,
     /// Whether the tree is reserved for sending a snapshot to a learner.
@@ -207,6 +209,7 @@ impl SnapshotControl {
             log_growth: Cell::default(),
             thresholds: Cell::default(),
             due: Notify::default(),
+            counts_gaps: Cell::new(true),
             is_suspended: Cell::default(),
             is_lent: Cell::default(),
             is_busy: Cell::default(),
@@ -227,6 +230,18 @@ impl SnapshotControl {
         let bytes = before.bytes + bytes;
         self.log_growth.set(LogGrowth { txns, bytes });
         self.request_if_due();
+    }
+
+    /// Counts bytes that the log has left unused towards the next snapshot, unless gaps are ignored.
+    pub(crate) fn count_gaps(&self, bytes: u64) {
+        if self.counts_gaps.get() {
+            self.count(0, bytes);
+        }
+    }
+
+    /// Sets whether gaps bring the next snapshot forward.
+    pub(crate) fn set_counts_gaps(&self, counts_gaps: bool) {
+        self.counts_gaps.set(counts_gaps);
     }
 
     /// Makes a snapshot due if the log's growth has reached either threshold.

@@ -1,6 +1,7 @@
 //! Tests of overlapping writes: their order, their place in the segment, and the readers of the gaps between them.
 
 mod crash;
+mod resend;
 
 use futures_lite::future::{block_on, poll_once};
 
@@ -10,12 +11,23 @@ use crate::error::OpenError;
 use crate::log::LogOptions;
 use crate::log::tests::{Records, SEGMENT_LEN, expected, open, open_with, options, path, payload, replayed, write};
 use crate::mem::{Call, MemDisk};
-use crate::segment::BATCHES_AT;
+use crate::segment::{BATCHES_AT, WINDOW_LEN};
 
 const BLOCK_LEN: u64 = BLOCK as u64;
 
 /// A window whose tag is the offset of a batch's write.
 type TestWindow<'a> = Window<'a, MemDisk, u64>;
+
+impl TestWindow<'_> {
+    /// Drives all writes until the oldest batch is durable, and returns that batch.
+    async fn next_written(&mut self) -> Result<Written<u64>, SyncError> {
+        loop {
+            if let WindowEvent::Durable(written) = self.next_event().await? {
+                return Ok(written);
+            }
+        }
+    }
+}
 
 /// Opens a log whose new segments allow gaps, and collects its records.
 fn open_gapped(disk: &MemDisk) -> (Log<MemDisk>, Records) {
@@ -36,7 +48,7 @@ fn start_held(window: &mut TestWindow<'_>, seqs: impl IntoIterator<Item = u64>) 
     let offset = {
         let state = log.state.borrow();
         let chunk = state.chunk_for_window().unwrap();
-        let is_moved = window.in_flight() > 0 && chunk.distance_to_block() > 0;
+        let is_moved = !window.is_empty() && chunk.distance_to_block() > 0;
         chunk.file_offset + if is_moved { BLOCK_LEN } else { 0 }
     };
 
@@ -49,8 +61,8 @@ fn start_held(window: &mut TestWindow<'_>, seqs: impl IntoIterator<Item = u64>) 
 /// Completes the writes in flight.
 fn drain(window: &mut TestWindow<'_>) {
     window.log.disk.release_syncs();
-    while window.in_flight() > 0 {
-        block_on(window.next_written()).unwrap();
+    while !window.is_empty() {
+        block_on(window.next_event()).unwrap();
     }
 }
 
@@ -187,6 +199,32 @@ fn no_write_starts_beyond_the_window() {
     assert!(!window.can_start());
     drain(&mut window);
     assert!(window.can_start());
+}
+
+/// Regression: the gap before the oldest batch was not counted, so a batch could start just after the range that
+/// recovery wipes.
+#[test]
+fn the_window_starts_at_the_block_of_the_durable_position() {
+    let disk = MemDisk::new();
+    let options = LogOptions {
+        format: Format::Gapped,
+        ..LogOptions::new("/log", 1).with_segment_len(1 << 20)
+    };
+    let (log, ..) = open_with(&disk, options, 0).unwrap();
+    let mut window = log.window();
+    let [first, mut last] = [1, 2].map(|seq| start_held(&mut window, [seq]));
+    disk.release_write(first);
+    block_on(window.next_written()).unwrap();
+
+    for seq in 3.. {
+        log.append(seq, b"").unwrap();
+        if !window.can_start() {
+            break;
+        }
+        last = start_held(&mut window, []);
+    }
+    assert_eq!(last, first + WINDOW_LEN as u64 - BLOCK_LEN);
+    drain(&mut window);
 }
 
 #[test]

@@ -92,6 +92,7 @@ impl SimFile {
             path: self.path.clone(),
             blocks: offset..offset + blocks.len() as u64,
             may_overlap: durability == Durability::Overlapping,
+            bytes: Rc::from(blocks),
         };
         self.disk.log_writes.borrow_mut().on_started(write.clone());
         Some(write)

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use storage::MemDisk;
 
@@ -25,6 +26,8 @@ pub struct LogWrite {
     pub blocks: Range<u64>,
     /// Whether the caller has announced that other writes may be in flight with it.
     pub may_overlap: bool,
+    /// The bytes that it writes.
+    pub bytes: Rc<[u8]>,
 }
 
 impl LogWrites {
@@ -44,7 +47,9 @@ impl LogWrites {
 
     /// Records that a write has succeeded or failed.
     pub fn on_ended(&mut self, write: &LogWrite) {
-        self.in_flight.retain(|other| other != write);
+        if let Some(position) = self.in_flight.iter().position(|other| other == write) {
+            self.in_flight.remove(position);
+        }
     }
 }
 
@@ -52,11 +57,12 @@ impl LogWrite {
     /// Returns why this write must not start while `earlier` is in flight.
     fn conflict_with(&self, earlier: &LogWrite) -> Option<&'static str> {
         let shares_block = self.blocks.start < earlier.blocks.end && earlier.blocks.start < self.blocks.end;
+        let is_copy = self.blocks == earlier.blocks && self.bytes == earlier.bytes;
         if self.path != earlier.path {
             Some("while a write to another segment is in flight")
         } else if earlier.blocks.start == 0 {
             Some("before its header is durable")
-        } else if shares_block {
+        } else if shares_block && !is_copy {
             Some("in a block of a write that is in flight")
         } else if !self.may_overlap || !earlier.may_overlap {
             Some("by two writes at once, of which one must be alone")
@@ -97,15 +103,31 @@ mod tests {
 
     use super::*;
 
+    fn write(path: &str, numbers: Range<u64>, byte: u8) -> LogWrite {
+        LogWrite {
+            path: path.into(),
+            blocks: numbers.start * BLOCK as u64..numbers.end * BLOCK as u64,
+            may_overlap: true,
+            bytes: Rc::from([byte]),
+        }
+    }
+
     fn start_all(writes: [(&str, Range<u64>); 2]) {
         let mut log_writes = LogWrites::default();
         for (path, numbers) in writes {
-            log_writes.on_started(LogWrite {
-                path: path.into(),
-                blocks: numbers.start * BLOCK as u64..numbers.end * BLOCK as u64,
-                may_overlap: true,
-            });
+            log_writes.on_started(write(path, numbers, 0));
         }
+    }
+
+    #[test]
+    #[should_panic(expected = "in a block of a write that is in flight")]
+    fn the_slower_of_two_copies_keeps_its_blocks() {
+        let mut log_writes = LogWrites::default();
+        let original = write("/log/segment.1", 1..2, 0);
+        log_writes.on_started(original.clone());
+        log_writes.on_started(original.clone());
+        log_writes.on_ended(&original);
+        log_writes.on_started(write("/log/segment.1", 1..2, 1));
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! The log keeps several writes in flight, and still behaves as if it wrote one batch after another.
 
 use storage::MemDisk;
-use support::wire::opcode;
+use support::wire::{ANY_VERSION, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
 use super::request::{self, NO_WATCH, PERSISTENT};
 use super::{SEEDS, Seed, for_seeds};
+use sim::disk::{Calls, FileKind, LATENCY_MAX};
 use sim::faults::{Crash, Fault};
 use sim::files::{Segment, zxid_in_name};
 use sim::network::NodeId;
@@ -18,6 +19,7 @@ const WRITE_TIME: Micros = 30 * MILLI;
 
 const EARLIER: &str = "/earlier";
 const LATER: &str = "/later";
+const WON_COPIES: &str = "zk_log_resent_writes_won_count";
 
 /// Starts servers that overlap their writes however fast their disks are.
 fn start_overlapping(seed: Seed, voters: usize) -> SimEnsemble {
@@ -137,6 +139,60 @@ fn a_batch_after_a_lost_one_does_not_return_at_the_second_power_failure() {
         assert!(session.exists(EARLIER, NO_WATCH).is_ok());
         assert!(session.exists(LATER, NO_WATCH).is_err());
         assert_eq!(ensemble.find_in_log(follower, LATER), None);
+    });
+}
+
+/// Creates [`EARLIER`] with a write that stays in flight after its copy has made it durable.
+fn create_by_a_copy(server: &SimEnsemble) -> Session {
+    // The server learns that a write takes 15 to 75 ms, so the copy starts after the disk has recovered.
+    let slow_disk = server.inject(Fault::SlowDisk { node: 0, times: 250 });
+    let mut session = server.session(0);
+    for _ in 0..100 {
+        session.set("/", b"", ANY_VERSION).expect("it serves");
+    }
+    server.lift(slow_disk);
+
+    let won_before = server.metric(0, WON_COPIES);
+    let late_disk = server.inject(Fault::SlowDisk { node: 0, times: 50_000 });
+    send_create(server, &mut session, EARLIER);
+    server.lift(late_disk);
+    session.receive_reply().expect("it serves");
+    assert_eq!(server.metric(0, WON_COPIES), won_before + 1);
+    session
+}
+
+#[test]
+fn a_write_that_its_copy_has_overtaken_overwrites_nothing() {
+    for_seeds(SEEDS, |seed| {
+        for crash in [None, Some(Crash::Process), Some(Crash::Power)] {
+            let server = start_overlapping(seed, 1);
+            let mut session = create_by_a_copy(&server);
+            session.create(LATER, b"", PERSISTENT).expect("it serves");
+            if let Some(crash) = crash {
+                server.lift(server.crash(0, crash));
+                server.wait_until_serving(&[0]);
+            }
+            server.create(0, "/last", b"");
+            server.run_for(LATENCY_MAX);
+
+            cut_power(&server, 0);
+            let mut session = server.session(0);
+            for path in [EARLIER, LATER, "/last"] {
+                assert!(session.exists(path, NO_WATCH).is_ok(), "{crash:?}: {path} is lost");
+            }
+        }
+    });
+}
+
+#[test]
+fn the_failure_of_a_write_that_its_copy_has_overtaken_stops_the_server() {
+    for_seeds(SEEDS, |seed| {
+        let mut server = start_overlapping(seed, 1);
+        let _session = create_by_a_copy(&server);
+        let calls = Calls::Syncs(FileKind::Segment);
+        let _failure = server.inject(Fault::FailingCall { node: 0, calls });
+        let exit = server.wait_for_exit(0);
+        assert!(exit.contains("cannot write and sync"), "{exit}");
     });
 }
 

@@ -14,7 +14,7 @@ use crate::volume::VolumeConfig;
 const FILE_DISK_MIB: u64 = 512;
 
 /// The storage for a server's data directory.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) enum DiskKind {
     /// The machine's own disk.
     #[default]

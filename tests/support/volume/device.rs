@@ -14,7 +14,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::thread::set_current_timer_slack;
 
 use super::fuse::{Connection, REQUEST_LEN_MAX, Request, RequestId};
-use super::timing::{Model, Schedule};
+use super::timing::Schedule;
 use crate::random::Random;
 
 /// A power cut stores each sector whole or not at all.
@@ -111,8 +111,8 @@ impl Device {
     }
 
     /// Sets the speed of the writes that arrive from now on.
-    pub(super) fn set_model(&mut self, model: Option<Model>) {
-        self.schedule = model.map(|model| Schedule::new(model, Instant::now()));
+    pub(super) fn set_schedule(&mut self, schedule: Option<Schedule>) {
+        self.schedule = schedule;
     }
 
     /// Returns the totals of the writes that have completed.
@@ -124,6 +124,17 @@ impl Device {
     pub(super) fn writes_with(&self, text: &[u8]) -> usize {
         let has_text = |write: &&Write| memmem::find(&write.bytes, text).is_some();
         self.in_flight.iter().filter(has_text).count()
+    }
+
+    /// Returns whether a write in flight contains `text`, and would only repeat what is stored.
+    pub(super) fn has_repeated_write(&self, text: &[u8]) -> bool {
+        self.in_flight.iter().any(|write| {
+            let mut stored = vec![0; write.bytes.len()];
+            self.contents
+                .read_at(&mut stored, write.offset)
+                .expect("memory can be read");
+            stored == write.bytes && memmem::find(&stored, text).is_some()
+        })
     }
 
     /// Holds back the next write that contains `text`.
@@ -177,7 +188,7 @@ impl Device {
                 self.connection.complete_read(id, &bytes[..read_len]);
             }
             Request::Write { id, offset, bytes } => {
-                let due = self.due_time(bytes);
+                let due = self.due_time(offset, bytes);
                 let bytes = bytes.to_owned();
                 self.in_flight.push(Write { id, offset, bytes, due });
             }
@@ -185,14 +196,14 @@ impl Device {
     }
 
     /// Returns when a new write completes, or `None` if it is to be held back.
-    fn due_time(&mut self, bytes: &[u8]) -> Option<Instant> {
+    fn due_time(&mut self, offset: u64, bytes: &[u8]) -> Option<Instant> {
         let matched = self.text_to_hold.take_if(|text| memmem::find(bytes, text).is_some());
         if matched.is_some() {
             return None;
         }
         let now = Instant::now();
         let schedule = self.schedule.as_mut();
-        Some(schedule.map_or(now, |schedule| schedule.add(bytes.len(), now)))
+        Some(schedule.map_or(now, |schedule| schedule.add(offset, bytes.len(), now)))
     }
 
     /// Completes the writes that are due, and returns when the next one is.

@@ -1,6 +1,7 @@
 //! When the writes of a volume complete.
 //!
-//! A write first waits until the volume's limits admit it, and then takes the volume's delay.
+//! A write first waits until the volume's limits admit it, and then takes the volume's delay. An uneven volume adds
+//! jitter, late writes and stalls.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +11,21 @@ use crate::random::Random;
 const BURST: Duration = Duration::from_millis(100);
 
 /// The speed of a volume.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Model {
-    /// The time that a write takes.
+    /// The median time that a write takes.
     pub delay: Duration,
-    /// A write takes a random time of up to this in addition, so that writes complete out of order.
-    pub jitter: Duration,
+    /// The shape of that time's lognormal distribution. With 0 it is constant, and with 0.4 its p99 is 2.5 times the
+    /// median.
+    pub sigma: f64,
+    /// The share of the writes that are late by an [outlier](Model::outlier). They delay no other write.
+    pub late_share: f64,
+    /// Whether a write waits for a late one at the same offset.
+    pub repeats_wait: bool,
+    /// The mean number of stalls per second, during which no write completes. Each lasts for an outlier.
+    pub stalls_per_second: f64,
+    /// The shortest outlier. The longest is ten times that, and they are uniform on a logarithmic scale.
+    pub outlier: Duration,
     /// The limit on writes per second.
     pub writes_per_second: u64,
     /// The limit on bytes per second.
@@ -25,48 +35,146 @@ pub struct Model {
 }
 
 impl Model {
-    /// A general-purpose cloud volume.
+    /// A general-purpose cloud volume with a constant delay.
     pub const CLOUD: Self = Self {
         delay: Duration::from_millis(2),
-        jitter: Duration::ZERO,
+        sigma: 0.0,
+        late_share: 0.0,
+        repeats_wait: false,
+        stalls_per_second: 0.0,
+        outlier: Duration::from_millis(10),
         writes_per_second: 3_000,
         bytes_per_second: 125_000_000,
         is_serial: false,
     };
+    /// The delay varies.
+    pub const JITTER: Self = Self {
+        sigma: 0.4,
+        ..Self::CLOUD
+    };
+    /// One write in 500 is late.
+    pub const LATE: Self = Self {
+        late_share: 0.002,
+        ..Self::CLOUD
+    };
+    /// A repeated write is as late as the first.
+    pub const LATE_REPEATS: Self = Self {
+        repeats_wait: true,
+        ..Self::LATE
+    };
+    /// The volume stalls every two seconds.
+    pub const STALLS: Self = Self {
+        stalls_per_second: 0.5,
+        ..Self::CLOUD
+    };
+    /// Jitter, late writes and stalls.
+    pub const UNEVEN: Self = Self {
+        sigma: Self::JITTER.sigma,
+        stalls_per_second: Self::STALLS.stalls_per_second,
+        ..Self::LATE
+    };
+
+    /// Returns this model with all times multiplied by `factor`.
+    #[must_use]
+    pub fn stretched(self, factor: u32) -> Self {
+        Self {
+            delay: self.delay * factor,
+            stalls_per_second: self.stalls_per_second / f64::from(factor),
+            outlier: self.outlier * factor,
+            writes_per_second: self.writes_per_second / u64::from(factor),
+            bytes_per_second: self.bytes_per_second / u64::from(factor),
+            ..self
+        }
+    }
+
+    fn draw_outlier(&self, random: &mut Random) -> Duration {
+        self.outlier.mul_f64(10_f64.powf(random.fraction()))
+    }
 }
 
 /// Applies a model to a sequence of writes.
 #[derive(Debug)]
-pub(super) struct Schedule {
+pub struct Schedule {
     model: Model,
     writes: TokenBucket,
     bytes: TokenBucket,
     previous_end: Instant,
     random: Random,
+    /// The offset and the end of each late write in flight.
+    late_writes: Vec<(u64, Instant)>,
+    stall: Stall,
+}
+
+/// The current or the next stall. Its times do not depend on the writes, so all programs meet the same ones.
+#[derive(Debug)]
+struct Stall {
+    start: Instant,
+    end: Instant,
+    random: Random,
 }
 
 impl Schedule {
     /// Returns the schedule of an idle volume.
-    pub(super) fn new(model: Model, now: Instant) -> Self {
+    pub fn new(model: Model, seed: u64, now: Instant) -> Self {
+        let mut random = Random::new(seed);
         Self {
             model,
             writes: TokenBucket::full(model.writes_per_second, now),
             bytes: TokenBucket::full(model.bytes_per_second, now),
             previous_end: now,
-            random: Random::new(0),
+            late_writes: Vec::new(),
+            stall: Stall {
+                start: now,
+                end: now,
+                random: Random::new(random.bits()),
+            },
+            random,
         }
     }
 
-    /// Adds a write of `len` bytes that arrives `now`, and returns when it completes.
-    pub(super) fn add(&mut self, len: usize, now: Instant) -> Instant {
+    /// Adds a write of `len` bytes at `offset` that arrives `now`, and returns when it completes.
+    pub fn add(&mut self, offset: u64, len: usize, now: Instant) -> Instant {
         let throttled = self.writes.take(1, now).max(self.bytes.take(len, now));
         let mut start = now + throttled;
         if self.model.is_serial {
             start = start.max(self.previous_end);
         }
-        let jitter_us = self.random.below(self.model.jitter.as_micros() as usize + 1);
-        self.previous_end = start + self.model.delay + Duration::from_micros(jitter_us as u64);
+
+        let jitter = (self.model.sigma * self.random.normal()).exp();
+        let end = self
+            .stall
+            .delay(&self.model, start, start + self.model.delay.mul_f64(jitter));
+        self.previous_end = self.make_late(offset, end, now);
         self.previous_end
+    }
+
+    /// Returns when a write completes that would otherwise do so at `end`.
+    fn make_late(&mut self, offset: u64, end: Instant, now: Instant) -> Instant {
+        self.late_writes.retain(|(_, late_end)| *late_end > now);
+        let repeated = self.late_writes.iter().find(|(late_offset, _)| *late_offset == offset);
+        if let Some((_, late_end)) = repeated.filter(|_| self.model.repeats_wait) {
+            return end.max(*late_end);
+        }
+        if self.random.fraction() >= self.model.late_share {
+            return end;
+        }
+        let late_end = end + self.model.draw_outlier(&mut self.random);
+        self.late_writes.push((offset, late_end));
+        late_end
+    }
+}
+
+impl Stall {
+    /// Returns when a write completes that would otherwise last from `start` until `end`.
+    fn delay(&mut self, model: &Model, start: Instant, end: Instant) -> Instant {
+        if model.stalls_per_second == 0.0 {
+            return end;
+        }
+        while self.end < start {
+            self.start = self.end + self.random.interval(model.stalls_per_second);
+            self.end = self.start + model.draw_outlier(&mut self.random);
+        }
+        if end < self.start { end } else { end.max(self.end) }
     }
 }
 
@@ -105,9 +213,9 @@ mod tests {
     /// Returns when the last of `count` simultaneous writes completes on a volume that has long been idle, in ms.
     fn last_end_ms(model: Model, count: usize, len: usize) -> f64 {
         let created = Instant::now();
-        let mut schedule = Schedule::new(model, created);
+        let mut schedule = Schedule::new(model, 0, created);
         let now = created + Duration::from_secs(60);
-        let end = (0..count).map(|_| schedule.add(len, now)).max().unwrap();
+        let end = (0..count).map(|_| schedule.add(0, len, now)).max().unwrap();
         ((end - now).as_secs_f64() * 1e3).round()
     }
 
@@ -119,6 +227,32 @@ mod tests {
             ..Model::CLOUD
         };
         assert_eq!(last_end_ms(serial, 8, 4096), 16.0);
+    }
+
+    /// Returns the sorted durations of 100,000 writes, one in each millisecond, in ms.
+    fn durations_ms(model: Model, offsets: u64) -> Vec<f64> {
+        let created = Instant::now();
+        let mut schedule = Schedule::new(model, 0, created);
+        let mut durations = Vec::new();
+        for number in 0..100_000 {
+            let now = created + Duration::from_millis(number);
+            let end = schedule.add(number % offsets, 4096, now);
+            durations.push((end - now).as_secs_f64() * 1e3);
+        }
+        durations.sort_by(f64::total_cmp);
+        durations
+    }
+
+    #[test]
+    fn the_uneven_models_have_their_distributions() {
+        let jitter = durations_ms(Model::JITTER, 1);
+        assert_eq!([jitter[50_000].round(), jitter[99_000].round()], [2.0, 5.0]);
+
+        let delayed = |model, offsets| durations_ms(model, offsets).iter().filter(|ms| **ms > 2.1).count();
+        assert!((160..240).contains(&delayed(Model::LATE, 1)));
+        assert!((160..240).contains(&delayed(Model::LATE_REPEATS, u64::MAX)));
+        assert!(delayed(Model::LATE_REPEATS, 1) > 5_000);
+        assert!((1_200..2_800).contains(&delayed(Model::STALLS, 1)));
     }
 
     #[test]

@@ -233,7 +233,7 @@ impl Harness {
                     FromLog::Durable {
                         upto: zxid,
                         synced_bytes: self.synced_bytes,
-                        padding_bytes: 0,
+                        overlap: data_dir::server_log::OverlapTotals::default(),
                         took: Duration::ZERO,
                         batch: 1,
                         wait: Wait::Async,

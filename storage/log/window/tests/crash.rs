@@ -13,7 +13,7 @@ const DURABLE_SEQ: u64 = 2;
 const BATCHES: [RangeInclusive<u64>; 4] = [3..=4, 5..=18, 19..=19, 20..=22];
 
 /// The outcomes of a write in a crash: whole, missing, and torn in three ways.
-const OUTCOMES: usize = 5;
+pub(super) const OUTCOMES: usize = 5;
 
 /// Returns a disk on which [`BATCHES`] are in flight, and nothing else is unsynced.
 fn with_batches_in_flight() -> MemDisk {

@@ -27,10 +27,11 @@ use crate::{number, start};
 const FAULTS: [Fault; 2] = [Fault::Kill, Fault::PowerCut];
 const DRIVERS: [Driver; 2] = [Driver::Uring, Driver::Epoll];
 const FILE_SYSTEMS: [FileSystem; 2] = [FileSystem::Ext4, FileSystem::Xfs];
-/// Writes take 2 ms on average, and often complete out of order.
+/// Writes take about 2 ms, and often complete out of order. One in 40 is late, so the server sends it again, and the
+/// slower of the two is in flight for much of the time.
 const MODEL: Model = Model {
-    delay: Duration::from_micros(1_500),
-    jitter: Duration::from_millis(1),
+    sigma: 0.2,
+    late_share: 0.025,
     ..Model::CLOUD
 };
 
@@ -87,6 +88,8 @@ struct Writes {
 struct Tally {
     /// For each fault, how many rounds had each number of log writes in flight.
     log_writes: BTreeMap<Fault, BTreeMap<usize, usize>>,
+    /// For each fault, how many rounds had a write in flight whose bytes another write had stored already.
+    with_straggler: BTreeMap<Fault, usize>,
     /// All writes that power cuts have interrupted, including those of snapshots and of the file system.
     cut: Cut,
 }
@@ -122,6 +125,10 @@ fn kills_and_power_cuts_keep_a_prefix_with_every_acknowledged_write() {
     for (fault, rounds) in &tally.log_writes {
         println!("{fault:?}: rounds by the number of log writes in flight: {rounds:?}");
     }
+    println!(
+        "rounds with the slower of two copies in flight: {:?}",
+        tally.with_straggler
+    );
     println!("all interrupted writes: {:?}", tally.cut);
 }
 
@@ -157,6 +164,7 @@ impl Subject {
 
             let pause = pause_with_log_writes(self.server.volume(), 1 + random.below(WANTED_WRITES_MAX));
             let in_flight = pause.writes_with(FILLER);
+            *tally.with_straggler.entry(fault).or_default() += usize::from(pause.has_repeated_write(FILLER));
             match fault {
                 Fault::Kill => {
                     self.server.send_signal("KILL");

@@ -1,0 +1,154 @@
+//! Adapts the *depth*: the limit on the writes in flight.
+//!
+//! It rises while overlapping writes are about as fast as lone ones, and is halved for two reasons:
+//!
+//! - **Writes wait for each other.** The disk serves one at a time, or limits their number per second.
+//! - **Late writes hold the log for too much of the time.** A late write holds back all later ones, and more writes mean
+//!   more late ones. A stall of the whole disk does not count, because the depth does not cause it.
+//!
+//! Durations are multiples of the usual time of a lone write.
+
+use std::time::{Duration, Instant};
+
+/// The most writes in flight. Each may occupy a file thread.
+pub(super) const DEPTH_MAX: usize = 8;
+
+/// The depth is raised at most once in this time, which lets a volume's allowance for bursts run out.
+const RAISE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// After the depth was lowered, it is not raised for a pause. Each lowering within `TRIAL_TIME` of a raise makes that
+/// pause the next of these.
+const PAUSES: [Duration; 4] = [
+    Duration::from_secs(1),
+    Duration::from_secs(4),
+    Duration::from_secs(16),
+    Duration::from_secs(60),
+];
+
+/// A load slightly above a volume's limit takes seconds to use up its allowance for bursts.
+const TRIAL_TIME: Duration = Duration::from_secs(10);
+
+/// The depth is lowered when late writes have used up the [share](CommitPath::held_share) of this much time in advance.
+const HELD_PERIOD: f64 = 1600.0;
+
+/// Which disks a commit waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CommitPath {
+    /// This server's disk.
+    OwnDisk,
+    /// The fastest disks of a quorum.
+    Quorum,
+}
+
+impl CommitPath {
+    /// Returns the share of the time for which the log may be held, so that fewer than 1 % of the commits wait.
+    fn held_share(self) -> f64 {
+        match self {
+            CommitPath::OwnDisk => 0.005,
+            // Two of three members are then held together for about 0.3 % of the time.
+            CommitPath::Quorum => 0.03,
+        }
+    }
+}
+
+/// The limit on the writes in flight, and the evidence for changing it.
+#[derive(Debug)]
+pub(super) struct Depth {
+    limit: usize,
+    path: CommitPath,
+    /// The evidence since the limit changed: positive that writes wait for each other, negative that they do not.
+    queueing: f64,
+    /// For how long late writes have recently held the log, beyond their share.
+    held: f64,
+    /// When the limit was last raised, unless it has been lowered since.
+    raised_at: Option<Instant>,
+    next_raise: Option<Instant>,
+    /// The index of the current pause in [`PAUSES`].
+    failed_trials: usize,
+}
+
+impl Depth {
+    /// Returns the depth for a disk that has not been measured.
+    pub fn new(path: CommitPath) -> Depth {
+        Depth {
+            limit: 2,
+            path,
+            queueing: 0.0,
+            held: 0.0,
+            raised_at: None,
+            next_raise: None,
+            failed_trials: 0,
+        }
+    }
+
+    /// Returns the most writes that may be in flight.
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// Records a write that `took` this long, and spent `overlap` of that together with the write that ended before it.
+    pub fn on_overlapping_write(&mut self, took: f64, overlap: f64, now: Instant) {
+        // A disk that serves one write at a time delays this one by the whole overlap. Random delays cancel out.
+        let delay = took - 1.0;
+        let evidence = (delay - overlap / 3.0).clamp(-0.5, 0.5);
+
+        // A single stall delays every write in flight, so the proof must span more than two rounds.
+        let proof = self.limit as f64 + 1.0;
+        self.queueing = (self.queueing + evidence).max(-proof);
+        if self.queueing >= proof {
+            self.lower(now);
+        } else if self.queueing <= -proof && self.held < self.held_max() / 2.0 {
+            self.raise_if_due(now);
+        }
+    }
+
+    /// Records the end of any write, at the time `elapsed` after the previous end. If `is_held`, its batch has to wait
+    /// for a late write.
+    pub fn on_progress(&mut self, elapsed: f64, is_held: bool, now: Instant) {
+        // Only writes that overlap can show whether the disk has changed.
+        if self.limit == 1 {
+            return self.raise_if_due(now);
+        }
+
+        // For the rest of a longer time, the disk was idle or stalled.
+        let working = elapsed.min(1.0);
+        if is_held {
+            self.held += working;
+        } else {
+            self.held = (self.held - working * self.path.held_share()).max(0.0);
+        }
+        if self.held > self.held_max() {
+            // Most of the evidence remains, so that the next trial ends soon if nothing has changed.
+            self.held *= 0.75;
+            self.lower(now);
+        }
+    }
+
+    fn held_max(&self) -> f64 {
+        self.path.held_share() * HELD_PERIOD
+    }
+
+    fn lower(&mut self, now: Instant) {
+        match self.raised_at.take() {
+            Some(at) if now < at + TRIAL_TIME => self.failed_trials = (self.failed_trials + 1).min(PAUSES.len() - 1),
+            Some(_) => self.failed_trials = 0,
+            None => {}
+        }
+        self.set_limit(self.limit.div_ceil(2));
+        self.next_raise = Some(now + PAUSES[self.failed_trials]);
+    }
+
+    fn raise_if_due(&mut self, now: Instant) {
+        if self.limit == DEPTH_MAX || self.next_raise.is_some_and(|at| now < at) {
+            return;
+        }
+        self.set_limit(self.limit + 1);
+        self.raised_at = Some(now);
+        self.next_raise = Some(now + RAISE_INTERVAL);
+    }
+
+    fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
+        self.queueing = 0.0;
+    }
+}
