@@ -49,6 +49,8 @@ impl Layout {
         let (layout, runtime) = match self {
             Self::Single => ("single".to_owned(), "auto"),
             Self::UnpinnedRoles => (with_replica_on(first), "auto"),
+            Self::DedicatedGlommio if dedicated == "dedicated" => (dedicated, "glommio"),
+            // The executors that sleep keep the built-in loop.
             Self::DedicatedGlommio => (dedicated, "auto"),
             Self::DedicatedUring => (dedicated, "uring"),
         };

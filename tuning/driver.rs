@@ -38,12 +38,13 @@ impl Driver {
 /// Returns the drivers that `ringkeeper.runtime=auto` tries for an executor of `layout`, in their order.
 ///
 /// An executor that sleeps never uses glommio, which makes about ten system calls around each sleep. Among those that
-/// poll, the default layout uses glommio only as a fallback, because the built-in loop commits sooner.
+/// poll, `auto` and `dedicated` use glommio only as a fallback. The built-in loop commits sooner, and can vary its
+/// polling time without system calls.
 pub fn preferred_drivers(executor: &Executor, layout: &Layout) -> &'static [Driver] {
     match layout {
         _ if executor.spin_us == 0 => &[Driver::Uring, Driver::Epoll],
-        Layout::Auto => &[Driver::Uring, Driver::Glommio, Driver::Epoll],
-        Layout::Single | Layout::Dedicated | Layout::Explicit(_) => &[Driver::Glommio, Driver::Uring, Driver::Epoll],
+        Layout::Auto | Layout::Dedicated => &[Driver::Uring, Driver::Glommio, Driver::Epoll],
+        Layout::Single | Layout::Explicit(_) => &[Driver::Glommio, Driver::Uring, Driver::Epoll],
     }
 }
 

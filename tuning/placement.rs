@@ -24,6 +24,10 @@ pub const DEDICATED_CPUS_MIN: usize = 4;
 /// its sync (about 100 µs on the disks measured), and costs an idle server almost nothing.
 pub const DEDICATED_SPIN_US: u32 = 100;
 
+/// How long the executors of the `dedicated` layout poll after their last work, in µs. From a few writes per second on,
+/// none of them sleeps. Timers and heartbeats are no work, and are followed only by [`DEDICATED_SPIN_US`].
+pub const AFTER_WORK_SPIN_US: u32 = 1_000_000;
+
 /// The polling time of an executor that sleeps as soon as it is idle.
 const NO_SPIN_US: u32 = 0;
 
@@ -489,6 +493,7 @@ fn describe_cpus(run: &[Executor]) -> String {
 fn describe_idling(executor: &Executor) -> String {
     match executor.spin_us {
         0 => "sleeps when idle".to_owned(),
+        AFTER_WORK_SPIN_US => "polls 1 s before it sleeps".to_owned(),
         spin_us => format!("polls {spin_us} µs before it sleeps"),
     }
 }

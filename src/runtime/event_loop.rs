@@ -17,16 +17,17 @@ pub(crate) mod simulated;
 pub(crate) mod timers;
 
 use std::cell::RefCell;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
+use std::{hint, io};
 
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
 
+use crate::polling;
 use crate::source::Source;
 use crate::sys::uring::Ring;
 use epoll::Epoll;
@@ -140,6 +141,8 @@ impl EventLoop {
         let mut main = pin!(main);
         let waker = self.scheduler.main_waker();
         let mut last_busy = Instant::now();
+        // The time of the previous iteration, if that did not sleep.
+        let mut polled_at = None;
         loop {
             let is_main_woken = self.scheduler.take_main_wake_up();
             if is_main_woken && let Poll::Ready(output) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -150,10 +153,15 @@ impl EventLoop {
             let now = Instant::now();
             if tasks_run > 0 || is_main_woken {
                 last_busy = now;
+            } else if let Some(previous) = polled_at {
+                polling::count(now - previous);
+                // Leave the core to a sibling hyperthread for a moment.
+                hint::spin_loop();
             }
 
             self.timers.fire(now);
-            let may_sleep = now - last_busy >= self.spin;
+            let may_sleep = now - last_busy >= self.spin && !polling::is_wanted(now);
+            polled_at = (!may_sleep).then_some(now);
             self.poll(may_sleep);
             self.timers.fire(Instant::now());
             self.scheduler.collect_tasks();

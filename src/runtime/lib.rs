@@ -23,6 +23,7 @@ pub mod file_guard;
 mod glommio_driver;
 pub mod mutex;
 pub mod notify;
+pub mod polling;
 pub mod request_channel;
 pub mod retransmission;
 pub mod send_batch;

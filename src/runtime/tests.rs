@@ -5,6 +5,7 @@
 //! hide the bug. Another thread watches them instead.
 
 mod files;
+mod polling;
 mod sockets;
 mod tasks;
 mod timers;

@@ -14,6 +14,7 @@ pub mod frontend_tasks;
 pub mod housekeeping;
 mod limits;
 mod member;
+pub(crate) mod polling;
 mod release;
 mod roles;
 pub mod saturation;
@@ -48,6 +49,7 @@ use runtime::{Task, work};
 use security::certificates::Certificates;
 use shared::Shared;
 use shared::channels::{BackupChannels, NodeQuery, NodeView};
+use shared::polling::Polling;
 use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
 use storage::segment::Format;
@@ -125,7 +127,8 @@ impl ExecutorContext {
     /// The certificates for the other members cannot be read.
     pub fn new(config: Config, added: AddedSettings, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
         let frontend_count = plan.holders(Role::Serve).count();
-        let shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
+        let mut shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
+        shared.polling = Polling::new(polling::rule(&config, plan));
         let link = match &config.membership {
             Some(membership) => Some(server_link_settings(membership, added.observer_master_port)?),
             None => None,

@@ -136,6 +136,7 @@ where
     /// Writes the pending entries while nothing else is in flight, and reports them.
     async fn sync_alone(&self, pacer: &mut Pacer) -> Result<(), SyncError> {
         let started = runtime::now();
+        self.shared.polling.on_write(started);
         let batch = self.log.taken().since(self.log.synced().taken);
         let non_writes = self.requests.get().saturating_sub(self.log.taken().entries);
         let wait = self.wait.borrow_mut().choose(batch, non_writes, started);
@@ -154,6 +155,7 @@ where
     /// Reports a batch that the sync task has made durable.
     fn on_synced(&self, took: Duration, wait: Wait) {
         self.wait.borrow_mut().on_synced(took);
+        self.shared.polling.on_synced(took);
         self.publish_room();
         self.report_synced(took, wait);
         if took > self.sync_warning {

@@ -19,6 +19,7 @@ pub mod file_guard;
 mod lease;
 mod log_pressure;
 mod observations;
+pub mod polling;
 pub mod purge_pause;
 pub mod replica_progress;
 pub mod scrubbing;
@@ -71,6 +72,8 @@ pub struct Shared {
     pub disk_space: DiskSpace,
     /// The copies of the tree, for compacting their memory.
     pub compaction: Compaction,
+    /// Until when the executors poll for work.
+    pub polling: polling::Polling,
     trace_mask: AtomicI64,
 }
 
@@ -90,6 +93,7 @@ impl Shared {
             data_limit: DataLimit::default(),
             client_limits: ClientLimits::default(),
             disk_space: DiskSpace::default(),
+            polling: polling::Polling::default(),
             compaction: Compaction::default(),
             trace_mask: AtomicI64::new(trace_mask),
         }

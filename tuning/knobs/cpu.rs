@@ -90,7 +90,7 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
         return Knob::wrong(name, found, KnobProblem::of_latency(why, None, fix));
     }
 
-    let polling = plan.polling_cpus();
+    let polling = commit_cpus(plan);
     let shared: Vec<usize> = polling.iter().copied().filter(|cpu| !isolated.contains(cpu)).collect();
     if shared.is_empty() {
         return Knob::right(name, "no polling executor shares its CPU with other tasks");
@@ -111,6 +111,16 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
         joined(&setup.online, ",")
     );
     Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
+}
+
+/// Returns the CPUs on which replica, link or log poll. Serving executors may poll on all others, and the host's own
+/// work needs some.
+fn commit_cpus(plan: &Plan) -> Vec<usize> {
+    let serving = plan.executors.iter().filter(|executor| executor.roles == [Role::Serve]);
+    let serving: Vec<usize> = serving.filter_map(crate::Executor::own_cpu).collect();
+    let mut cpus = plan.polling_cpus();
+    cpus.retain(|cpu| !serving.contains(cpu));
+    cpus
 }
 
 /// Checks that the server's CPUs keep their full frequency.
@@ -228,7 +238,7 @@ fn other_interrupts(setup: &Setup, plan: &Plan) -> Knob {
         return Knob::unknown(name, "/proc/interrupts cannot be read");
     };
 
-    let polling = plan.polling_cpus();
+    let polling = commit_cpus(plan);
     let free: Vec<usize> = setup
         .online
         .iter()

@@ -10,7 +10,7 @@
 
 use std::cmp::Reverse;
 
-use super::{DEDICATED_SPIN_US, Executor, NO_SPIN_US, Neighbors, Plan, PlanOptions, Role};
+use super::{AFTER_WORK_SPIN_US, DEDICATED_SPIN_US, Executor, NO_SPIN_US, Neighbors, Plan, PlanOptions, Role};
 use super::{pinned, roles, single, unpinned};
 use crate::layout::joined;
 use crate::topology::{Cpu, Machine};
@@ -84,12 +84,18 @@ pub(super) fn configured(machine: &Machine, options: &PlanOptions, reason: &str)
         .serving_cores
         .unwrap_or_else(|| default_serve_count(machine, options));
     let free = unclaimed(machine, options);
-    let cpus = if free.len() < polling_count + serve_count {
-        machine.cpus().to_vec()
-    } else {
-        free
-    };
-    place(machine, cpus, options, serve_count, reason)
+    if free.len() < polling_count + serve_count {
+        return place(machine, machine.cpus().to_vec(), options, serve_count, reason);
+    }
+
+    let mut plan = place(machine, free, options, serve_count, reason);
+    // Executors that never sleep would use up a quota, which stops every thread until the next period.
+    if !machine.limited_by_quota() {
+        for executor in &mut plan.executors {
+            executor.spin_us = AFTER_WORK_SPIN_US;
+        }
+    }
+    plan
 }
 
 /// Returns the number of serving executors of the `dedicated` layout: one per CPU whose core does not poll.

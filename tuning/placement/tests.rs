@@ -125,7 +125,7 @@ fn with_dedicated_replica_link_and_log_have_their_own_cpus_and_the_rest_serve() 
         assert_eq!(plan.executors.len(), count);
         for (index, role) in [Role::Replica, Role::Link, Role::Log].into_iter().enumerate() {
             assert_eq!(plan.executors[index].roles, [role]);
-            assert_eq!(plan.executors[index].spin_us, DEDICATED_SPIN_US);
+            assert_eq!(plan.executors[index].spin_us, AFTER_WORK_SPIN_US);
         }
         assert_eq!(
             plan.holders(Role::Serve).collect::<Vec<_>>(),
@@ -145,11 +145,22 @@ fn a_member_on_8_cpus_of_4_cores_leaves_the_threads_beside_polling_ones_idle() {
     assert_eq!(
         plan.to_string(),
         "5 executors (as configured; 8 CPUs allowed)\n  \
-         replica: CPU 1, polls 100 µs before it sleeps\n  \
-         link: CPU 2, polls 100 µs before it sleeps\n  \
-         log: CPU 3, polls 100 µs before it sleeps\n  \
-         serve: CPUs 0,4, sleeps when idle"
+         replica: CPU 1, polls 1 s before it sleeps\n  \
+         link: CPU 2, polls 1 s before it sleeps\n  \
+         log: CPU 3, polls 1 s before it sleeps\n  \
+         serve: CPUs 0,4, polls 1 s before it sleeps"
     );
+}
+
+#[test]
+fn under_a_quota_dedicated_polls_only_briefly() {
+    let machine = Machine::new(Machine::uniform(8).cpus().to_vec(), Some(4));
+    let spins: Vec<u32> = dedicated(&machine)
+        .executors
+        .iter()
+        .map(|executor| executor.spin_us)
+        .collect();
+    assert_eq!(spins, [DEDICATED_SPIN_US, DEDICATED_SPIN_US, DEDICATED_SPIN_US, 0]);
 }
 
 #[test]
@@ -167,7 +178,7 @@ fn on_64_cpus_of_two_nodes_replica_link_and_log_share_a_cache_and_every_whole_co
 
     let idle: Vec<usize> = (0..64).filter(|cpu| !pins(&plan).contains(cpu)).collect();
     assert_eq!(idle, [33, 34, 35], "the sibling threads of the polling CPUs");
-    assert_eq!(plan.polling_cpus(), [1, 2, 3]);
+    assert_eq!(plan.polling_cpus().len(), plan.executors.len());
 }
 
 #[test]

@@ -41,8 +41,8 @@ pub(super) const KEYS: &[Key] = &[
     key("ringkeeper.spin", Own, auto_or(1_000_000, "µs"), "auto")
         .about("How long an idle thread polls for work before it sleeps; with `auto` it depends on the layout."),
     key("ringkeeper.runtime", Own, any_case_word(DRIVERS), "auto").about(
-        "The event loop. `auto` uses the built-in loop on io_uring, or epoll where io_uring is unavailable. If \
-         `ringkeeper.layout` is not `auto`, it uses glommio for threads that poll. Any other value applies to all \
+        "The event loop. `auto` uses the built-in loop on io_uring, or epoll where io_uring is unavailable. With \
+         an explicit layout or `single`, it uses glommio for threads that poll. Any other value applies to all \
          threads, and the server does not start if that driver is unavailable.",
     ),
     key("ringkeeper.log.strategy", Own, any_case_word(STRATEGIES), "auto")

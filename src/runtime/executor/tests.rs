@@ -9,7 +9,7 @@ mod glommio {
     use super::*;
 
     #[test]
-    fn auto_uses_glommio_only_for_a_polling_executor_of_a_configured_layout() {
+    fn auto_uses_glommio_only_for_a_polling_executor_of_an_explicit_layout() {
         let chosen = |layout, spin_us| {
             let planned = plan(Pin::Anywhere, spin_us);
             // Other tests share the user's locked memory, and a brief shortage would change the choice.
@@ -18,8 +18,9 @@ mod glommio {
             executor.driver()
         };
 
-        assert_eq!(chosen(Layout::Dedicated, 100), Driver::Glommio);
-        assert_eq!(chosen(Layout::Dedicated, 0), Driver::Uring);
+        assert_eq!(chosen(Layout::Explicit(Vec::new()), 100), Driver::Glommio);
+        assert_eq!(chosen(Layout::Explicit(Vec::new()), 0), Driver::Uring);
+        assert_eq!(chosen(Layout::Dedicated, 100), Driver::Uring);
         assert_eq!(chosen(Layout::Auto, 100), Driver::Uring);
     }
 

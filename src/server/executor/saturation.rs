@@ -74,7 +74,7 @@ fn plan_options(config: &Config) -> PlanOptions {
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     at: Millis,
-    /// The CPU time of the frontend's thread, in ms.
+    /// The CPU time of the frontend's thread without polling, in ms.
     cpu_ms: i64,
     /// Requests of any kind from this frontend's clients.
     requests: u64,
@@ -89,7 +89,7 @@ fn take_sample(frontend: &Frontend) -> Sample {
     let (connections, _) = frontend.connections_and_sessions();
     Sample {
         at: clock::monotonic(),
-        cpu_ms: cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000,
+        cpu_ms: cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000 - runtime::polling::time().as_millis() as i64,
         requests: frontend.context().requests.get(),
         zxid: frontend.tree().borrow().last_zxid().to_u64(),
         connections,

@@ -270,7 +270,10 @@ impl Dispatcher<'_> {
                 self.client.stats.pings += 1;
                 xid::PING
             }
-            _ => header.xid,
+            _ => {
+                self.client.context.shared.polling.on_request(self.client.now.instant);
+                header.xid
+            }
         };
         let Responder { conn, context, now, .. } = &self.client;
         let received = conn.pause().held_since().unwrap_or(now.instant);

@@ -145,6 +145,7 @@ impl<D: Disk> Writer<'_, D> {
             overlaps: self.window.in_flight() > 0,
         };
         self.taken = taken;
+        self.tasks.shared.polling.on_write(start.at);
         self.pacer.on_start(start.at);
         self.window.start(start);
     }

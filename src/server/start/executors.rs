@@ -12,7 +12,7 @@ use runtime::{Driver, Executor, ExecutorThread};
 use tuning::{Layout, Plan};
 
 use crate::executor::wiring::{self, Wiring};
-use crate::executor::{ExecutorContext, publish_first_limits, run_executor};
+use crate::executor::{ExecutorContext, polling, publish_first_limits, run_executor};
 use crate::link::{LinkSettings, heartbeat};
 
 /// Starts each executor of the plan on its own thread, and the heartbeat thread of a member. Returns when all have
@@ -59,14 +59,21 @@ fn start_planned<H: Host>(
     dump: &ThreadDump,
 ) -> Result<ExecutorThread<RunError>, RunError> {
     let roles = role_names(planned);
-    let planned = planned.clone();
+    let planned = polling::with_time_after_tasks(planned, &context.shared.polling);
+    let own_plan = planned.clone();
     let context = context.clone();
     let dump = dump.clone();
     let stop = context.stop.clone();
     let name = roles.clone();
     let layout = context.config.local.layout.clone();
     let driver = context.config.local.driver;
-    let main = move || run_executor::<H>(context, wiring, dump.register(roles));
+    let main = move || {
+        let dump = dump.register(roles);
+        async move {
+            polling::start(&own_plan, &context.shared.polling);
+            run_executor::<H>(context, wiring, dump).await
+        }
+    };
     spawn_executor(&name, &stop, move || create_executor(&planned, &layout, driver), main)
 }
 

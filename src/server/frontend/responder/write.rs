@@ -231,6 +231,7 @@ impl Responder<'_> {
         if self.context.settings.audit.is_some() {
             self.output.audit.remember(&write, self.conn.peer().ip());
         }
+        self.context.shared.polling.on_write(self.now.instant);
         self.context.to_replica.post(ToReplica::Write(write));
     }
 }

@@ -1,0 +1,100 @@
+//! Keeps an executor from sleeping while it expects work.
+//!
+//! An executor's planned polling time starts again after every task, also after a timer. A long one would therefore keep
+//! an idle server awake. The deadlines here move only when the caller has had real work.
+
+use std::cell::{Cell, OnceCell};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use crate::event_loop::EventLoop;
+
+/// glommio's polling time is fixed, so a timer has to start it again. This is shorter than any planned polling time.
+const GLOMMIO_RESTART_INTERVAL: Duration = Duration::from_micros(80);
+/// How often a glommio executor that sleeps looks at its deadlines.
+const GLOMMIO_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+thread_local! {
+    static SHARED: OnceCell<Arc<Deadline>> = const { OnceCell::new() };
+    static OWN: Cell<Option<Instant>> = const { Cell::new(None) };
+    static TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// A time until which several executors poll. Moving it wakes none of them.
+#[derive(Debug)]
+pub struct Deadline {
+    origin: Instant,
+    micros: AtomicU64,
+}
+
+impl Default for Deadline {
+    /// Returns a deadline that has passed.
+    fn default() -> Deadline {
+        Deadline {
+            origin: Instant::now(),
+            micros: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Deadline {
+    /// Moves the deadline to at least `time` after `now`. It goes a sixteenth further, so that most calls of a busy
+    /// server leave the cache line alone.
+    pub fn extend(&self, now: Instant, time: Duration) {
+        let wanted = self.micros_at(now + time);
+        if wanted > self.micros.load(Relaxed) {
+            self.micros.fetch_max(wanted + time.as_micros() as u64 / 16, Relaxed);
+        }
+    }
+
+    /// Returns whether the deadline is after `now`.
+    pub fn is_after(&self, now: Instant) -> bool {
+        self.micros.load(Relaxed) > self.micros_at(now)
+    }
+
+    fn micros_at(&self, at: Instant) -> u64 {
+        at.saturating_duration_since(self.origin).as_micros() as u64
+    }
+}
+
+/// Makes this executor poll until `deadline`, wherever that moves. Only the first call on a thread has an effect.
+pub fn follow(deadline: &Arc<Deadline>) {
+    SHARED.with(|shared| _ = shared.set(Arc::clone(deadline)));
+}
+
+/// Makes only this executor poll until `deadline`.
+pub fn continue_until(deadline: Instant) {
+    OWN.set(Some(deadline));
+}
+
+/// Makes the deadlines take effect on glommio, which ignores them otherwise. It notices one only after a tenth of a
+/// second, and must have a planned polling time. On other drivers this returns at once.
+pub async fn keep_glommio_awake() {
+    while EventLoop::current().is_none() {
+        let began = Instant::now();
+        if is_wanted(began) {
+            crate::sleep(GLOMMIO_RESTART_INTERVAL).await;
+            count(began.elapsed());
+        } else {
+            crate::sleep(GLOMMIO_CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns for how long this executor has polled without work. On glommio it includes the work before a deadline.
+pub fn time() -> Duration {
+    TIME.get()
+}
+
+/// Returns whether a deadline keeps this executor from sleeping.
+pub(crate) fn is_wanted(now: Instant) -> bool {
+    let is_shared_ahead = || SHARED.with(|shared| shared.get().is_some_and(|deadline| deadline.is_after(now)));
+    OWN.get().is_some_and(|deadline| deadline > now) || is_shared_ahead()
+}
+
+/// Adds to [`time`].
+pub(crate) fn count(polled: Duration) {
+    TIME.set(TIME.get() + polled);
+}
