@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput};
-use load::template::{Template, node_path};
+use load::template::Template;
+use load::tree::Tree as LoadTree;
 use load::workload::Operation;
 use net::buffer::{Pool, ReplyBuffer};
 use proto::frame::{HEADER_LEN, LEN_MAX_DEFAULT, Split, split};
@@ -36,7 +37,7 @@ fn requests(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("split_and_decode");
     group.throughput(Throughput::Elements(FRAMES.into()));
     for operation in [Operation::Set, Operation::Create, Operation::Get, Operation::Children] {
-        let template = Template::of(operation, PARENT).expect("each is one request");
+        let template = Template::of(operation, &LoadTree::new(PARENT, 1, 1)).expect("each is one request");
         let mut received = Vec::new();
         for number in 0..FRAMES {
             template.append(&mut received, number, &DATA);
@@ -75,7 +76,7 @@ fn replies(criterion: &mut Criterion) {
         data_length: 100,
         ..Stat::default()
     };
-    let path = node_path(PARENT, 7);
+    let path = LoadTree::new(PARENT, 1, 1).node(7);
     let mut group = criterion.benchmark_group("encode_reply");
     group.throughput(Throughput::Elements(FRAMES.into()));
     let pool = Pool::new();

@@ -60,7 +60,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 
     for _ in 0..trial.setup.rounds {
         let outcome = measure(trial, &mut members, Fault::Kill, Clients::AtAll)?;
-        let overall_ms = millis(outcome.count.gap.longest);
+        let overall_ms = millis(outcome.count.longest_gap());
         let session_ms = millis(longest_session_gap(&outcome));
         trial.add("leader killed: longest gap across all sessions, ms", overall_ms);
         trial.add("leader killed: longest gap of one session, ms", session_ms);

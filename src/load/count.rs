@@ -1,15 +1,14 @@
-//! Records replies, errors and lost requests during a measurement, per second and in total.
+//! Records replies, errors and lost requests of one thread, second by second.
 //!
 //! Invariant: a reply costs one histogram update. Sums and quantiles are computed once per second.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use crate::hdr::HdrLog;
+use crate::gaps::Gaps;
 use crate::session::OK;
 use crate::workload::Operation;
 
@@ -47,11 +46,25 @@ impl Default for Tally {
     }
 }
 
+impl Tally {
+    /// Adds the results of `other`.
+    pub(crate) fn add(&mut self, other: &Tally) {
+        self.latencies.add(&other.latencies).expect("all have the same bounds");
+        self.refused += other.refused;
+        self.lost += other.lost;
+    }
+
+    /// Returns whether no operation has ended.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.latencies.is_empty() && self.lost == 0
+    }
+}
+
 /// One tally for each `Operation`, indexed by its discriminant.
 pub type Tallies = [Tally; Operation::ALL.len()];
 
 /// The results of one second, for all operations together.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct SecondStats {
     /// The end of this second, relative to the start of the measurement.
     pub until: Duration,
@@ -84,9 +97,10 @@ impl fmt::Display for SecondStats {
     }
 }
 
-/// Tracks the longest time without a successful operation.
-#[derive(Clone, Copy, Debug)]
+/// Tracks a session's longest time without a successful operation.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct SuccessGap {
+    #[serde(skip, default = "Instant::now")]
     last: Instant,
     /// The longest gap so far.
     pub longest: Duration,
@@ -117,143 +131,106 @@ pub struct Disconnects {
     pub count: u32,
 }
 
-/// Records the results of one measurement.
+/// What one thread has recorded in one second, which may be a partial one at the end.
+#[derive(Debug)]
+pub struct Interval {
+    /// Its end, relative to the start of the measurement.
+    pub until: Duration,
+    /// Its actual length.
+    pub len: Duration,
+    /// The results of each operation at each server, by the server's index.
+    pub tallies: Vec<(usize, Operation, Tally)>,
+}
+
+/// Records one thread's results during one measurement.
 pub struct LoadRecorder {
     begin: Instant,
     /// The start of the current second.
     second_begin: Instant,
-    current: Tallies,
-    log: Option<Arc<HdrLog>>,
-    /// The totals of all completed seconds.
-    pub tallies: Tallies,
-    /// The completed seconds.
-    pub seconds: Vec<SecondStats>,
+    /// The current second at each server, by operation.
+    current: Vec<[Option<Tally>; Operation::ALL.len()]>,
     /// How late the requests of an open loop were sent, in ns.
     pub lag: Histogram<u64>,
-    /// The longest time in which no session had a success.
-    pub gap: SuccessGap,
+    /// The times in which no session had a success.
+    pub gaps: Gaps,
     /// The lost connections of active sessions, with at most one entry per second.
     pub disconnects: Vec<Disconnects>,
 }
 
 impl LoadRecorder {
-    /// Starts a measurement at `now`.
-    pub fn begin(now: Instant, log: Option<Arc<HdrLog>>) -> LoadRecorder {
+    /// Starts a measurement of this many servers at `now`.
+    pub fn begin(now: Instant, servers: usize) -> LoadRecorder {
         LoadRecorder {
             begin: now,
             second_begin: now,
-            current: Tallies::default(),
-            log,
-            tallies: Tallies::default(),
-            seconds: Vec::new(),
+            current: vec![Default::default(); servers],
             lag: histogram(),
-            gap: SuccessGap::since(now),
+            gaps: Gaps::default(),
             disconnects: Vec::new(),
         }
     }
 
-    /// Ends the measurement.
-    pub fn end(&mut self, now: Instant) {
-        self.on_second(now);
-        self.gap.end(now);
-        self.log = None;
+    /// Ends the measurement, and returns its last interval.
+    pub fn end(&mut self, now: Instant) -> Interval {
+        self.gaps.end(now.saturating_duration_since(self.begin));
+        self.on_second(now)
     }
 
-    /// Records the reply to an operation that was scheduled for `due`.
-    pub fn on_answer(&mut self, operation: Operation, due: Instant, code: i32, now: Instant) {
-        let tally = &mut self.current[operation as usize];
+    /// Records the reply of `server` to an operation that was scheduled for `due`.
+    pub fn on_answer(&mut self, server: usize, operation: Operation, due: Instant, code: i32, now: Instant) {
+        let tally = self.tally(server, operation);
         record(&mut tally.latencies, now.saturating_duration_since(due));
         if code == OK {
-            self.gap.end(now);
+            self.gaps.end(now.saturating_duration_since(self.begin));
         } else {
             tally.refused += 1;
         }
     }
 
-    /// Records an operation whose connection was lost.
-    pub fn on_lost(&mut self, operation: Operation) {
-        self.current[operation as usize].lost += 1;
+    /// Records an operation whose connection to `server` was lost.
+    pub fn on_lost(&mut self, server: usize, operation: Operation) {
+        self.tally(server, operation).lost += 1;
     }
 
     /// Records that a session lost its connection at `now`.
     pub fn on_disconnect(&mut self, now: Instant) {
         let at_s = now.saturating_duration_since(self.begin).as_secs_f64();
-        match self.disconnects.last_mut() {
-            Some(last) if at_s - last.at_s < 1.0 => last.count += 1,
-            _ => self.disconnects.push(Disconnects { at_s, count: 1 }),
+        Disconnects { at_s, count: 1 }.add_to(&mut self.disconnects);
+    }
+
+    /// Completes the current second, and returns its results.
+    pub fn on_second(&mut self, now: Instant) -> Interval {
+        let mut tallies = Vec::new();
+        for (server, operations) in self.current.iter_mut().enumerate() {
+            for (operation, tally) in Operation::ALL.into_iter().zip(operations) {
+                if let Some(tally) = tally.as_mut().filter(|tally| !tally.is_empty()) {
+                    tallies.push((server, operation, tally.clone()));
+                    // Keep the histogram's memory, so that no reply causes a page fault.
+                    tally.latencies.reset();
+                    tally.refused = 0;
+                    tally.lost = 0;
+                }
+            }
+        }
+        let begin = std::mem::replace(&mut self.second_begin, now);
+        Interval {
+            until: now.saturating_duration_since(self.begin),
+            len: now.saturating_duration_since(begin),
+            tallies,
         }
     }
 
-    /// Completes the current second, which may be a partial one at the end, and returns its results.
-    pub fn on_second(&mut self, now: Instant) -> SecondStats {
-        let len = now.saturating_duration_since(self.second_begin);
-        let mut all = histogram();
-        let mut errors = 0;
-        for operation in Operation::ALL {
-            let current = &mut self.current[operation as usize];
-            let total = &mut self.tallies[operation as usize];
-            errors += current.refused + current.lost;
-            total.refused += std::mem::take(&mut current.refused);
-            total.lost += std::mem::take(&mut current.lost);
-            if !current.latencies.is_empty() {
-                if let Some(log) = &self.log {
-                    log.add(operation.name(), self.second_begin, len, &current.latencies);
-                }
-                for sum in [&mut total.latencies, &mut all] {
-                    sum.add(&current.latencies).expect("all have the same bounds");
-                }
-                current.latencies.reset();
-            }
-        }
-
-        let second = SecondStats {
-            until: now.saturating_duration_since(self.begin),
-            len,
-            answers: all.len(),
-            p50: Duration::from_nanos(all.value_at_quantile(0.5)),
-            p99: Duration::from_nanos(all.value_at_quantile(0.99)),
-            errors,
-        };
-        self.seconds.push(second);
-        self.second_begin = now;
-        second
+    fn tally(&mut self, server: usize, operation: Operation) -> &mut Tally {
+        self.current[server][operation as usize].get_or_insert_default()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::session::NO_NODE;
-
-    #[test]
-    fn seconds_add_up_and_a_gap_is_without_success() {
-        let begin = Instant::now();
-        let at = |ms| begin + Duration::from_millis(ms);
-        let mut recorder = LoadRecorder::begin(begin, None);
-
-        recorder.on_answer(Operation::Get, at(0), OK, at(5));
-        assert_eq!(recorder.on_second(at(1_000)).answers, 1);
-
-        recorder.on_answer(Operation::Get, at(1_000), NO_NODE, at(1_500));
-        recorder.on_lost(Operation::Set);
-        let second = recorder.on_second(at(2_000));
-        assert_eq!(second.answers, 1);
-        assert_eq!(second.errors, 2);
-        assert_eq!(second.len, Duration::from_secs(1));
-
-        recorder.on_answer(Operation::Set, at(2_000), OK, at(2_105));
-        recorder.on_second(at(3_000));
-        let get = &recorder.tallies[Operation::Get as usize];
-        assert_eq!(get.latencies.len(), 2);
-        assert_eq!(get.refused, 1);
-        let set = &recorder.tallies[Operation::Set as usize];
-        assert_eq!(set.latencies.len(), 1);
-        assert_eq!(set.lost, 1);
-        assert_eq!(
-            recorder.gap.longest,
-            Duration::from_millis(2_100),
-            "an error reply does not end a gap"
-        );
-        assert_eq!(recorder.seconds.len(), 3);
+impl Disconnects {
+    /// Appends these to earlier ones, or adds them to the last if that was less than a second ago.
+    pub(crate) fn add_to(self, earlier: &mut Vec<Disconnects>) {
+        match earlier.last_mut() {
+            Some(last) if self.at_s - last.at_s < 1.0 => last.count = last.count.saturating_add(self.count),
+            _ => earlier.push(self),
+        }
     }
 }

@@ -6,26 +6,31 @@
 //! Invariant: every operation that starts is awaited, so that none is missing from the results.
 
 use std::fmt;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
-use runtime::{run_with_sockets, sleep};
+use runtime::run_with_sockets;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::count::SecondStats;
-use crate::fault::Faults;
-use crate::host::StealTimer;
+use crate::meeting::Meeting;
 use crate::outcome::MixResult;
 use crate::plan::{Access, Load, LoadError};
 use crate::search::RateSearch;
 use crate::session_pool::SessionPool;
-use crate::workload::{Mix, Operation, Pace};
+use crate::team::Team;
+use crate::worker::{Order, Round};
+use crate::workload::{Mix, Pace};
+
+/// A round starts this long after its order, so that no thread begins late.
+const HEAD_START: Duration = Duration::from_millis(5);
 
 /// The phases of a benchmark, in order. Warm-up and measurement repeat for each mix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase<'a> {
+    /// Waiting for the other generators of a shared run.
+    Meeting,
     /// Opening the sessions.
     Connecting,
     /// Creating the test znodes.
@@ -41,6 +46,7 @@ pub enum Phase<'a> {
 impl fmt::Display for Phase<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Phase::Meeting => f.write_str("waiting for the other generators"),
             Phase::Connecting => f.write_str("connecting"),
             Phase::Filling => f.write_str("creating znodes"),
             Phase::WarmingUp(mix) => write!(f, "warming up: {mix}"),
@@ -79,80 +85,119 @@ impl Load {
         run_with_sockets(self.drive(access, progress)).map_err(LoadError::Runtime)?
     }
 
-    /// Opens the sessions, runs all phases, and closes the sessions.
+    /// Meets the other generators, if there are any, and runs all phases.
     async fn drive(&self, access: &Access, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<MixResult>, LoadError> {
-        progress(Progress::Phase(Phase::Connecting));
-        let (pool, tasks) = SessionPool::open(self, access).await?;
-        let outcomes = self.run_phases(&pool, progress).await;
-        if outcomes.is_ok() {
-            pool.end().await;
+        let Some(shared) = &self.run else {
+            return Run::complete(self, access, None, progress).await;
+        };
+        progress(Progress::Phase(Phase::Meeting));
+        let meeting = Meeting::join(self, shared, access).await?;
+        let load = Load {
+            id: meeting.run_id(),
+            ..self.clone()
+        };
+        let run = Run::complete(&load, access, Some(&meeting), progress);
+        let outcomes = future::or(run, async { Err(meeting.until_broken().await) }).await;
+        meeting.leave().await;
+
+        // The generator that would have deleted the znodes may be the one that is gone.
+        if matches!(outcomes, Err(LoadError::Meeting(_))) && !self.keep {
+            clear_after_failure(&load, access).await;
         }
-        tasks.cancel().await;
-        // The phases report rejected credentials only as a lost connection, so name the real cause.
-        if pool.servers.is_auth_failed.get() {
-            Err(LoadError::AuthFailed)
-        } else {
-            outcomes
-        }
+        outcomes
     }
 
-    async fn run_phases(
-        &self,
-        pool: &Rc<SessionPool>,
-        progress: &dyn Fn(Progress<'_>),
-    ) -> Result<Vec<MixResult>, LoadError> {
-        progress(Progress::Phase(Phase::Filling));
-        pool.create_nodes(self.nodes).await?;
-        if self.mixes.iter().any(|mix| mix.has(Operation::Notify)) {
-            pool.prepare_watchers().await?;
-        }
+    fn is_stopped(&self) -> bool {
+        self.stop.load(Ordering::Relaxed)
+    }
+}
 
-        let mut outcomes = Vec::new();
-        for mix in &self.mixes {
-            if self.is_stopped() {
-                break;
-            }
-            pool.change(mix);
-            progress(Progress::Phase(Phase::WarmingUp(mix)));
-            pool.load(self.pace, self.warm_up).await?;
-            progress(Progress::Phase(Phase::Measuring(mix)));
-            if let Some(log) = &self.log {
-                log.comment(format!("{mix}, {}", self.pace));
-            }
-            let outcome = match self.p99_max {
-                None => Some(self.measure(pool, mix, self.pace, progress).await?),
-                Some(p99) => self.search(pool, mix, p99, progress).await?,
-            };
-            if let Some(outcome) = outcome {
-                outcomes.push(outcome);
-            }
+/// Tries to delete the znodes of a run. That fails while another generator still writes, which then tries too.
+async fn clear_after_failure(load: &Load, access: &Access) {
+    if let Ok((pool, tasks)) = SessionPool::open_one(load, access).await {
+        drop(pool.clear().await);
+        pool.end().await;
+        tasks.cancel().await;
+    }
+}
+
+/// A generator whose sessions are open.
+struct Run<'r> {
+    load: &'r Load,
+    team: Team<'r>,
+    meeting: Option<&'r Meeting>,
+    progress: &'r dyn Fn(Progress<'_>),
+    /// The number of rounds so far.
+    rounds: u32,
+}
+
+impl<'r> Run<'r> {
+    /// Opens the sessions, runs all phases, and closes the sessions.
+    async fn complete(
+        load: &'r Load,
+        access: &Access,
+        meeting: Option<&'r Meeting>,
+        progress: &'r dyn Fn(Progress<'_>),
+    ) -> Result<Vec<MixResult>, LoadError> {
+        progress(Progress::Phase(Phase::Connecting));
+        let team = Team::start(load, access, meeting.map_or(0, Meeting::own_number)).await?;
+        let mut run = Run {
+            load,
+            team,
+            meeting,
+            progress,
+            rounds: 0,
+        };
+
+        progress(Progress::Phase(Phase::Filling));
+        for order in [Order::CreateDirectories, Order::CreateNodes, Order::Prepare] {
+            run.team.execute(order).await?;
+            run.wait_for_others().await?;
         }
-        if !self.keep {
+        let mut outcomes = Vec::new();
+        for mix in load.mixes.iter().take_while(|_| !load.is_stopped()) {
+            outcomes.extend(run.run_mix(mix).await?);
+        }
+        if !load.keep {
             progress(Progress::Phase(Phase::Clearing));
-            pool.clear().await?;
+            run.team.execute(Order::Clear).await?;
+        }
+        if let Some(meeting) = meeting {
+            meeting.finish().await?;
         }
         Ok(outcomes)
     }
 
-    /// Searches for the highest rate that meets the p99 target, and returns the results at that rate.
-    async fn search(
-        &self,
-        pool: &Rc<SessionPool>,
-        mix: &Mix,
-        p99: Duration,
-        progress: &dyn Fn(Progress<'_>),
-    ) -> Result<Option<MixResult>, LoadError> {
-        let (Pace::Random(first) | Pace::Even(first)) = self.pace else {
+    async fn run_mix(&mut self, mix: &Mix) -> Result<Option<MixResult>, LoadError> {
+        let load = self.load;
+        (self.progress)(Progress::Phase(Phase::WarmingUp(mix)));
+        let warm_up = self.next_round(mix, load.pace, load.warm_up);
+        self.team.execute(Order::WarmUp(warm_up)).await?;
+
+        (self.progress)(Progress::Phase(Phase::Measuring(mix)));
+        if let Some(log) = &load.log {
+            log.comment(format!("{mix}, {}", load.pace));
+        }
+        match load.p99_max {
+            None => self.measure(mix, load.pace).await.map(Some),
+            Some(p99) => self.search(mix, p99).await,
+        }
+    }
+
+    /// Searches for the highest rate that meets the p99 target, and returns the results at that rate. All generators
+    /// have the same results, so they try the same rates.
+    async fn search(&mut self, mix: &Mix, p99: Duration) -> Result<Option<MixResult>, LoadError> {
+        let (Pace::Random(first) | Pace::Even(first)) = self.load.pace else {
             return Ok(None);
         };
         let mut search = RateSearch::from(first);
         let mut best = None;
         while let Some(rate) = search.rate()
-            && !self.is_stopped()
+            && !self.load.is_stopped()
         {
-            let outcome = self.measure(pool, mix, self.pace.at(rate), progress).await?;
+            let outcome = self.measure(mix, self.load.pace.at(rate)).await?;
             let measured = outcome.quantile(0.99);
-            progress(Progress::Tried(rate, measured));
+            (self.progress)(Progress::Tried(rate, measured));
             let meets_target = measured <= p99;
             search.on_tried(meets_target);
             if meets_target {
@@ -162,35 +207,34 @@ impl Load {
         Ok(best)
     }
 
-    fn is_stopped(&self) -> bool {
-        self.stop.load(Ordering::Relaxed)
+    /// Runs one measurement, and returns the results of all generators.
+    async fn measure(&mut self, mix: &Mix, pace: Pace) -> Result<MixResult, LoadError> {
+        self.wait_for_others().await?;
+        let round = self.next_round(mix, pace, self.load.time);
+        let on_second = |second: &SecondStats| (self.progress)(Progress::Second(second));
+        let own = self.team.measure(round, on_second).await?;
+        match self.meeting {
+            Some(meeting) => meeting.merge(own).await,
+            None => Ok(own),
+        }
     }
 
-    /// Runs one measurement with its faults, and reports each second.
-    async fn measure(
-        &self,
-        pool: &Rc<SessionPool>,
-        mix: &Mix,
-        pace: Pace,
-        progress: &dyn Fn(Progress<'_>),
-    ) -> Result<MixResult, LoadError> {
-        let faults = Faults::begin(&self.faults, &self.stop).map_err(LoadError::Thread)?;
-        let steal = StealTimer::start();
-        pool.start_recording(self.log.clone());
-        let begin = Instant::now();
-        let cpu_before = thread_cpu();
+    fn next_round(&mut self, mix: &Mix, pace: Pace, time: Duration) -> Round {
+        self.rounds += 1;
+        Round {
+            number: self.rounds,
+            mix: mix.clone(),
+            pace,
+            begin: Instant::now() + HEAD_START,
+            time,
+        }
+    }
 
-        let report_seconds = async {
-            loop {
-                sleep(Duration::from_secs(1)).await;
-                progress(Progress::Second(&pool.on_second()));
-            }
-        };
-        future::or(pool.load(pace, self.time), report_seconds).await?;
-        let elapsed = begin.elapsed();
-        let cpu = thread_cpu() - cpu_before;
-        let generator_share = cpu.as_secs_f64() / elapsed.as_secs_f64();
-        Ok(pool.stop_recording(mix, pace, generator_share, steal.percent(), faults.steps()))
+    async fn wait_for_others(&self) -> Result<(), LoadError> {
+        match self.meeting {
+            Some(meeting) => meeting.barrier().await,
+            None => Ok(()),
+        }
     }
 }
 

@@ -1,8 +1,14 @@
 //! The load generator. It sends requests to any server that speaks ZooKeeper's protocol, and measures their latency.
 //!
-//! `workload` decides what to send and when, without I/O. `generator` runs the phases of a benchmark. `session_pool`
-//! runs the sessions on one executor, and `recipe` adds the operations that need several requests. `count` records the
-//! results, `outcome` summarizes them, `report` formats them as a table or JSON, and `page` as HTML.
+//! | Module | Job |
+//! |---|---|
+//! | `workload`, `tree` | Decide what to send, when, and to which znode, without I/O |
+//! | `generator` | Runs the phases of a benchmark |
+//! | `team`, `worker` | Divide each phase among the threads of one generator |
+//! | `meeting` | Keeps several generators in step, and exchanges their results |
+//! | `session_pool`, `recipe` | Run the sessions of one thread, and the operations that need several requests |
+//! | `count`, `totals`, `outcome` | Record the results of a thread, merge them, and summarize them |
+//! | `report`, `page` | Format them as a table or JSON, and as HTML |
 //!
 //! Invariant: latency is measured from the time at which an operation was scheduled to start. A stalled server
 //! therefore cannot hide the requests that it delayed (coordinated omission).
@@ -11,9 +17,11 @@ mod aliases;
 pub mod chart;
 pub mod count;
 pub mod fault;
+pub mod gaps;
 pub mod generator;
 pub mod hdr;
 pub mod host;
+pub mod meeting;
 pub mod outcome;
 pub mod page;
 pub mod plan;
@@ -22,5 +30,9 @@ pub mod report;
 mod search;
 mod session;
 mod session_pool;
+mod team;
 pub mod template;
+pub mod totals;
+pub mod tree;
+mod worker;
 pub mod workload;

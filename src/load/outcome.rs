@@ -2,8 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::count::{LoadRecorder, SuccessGap, Tally, histogram};
+use serde::{Deserialize, Serialize};
+
+use crate::count::{SuccessGap, Tally, histogram};
 use crate::fault::FaultResult;
+use crate::totals::Totals;
 use crate::workload::{Mix, Operation, Pace};
 
 /// Above this share of one CPU, the results may reflect the generator's limit instead of the server's.
@@ -14,7 +17,7 @@ const SHARE_MAX: f64 = 0.85;
 const LAG_DIVISOR: u64 = 4;
 
 /// The availability of one session during a measurement.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct SessionHealth {
     /// The session's longest time without a success.
     pub gap: SuccessGap,
@@ -59,8 +62,10 @@ pub struct MixResult {
     /// The pacing of the requests.
     pub pace: Pace,
     /// The recorded results.
-    pub count: LoadRecorder,
-    /// The generator's share of one CPU.
+    pub count: Totals,
+    /// The number of threads of all generators.
+    pub threads: u32,
+    /// The busiest thread's share of one CPU.
     pub generator_share: f64,
     /// The steal time of the generator's host, in percent.
     pub steal_percent: f64,
@@ -100,7 +105,8 @@ impl MixResult {
         if self.generator_share > SHARE_MAX {
             let percent = self.generator_share * 100.0;
             return Some(format!(
-                "the generator used {percent:.0} % of its CPU: the server may be faster than these results"
+                "the generator used {percent:.0} % of its CPU: the server may be faster than these results; \
+                 add --threads or --generators"
             ));
         }
         self.lag_warning("half", 0.5).or_else(|| self.lag_warning("1 %", 0.99))
@@ -127,16 +133,19 @@ impl MixResult {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::count::record;
+    use crate::count::{LoadRecorder, record};
+    use crate::totals::Collector;
 
     /// Returns the results of a 2 s run with one set operation, in which the generator used `share` of a CPU.
     pub(in super::super) fn outcome(share: f64, latency_us: u64, lag_us: u64) -> MixResult {
         let begin = Instant::now();
         let at = |us| begin + Duration::from_micros(us);
-        let mut count = LoadRecorder::begin(begin, None);
-        count.on_answer(Operation::Set, begin, crate::session::OK, at(latency_us));
-        record(&mut count.lag, Duration::from_micros(lag_us));
-        count.on_second(at(2_000_000));
+        let mut recorder = LoadRecorder::begin(begin, 1);
+        recorder.on_answer(0, Operation::Set, begin, crate::session::OK, at(latency_us));
+        record(&mut recorder.lag, Duration::from_micros(lag_us));
+        let mut collector = Collector::new(begin, &[([127, 0, 0, 1], 2181).into()], 1, None);
+        collector.on_interval(0, recorder.end(at(2_000_000)));
+        collector.on_end(0, &recorder);
         let sessions = vec![
             SessionHealth::since(begin)
                 .on_success(at(latency_us))
@@ -147,7 +156,8 @@ pub(super) mod tests {
         MixResult {
             mix,
             pace,
-            count,
+            count: collector.finish(),
+            threads: 1,
             generator_share: share,
             steal_percent: 0.0,
             steps: Vec::new(),

@@ -60,7 +60,7 @@ fn section(mix: &str, runs: &[(&str, &Measurement)]) -> Markup {
     }
 }
 
-/// Renders one row for each operation and run.
+/// Renders one row for each operation and run, and then the same for each server.
 fn table(operations: &[&str], runs: &[(&str, &Measurement)]) -> Markup {
     let has_names = runs.iter().any(|(name, _)| !name.is_empty());
     html! {
@@ -81,6 +81,15 @@ fn table(operations: &[&str], runs: &[(&str, &Measurement)]) -> Markup {
                             @if has_names { td.name title=(measurement.pace) { (name) } }
                             (cells(stats))
                         }
+                    }
+                }
+            }
+            @for (name, measurement) in runs {
+                @for (server, operation, stats) in measurement.member_rows() {
+                    tr.quiet {
+                        td.name { (operation) " at " (server) }
+                        @if has_names { td.name { (name) } }
+                        (cells(stats))
                     }
                 }
             }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use rustls::ClientConfig;
 
 use crate::fault::Fault;
 use crate::hdr::HdrLog;
+use crate::meeting::MeetingError;
 use crate::session::Lost;
 use crate::workload::{KeyDistribution, Mix, Pace, ValueLengths};
 
@@ -27,6 +29,10 @@ pub struct Load {
     pub tls: Option<Arc<ClientConfig>>,
     /// The number of sessions that send requests.
     pub sessions: usize,
+    /// The number of threads of this generator. They share the sessions and the rate.
+    pub threads: u32,
+    /// The other generators that share the sessions, the rate and the znodes, if there are any.
+    pub run: Option<SharedRun>,
     /// The number of idle sessions. They only watch the znode that `Operation::Notify` changes.
     pub idle: usize,
     /// The requested session timeout.
@@ -37,6 +43,8 @@ pub struct Load {
     pub pace: Pace,
     /// The number of znodes to operate on.
     pub nodes: u32,
+    /// How many levels they are below the benchmark's parent znode.
+    pub depth: u32,
     /// The distribution of requests over those znodes.
     pub keys: KeyDistribution,
     /// The distribution of value lengths.
@@ -54,8 +62,10 @@ pub struct Load {
     pub log: Option<Arc<HdrLog>>,
     /// Whether to keep the test znodes afterwards.
     pub keep: bool,
-    /// The seed for all randomness. It also names the benchmark's parent znode.
+    /// The seed for all randomness. The same seed gives each thread the same operations.
     pub seed: u64,
+    /// Names the benchmark's parent znode. A shared run uses that of its first generator.
+    pub id: u64,
     /// Set this to end the benchmark early. The results so far are returned, and the znodes are deleted.
     pub stop: Arc<AtomicBool>,
 }
@@ -72,11 +82,14 @@ impl Load {
             servers,
             tls: None,
             sessions: 16,
+            threads: 1,
+            run: None,
             idle: 0,
             session_timeout: Duration::from_secs(30),
             mixes: vec!["get=3,set=1".parse().expect("a mix")],
             pace: Pace::Random(1_000.0),
             nodes: 1_000,
+            depth: 1,
             keys: KeyDistribution::Uniform,
             values: "100".parse().expect("a length"),
             warm_up: Duration::from_secs(2),
@@ -86,13 +99,65 @@ impl Load {
             log: None,
             keep: false,
             seed: random::bits(),
+            id: random::bits(),
             stop: Arc::default(),
         }
     }
 
     /// Returns the parent znode of everything that the benchmark creates, relative to the chroot.
     pub fn parent(&self) -> String {
-        format!("/ringkeeper-bench-{:016x}", self.seed)
+        format!("{}{:016x}", self.parent_prefix(), self.id)
+    }
+
+    /// Returns the part of the [parent](Load::parent) that all generators know in advance.
+    pub fn parent_prefix(&self) -> String {
+        match &self.run {
+            Some(run) => format!("/ringkeeper-bench-{}-", run.name),
+            None => "/ringkeeper-bench-".to_owned(),
+        }
+    }
+
+    /// Returns the number of threads of all generators.
+    pub fn total_threads(&self) -> u32 {
+        self.threads * self.run.as_ref().map_or(1, |run| run.generators)
+    }
+}
+
+/// A run that several generators share. They meet through the servers under test.
+#[derive(Clone, Debug)]
+pub struct SharedRun {
+    /// The name of the run, which must be valid as the name of a znode.
+    pub name: String,
+    /// The number of generators.
+    pub generators: u32,
+    /// How long to wait for all of them.
+    pub wait: Duration,
+}
+
+/// One thread's part of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Share {
+    /// The thread's number among those of all generators, from 0.
+    pub index: u32,
+    /// The number of those threads.
+    pub count: u32,
+}
+
+impl Share {
+    /// The share of the only thread.
+    pub const WHOLE: Share = Share { index: 0, count: 1 };
+
+    /// Returns which of `total` items are this thread's.
+    pub(crate) fn of(self, total: usize) -> Range<usize> {
+        let start = |index: u32| total * index as usize / self.count as usize;
+        start(self.index)..start(self.index + 1)
+    }
+
+    /// Derives the seed for one phase of this thread from that of the run.
+    pub(crate) fn seed(self, run_seed: u64, phase: u32) -> u64 {
+        // Spread the run's seed first, so that consecutive seeds share no sequence.
+        const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
+        run_seed.wrapping_mul(GOLDEN_RATIO) ^ (u64::from(self.index) << u32::BITS | u64::from(phase))
     }
 }
 
@@ -139,9 +204,12 @@ pub enum LoadError {
     /// The runtime could not be started.
     #[error("the runtime did not start: {0}")]
     Runtime(#[source] RuntimeError),
-    /// A thread for a fault command could not be started.
-    #[error("cannot start a thread for a fault command: {0}")]
+    /// A thread for the load or for a fault command could not be started.
+    #[error("cannot start a thread: {0}")]
     Thread(#[source] io::Error),
+    /// The generators of a shared run have not all taken part.
+    #[error(transparent)]
+    Meeting(#[from] MeetingError),
 }
 
 impl From<Lost> for LoadError {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use futures_channel::oneshot;
-use proto::record::{CreateResponse, GetChildrenResponse, Request, SyncRequest};
+use proto::record::{CreateResponse, GetChildrenResponse};
 
 use crate::plan::{LoadError, RESPONSE_TIMEOUT};
 use crate::session::{Lost, OK, Session, record};
@@ -21,12 +21,12 @@ const SEQUENCE_DIGITS: usize = 10;
 impl SessionPool {
     /// Returns the parent znode of the lock queue.
     pub(super) fn locks(&self) -> String {
-        format!("{}/locks", self.parent)
+        format!("{}/locks", self.tree.parent())
     }
 
-    /// Returns the znode that `Operation::Notify` changes.
+    /// Returns the znode that `Operation::Notify` changes. Each thread has its own, because it sees only its own watchers.
     pub(super) fn watched(&self) -> String {
-        format!("{}/watched", self.parent)
+        format!("{}/watched-{}", self.tree.parent(), self.share.index)
     }
 
     /// Runs an operation that needs several requests, and records it.
@@ -37,15 +37,19 @@ impl SessionPool {
         due: Instant,
     ) -> Result<(), Lost> {
         let number = self.recipes_started.get();
-        self.recipes_started.set(number.wrapping_add(1));
+        self.recipes_started.set(number.wrapping_add(self.share.count));
         let session = &self.sessions[index].session;
         match task.operation {
             Operation::Session => {
-                let request = create(format!("{}/e{number:08x}", self.parent), self.value(task), EPHEMERAL);
-                let code = Session::run_once(&self.servers, index, &request, RESPONSE_TIMEOUT)
+                let request = create(
+                    format!("{}/e{number:08x}", self.tree.parent()),
+                    self.value(task),
+                    EPHEMERAL,
+                );
+                let code = Session::run_once(&self.servers, session.server(), &request, RESPONSE_TIMEOUT)
                     .await
                     .map_err(|_| Lost)?;
-                self.record_reply(task.operation, due, code, Instant::now());
+                self.record_reply(session, task.operation, due, code, Instant::now());
                 Ok(())
             }
             Operation::Lock => {
@@ -79,7 +83,7 @@ impl SessionPool {
             }
             notified.await.map_err(|_| Lost)?;
         }
-        self.record_reply(Operation::Lock, due, OK, Instant::now());
+        self.record_reply(session, Operation::Lock, due, OK, Instant::now());
         session.request(&delete(own_path)).await?;
         Ok(())
     }
@@ -121,7 +125,7 @@ impl SessionPool {
         for notification in notifications {
             notification.await.map_err(|_| Lost)?;
         }
-        self.record_reply(task.operation, due, reply.code, Instant::now());
+        self.record_reply(session, task.operation, due, reply.code, Instant::now());
         self.notifications.replace(self.set_watches().await?);
         Ok(())
     }
@@ -149,17 +153,6 @@ impl SessionPool {
     /// # Errors
     /// If a connection is lost, or a server does not respond.
     pub async fn prepare_watchers(&self) -> Result<(), LoadError> {
-        // Another session has created the watched znode, so a watcher's server may not have applied that yet.
-        let sync = Request::Sync(SyncRequest { path: Some("/".into()) });
-        let mut replies = Vec::new();
-        for session in self.watcher_sessions() {
-            replies.push(session.post(&sync));
-            session.flush();
-        }
-        for reply in replies {
-            with_timeout(reply).await?;
-        }
-
         let notifications = with_timeout(self.set_watches()).await?;
         self.notifications.replace(notifications);
         Ok(())

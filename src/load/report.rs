@@ -50,6 +50,9 @@ pub struct Measurement {
     pub elapsed_s: f64,
     /// The results of each operation, by name.
     pub operations: BTreeMap<String, OperationStats>,
+    /// The same for each server, by its address. Result files may lack this field.
+    #[serde(default)]
+    pub members: BTreeMap<String, BTreeMap<String, OperationStats>>,
     /// The timeline, with one entry per second.
     pub seconds: Vec<TimelinePoint>,
     /// The load on the generator itself.
@@ -119,7 +122,10 @@ pub struct TimelinePoint {
 /// The load on the generator, which shows whether it limited the results.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct GeneratorStats {
-    /// The generator's share of one CPU.
+    /// The number of threads of all generators. Result files may lack this field, which then reads as 0.
+    #[serde(default)]
+    pub threads: u32,
+    /// The busiest thread's share of one CPU.
     pub cpu_share: f64,
     /// How late requests were sent, by quantile name.
     pub lag_ns: BTreeMap<String, u64>,
@@ -196,10 +202,14 @@ impl From<&MixResult> for Measurement {
         let mut operations = BTreeMap::new();
         for operation in Operation::ALL {
             let tally = outcome.of(operation);
-            let has_run = !tally.latencies.is_empty() || tally.lost > 0;
-            if has_run {
+            if !tally.is_empty() {
                 operations.insert(operation.name().to_owned(), OperationStats::of(tally, elapsed));
             }
+        }
+        let mut members: BTreeMap<String, BTreeMap<_, _>> = BTreeMap::new();
+        for ((server, operation), tally) in &outcome.count.members {
+            let member = members.entry(server.to_string()).or_default();
+            member.insert(operation.name().to_owned(), OperationStats::of(tally, elapsed));
         }
 
         Measurement {
@@ -207,8 +217,10 @@ impl From<&MixResult> for Measurement {
             pace: outcome.pace.to_string(),
             elapsed_s: elapsed.as_secs_f64(),
             operations,
+            members,
             seconds: timeline(outcome),
             generator: GeneratorStats {
+                threads: outcome.threads,
                 cpu_share: outcome.generator_share,
                 lag_ns: quantiles(&outcome.count.lag),
                 doubt: outcome.generator_warning(),
@@ -233,7 +245,7 @@ impl Outages {
         };
         Some(Outages {
             steps: outcome.steps.clone(),
-            gap_s: outcome.count.gap.longest.as_secs_f64(),
+            gap_s: outcome.count.longest_gap().as_secs_f64(),
             sessions: outcome.sessions.iter().map(session).collect(),
             disconnects,
         })
@@ -250,8 +262,9 @@ impl Outages {
 
     /// Returns the numbers of lost connections and of expired sessions.
     pub fn losses(&self) -> (u32, u32) {
-        let reconnects: u32 = self.sessions.iter().map(|session| session.losses).sum();
-        let expiries = self.sessions.iter().map(|session| session.expiries).sum();
+        let total = |count: fn(&SessionOutages) -> u32| self.sessions.iter().map(count).fold(0, u32::saturating_add);
+        let reconnects = total(|session| session.losses);
+        let expiries = total(|session| session.expiries);
         // A session counts a loss only when it reconnects, so `disconnects` may have more. Result files may lack that
         // field, so the larger count is used.
         let group_sizes = self.disconnects.iter().map(|group| group.count);
@@ -282,6 +295,21 @@ impl fmt::Display for Report {
 }
 
 impl Measurement {
+    /// Returns the results of each operation at each server. There are none if one server has had all requests.
+    pub(crate) fn member_rows(&self) -> Vec<(&str, &str, &OperationStats)> {
+        let mut rows = Vec::new();
+        if self.members.len() > 1 {
+            for (server, operations) in &self.members {
+                rows.extend(
+                    operations
+                        .iter()
+                        .map(|(name, stats)| (server.as_str(), name.as_str(), stats)),
+                );
+            }
+        }
+        rows
+    }
+
     fn write(&self, f: &mut fmt::Formatter<'_>, host: &Host) -> fmt::Result {
         writeln!(f, "{}, {}, latency in ms:", self.mix, self.pace)?;
         let mut rows = Vec::new();
@@ -292,8 +320,18 @@ impl Measurement {
                 floor_us: host.floor_us(name),
             });
         }
+        for (server, operation, stats) in self.member_rows() {
+            rows.push(Row {
+                name: format!("{server} {operation}"),
+                stats,
+                floor_us: host.floor_us(operation),
+            });
+        }
         write_table(f, &rows)?;
         write!(f, "generator: {:.0} % of a CPU", self.generator.cpu_share * 100.0)?;
+        if self.generator.threads > 1 {
+            write!(f, " on the busiest of {} threads", self.generator.threads)?;
+        }
         if let Some(lag @ 1..) = self.generator.lag_ns.get("p99") {
             write!(f, ", requests sent {:.3} ms late at p99", millis(*lag))?;
         }

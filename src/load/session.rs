@@ -37,6 +37,8 @@ use crate::workload::Task;
 pub const OK: i32 = 0;
 /// The error code for a missing znode.
 pub const NO_NODE: i32 = -101;
+/// The error code for a znode that exists already.
+pub const NODE_EXISTS: i32 = -110;
 
 /// The maximum length of a reply, in bytes. It is enough to list about ten million children.
 const REPLY_LEN_MAX: usize = 256 << 20;
@@ -157,6 +159,8 @@ pub struct Session {
     core: RefCell<Core>,
     /// `None` while disconnected.
     connection: RefCell<Option<Rc<Connection>>>,
+    /// The index of the server that it is connected to, or last was.
+    server: Cell<usize>,
     /// The server to connect to next.
     next_server: RefCell<Option<Address>>,
     /// The bytes queued while disconnected.
@@ -189,6 +193,7 @@ impl Session {
             servers,
             core: RefCell::new(core),
             connection: RefCell::default(),
+            server: Cell::new(0),
             next_server: RefCell::default(),
             unsent_bytes: Cell::new(0),
             outstanding: RefCell::default(),
@@ -242,6 +247,11 @@ impl Session {
             Ok(code)
         };
         future::or(sending, receiving).await
+    }
+
+    /// Returns the index of the server that it is connected to, or last was.
+    pub fn server(&self) -> usize {
+        self.server.get()
     }
 
     /// Returns the number of outstanding requests.
@@ -435,6 +445,9 @@ impl Session {
         let mut actions = Vec::new();
         let problem = match connected {
             Ok(connection) => {
+                let is_this = |known: &SocketAddr| known.ip() == address.ip() && known.port() == address.port();
+                self.server
+                    .set(self.servers.addresses.iter().position(is_this).unwrap_or(0));
                 *inbox = ReceiveBuffer::new(&self.servers.pool);
                 self.connection.replace(Some(Rc::new(connection)));
                 self.core.borrow_mut().on_connected(millis(now), &mut actions);

@@ -1,4 +1,4 @@
-//! Runs the sessions of a benchmark on one executor.
+//! Runs one thread's share of the sessions of a benchmark.
 //!
 //! One task per session receives its replies (`serve`). In a closed loop, that task also starts the next operation. In
 //! an open loop, `load` starts each operation when it is due. Operations that need several requests are in `recipe`,
@@ -10,6 +10,7 @@
 mod test_nodes;
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,13 +26,12 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use runtime::sleep;
 
-use crate::count::{self, LoadRecorder, SecondStats};
-use crate::fault::FaultResult;
-use crate::hdr::HdrLog;
-use crate::outcome::{MixResult, SessionHealth};
-use crate::plan::{Access, Load, LoadError, RESPONSE_TIMEOUT};
+use crate::count::{self, Interval, LoadRecorder};
+use crate::outcome::SessionHealth;
+use crate::plan::{Access, Load, LoadError, RESPONSE_TIMEOUT, Share};
 use crate::session::{LoadTargets, OK, SentRequest, Session, StepEvent};
 use crate::template::Template;
+use crate::tree::Tree;
 use crate::workload::{Mix, Operation, Pace, Task, TaskGenerator};
 
 /// How many sessions are opened concurrently.
@@ -40,7 +40,7 @@ const OPEN_BATCH_LEN: usize = 32;
 const RECEIVE_BYTES: usize = 256 << 10;
 /// How often to check whether all requests have completed.
 const COMPLETION_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// How often a closed loop checks for a failure.
+/// How often a loop checks for a failure.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How many times per session timeout the sessions' ping and silence timers are checked.
 const CHECKS_PER_TIMEOUT: u32 = 200;
@@ -59,14 +59,14 @@ pub(super) struct PooledSession {
     health: Cell<SessionHealth>,
 }
 
-/// All sessions of a benchmark, and the state that they share.
+/// The sessions of one thread, and the state that they share.
 pub struct SessionPool {
     /// The active sessions, followed by the idle ones.
     pub(super) sessions: Vec<PooledSession>,
     active_count: usize,
     pub(super) servers: Rc<LoadTargets>,
-    /// The parent znode of everything that this benchmark creates.
-    pub(super) parent: String,
+    pub(super) tree: Tree,
+    pub(super) share: Share,
     /// The request template of each `Operation`, indexed by its discriminant.
     templates: [Option<Template>; Operation::ALL.len()],
     /// Random bytes, of which each value is a slice.
@@ -76,7 +76,7 @@ pub struct SessionPool {
     refill_until: Cell<Option<Instant>>,
     /// The number of multi-request operations in progress.
     recipes_running: Cell<usize>,
-    /// The number of multi-request operations started so far, which makes the names of their znodes unique.
+    /// Makes the names of the znodes of multi-request operations unique. The threads of a run take the numbers in turns.
     pub(super) recipes_started: Cell<u32>,
     /// The receivers that wait for the next change of the watched znode.
     pub(super) notifications: RefCell<Vec<oneshot::Receiver<()>>>,
@@ -89,19 +89,18 @@ pub struct SessionPool {
     stop: Arc<AtomicBool>,
 }
 
-/// Opens `count` sessions in batches, and returns them with their receive buffers.
+/// Opens sessions in batches, and returns them with their receive buffers. Their `numbers` select the servers.
 async fn open_sessions(
     servers: &Rc<LoadTargets>,
-    count: usize,
+    numbers: &[usize],
 ) -> Result<(Vec<PooledSession>, Vec<ReceiveBuffer>), LoadError> {
     let mut sessions = Vec::new();
     let mut inboxes = Vec::new();
-    while sessions.len() < count {
-        let batch = (sessions.len()..count).take(OPEN_BATCH_LEN);
+    for batch in numbers.chunks(OPEN_BATCH_LEN) {
         let open = |index| runtime::spawn(Session::open(Rc::clone(servers), index, RESPONSE_TIMEOUT));
-        let tasks: Vec<_> = batch.map(open).collect();
-        for task in tasks {
-            let server = servers.addresses[sessions.len() % servers.addresses.len()];
+        let tasks: Vec<_> = batch.iter().copied().map(open).collect();
+        for (task, number) in tasks.into_iter().zip(batch) {
+            let server = servers.addresses[number % servers.addresses.len()];
             let (session, inbox) = match task.await {
                 Ok(opened) => opened,
                 Err(_) if servers.is_auth_failed.get() => return Err(LoadError::AuthFailed),
@@ -116,11 +115,15 @@ async fn open_sessions(
 }
 
 impl SessionPool {
-    /// Opens all sessions and spawns their tasks.
+    /// Opens the sessions of `share` and spawns their tasks.
     ///
     /// # Errors
     /// If a session cannot be opened.
-    pub async fn open(load: &Load, access: &Access) -> Result<(Rc<SessionPool>, SessionTasks), LoadError> {
+    pub async fn open(
+        load: &Load,
+        access: &Access,
+        share: Share,
+    ) -> Result<(Rc<SessionPool>, SessionTasks), LoadError> {
         let servers = Rc::new(LoadTargets {
             addresses: load.servers.clone(),
             timeout: load.session_timeout,
@@ -130,23 +133,27 @@ impl SessionPool {
             identities: access.identities.clone(),
             is_auth_failed: Cell::new(false),
         });
-        let (sessions, inboxes) = open_sessions(&servers, load.sessions + load.idle).await?;
+        let active = share.of(load.sessions);
+        let idle = share.of(load.idle).map(|number| load.sessions + number);
+        let numbers: Vec<usize> = active.clone().chain(idle).collect();
+        let (sessions, inboxes) = open_sessions(&servers, &numbers).await?;
 
-        let parent = format!("{}{}", access.chroot, load.parent());
+        let tree = Tree::new(&format!("{}{}", access.chroot, load.parent()), load.nodes, load.depth);
         let mut values = vec![0; load.values.max() as usize + VALUE_OFFSETS];
         SmallRng::seed_from_u64(load.seed).fill_bytes(&mut values);
-        let generator = TaskGenerator::new(&load.mixes[0], &load.values, load.keys, load.nodes, load.seed);
+        let generator = TaskGenerator::new(load, share);
         let pool = Rc::new(SessionPool {
             sessions,
-            active_count: load.sessions,
+            active_count: active.len(),
             servers,
-            templates: Operation::ALL.map(|operation| Template::of(operation, &parent)),
-            parent,
+            templates: Operation::ALL.map(|operation| Template::of(operation, &tree)),
+            tree,
+            share,
             values,
             generator: RefCell::new(generator),
             refill_until: Cell::new(None),
             recipes_running: Cell::new(0),
-            recipes_started: Cell::new(0),
+            recipes_started: Cell::new(share.index),
             notifications: RefCell::default(),
             notify_permit: Semaphore::new(1),
             recorder: RefCell::default(),
@@ -157,6 +164,19 @@ impl SessionPool {
 
         let tasks = pool.spawn_tasks(inboxes);
         Ok((pool, tasks))
+    }
+
+    /// Opens a single session, for work other than load.
+    ///
+    /// # Errors
+    /// If it cannot be opened.
+    pub async fn open_one(load: &Load, access: &Access) -> Result<(Rc<SessionPool>, SessionTasks), LoadError> {
+        let load = Load {
+            sessions: 1,
+            idle: 0,
+            ..load.clone()
+        };
+        SessionPool::open(&load, access, Share::WHOLE).await
     }
 
     /// Spawns one task per session, with its receive buffer, and one for the timers.
@@ -178,8 +198,8 @@ impl SessionPool {
             let step = session.step(&mut inbox, |sent, code, now| {
                 completed += 1;
                 match code {
-                    Some(code) => self.on_answer(sent, code, now),
-                    None => self.on_lost(sent.task.operation),
+                    Some(code) => self.on_answer(session, sent, code, now),
+                    None => self.on_lost(session, sent.task.operation),
                 }
                 if code == Some(OK) {
                     succeeded_at = Some(now);
@@ -220,23 +240,23 @@ impl SessionPool {
         }
     }
 
-    fn on_answer(&self, SentRequest { due, task }: SentRequest, code: i32, now: Instant) {
+    fn on_answer(&self, session: &Session, SentRequest { due, task }: SentRequest, code: i32, now: Instant) {
         if code == OK && matches!(task.operation, Operation::Create | Operation::Ephemeral) {
             self.generator.borrow_mut().on_created(task.node);
         }
-        self.record_reply(task.operation, due, code, now);
+        self.record_reply(session, task.operation, due, code, now);
     }
 
     /// Records a completed operation.
-    pub(super) fn record_reply(&self, operation: Operation, due: Instant, code: i32, now: Instant) {
+    pub(super) fn record_reply(&self, session: &Session, operation: Operation, due: Instant, code: i32, now: Instant) {
         if let Some(recorder) = &mut *self.recorder.borrow_mut() {
-            recorder.on_answer(operation, due, code, now);
+            recorder.on_answer(session.server(), operation, due, code, now);
         }
     }
 
-    fn on_lost(&self, operation: Operation) {
+    fn on_lost(&self, session: &Session, operation: Operation) {
         if let Some(recorder) = &mut *self.recorder.borrow_mut() {
-            recorder.on_lost(operation);
+            recorder.on_lost(session.server(), operation);
         }
     }
 
@@ -281,7 +301,7 @@ impl SessionPool {
         match with_timeout(self.run_recipe_requests(index, task, due)).await {
             Ok(()) => {}
             Err(LoadError::Silent) => self.fail(LoadError::Silent),
-            Err(_) => self.on_lost(task.operation),
+            Err(_) => self.on_lost(&self.sessions[index].session, task.operation),
         }
         self.recipes_running.update(|count| count - 1);
         self.refill(index, 1);
@@ -322,21 +342,19 @@ impl SessionPool {
         self.failure.borrow_mut().take().map_or(Ok(()), Err)
     }
 
-    /// Switches to another mix of operations.
-    pub fn change(&self, mix: &Mix) {
-        self.generator.borrow_mut().change(mix);
+    /// Starts a phase with this mix.
+    pub fn begin_phase(&self, mix: &Mix, seed: u64) {
+        self.generator.borrow_mut().begin(mix, seed);
     }
 
-    /// Generates load for `time`, and then waits for the last reply.
+    /// Generates load during `time`, and then waits for the last reply. `pace` is this thread's share.
     ///
     /// # Errors
     /// If a server does not respond or falls too far behind.
-    pub async fn load(self: &Rc<SessionPool>, pace: Pace, time: Duration) -> Result<(), LoadError> {
-        let begin = Instant::now();
-        let end = begin + time;
+    pub async fn load(self: &Rc<SessionPool>, pace: Pace, time: Range<Instant>) -> Result<(), LoadError> {
         match pace {
-            Pace::Outstanding(window) => self.run_closed_loop(window, end).await?,
-            Pace::Random(_) | Pace::Even(_) => self.run_open_loop(pace, begin, end).await?,
+            Pace::Outstanding(window) => self.run_closed_loop(window, time.end).await?,
+            Pace::Random(_) | Pace::Even(_) => self.run_open_loop(pace, time.start, time.end).await?,
         }
         self.wait_for_completion().await
     }
@@ -359,7 +377,10 @@ impl SessionPool {
     async fn run_open_loop(self: &Rc<SessionPool>, pace: Pace, begin: Instant, end: Instant) -> Result<(), LoadError> {
         let mut due = begin;
         let mut started = 0;
-        while due < end && !self.is_stopped() {
+        while Instant::now() < end || due < end {
+            if self.is_stopped() {
+                break;
+            }
             let now = Instant::now();
             while due <= now && due < end {
                 let index = started % self.active_count;
@@ -374,7 +395,7 @@ impl SessionPool {
                 due += gap.expect("an open loop has a gap between requests");
             }
             self.check()?;
-            runtime::sleep_until(due).await;
+            runtime::sleep_until(due.min(end).min(now + CHECK_INTERVAL)).await;
         }
         Ok(())
     }
@@ -397,20 +418,20 @@ impl SessionPool {
         self.check()
     }
 
-    /// Starts recording results.
-    pub fn start_recording(&self, log: Option<Arc<HdrLog>>) {
-        let now = Instant::now();
+    /// Starts recording the results of a measurement that starts at `begin`.
+    pub fn start_recording(&self, begin: Instant) {
         for pooled in &self.sessions {
-            pooled.health.set(SessionHealth::since(now));
+            pooled.health.set(SessionHealth::since(begin));
         }
-        self.recorder.replace(Some(LoadRecorder::begin(now, log)));
+        let recorder = LoadRecorder::begin(begin, self.servers.addresses.len());
+        self.recorder.replace(Some(recorder));
     }
 
     /// Completes the current second and returns its results.
     ///
     /// # Panics
     /// If no measurement is running.
-    pub fn on_second(&self) -> SecondStats {
+    pub fn on_second(&self) -> Interval {
         self.recorder
             .borrow_mut()
             .as_mut()
@@ -418,34 +439,15 @@ impl SessionPool {
             .on_second(Instant::now())
     }
 
-    /// Stops recording and returns the results.
+    /// Stops recording, and returns the recorder and the availability of each active session.
     ///
     /// # Panics
     /// If no measurement is running.
-    pub fn stop_recording(
-        &self,
-        mix: &Mix,
-        pace: Pace,
-        generator_share: f64,
-        steal_percent: f64,
-        steps: Vec<FaultResult>,
-    ) -> MixResult {
-        let now = Instant::now();
-        let mut count = self.recorder.take().expect("a measurement is running");
-        count.end(now);
-        let sessions = self.sessions[..self.active_count]
-            .iter()
-            .map(|pooled| pooled.health.get().on_success(now))
-            .collect();
-        MixResult {
-            mix: mix.clone(),
-            pace,
-            count,
-            generator_share,
-            steal_percent,
-            steps,
-            sessions,
-        }
+    pub fn stop_recording(&self, now: Instant) -> (LoadRecorder, Vec<SessionHealth>) {
+        let recorder = self.recorder.take().expect("a measurement is running");
+        let active = &self.sessions[..self.active_count];
+        let health = active.iter().map(|pooled| pooled.health.get().on_success(now));
+        (recorder, health.collect())
     }
 
     /// Closes the sessions.

@@ -10,13 +10,17 @@ use client::core::frames::framed;
 use proto::frame::HEADER_LEN;
 use proto::record::{
     Acl, CheckVersionRequest, CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest, GetDataRequest, MultiOp,
-    MultiRequest, Request, SetDataRequest,
+    MultiReadOp, MultiReadRequest, MultiRequest, Request, SetDataRequest, SyncRequest,
 };
 
+use crate::tree::{DIGITS, Tree, hex_digit};
 use crate::workload::Operation;
 
-/// The number of hexadecimal digits of a znode's number in its path.
-const DIGITS: usize = 8;
+/// The number of znodes that `Operation::MultiRead` reads.
+const MULTI_READ_LEN: usize = 10;
+/// Placeholders for one level of directories and for a znode's name. A path cannot contain these characters.
+const DIRECTORY_MARK: &str = "/\u{1}";
+const NAME_MARK: &str = "/n\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";
 /// A placeholder for the value while a template is built. It cannot occur elsewhere in a frame.
 const VALUE_MARK: [u8; 16] = *b"\0the value here\0";
 /// The create flags for a persistent znode.
@@ -28,31 +32,32 @@ pub const SEQUENTIAL: i32 = 2;
 /// The version that matches any znode.
 const ANY_VERSION: i32 = -1;
 
-/// Returns the path of a numbered znode below `parent`.
-pub fn node_path(parent: &str, number: u32) -> String {
-    format!("{parent}/n{number:0DIGITS$x}")
-}
-
 /// A piece of a frame.
 #[derive(Clone, Debug)]
 enum Piece {
     /// Bytes that are the same in every frame.
     Fixed(Box<[u8]>),
+    /// This many levels of the znode's directories.
+    Directories(u32),
     /// The digits of the znode's number.
     Number,
     /// The value, with its length prefix.
     Value,
 }
 
-/// A request frame that lacks only its xid and, where applicable, the znode number and the value.
+/// A request frame that lacks only its xid and, where applicable, the znode's path and the value.
 #[derive(Clone, Debug)]
-pub struct Template(Vec<Piece>);
+pub struct Template {
+    pieces: Vec<Piece>,
+    /// If set, each path names the znode after the previous one, modulo this number.
+    walks_over: Option<u32>,
+}
 
 impl Template {
-    /// Returns the template for an operation on a znode below `parent`, or `None` if the operation needs several
-    /// requests.
-    pub fn of(operation: Operation, parent: &str) -> Option<Template> {
-        let path = node_path(parent, 0);
+    /// Returns the template for an operation on a znode of `tree`, or `None` if the operation needs several requests.
+    pub fn of(operation: Operation, tree: &Tree) -> Option<Template> {
+        let directory = tree.root().to_owned() + &DIRECTORY_MARK.repeat(tree.branching_levels() as usize);
+        let path = format!("{directory}{NAME_MARK}");
         let request = match operation {
             Operation::Get | Operation::Watch => {
                 let watch = operation == Operation::Watch;
@@ -63,57 +68,47 @@ impl Template {
                 path: path.into(),
                 watch: false,
             }),
-            Operation::Children => children(parent),
+            Operation::Children => children(&directory),
             Operation::Create => create(path, &VALUE_MARK, PERSISTENT),
             Operation::Ephemeral => create(path, &VALUE_MARK, EPHEMERAL),
-            Operation::Sequential => create(format!("{parent}/s"), &VALUE_MARK, SEQUENTIAL),
+            Operation::Sequential => create(format!("{directory}/s"), &VALUE_MARK, SEQUENTIAL),
             Operation::Delete => delete(path),
             Operation::Multi => check_and_set(path, Vec::new()),
             Operation::Insert => {
-                let part = || MultiOp::Create(create_record(format!("{parent}/s"), b"the name of a part", SEQUENTIAL));
+                let part = || {
+                    MultiOp::Create(create_record(
+                        format!("{directory}/s"),
+                        b"the name of a part",
+                        SEQUENTIAL,
+                    ))
+                };
                 check_and_set(path, vec![part(), part()])
             }
+            Operation::Sync => sync(path),
+            Operation::MultiRead => multi_read(path),
             Operation::Session | Operation::Lock | Operation::Notify => return None,
         };
-        Some(Template::new(&request))
-    }
-
-    /// Encodes `request`, and cuts the frame into pieces at its placeholders.
-    fn new(request: &Request<'_>) -> Template {
-        let number = node_path("", 0);
-        let value = [&len(VALUE_MARK.len()), VALUE_MARK.as_slice()].concat();
-        let placeholders = [
-            Placeholder {
-                bytes: number.as_bytes(),
-                fixed_len: number.len() - DIGITS,
-                piece: Piece::Number,
-            },
-            Placeholder {
-                bytes: &value,
-                fixed_len: 0,
-                piece: Piece::Value,
-            },
-        ];
-
-        let frame = framed(0, request);
-        let mut pieces = Vec::new();
-        let mut rest = frame.as_slice();
-        while let Some((offset, placeholder)) = find_first(rest, &placeholders) {
-            pieces.push(Piece::Fixed(rest[..offset + placeholder.fixed_len].into()));
-            pieces.push(placeholder.piece.clone());
-            rest = &rest[offset + placeholder.bytes.len()..];
-        }
-        pieces.push(Piece::Fixed(rest.into()));
-        Template(pieces)
+        Some(Template {
+            pieces: cut(&request, tree.branching_levels()),
+            walks_over: (operation == Operation::MultiRead).then_some(tree.nodes()),
+        })
     }
 
     /// Appends the frame to `out`. The sender must still set its xid.
-    pub fn append(&self, out: &mut Vec<u8>, number: u32, value: &[u8]) {
+    pub fn append(&self, out: &mut Vec<u8>, mut number: u32, value: &[u8]) {
         let start = out.len();
-        for piece in &self.0 {
+        for piece in &self.pieces {
             match piece {
                 Piece::Fixed(bytes) => out.extend_from_slice(bytes),
-                Piece::Number => out.extend_from_slice(&hex_digits(number)),
+                Piece::Directories(levels) => {
+                    out.extend((0..*levels).flat_map(|level| [b'/', hex_digit(number, level)]));
+                }
+                Piece::Number => {
+                    out.extend_from_slice(&hex_digits(number));
+                    if let Some(nodes) = self.walks_over {
+                        number = number.wrapping_add(1) % nodes;
+                    }
+                }
                 Piece::Value => {
                     out.extend_from_slice(&len(value.len()));
                     out.extend_from_slice(value);
@@ -123,6 +118,42 @@ impl Template {
         let body_len = len(out.len() - start - HEADER_LEN);
         out[start..][..HEADER_LEN].copy_from_slice(&body_len);
     }
+}
+
+/// Encodes `request`, and cuts the frame into pieces at its placeholders.
+fn cut(request: &Request<'_>, branching_levels: u32) -> Vec<Piece> {
+    let value = [&len(VALUE_MARK.len()), VALUE_MARK.as_slice()].concat();
+    let directories = DIRECTORY_MARK.repeat(branching_levels as usize);
+    let mut placeholders = vec![
+        Placeholder {
+            bytes: NAME_MARK.as_bytes(),
+            fixed_len: NAME_MARK.len() - DIGITS,
+            piece: Piece::Number,
+        },
+        Placeholder {
+            bytes: &value,
+            fixed_len: 0,
+            piece: Piece::Value,
+        },
+    ];
+    if branching_levels > 0 {
+        placeholders.push(Placeholder {
+            bytes: directories.as_bytes(),
+            fixed_len: 0,
+            piece: Piece::Directories(branching_levels),
+        });
+    }
+
+    let frame = framed(0, request);
+    let mut pieces = Vec::new();
+    let mut rest = frame.as_slice();
+    while let Some((offset, placeholder)) = find_first(rest, &placeholders) {
+        pieces.push(Piece::Fixed(rest[..offset + placeholder.fixed_len].into()));
+        pieces.push(placeholder.piece.clone());
+        rest = &rest[offset + placeholder.bytes.len()..];
+    }
+    pieces.push(Piece::Fixed(rest.into()));
+    pieces
 }
 
 /// The bytes that stand for a variable piece while a template is built.
@@ -144,12 +175,19 @@ fn find_first<'p>(frame: &[u8], placeholders: &'p [Placeholder<'p>]) -> Option<(
     found.min_by_key(|(offset, _)| *offset)
 }
 
-/// Formats a znode's number as [`node_path`] does, without allocating.
+/// Formats a znode's number as [`Tree::node`] does, without allocating.
 fn hex_digits(number: u32) -> [u8; DIGITS] {
-    std::array::from_fn(|index| {
-        let shift = 4 * (DIGITS - 1 - index);
-        b"0123456789abcdef"[(number >> shift) as usize & 0xf]
-    })
+    std::array::from_fn(|index| hex_digit(number, (DIGITS - 1 - index) as u32))
+}
+
+/// Builds a multiRead that gets `path` [`MULTI_READ_LEN`] times.
+fn multi_read(path: String) -> Request<'static> {
+    let read = MultiReadOp::GetData(GetDataRequest {
+        path: path.into(),
+        watch: false,
+    });
+    let ops = vec![read; MULTI_READ_LEN];
+    Request::MultiRead(MultiReadRequest { ops })
 }
 
 /// Builds a multi that checks the znode at `path`, runs `between`, and sets that znode.
@@ -221,6 +259,13 @@ pub fn delete(path: String) -> Request<'static> {
     })
 }
 
+/// Builds a sync request.
+pub(crate) fn sync(path: String) -> Request<'static> {
+    Request::Sync(SyncRequest {
+        path: Some(path.into()),
+    })
+}
+
 /// Builds a getChildren request.
 pub fn children(path: &str) -> Request<'static> {
     Request::GetChildren(GetChildrenRequest {
@@ -239,7 +284,7 @@ mod tests {
 
     fn sent(operation: Operation, number: u32, value: &[u8]) -> (RequestHeader, Vec<u8>) {
         let mut out = Vec::new();
-        Template::of(operation, "/load")
+        Template::of(operation, &Tree::new("/load", 100, 1))
             .unwrap()
             .append(&mut out, number, value);
         let (len, message) = out.split_at(HEADER_LEN);
@@ -278,9 +323,25 @@ mod tests {
     }
 
     #[test]
+    fn a_multi_read_gets_consecutive_znodes_of_a_deep_tree() {
+        let tree = Tree::new("/load", 1_000, 5);
+        let mut out = Vec::new();
+        Template::of(Operation::MultiRead, &tree)
+            .unwrap()
+            .append(&mut out, 995, b"");
+
+        let read = |number| {
+            let path = tree.node(number).into();
+            MultiReadOp::GetData(GetDataRequest { path, watch: false })
+        };
+        let ops = (995..1_000).chain(0..5).map(read).collect();
+        assert_eq!(out, framed(0, &Request::MultiRead(MultiReadRequest { ops })));
+    }
+
+    #[test]
     fn every_operation_of_one_request_can_be_decoded() {
         for operation in Operation::ALL {
-            let Some(template) = Template::of(operation, "/load") else {
+            let Some(template) = Template::of(operation, &Tree::new("/load", 100, 1)) else {
                 continue;
             };
             let mut out = Vec::new();

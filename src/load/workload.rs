@@ -1,16 +1,15 @@
-//! Chooses each request's operation, znode, value length and time. The same seed gives the same sequence.
+//! The description of a workload: its operations, znodes, value lengths and pace. `tasks` draws requests from it.
 
-use std::collections::VecDeque;
+mod tasks;
+
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-use rand::distr::Distribution;
-use rand::distr::weighted::WeightedIndex;
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
-use rand_distr::{Exp1, Zipf};
+use serde::{Deserialize, Serialize};
+
+pub use tasks::{Task, TaskGenerator};
 
 /// The maximum value length, in bytes: ZooKeeper's default `jute.maxbuffer`, minus room for the request's other fields.
 const VALUE_LEN_MAX: u32 = 1_000_000;
@@ -20,7 +19,7 @@ const ZIPF_EXPONENT: f64 = 0.99;
 const ZIPF_EXPONENT_MAX: f64 = 5.0;
 
 /// An operation that a benchmark session can perform.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Operation {
     /// getData on a znode.
     Get,
@@ -28,7 +27,7 @@ pub enum Operation {
     Set,
     /// exists on a znode.
     Exists,
-    /// getChildren on the parent of all test znodes.
+    /// getChildren on a znode's parent. In a flat tree that lists all test znodes.
     Children,
     /// Creates a persistent znode.
     Create,
@@ -51,11 +50,15 @@ pub enum Operation {
     /// A multi like that of an insert in ClickHouse: it checks a znode, creates two sequential ones, and sets the
     /// first.
     Insert,
+    /// sync, which waits until the server has caught up with the leader.
+    Sync,
+    /// A multiRead that gets ten znodes.
+    MultiRead,
 }
 
 impl Operation {
     /// All operations, in order of discriminant.
-    pub const ALL: [Operation; 14] = [
+    pub const ALL: [Operation; 16] = [
         Operation::Get,
         Operation::Set,
         Operation::Exists,
@@ -70,6 +73,8 @@ impl Operation {
         Operation::Notify,
         Operation::Watch,
         Operation::Insert,
+        Operation::Sync,
+        Operation::MultiRead,
     ];
 
     /// Returns the name used in mixes and reports.
@@ -89,6 +94,8 @@ impl Operation {
             Operation::Notify => "notify",
             Operation::Watch => "watch",
             Operation::Insert => "insert",
+            Operation::Sync => "sync",
+            Operation::MultiRead => "multi-read",
         }
     }
 
@@ -96,6 +103,7 @@ impl Operation {
     pub fn waits_for_disk(self) -> Option<bool> {
         match self {
             Operation::Get | Operation::Watch | Operation::Exists | Operation::Children => Some(false),
+            Operation::Sync | Operation::MultiRead => Some(false),
             Operation::Set
             | Operation::Create
             | Operation::Ephemeral
@@ -149,7 +157,7 @@ impl FromStr for Mix {
         parse_weighted(text, operation).map(Mix).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
             expected: "weighted operations, as in get=3,set=1; the operations are get, set, exists, children, create, \
-                 ephemeral, sequential, delete, multi, session, lock, notify, watch and insert",
+                 ephemeral, sequential, delete, multi, session, lock, notify, watch, insert, sync and multi-read",
         })
     }
 }
@@ -217,6 +225,8 @@ pub enum KeyDistribution {
     Uniform,
     /// A Zipf distribution with this exponent s: the n-th znode is chosen 1/n^s as often as the first.
     Zipf(f64),
+    /// The default Zipf distribution over the znodes from the newest to the oldest, including those that the run creates.
+    Latest,
 }
 
 impl FromStr for KeyDistribution {
@@ -225,13 +235,14 @@ impl FromStr for KeyDistribution {
     fn from_str(text: &str) -> Result<KeyDistribution, WorkloadError> {
         let exponent = match text {
             "uniform" => return Ok(KeyDistribution::Uniform),
+            "latest" => return Ok(KeyDistribution::Latest),
             "zipf" => Some(ZIPF_EXPONENT),
             _ => text.strip_prefix("zipf=").and_then(|exponent| exponent.parse().ok()),
         };
         let exponent = exponent.filter(|exponent| (0.0..=ZIPF_EXPONENT_MAX).contains(exponent));
         exponent.map(KeyDistribution::Zipf).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
-            expected: "uniform, zipf, or zipf with an exponent up to 5, as in zipf=0.9",
+            expected: "uniform, latest, zipf, or zipf with an exponent up to 5, as in zipf=0.9",
         })
     }
 }
@@ -258,6 +269,14 @@ impl Pace {
         }
     }
 
+    /// Returns the pace of a thread that has this share of the sessions.
+    pub(crate) fn times(self, share: f64) -> Pace {
+        match self {
+            Pace::Random(rate) | Pace::Even(rate) => self.at(rate * share),
+            Pace::Outstanding(_) => self,
+        }
+    }
+
     /// Returns the average time between operations, or zero for a closed loop.
     pub fn mean_interval(self) -> Duration {
         match self {
@@ -277,172 +296,9 @@ impl fmt::Display for Pace {
     }
 }
 
-/// One operation with its arguments.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Task {
-    /// The operation.
-    pub operation: Operation,
-    /// The number of the znode.
-    pub node: u32,
-    /// The length of the value, in bytes.
-    pub value_len: u32,
-}
-
-/// Generates a random sequence of tasks.
-#[derive(Clone, Debug)]
-pub struct TaskGenerator {
-    random: SmallRng,
-    operations: Weighted<Operation>,
-    lengths: Weighted<RangeInclusive<u32>>,
-    /// `None` if all znodes are equally likely.
-    popularity: Option<Zipf<f64>>,
-    nodes: u32,
-    /// The number of the next znode to create.
-    next_created: u32,
-    /// The created znodes that still exist, oldest first.
-    created: VecDeque<u32>,
-}
-
-/// Items that are drawn in proportion to their weights.
-#[derive(Clone, Debug)]
-struct Weighted<T> {
-    items: Vec<T>,
-    distribution: WeightedIndex<u32>,
-}
-
-impl<T: Clone> Weighted<T> {
-    fn new(entries: &[(T, u32)]) -> Weighted<T> {
-        let weights = entries.iter().map(|(_, weight)| *weight);
-        let distribution =
-            WeightedIndex::new(weights).expect("at least one weight is positive, and all are below 2^16");
-        Weighted {
-            items: entries.iter().map(|(item, _)| item.clone()).collect(),
-            distribution,
-        }
-    }
-
-    fn sample(&self, random: &mut SmallRng) -> &T {
-        &self.items[self.distribution.sample(random)]
-    }
-}
-
-impl TaskGenerator {
-    /// Creates a generator over `nodes` existing znodes.
-    pub fn new(mix: &Mix, lengths: &ValueLengths, keys: KeyDistribution, nodes: u32, seed: u64) -> TaskGenerator {
-        assert!(nodes > 0, "there must be a node to choose");
-        let zipf = |exponent| Zipf::new(f64::from(nodes), exponent).expect("the exponent was checked");
-        TaskGenerator {
-            random: SmallRng::seed_from_u64(seed),
-            operations: Weighted::new(&mix.0),
-            lengths: Weighted::new(&lengths.0),
-            popularity: match keys {
-                KeyDistribution::Uniform => None,
-                KeyDistribution::Zipf(exponent) => Some(zipf(exponent)),
-            },
-            nodes,
-            next_created: nodes,
-            created: VecDeque::new(),
-        }
-    }
-
-    /// Switches to another mix of operations.
-    pub fn change(&mut self, mix: &Mix) {
-        self.operations = Weighted::new(&mix.0);
-    }
-
-    /// Returns the next task.
-    pub fn task(&mut self) -> Task {
-        let operation = *self.operations.sample(&mut self.random);
-        match operation {
-            Operation::Create | Operation::Ephemeral => self.create(operation),
-            Operation::Delete => match self.created.pop_front() {
-                Some(node) => Task {
-                    operation,
-                    node,
-                    value_len: 0,
-                },
-                None => self.create(Operation::Create),
-            },
-            Operation::Get | Operation::Watch | Operation::Exists | Operation::Children | Operation::Lock => Task {
-                operation,
-                node: self.node(),
-                value_len: 0,
-            },
-            Operation::Set
-            | Operation::Sequential
-            | Operation::Multi
-            | Operation::Insert
-            | Operation::Session
-            | Operation::Notify => Task {
-                operation,
-                node: self.node(),
-                value_len: self.value_len(),
-            },
-        }
-    }
-
-    fn create(&mut self, operation: Operation) -> Task {
-        let node = self.next_created;
-        self.next_created += 1;
-        Task {
-            operation,
-            node,
-            value_len: self.value_len(),
-        }
-    }
-
-    /// Records that a znode was created, so that it can be deleted later.
-    pub fn on_created(&mut self, node: u32) {
-        self.created.push_back(node);
-    }
-
-    fn node(&mut self) -> u32 {
-        match &self.popularity {
-            None => self.random.random_range(0..self.nodes),
-            #[expect(
-                clippy::cast_possible_truncation,
-                clippy::cast_sign_loss,
-                reason = "a whole number from 1 to nodes"
-            )]
-            Some(zipf) => (zipf.sample(&mut self.random) as u32).clamp(1, self.nodes) - 1,
-        }
-    }
-
-    /// Returns the length of the next value, in bytes.
-    pub fn value_len(&mut self) -> u32 {
-        let range = match self.lengths.items.as_slice() {
-            [only] => only,
-            _ => self.lengths.sample(&mut self.random),
-        };
-        if range.start() == range.end() {
-            *range.start()
-        } else {
-            self.random.random_range(range.clone())
-        }
-    }
-
-    /// Returns the time until the next request of an open loop, or `None` for a closed loop.
-    pub fn gap(&mut self, pace: Pace) -> Option<Duration> {
-        let gap = match pace {
-            Pace::Random(rate) => <Exp1 as Distribution<f64>>::sample(&Exp1, &mut self.random) / rate,
-            Pace::Even(rate) => 1.0 / rate,
-            Pace::Outstanding(_) => return None,
-        };
-        Some(Duration::from_secs_f64(gap))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn generator(mix: &str, keys: &str, lengths: &str) -> TaskGenerator {
-        let nodes = 100;
-        let seed = 7;
-        let mix = mix.parse().unwrap();
-        let lengths = lengths.parse().unwrap();
-        TaskGenerator::new(&mix, &lengths, keys.parse().unwrap(), nodes, seed)
-    }
 
     #[test]
     fn valid_specifications_parse_and_invalid_ones_fail() {
@@ -465,73 +321,5 @@ mod tests {
         for invalid in ["", "zipf=", "zipf=-1", "zipf=6", "zipf=nan", "uniform=1"] {
             assert!(invalid.parse::<KeyDistribution>().is_err(), "{invalid}");
         }
-    }
-
-    #[test]
-    fn shares_and_gaps_are_kept_on_average() {
-        let mut generator = generator("get=3,set=1", "uniform", "0..200");
-        let mut gets = 0;
-        let mut bytes = 0;
-        let mut time = Duration::ZERO;
-        for _ in 0..100_000 {
-            let task = generator.task();
-            assert!(task.node < 100);
-            assert!(task.value_len <= 200);
-            if task.operation == Operation::Get {
-                gets += 1;
-            }
-            bytes += task.value_len;
-            time += generator.gap(Pace::Random(1_000.0)).unwrap();
-        }
-
-        // Three quarters of the requests are gets, and 100,000 requests at 1,000 per second take 100 s. Each range
-        // allows for random variation around the expected value.
-        assert!((74_000..76_000).contains(&gets), "{gets}");
-        assert!(
-            (2_400_000..2_600_000).contains(&bytes),
-            "a quarter of the requests write 100 bytes on average: {bytes}"
-        );
-        assert!((99.0..101.0).contains(&time.as_secs_f64()), "{time:?}");
-    }
-
-    /// With exponent 1 and 100 znodes, the first gets 1/5.187 of the requests, and the tenth a tenth of that.
-    #[test]
-    fn zipf_keys_follow_the_zipf_distribution() {
-        let mut generator = generator("get", "zipf=1", "0");
-        let mut hits = [0_u32; 100];
-        for _ in 0..100_000 {
-            hits[generator.task().node as usize] += 1;
-        }
-        // The expected counts are 19,279 and 1,928. The ranges allow about four standard deviations.
-        assert!((18_800..19_800).contains(&hits[0]), "{hits:?}");
-        assert!((1_750..2_100).contains(&hits[9]), "{hits:?}");
-    }
-
-    #[test]
-    fn only_existing_znodes_are_deleted() {
-        let mut generator = generator("delete", "uniform", "5");
-        assert_eq!(
-            generator.task(),
-            Task {
-                operation: Operation::Create,
-                node: 100,
-                value_len: 5
-            }
-        );
-        assert_eq!(
-            generator.task().operation,
-            Operation::Create,
-            "the first create has not completed yet"
-        );
-        generator.on_created(100);
-        assert_eq!(
-            generator.task(),
-            Task {
-                operation: Operation::Delete,
-                node: 100,
-                value_len: 0
-            }
-        );
-        assert_eq!(generator.task().operation, Operation::Create);
     }
 }

@@ -19,6 +19,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use load::generator::Progress;
 use load::hdr::HdrLog;
 use load::host::Host;
+use load::meeting::MeetingError;
 use load::page::page;
 use load::plan::{Access, Load, LoadError};
 use load::report::{Comparison, Measurement, Report};
@@ -60,6 +61,8 @@ const AUTH_HELP: &str = "Credentials for every session, as in digest:user:passwo
       Send 4,000 sets per second for 10 s to the server on this host
   ringkeeper bench --server one.example:2181,two.example:2181 --sessions 64 --outstanding 16 --mix get=3,set=1
       Measure the maximum throughput of gets and sets on two members
+  ringkeeper bench --preset ycsb-a --threads 4 --generators 2 --run first --server one.example:2181
+      Share YCSB's workload A with a second generator, which runs the same command
   ringkeeper bench --find-max 5ms --time 3s --mix set
       Find the highest rate of sets with a p99 latency of at most 5 ms
   ringkeeper bench --preset paper --json one.json
@@ -336,8 +339,15 @@ fn describe(error: &LoadError, load: &Load, Access { chroot, .. }: &Access) -> S
         LoadError::Session { server, .. } if let Some(diagnosis) = diagnose_port(*server) => {
             format!("{server}: {diagnosis}")
         }
+        // These end a run before it has created anything.
+        LoadError::Meeting(MeetingError::Missing { .. } | MeetingError::Full(_) | MeetingError::Mismatch { .. }) => {
+            error.to_string()
+        }
         _ => {
-            let parent = load.parent();
+            let parent = match load.run {
+                Some(_) => format!("{}*", load.parent_prefix()),
+                None => load.parent(),
+            };
             format!(
                 "{}; the benchmark's znodes in {chroot}{parent} may not have been deleted",
                 with_cause(error)

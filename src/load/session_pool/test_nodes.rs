@@ -1,11 +1,11 @@
 //! Creates the znodes on which a benchmark operates, and deletes them afterwards.
 
-use proto::record::{GetChildrenResponse, Request, SyncRequest};
+use proto::record::{GetChildrenResponse, Request};
 
 use super::{SessionPool, VALUE_OFFSETS, with_timeout};
 use crate::plan::LoadError;
 use crate::session::{Lost, NO_NODE, OK, RawReply, record};
-use crate::template::{PERSISTENT, children, create, delete, node_path};
+use crate::template::{PERSISTENT, children, create, delete, sync};
 use crate::workload::{Operation, Task};
 
 /// The maximum number of requests in flight per session.
@@ -17,54 +17,99 @@ const FILL_BYTES: usize = 16 << 20;
 const NO_VALUES: usize = 0;
 
 impl SessionPool {
-    /// Creates the benchmark's parent znode and the znodes below it.
+    /// Creates the benchmark's parent znode and the directories below it. One thread of a run does this.
     ///
     /// # Errors
     /// If a server rejects a request or a connection is lost.
-    pub async fn create_nodes(&self, count: u32) -> Result<(), LoadError> {
-        let create_parent = create(self.parent.clone(), &[], PERSISTENT);
+    pub async fn create_directories(&self) -> Result<(), LoadError> {
+        let create_parent = create(self.tree.parent().to_owned(), &[], PERSISTENT);
         let reply = with_timeout(self.sessions[0].session.request(&create_parent)).await?;
         match reply.code {
             OK => {}
             NO_NODE => return Err(LoadError::NoChroot),
             code => return Err(LoadError::Refused(code)),
         }
-        for path in [self.locks(), self.watched()] {
-            self.request_all(NO_VALUES, [create(path, &[], PERSISTENT)]).await?;
+        for level in self.directories() {
+            let requests = level.into_iter().map(|path| create(path, &[], PERSISTENT));
+            self.request_all(NO_VALUES, requests).await?;
         }
+        Ok(())
+    }
 
+    /// Creates this thread's share of the znodes.
+    ///
+    /// # Errors
+    /// The same as `create_directories`.
+    pub async fn create_nodes(&self) -> Result<(), LoadError> {
+        self.request_all(NO_VALUES, [create(self.watched(), &[], PERSISTENT)])
+            .await?;
         let value_len_max = self.values.len() - VALUE_OFFSETS;
-        let requests = (0..count).map(|node| {
+        let requests = self.share.of(self.tree.nodes() as usize).map(|node| {
+            let node = node as u32;
             let value_len = self.generator.borrow_mut().value_len();
             let task = Task {
                 operation: Operation::Create,
                 node,
                 value_len,
             };
-            create(node_path(&self.parent, node), self.value(task), PERSISTENT)
+            create(self.tree.node(node), self.value(task), PERSISTENT)
         });
         self.request_all(value_len_max, requests).await
     }
 
-    /// Deletes all znodes of the benchmark.
+    /// Waits until the server of every session has applied what other sessions have written.
     ///
     /// # Errors
-    /// The same as `create_nodes`.
-    pub async fn clear(&self) -> Result<(), LoadError> {
-        let session = &self.sessions[0].session;
-        for parent in [self.locks(), self.parent.clone()] {
-            // This session's server may not have applied the other sessions' writes yet.
-            let sync = Request::Sync(SyncRequest {
-                path: Some(parent.as_str().into()),
-            });
-            with_timeout(session.request(&sync)).await?;
-
-            let reply = with_timeout(session.request(&children(&parent))).await?;
-            let names = record::<GetChildrenResponse<'_>>(&reply)?.children;
-            let deletes = names.iter().map(|name| delete(format!("{parent}/{name}")));
-            self.request_all(NO_VALUES, deletes).await?;
+    /// If a connection is lost, or a server does not respond.
+    pub async fn catch_up(&self) -> Result<(), LoadError> {
+        let request = sync(self.tree.parent().to_owned());
+        let mut replies = Vec::new();
+        for pooled in &self.sessions {
+            replies.push(pooled.session.post(&request));
+            pooled.session.flush();
         }
-        self.request_all(NO_VALUES, [delete(self.parent.clone())]).await
+        with_timeout(expect_success(replies)).await
+    }
+
+    /// Deletes all znodes of the benchmark. One thread of a run does this.
+    ///
+    /// # Errors
+    /// The same as `create_directories`.
+    pub async fn clear(&self) -> Result<(), LoadError> {
+        let parent = self.tree.parent().to_owned();
+        // This session's server may not have applied the other sessions' writes yet.
+        with_timeout(self.sessions[0].session.request(&sync(parent.clone()))).await?;
+        let mut levels = self.directories();
+        levels.insert(0, vec![parent.clone()]);
+        for level in levels.iter().rev() {
+            for directories in level.chunks(FILL_WINDOW) {
+                self.delete_children(directories).await?;
+            }
+        }
+        self.request_all(NO_VALUES, [delete(parent)]).await
+    }
+
+    /// Returns the directories below the parent, level by level from the top.
+    fn directories(&self) -> Vec<Vec<String>> {
+        let mut levels = self.tree.directories();
+        levels.push(vec![self.locks()]);
+        levels
+    }
+
+    async fn delete_children(&self, directories: &[String]) -> Result<(), LoadError> {
+        let session = &self.sessions[0].session;
+        let lists: Vec<_> = directories.iter().map(|path| session.post(&children(path))).collect();
+        session.flush();
+
+        let mut paths = Vec::new();
+        for (directory, list) in directories.iter().zip(lists) {
+            let reply = with_timeout(list).await?;
+            if reply.code != NO_NODE {
+                let names = record::<GetChildrenResponse<'_>>(&reply)?.children;
+                paths.extend(names.iter().map(|name| format!("{directory}/{name}")));
+            }
+        }
+        self.request_all(NO_VALUES, paths.into_iter().map(delete)).await
     }
 
     /// Sends all requests in pipelined batches. `value_len_max` is the length of the longest value.

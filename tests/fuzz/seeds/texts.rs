@@ -4,6 +4,13 @@ use std::fs;
 
 use crate::{home, write};
 
+const GENERATOR_RESULTS: &str = r#"{"tallies":[{"server":"127.0.0.1:2181","operation":"Get","latencies":[[2000,3]],
+    "refused":1,"lost":1}],"seconds":[{"until":[1,0],"len":[1,0],"answers":3,"p50":[0,2000],"p99":[0,2000],"errors":2}],
+    "lag":[[1000,1]],"gaps":{"kept":[{"start":[0,0],"end":[1,0]}],"last":[1,0],"floor":[0,0]},
+    "disconnects":[{"at_s":0.5,"count":1}],"threads":1,"generator_share":0.1,"steal_percent":0,
+    "steps":[{"at_s":0.5,"command":"true","problem":null}],
+    "sessions":[{"gap":{"longest":[1,0]},"losses":1,"expiries":0}]}"#;
+
 const PROXY_CONFIG: &str =
     "listen = '[::]:2181'\nserver = ['a:2181=2', 'b']\nthreads = 2\nfixed-members = true\ntls = 'ca.pem'\n";
 const MANIFEST: &str = concat!(
@@ -55,6 +62,7 @@ pub fn write_seeds() {
     write("fuzz_template", &[TEMPLATE]);
     write("fuzz_exported", &EXPORTED_LINES);
     write("fuzz_instance", &SERVICE_INSTANCES);
+    write("fuzz_results", &[GENERATOR_RESULTS]);
     write("fuzz_survey", &SURVEYS);
     write("fuzz_page", &PAGE_REQUESTS);
 

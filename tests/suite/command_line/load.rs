@@ -303,7 +303,7 @@ fn assert_outage_is_reported(outcome: &MixResult, outage: Duration) {
         assert_eq!(session.expiries, 0);
         assert!(session.gap.longest >= outage);
     }
-    assert!(outcome.count.gap.longest >= outage);
+    assert!(outcome.count.longest_gap() >= outage);
 
     // The load sends 200 requests per second for 3 seconds.
     let lost: u64 = outcome.count.tallies.iter().map(|tally| tally.lost).sum();

@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::num::{NonZeroU16, NonZeroU32};
+use std::num::{NonZeroU8, NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use clap::Args;
 use client::connect_string::{Address, ConnectString, ConnectStringError};
 use client::transport;
 use load::fault::Fault;
-use load::plan::Load;
+use load::plan::{Load, SharedRun};
+use load::tree::DEPTH_MAX;
 use load::workload::{KeyDistribution, Mixes, Pace, ValueLengths};
 use output::errln;
 use serde::{Deserialize, Deserializer, de};
@@ -23,12 +24,16 @@ use time_format::duration;
 use toml::Value;
 
 /// The name and TOML text of each preset.
-pub(super) const PRESETS: [(&str, &str); 5] = [
+pub(super) const PRESETS: [(&str, &str); 9] = [
     ("configuration", include_str!("presets/configuration.toml")),
     ("discovery", include_str!("presets/discovery.toml")),
     ("latency", include_str!("presets/latency.toml")),
     ("locks", include_str!("presets/locks.toml")),
     ("paper", include_str!("presets/paper.toml")),
+    ("ycsb-a", include_str!("presets/ycsb-a.toml")),
+    ("ycsb-b", include_str!("presets/ycsb-b.toml")),
+    ("ycsb-c", include_str!("presets/ycsb-c.toml")),
+    ("ycsb-d", include_str!("presets/ycsb-d.toml")),
 ];
 
 /// The default server.
@@ -36,6 +41,9 @@ const SERVER: &str = "127.0.0.1:2181";
 const SERVER_VARIABLE: &str = "RINGKEEPER_CONNECT";
 /// Maximum for `--nodes`. With more znodes, the list of children needed to delete them would not fit into one response.
 const NODES_MAX: u32 = 10_000_000;
+/// The default for `--wait`.
+const WAIT: Duration = Duration::from_secs(120);
+const RUN_NAME_LEN_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, Args, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -49,6 +57,28 @@ pub(super) struct Options {
     #[arg(long, value_name = "COUNT")]
     #[serde(deserialize_with = "parse_value")]
     sessions: Option<NonZeroU16>,
+    /// Number of threads that generate load. They share the sessions and the rate. [default: 1]
+    #[arg(long, value_name = "COUNT")]
+    #[serde(deserialize_with = "parse_value")]
+    threads: Option<NonZeroU8>,
+    /// Number of generators that share the run, usually on different hosts. Start each with the same options and --run.
+    /// They meet through the servers, and share the znodes, the sessions and the rate. Each reports the results of all.
+    #[arg(long, value_name = "COUNT")]
+    #[serde(deserialize_with = "parse_value")]
+    generators: Option<NonZeroU8>,
+    /// Name of the run, by which its --generators find each other. It may have letters, digits, - and _.
+    #[arg(long, value_name = "NAME")]
+    #[serde(deserialize_with = "parse_value")]
+    run: Option<String>,
+    /// How long to wait for the other --generators, as in 10m; a plain number is in seconds. [default: 2m]
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    #[serde(deserialize_with = "parse_seconds")]
+    wait: Option<Duration>,
+    /// Seed for the operations, their znodes, values and times. The same seed and options repeat them. It is random by
+    /// default.
+    #[arg(long, value_name = "NUMBER")]
+    #[serde(deserialize_with = "parse_value")]
+    seed: Option<u64>,
     /// Number of additional idle sessions. They only watch the znode that the notify operation changes. [default: 0]
     #[arg(long, value_name = "COUNT")]
     #[serde(deserialize_with = "parse_value")]
@@ -77,8 +107,8 @@ pub(super) struct Options {
     /// Operations to run, with their relative weights. Separate several mixes with ; to run them in sequence. [default:
     /// get=3,set=1]
     ///
-    /// Reads: get, watch (a get with a watch), exists, and children (getChildren on the parent of the benchmark's
-    /// znodes).
+    /// Reads: get, watch (a get with a watch), exists, children (getChildren on a znode's parent), multi-read (gets
+    /// ten znodes), and sync.
     ///
     /// Writes: set, create, ephemeral, sequential, delete (of a znode made by create), multi (checks and sets a
     /// znode), and insert (a multi that also creates two znodes).
@@ -93,8 +123,12 @@ pub(super) struct Options {
     #[arg(long, value_name = "COUNT")]
     #[serde(deserialize_with = "parse_value")]
     nodes: Option<NonZeroU32>,
-    /// How znodes are chosen: uniform, or zipf (also zipf=EXPONENT), which makes a few znodes much more popular.
-    /// [default: uniform]
+    /// Number of levels from the benchmark's own znode down to those znodes. [default: 1]
+    #[arg(long, value_name = "LEVELS")]
+    #[serde(deserialize_with = "parse_value")]
+    depth: Option<NonZeroU32>,
+    /// How znodes are chosen: uniform; zipf (also zipf=EXPONENT), which makes a few znodes much more popular; or latest,
+    /// which does so for the newest ones. [default: uniform]
     #[arg(long, value_name = "DISTRIBUTION")]
     #[serde(deserialize_with = "parse_value")]
     keys: Option<KeyDistribution>,
@@ -142,6 +176,16 @@ pub(super) enum OptionsError {
     ZeroLatency,
     #[error("--nodes is {0}, but the maximum is {NODES_MAX}")]
     TooManyNodes(u32),
+    #[error("--depth is {0}, but the maximum is {DEPTH_MAX}")]
+    TooDeep(u32),
+    #[error("--generators and --run need each other, as in --generators 3 --run first-try")]
+    IncompleteRun,
+    #[error("--run is {0:?}; expected up to {RUN_NAME_LEN_MAX} letters, digits, - and _")]
+    RunName(String),
+    #[error(
+        "--sessions is {sessions}, but each of the {threads} threads of all generators needs one; raise --sessions"
+    )]
+    TooFewSessions { sessions: usize, threads: u32 },
     #[error("--fault at {} s is not within the measurement, which ends at {} s", .at.as_secs_f64(), .end.as_secs_f64())]
     LateFault { at: Duration, end: Duration },
 }
@@ -223,6 +267,11 @@ impl Options {
                 self.server
             },
             sessions: self.sessions.or(other.sessions),
+            threads: self.threads.or(other.threads),
+            generators: self.generators.or(other.generators),
+            run: self.run.or(other.run),
+            wait: self.wait.or(other.wait),
+            seed: self.seed.or(other.seed),
             idle: self.idle.or(other.idle),
             session_timeout: self.session_timeout.or(other.session_timeout),
             rate,
@@ -231,6 +280,7 @@ impl Options {
             find_max: self.find_max.or(other.find_max),
             mix: self.mix.or(other.mix),
             nodes: self.nodes.or(other.nodes),
+            depth: self.depth.or(other.depth),
             keys: self.keys.or(other.keys),
             value_len: self.value_len.or(other.value_len),
             time: self.time.or(other.time),
@@ -267,6 +317,9 @@ impl Options {
     pub(super) fn load(self) -> Result<Load, OptionsError> {
         let mut load = Load::of(resolve(&self.connect_string()?.servers)?);
         load.pace = self.pace(load.pace)?;
+        load.run = self.shared_run()?;
+        load.threads = self.threads.map_or(load.threads, |count| count.get().into());
+        load.seed = self.seed.unwrap_or(load.seed);
         load.session_timeout = self.session_timeout.unwrap_or(load.session_timeout);
         load.time = self.time.unwrap_or(load.time);
         load.warm_up = self.warm_up.unwrap_or(load.warm_up);
@@ -275,6 +328,7 @@ impl Options {
         load.idle = self.idle.map_or(load.idle, usize::from);
         load.mixes = self.mix.map_or(load.mixes, |mixes| mixes.0);
         load.nodes = self.nodes.map_or(load.nodes, NonZeroU32::get);
+        load.depth = self.depth.map_or(load.depth, NonZeroU32::get);
         load.keys = self.keys.unwrap_or(load.keys);
         load.values = self.value_len.unwrap_or(load.values);
         load.faults = self.fault;
@@ -283,6 +337,24 @@ impl Options {
 
         validate(&load)?;
         Ok(load)
+    }
+
+    /// Returns the run that `--generators`, `--run` and `--wait` describe, if any.
+    fn shared_run(&self) -> Result<Option<SharedRun>, OptionsError> {
+        let (generators, name) = match (self.generators, &self.run) {
+            (Some(generators), Some(name)) => (generators, name.clone()),
+            (None, None) => return Ok(None),
+            _ => return Err(OptionsError::IncompleteRun),
+        };
+        let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_".contains(character);
+        if !(1..=RUN_NAME_LEN_MAX).contains(&name.len()) || !name.chars().all(is_allowed) {
+            return Err(OptionsError::RunName(name));
+        }
+        Ok(Some(SharedRun {
+            name,
+            generators: generators.get().into(),
+            wait: self.wait.unwrap_or(WAIT),
+        }))
     }
 
     /// Returns how operations are started, from `--rate`, `--even` and `--outstanding`.
@@ -317,6 +389,15 @@ fn validate(load: &Load) -> Result<(), OptionsError> {
     }
     if load.nodes > NODES_MAX {
         return Err(OptionsError::TooManyNodes(load.nodes));
+    }
+    if load.depth > DEPTH_MAX {
+        return Err(OptionsError::TooDeep(load.depth));
+    }
+    if load.sessions < load.total_threads() as usize {
+        return Err(OptionsError::TooFewSessions {
+            sessions: load.sessions,
+            threads: load.total_threads(),
+        });
     }
 
     if let Some(late) = load.faults.iter().find(|fault| fault.at >= load.time) {
@@ -366,13 +447,14 @@ mod tests {
             Some(format!("--{}={}", argument.get_long()?, default.trim_end_matches(']')))
         });
         let defaults: Vec<String> = defaults.collect();
-        let options_with_defaults = 11;
+        let options_with_defaults = 14;
         assert_eq!(defaults.len(), options_with_defaults, "{defaults:?}");
 
         let workload = |words: &[&str]| {
-            let mut load = command_line(words).load().unwrap();
-            // The seed is random, and would make any two workloads differ.
-            load.seed = 0;
+            let shared = command_line(&["--generators=2", "--run=name", "--seed=0"]);
+            let mut load = command_line(words).or(shared).load().unwrap();
+            // The id is random, and would make any two workloads differ.
+            load.id = 0;
             format!("{load:?}")
         };
         let explicit: Vec<&str> = defaults.iter().map(String::as_str).collect();
@@ -431,6 +513,11 @@ mod tests {
             "fault = ['10=true']",
             "find-max = 1\nfault = ['1=true']",
             "server = ['no where']",
+            "depth = 65",
+            "generators = 2",
+            "run = 'name'",
+            "generators = 2\nrun = 'a/b'",
+            "generators = 3\nrun = 'name'\nthreads = 6",
         ] {
             assert!(toml::from_str::<Options>(invalid).unwrap().load().is_err(), "{invalid}");
         }
