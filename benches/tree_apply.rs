@@ -17,7 +17,7 @@ use std::time::Duration;
 use std::{env, fmt, fs};
 
 use criterion::Criterion;
-use load::generator::thread_cpu;
+use load::host::thread_cpu;
 use tree::watch::{Watch, WatcherId};
 
 use benches::machine::Machine;

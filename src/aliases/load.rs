@@ -28,8 +28,8 @@ pub mod report {
     pub use ::load::report::*;
 }
 pub mod workload {
+    pub use ::load::tasks::TaskGenerator as Draw;
     pub use ::load::workload::KeyDistribution as Keys;
-    pub use ::load::workload::TaskGenerator as Draw;
     pub use ::load::workload::ValueLengths as Lengths;
     pub use ::load::workload::*;
 }

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future;
 use runtime::run_with_sockets;
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::count::SecondStats;
 use crate::meeting::Meeting;
@@ -236,16 +235,4 @@ impl<'r> Run<'r> {
             None => Ok(()),
         }
     }
-}
-
-/// Returns the CPU time of the current thread.
-///
-/// # Panics
-/// Never, because the kernel's nanosecond field is below one second.
-pub fn thread_cpu() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(
-        time.tv_sec.unsigned_abs(),
-        u32::try_from(time.tv_nsec).expect("below a second"),
-    )
 }

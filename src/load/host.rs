@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, fs, io, thread};
 
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use tuning::probe::{self, Percentiles, SYNC_BYTES};
 
@@ -115,6 +116,18 @@ impl StealTimer {
         let stolen = now.stolen_ticks.saturating_sub(self.stolen_ticks);
         100.0 * stolen as f64 / total as f64
     }
+}
+
+/// Returns the CPU time of the current thread.
+///
+/// # Panics
+/// Never, because the kernel's nanosecond field is below one second.
+pub fn thread_cpu() -> Duration {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    Duration::new(
+        time.tv_sec.unsigned_abs(),
+        u32::try_from(time.tv_nsec).expect("below a second"),
+    )
 }
 
 /// Returns the one-minute load average.

@@ -2,7 +2,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `workload`, `tree` | Decide what to send, when, and to which znode, without I/O |
+//! | `workload`, `tasks`, `tree` | Decide what to send, when, and to which znode, without I/O |
 //! | `generator` | Runs the phases of a benchmark |
 //! | `team`, `worker` | Divide each phase among the threads of one generator |
 //! | `meeting` | Keeps several generators in step, and exchanges their results |
@@ -30,6 +30,7 @@ pub mod report;
 mod search;
 mod session;
 mod session_pool;
+pub mod tasks;
 mod team;
 pub mod template;
 pub mod totals;

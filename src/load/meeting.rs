@@ -12,6 +12,7 @@
 //! last complete step nor for the next has therefore left.
 
 mod board;
+pub(crate) mod error;
 mod results;
 
 use std::cell::Cell;
@@ -24,58 +25,11 @@ use runtime::sleep;
 use crate::outcome::MixResult;
 use crate::plan::{Access, Load, LoadError, SharedRun};
 use board::Board;
+pub use error::MeetingError;
 pub use results::fuzz_results;
 
 /// How often a generator checks that the others still take part, and whether it has been interrupted.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Why a shared run has no result.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum MeetingError {
-    /// Not all generators have arrived in time.
-    #[error(
-        "only {arrived} of {expected} generators have joined the run within {} s; start all of them with the same \
-         --run and --server, or raise --wait",
-        .wait.as_secs_f64()
-    )]
-    Missing {
-        /// The number that have arrived.
-        arrived: usize,
-        /// The number of generators of the run.
-        expected: u32,
-        /// How long this one has waited.
-        wait: Duration,
-    },
-    /// All numbers are taken.
-    #[error(
-        "the run already has its {0} generators; choose another name for --run, or wait until the session of a killed \
-         generator has expired"
-    )]
-    Full(u32),
-    /// Another generator has other options.
-    #[error("the generators need the same options, but this one has {own}, and another has {other}")]
-    Mismatch {
-        /// This generator's first option that differs.
-        own: String,
-        /// The other generator's.
-        other: String,
-    },
-    /// A generator has died, has failed, or has lost its session.
-    #[error("generator {} of {count} has left the run, so there is no result; its output has the cause", .number + 1)]
-    Left {
-        /// Its number, from 0.
-        number: u32,
-        /// The number of generators of the run.
-        count: u32,
-    },
-    /// This generator was interrupted.
-    #[error("the shared run was interrupted, so there is no result")]
-    Interrupted,
-    /// A note is not what this version of the program writes.
-    #[error("cannot read the results of another generator ({0}); use the same version of ringkeeper for all")]
-    Unreadable(String),
-}
 
 /// One generator's part in a shared run.
 pub(crate) struct Meeting {

@@ -13,7 +13,7 @@ use rustls::ClientConfig;
 
 use crate::fault::Fault;
 use crate::hdr::HdrLog;
-use crate::meeting::MeetingError;
+use crate::meeting::error::MeetingError;
 use crate::session::Lost;
 use crate::workload::{KeyDistribution, Mix, Pace, ValueLengths};
 

@@ -30,9 +30,10 @@ use crate::count::{self, Interval, LoadRecorder};
 use crate::outcome::SessionHealth;
 use crate::plan::{Access, Load, LoadError, RESPONSE_TIMEOUT, Share};
 use crate::session::{LoadTargets, OK, SentRequest, Session, StepEvent};
+use crate::tasks::TaskGenerator;
 use crate::template::Template;
 use crate::tree::Tree;
-use crate::workload::{Mix, Operation, Pace, Task, TaskGenerator};
+use crate::workload::{Mix, Operation, Pace, Task};
 
 /// How many sessions are opened concurrently.
 const OPEN_BATCH_LEN: usize = 32;

@@ -10,7 +10,7 @@ use futures_lite::future;
 use runtime::{run_with_sockets, sleep_until, timeout};
 
 use crate::count::{Interval, LoadRecorder};
-use crate::generator::thread_cpu;
+use crate::host::thread_cpu;
 use crate::outcome::SessionHealth;
 use crate::plan::{Access, Load, LoadError, Share};
 use crate::session_pool::SessionPool;

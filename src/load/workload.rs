@@ -1,7 +1,5 @@
 //! The description of a workload: its operations, znodes, value lengths and pace. `tasks` draws requests from it.
 
-mod tasks;
-
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -9,12 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use tasks::{Task, TaskGenerator};
-
 /// The maximum value length, in bytes: ZooKeeper's default `jute.maxbuffer`, minus room for the request's other fields.
 const VALUE_LEN_MAX: u32 = 1_000_000;
 /// The default exponent for `zipf`, as in common key-value store benchmarks.
-const ZIPF_EXPONENT: f64 = 0.99;
+pub(crate) const ZIPF_EXPONENT: f64 = 0.99;
 /// The maximum exponent. Above it, almost all requests would go to one znode.
 const ZIPF_EXPONENT_MAX: f64 = 5.0;
 
@@ -140,7 +136,7 @@ fn parse_weighted<T>(text: &str, parse_item: impl Fn(&str) -> Option<T>) -> Opti
 
 /// Operations with their weights, written as `get=3,set=1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Mix(Vec<(Operation, u32)>);
+pub struct Mix(pub(crate) Vec<(Operation, u32)>);
 
 impl Mix {
     /// Returns whether the mix includes `operation`.
@@ -189,7 +185,7 @@ impl FromStr for Mixes {
 
 /// Value lengths with their weights, written as `100`, `10..1000` or `100=9,10000..20000=1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ValueLengths(Vec<(RangeInclusive<u32>, u32)>);
+pub struct ValueLengths(pub(crate) Vec<(RangeInclusive<u32>, u32)>);
 
 impl ValueLengths {
     /// Returns the maximum length, in bytes.
@@ -294,6 +290,17 @@ impl fmt::Display for Pace {
             Pace::Outstanding(count) => write!(f, "{count} outstanding on each session"),
         }
     }
+}
+
+/// One operation with its arguments.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Task {
+    /// The operation.
+    pub operation: Operation,
+    /// The number of the znode.
+    pub node: u32,
+    /// The length of the value, in bytes.
+    pub value_len: u32,
 }
 
 #[cfg(test)]

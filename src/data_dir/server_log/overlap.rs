@@ -30,6 +30,7 @@ impl OverlapTotals {
         }
     }
 
+    /// Returns these totals after `batch`.
     pub(super) fn with<T>(self, batch: &Written<T>) -> OverlapTotals {
         OverlapTotals {
             padding_bytes: self.padding_bytes + batch.gap_bytes,

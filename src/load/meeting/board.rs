@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use proto::record::{GetChildrenRequest, GetChildrenResponse, GetDataResponse, Request};
 
-use super::MeetingError;
+use super::error::MeetingError;
 use crate::plan::{Access, Load, LoadError};
 use crate::session::{Lost, NO_NODE, NODE_EXISTS, OK, RawReply, Session, record};
 use crate::session_pool::{SessionPool, SessionTasks, with_timeout};

@@ -151,7 +151,11 @@ fn create_by_a_copy(server: &SimEnsemble) -> Session {
         session.set("/", b"", ANY_VERSION).expect("it serves");
     }
     server.lift(slow_disk);
+    // Its copies were useless while it learned that, so it has paused them.
+    session.close();
+    server.run_for(10 * SECOND);
 
+    let mut session = server.session(0);
     let won_before = server.metric(0, WON_COPIES);
     let late_disk = server.inject(Fault::SlowDisk { node: 0, times: 50_000 });
     send_create(server, &mut session, EARLIER);

@@ -325,14 +325,15 @@ fn a_closed_loop_sends_its_queued_request_when_it_reconnects() {
         pace: Pace::Outstanding(1),
         nodes: 10,
         warm_up: Duration::ZERO,
-        time: Duration::from_secs(1),
+        time: LIMIT,
         ..Load::of(vec![server.borrow().address()])
     };
 
     let restart = |progress: Progress<'_>| {
-        if matches!(progress, Progress::Phase(Phase::Measuring(_))) {
+        if matches!(progress, Progress::Second(_)) && !load.stop.load(Ordering::Relaxed) {
             server.borrow_mut().kill();
             server.borrow_mut().restart();
+            load.stop.store(true, Ordering::Relaxed);
         }
     };
     let outcome = load.run(&restart).expect("the queued request is answered").remove(0);

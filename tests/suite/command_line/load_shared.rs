@@ -112,8 +112,7 @@ fn a_generator_with_other_options_is_refused() {
 
 #[test]
 fn a_generator_that_dies_ends_the_run() {
-    // The server limits a session's timeout to 20 ticks.
-    let server = start(Settings::new().line("tickTime", 200));
+    let server = start(Settings::new().line("maxSessionTimeout", 5_000));
     let words = "--generators=2 --run=dies --time=100";
     let [survivor, _] = bench_together(
         &server,

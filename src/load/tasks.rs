@@ -10,19 +10,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use rand_distr::{Exp1, Zipf};
 
-use super::{KeyDistribution, Mix, Operation, Pace, ZIPF_EXPONENT};
 use crate::plan::{Load, Share};
-
-/// One operation with its arguments.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Task {
-    /// The operation.
-    pub operation: Operation,
-    /// The number of the znode.
-    pub node: u32,
-    /// The length of the value, in bytes.
-    pub value_len: u32,
-}
+use crate::workload::{KeyDistribution, Mix, Operation, Pace, Task, ZIPF_EXPONENT};
 
 /// Generates a random sequence of tasks.
 #[derive(Clone, Debug)]
