@@ -10,9 +10,12 @@ use std::time::{Duration, Instant};
 
 use runtime::polling::{self, Deadline};
 
-/// How long a write is expected to take on a local disk. Three executors that poll for this long take less than a fifth
-/// of a CPU at 100 writes per second.
-const WRITE_TIME: Duration = Duration::from_micros(400);
+/// A write is expected back after two syncs, because a quorum's may be the slower one, and this much for messages.
+const MESSAGE_TIME: Duration = Duration::from_micros(200);
+
+/// The longest time for which a write is awaited. Three executors that poll for this long take less than a fifth of a
+/// CPU at 100 writes per second.
+const WRITE_TIME_MAX: Duration = Duration::from_micros(550);
 
 /// Each sync contributes `1 / SMOOTHING` to the average.
 const SMOOTHING: u64 = 8;
@@ -69,7 +72,7 @@ impl Polling {
     #[inline]
     pub fn on_write(&self, now: Instant) {
         match self.rule {
-            PollingRule::DuringWrites if self.is_disk_fast() => self.deadline.extend(now, WRITE_TIME),
+            PollingRule::DuringWrites if let Some(time) = self.write_time() => self.deadline.extend(now, time),
             PollingRule::AfterWork(time) => self.deadline.extend(now, time),
             PollingRule::Planned | PollingRule::DuringWrites => {}
         }
@@ -80,14 +83,16 @@ impl Polling {
     pub fn on_synced(&self, took: Duration) {
         if self.rule == PollingRule::DuringWrites {
             // One stall must not make the disk look slow for long.
-            let sample = took.min(2 * WRITE_TIME).as_micros() as u64;
+            let sample = took.min(2 * WRITE_TIME_MAX).as_micros() as u64;
             let average = (self.sync_time_us.load(Relaxed) * (SMOOTHING - 1) + sample) / SMOOTHING;
             self.sync_time_us.store(average, Relaxed);
         }
     }
 
-    fn is_disk_fast(&self) -> bool {
-        Duration::from_micros(self.sync_time_us.load(Relaxed)) <= WRITE_TIME
+    /// Returns how long to await a write, or `None` if not even its sync would end in that time.
+    fn write_time(&self) -> Option<Duration> {
+        let sync_time = Duration::from_micros(self.sync_time_us.load(Relaxed));
+        (sync_time < WRITE_TIME_MAX).then(|| WRITE_TIME_MAX.min(2 * sync_time + MESSAGE_TIME))
     }
 }
 
@@ -108,8 +113,10 @@ mod tests {
 
     #[test]
     fn a_write_is_awaited_briefly_and_only_on_a_fast_disk() {
-        assert!(polls(PollingRule::DuringWrites, 150, WRITE_TIME));
-        assert!(!polls(PollingRule::DuringWrites, 150, 2 * WRITE_TIME));
+        assert!(polls(PollingRule::DuringWrites, 50, MESSAGE_TIME));
+        assert!(!polls(PollingRule::DuringWrites, 50, WRITE_TIME_MAX));
+        assert!(polls(PollingRule::DuringWrites, 400, WRITE_TIME_MAX));
+        assert!(!polls(PollingRule::DuringWrites, 400, WRITE_TIME_MAX + MESSAGE_TIME));
         assert!(!polls(PollingRule::DuringWrites, 2_000, Duration::ZERO));
     }
 

@@ -12,6 +12,8 @@ use std::future::poll_fn;
 use std::mem;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Wake, Waker};
 
@@ -34,6 +36,9 @@ pub(crate) struct Scheduler {
 /// The part of the scheduler that other threads use. As a waker, it wakes the main future.
 struct Remote {
     inbox: Mutex<Inbox>,
+    /// Whether the loop has to look into the inbox. It changes only under the lock. A loop that polls reads only this,
+    /// so that no sender has to wait for the lock.
+    needs_look: AtomicBool,
     eventfd: Option<OwnedFd>,
 }
 
@@ -59,7 +64,11 @@ impl Scheduler {
             is_main_woken: true,
             is_sleeping: false,
         });
-        let remote = Arc::new(Remote { inbox, eventfd });
+        let remote = Arc::new(Remote {
+            inbox,
+            needs_look: AtomicBool::new(true),
+            eventfd,
+        });
         Scheduler {
             runnable: RefCell::default(),
             yielded: RefCell::default(),
@@ -110,7 +119,7 @@ impl Scheduler {
 
     /// Returns whether the main future was woken since the last call.
     pub fn take_main_wake_up(&self) -> bool {
-        mem::take(&mut self.remote.inbox().is_main_woken)
+        self.remote.needs_look.load(Relaxed) && mem::take(&mut self.remote.inbox().is_main_woken)
     }
 
     /// Runs tasks until none is runnable, or `count_max` have run. Returns how many have run.
@@ -128,6 +137,7 @@ impl Scheduler {
     pub fn prepare_to_sleep(&self) -> bool {
         let mut inbox = self.remote.inbox();
         inbox.is_sleeping = !self.has_work_with(&inbox);
+        self.remote.needs_look.store(true, Relaxed);
         inbox.is_sleeping
     }
 
@@ -143,10 +153,12 @@ impl Scheduler {
 
     /// Queues the tasks that other threads have woken, and then those that have yielded.
     pub fn collect_tasks(&self) {
-        let mut inbox = self.remote.inbox();
-        inbox.is_sleeping = false;
-        self.runnable.borrow_mut().extend(inbox.tasks.drain(..));
-        drop(inbox);
+        if self.remote.needs_look.load(Relaxed) {
+            let mut inbox = self.remote.inbox();
+            inbox.is_sleeping = false;
+            self.runnable.borrow_mut().extend(inbox.tasks.drain(..));
+            self.remote.needs_look.store(inbox.is_main_woken, Relaxed);
+        }
         for waker in self.yielded.borrow_mut().drain(..) {
             waker.wake();
         }
@@ -187,6 +199,7 @@ impl Remote {
     fn deliver(&self, add: impl FnOnce(&mut Inbox)) {
         let mut inbox = self.inbox();
         add(&mut inbox);
+        self.needs_look.store(true, Relaxed);
         let was_sleeping = mem::take(&mut inbox.is_sleeping);
         drop(inbox);
         if was_sleeping && let Some(eventfd) = &self.eventfd {
@@ -198,7 +211,11 @@ impl Remote {
 impl Wake for Remote {
     fn wake(self: Arc<Self>) {
         match self.loop_of_this_thread() {
-            Some(_) => self.inbox().is_main_woken = true,
+            Some(_) => {
+                let mut inbox = self.inbox();
+                inbox.is_main_woken = true;
+                self.needs_look.store(true, Relaxed);
+            }
             None => self.deliver(|inbox| inbox.is_main_woken = true),
         }
     }
