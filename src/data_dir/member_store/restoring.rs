@@ -138,6 +138,7 @@ where
         let was_waiting = replacement.get().is_some();
         self.try_to_hold_files().await;
         self.restore_lost_files().await;
+        self.texts.set_aside_other_id(&self.disk, &self.paths()).await;
         self.texts.restore_missing(&self.disk, &self.bases).await;
 
         if replacement.get() == Some(Replacement::Segment) && self.leave_lost_segment().await {
@@ -219,7 +220,7 @@ where
         let _syncing = self.log.syncing.lock().await;
         let started = runtime::now();
         let remaining = self.restore_with_retries().await;
-        self.texts.set_aside_other_id(&self.disk, &self.paths()).await;
+        self.texts.on_files_restored();
         // The stamp cannot be copied back, because it contains its own creation time.
         stamp::write(&self.disk, &self.paths()).await;
         self.restoration.status.set(FileStatus::InPlace);

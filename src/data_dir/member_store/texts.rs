@@ -4,12 +4,13 @@
 //! does not endanger acknowledged writes, and syncing continues.
 //!
 //! Invariant: only a missing file is written. Operators and the server itself replace these files on purpose. A
-//! changed `myid` is set aside only if needed files were changed with it.
+//! changed `myid` is set aside only if needed files were changed shortly before.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use output::cause::with_cause;
 use storage::Disk;
@@ -18,12 +19,17 @@ use storage::held::{COPY_NAME, RestoreError, is_missing, set_aside};
 use super::base_dirs::BaseDirs;
 use crate::recovery::data_paths::DataPaths;
 
+/// For this long after needed files were restored, a changed `myid` counts as part of the same copy.
+const COPY_TIME_MAX: Duration = Duration::from_secs(600);
+
 /// The last contents of each file.
 #[derive(Default)]
 pub(super) struct KeptTexts {
     texts: RefCell<BTreeMap<PathBuf, String>>,
     /// Whether a failure has been logged since the last success.
     has_failed: Cell<bool>,
+    /// When needed files were last restored.
+    restored_at: Cell<Option<Instant>>,
 }
 
 /// What has written a missing file again.
@@ -42,22 +48,38 @@ impl KeptTexts {
                 && let Ok(text) = String::from_utf8(bytes)
                 && !text.is_empty()
             {
-                self.texts.borrow_mut().insert(path, text);
+                let mut texts = self.texts.borrow_mut();
+                // The id of a running server cannot change.
+                let is_id = Some(&path) == paths.my_id().as_ref();
+                if !is_id || texts.get(&path).is_none_or(|kept| kept.trim() == text.trim()) {
+                    texts.insert(path, text);
+                }
             }
         }
     }
 
-    /// Sets `myid` aside if it has changed, so that the kept one is written again. A copy of another member's directory
-    /// brings that member's id, with which the next start would fail.
+    /// Records that needed files have been restored. Whatever has changed them may still be copying.
+    pub(super) fn on_files_restored(&self) {
+        self.restored_at.set(Some(runtime::now()));
+    }
+
+    /// Sets `myid` aside if it has changed together with needed files, so that the kept one is written again. A copy of
+    /// another member's directory brings that member's id, with which the next start would fail.
     pub(super) async fn set_aside_other_id(&self, disk: &impl Disk, paths: &DataPaths) {
-        let Some(path) = paths.my_id() else { return };
+        let may_be_copied = self
+            .restored_at
+            .get()
+            .is_some_and(|at| runtime::since(at) < COPY_TIME_MAX);
+        let Some(path) = paths.my_id().filter(|_| may_be_copied) else {
+            return;
+        };
         let Some(kept) = self.texts.borrow().get(&path).cloned() else {
             return;
         };
         let has_changed = disk
             .read_text_async(&path)
             .await
-            .is_ok_and(|found| found != kept.as_bytes());
+            .is_ok_and(|found| !found.is_empty() && found.trim_ascii() != kept.trim().as_bytes());
         if has_changed && let Err(error) = set_aside(disk, &path).await {
             tracing::warn!("{}; check its contents before the next start", with_cause(&error));
         }

@@ -254,6 +254,28 @@ fn a_member_writes_myid_and_the_record_of_its_list_again_but_accepts_a_replaceme
     });
 }
 
+/// Regression: a copy of another member's directory brought its `myid` last. That stayed, and the next start failed.
+#[test]
+fn a_member_restores_a_myid_that_was_replaced_after_its_other_files() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::with(&[]));
+        let segment = ensemble.files(0, "segment.").remove(0);
+        let version_2 = segment.ancestors().find(|path| path.ends_with("version-2"));
+        let my_id = version_2.expect("the log is below it").with_file_name("myid");
+        let write_my_id = |text| ensemble.disk(0, |disk| block_on(disk.write_text(&my_id, text)));
+        write_my_id("1").expect("the disk has room");
+        ensemble.run_for(6 * SECOND);
+
+        remove(&ensemble, 0, &[segment]);
+        ensemble.run_for(3 * SECOND);
+        ensemble.assert_logged(0, "restored the files");
+        write_my_id("2").expect("the disk has room");
+        ensemble.run_for(6 * SECOND);
+        let found = ensemble.disk(0, |disk| disk.read_text(&my_id).ok());
+        assert_eq!(found.as_deref(), Some(&b"1"[..]));
+    });
+}
+
 #[test]
 fn a_server_that_is_stopped_at_once_restores_its_files_first() {
     for_seeds(SEEDS, |seed| {
