@@ -36,6 +36,8 @@ const ROUND_TRIPS: usize = 9;
 pub struct Relays {
     shared: Arc<Shared>,
     addresses: Vec<SocketAddr>,
+    /// Whether connections bypass them.
+    are_bypassed: bool,
 }
 
 /// What the relays' threads read.
@@ -52,11 +54,21 @@ struct Chunk {
 }
 
 impl Relays {
+    /// Returns relays that start nothing, for members that reach each other directly.
+    pub fn bypassed() -> Self {
+        let mut relays = Self::default();
+        relays.are_bypassed = true;
+        relays
+    }
+
     /// Starts a relay to `target`, and returns its address.
     ///
     /// # Errors
     /// Fails if no port is free.
     pub fn add(&mut self, target: SocketAddr) -> io::Result<SocketAddr> {
+        if self.are_bypassed {
+            return Ok(target);
+        }
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
         let shared = Arc::clone(&self.shared);

@@ -157,7 +157,11 @@ struct Deployment<'d> {
 impl<'d> Deployment<'d> {
     /// Starts the members, and warms them up.
     fn start(program: &'d Program, count: usize, setup: &'d Setup, warm_up: Shape) -> io::Result<Self> {
-        let mut relays = Relays::default();
+        let mut relays = if setup.delays[0].is_zero() {
+            Relays::bypassed()
+        } else {
+            Relays::default()
+        };
         let members = Members::start(program, count, setup, &mut relays, Some(setup.volume))?;
         relays.set_delay(setup.delays[0]);
         let round_trip = if count > 1 { 2 * setup.delays[0] } else { Duration::ZERO };

@@ -153,7 +153,9 @@ impl<D: Disk> Writer<'_, D> {
     /// Waits for the window's next event. Returns `None` earlier, when another write or a copy may be able to start.
     async fn next_event(&mut self) -> Result<Option<WindowEvent<Start>>, SyncError> {
         let next_start = self.next_start(runtime::now());
-        let deadline = next_start.into_iter().chain(self.next_resend()).min();
+        // While other writes are in flight, their ends come soon enough to notice a late one, and need no timer.
+        let next_resend = self.next_resend().filter(|_| self.window.in_flight() == 1);
+        let deadline = next_start.into_iter().chain(next_resend).min();
         let event = async { self.window.next_event().await.map(Some) };
         let timer = async {
             match deadline {

@@ -1,7 +1,7 @@
 //! The log keeps several writes in flight, and still behaves as if it wrote one batch after another.
 
 use storage::MemDisk;
-use support::wire::{ANY_VERSION, opcode};
+use support::wire::{ANY_VERSION, opcode, record};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
 use super::request::{self, NO_WATCH, PERSISTENT};
@@ -197,6 +197,69 @@ fn the_failure_of_a_write_that_its_copy_has_overtaken_stops_the_server() {
         let _failure = server.inject(Fault::FailingCall { node: 0, calls });
         let exit = server.wait_for_exit(0);
         assert!(exit.contains("cannot write and sync"), "{exit}");
+    });
+}
+
+/// Regression: with `autopurge.purgeInterval=24`, gaps made the log eight times as large until the next purge.
+#[test]
+fn gaps_at_most_triple_a_log_that_is_purged_at_intervals() {
+    const WRITES: i64 = 1_000;
+    const VALUE: [u8; 100] = [7; 100];
+    const ENTRY_LEN_MAX: i64 = 200;
+    const SEGMENT_KIB: u32 = 256;
+    let padding_bytes = |seed, overlap| {
+        let mut server = SimEnsemble::prepare(seed, 1, Settings::with(&["autopurge.purgeInterval=24", overlap]));
+        server.change_setup(|setup| setup.deployment.limits.overlap_depth = Some(8));
+        server.set_segment_kib(SEGMENT_KIB);
+        server.restart(&[0]);
+        let mut session = idle_session(&server);
+        let _slow_disk = server.inject(Fault::SlowDisk { node: 0, times: 10 });
+        for _ in 0..WRITES {
+            session.send(opcode::SET_DATA, &record::set_data("/", &VALUE, ANY_VERSION));
+            server.run_for(MILLI / 2);
+        }
+        for _ in 0..WRITES {
+            session.receive_reply().expect("it serves");
+        }
+        server.metric(0, "zk_log_padding_bytes")
+    };
+
+    let limit = 2 * WRITES * ENTRY_LEN_MAX + i64::from(SEGMENT_KIB << 10);
+    for_seeds(2, |seed| {
+        assert!(padding_bytes(seed, "ringkeeper.log.overlap=on") > 2 * limit);
+        let rationed = padding_bytes(seed, "ringkeeper.log.overlap=auto");
+        assert!((limit / 2..=limit).contains(&rationed), "{rationed}");
+    });
+}
+
+/// Regression: the tree's size gave all members the same interval, so they wrote their snapshots together.
+#[test]
+fn the_interval_between_the_snapshots_of_a_large_tree_varies() {
+    const VALUE: [u8; 2_000] = [7; 2_000];
+    for_seeds(2, |seed| {
+        let lines = ["snapCount=4", "autopurge.purgeInterval=0"];
+        let server = SimEnsemble::start(seed, 1, Settings::with(&lines));
+        let mut session = server.session(0);
+        for number in 0..100 {
+            session
+                .create(&format!("/{number}"), &VALUE, PERSISTENT)
+                .expect("it serves");
+        }
+        for _ in 0..700 {
+            session.set("/0", &VALUE, ANY_VERSION).expect("it serves");
+            server.run_for(5 * MILLI);
+        }
+
+        let snapshots = server.files(0, "snapshot.");
+        let mut zxids: Vec<_> = snapshots
+            .iter()
+            .filter_map(|path| zxid_in_name(path.file_name()?.to_str()?))
+            .collect();
+        zxids.retain(|zxid| *zxid > 100);
+        zxids.sort_unstable();
+        let mut intervals: Vec<_> = zxids.windows(2).map(|pair| pair[1] - pair[0]).collect();
+        intervals.sort_unstable();
+        assert!(intervals[intervals.len() - 1] >= intervals[0] + 10, "{intervals:?}");
     });
 }
 

@@ -29,7 +29,7 @@ const PAUSES: [Duration; 4] = [
 const TRIAL_TIME: Duration = Duration::from_secs(10);
 
 /// The depth is lowered when late writes have used up the [share](CommitPath::held_share) of this much time in advance.
-const HELD_PERIOD: f64 = 1600.0;
+const HELD_PERIOD: f64 = 1000.0;
 
 /// Which disks a commit waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +45,9 @@ impl CommitPath {
     fn held_share(self) -> f64 {
         match self {
             CommitPath::OwnDisk => 0.005,
-            // Two of three members are then held together for about 0.3 % of the time.
-            CommitPath::Quorum => 0.03,
+            // Two of three members may each be held for 5 % of the time. But the start of each hold is not counted, and
+            // a share near the limit would take too long to notice.
+            CommitPath::Quorum => 0.015,
         }
     }
 }

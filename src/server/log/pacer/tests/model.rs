@@ -148,7 +148,8 @@ impl Run {
     fn next_event(&self) -> Option<Instant> {
         let ends = self.batches.iter().filter_map(|batch| batch.ends);
         let ends = ends.chain(self.stragglers.iter().copied());
-        ends.chain(self.next_resend()).chain(self.next_start()).min()
+        let next_resend = self.next_resend().filter(|_| self.in_flight() == 1);
+        ends.chain(next_resend).chain(self.next_start()).min()
     }
 
     fn in_flight(&self) -> usize {
