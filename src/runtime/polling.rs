@@ -9,13 +9,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use crate::event_loop::EventLoop;
-
-/// glommio's polling time is fixed, so a timer has to start it again. This is shorter than any planned polling time.
-const GLOMMIO_RESTART_INTERVAL: Duration = Duration::from_micros(80);
-/// How often a glommio executor that sleeps looks at its deadlines.
-const GLOMMIO_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
 thread_local! {
     static SHARED: OnceCell<Arc<Deadline>> = const { OnceCell::new() };
     static OWN: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -67,20 +60,6 @@ pub fn follow(deadline: &Arc<Deadline>) {
 /// Makes only this executor poll until `deadline`.
 pub fn continue_until(deadline: Instant) {
     OWN.set(Some(deadline));
-}
-
-/// Makes the deadlines take effect on glommio, which ignores them otherwise. It notices one only after a tenth of a
-/// second, and must have a planned polling time. On other drivers this returns at once.
-pub async fn keep_glommio_awake() {
-    while EventLoop::current().is_none() {
-        let began = Instant::now();
-        if is_wanted(began) {
-            crate::sleep(GLOMMIO_RESTART_INTERVAL).await;
-            count(began.elapsed());
-        } else {
-            crate::sleep(GLOMMIO_CHECK_INTERVAL).await;
-        }
-    }
 }
 
 /// Returns for how long this executor has polled without work. On glommio it includes the work before a deadline.

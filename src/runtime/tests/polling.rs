@@ -34,7 +34,7 @@ fn check_deadline(start_polling: fn(&Deadline)) {
         let test = async move || {
             let deadline = Arc::default();
             polling::follow(&deadline);
-            spawn(polling::keep_glommio_awake()).detach();
+            spawn(crate::keep_glommio_awake()).detach();
             assert!(sleeps_in_pauses().await > 0, "{driver}");
 
             start_polling(&deadline);

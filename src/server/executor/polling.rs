@@ -42,7 +42,7 @@ pub(crate) fn start(planned: &Executor, polling: &Polling) {
         PollingRule::DuringWrites => runtime::polling::follow(polling.deadline()),
         PollingRule::AfterWork(_) => {
             runtime::polling::follow(polling.deadline());
-            runtime::spawn(runtime::polling::keep_glommio_awake()).detach();
+            runtime::spawn(runtime::keep_glommio_awake()).detach();
         }
     }
 }

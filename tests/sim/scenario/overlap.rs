@@ -203,10 +203,10 @@ fn the_failure_of_a_write_that_its_copy_has_overtaken_stops_the_server() {
 /// Regression: with `autopurge.purgeInterval=24`, gaps made the log eight times as large until the next purge.
 #[test]
 fn gaps_at_most_triple_a_log_that_is_purged_at_intervals() {
-    const WRITES: i64 = 1_000;
+    const WRITES: i64 = 3_000;
     const VALUE: [u8; 100] = [7; 100];
     const ENTRY_LEN_MAX: i64 = 200;
-    const SEGMENT_KIB: u32 = 256;
+    const SEGMENT_KIB: u32 = 1024;
     let padding_bytes = |seed, overlap| {
         let mut server = SimEnsemble::prepare(seed, 1, Settings::with(&["autopurge.purgeInterval=24", overlap]));
         server.change_setup(|setup| setup.deployment.limits.overlap_depth = Some(8));
@@ -226,7 +226,8 @@ fn gaps_at_most_triple_a_log_that_is_purged_at_intervals() {
 
     let limit = 2 * WRITES * ENTRY_LEN_MAX + i64::from(SEGMENT_KIB << 10);
     for_seeds(2, |seed| {
-        assert!(padding_bytes(seed, "ringkeeper.log.overlap=on") > 2 * limit);
+        let unlimited = padding_bytes(seed, "ringkeeper.log.overlap=on");
+        assert!(unlimited > 2 * limit, "{unlimited}");
         let rationed = padding_bytes(seed, "ringkeeper.log.overlap=auto");
         assert!((limit / 2..=limit).contains(&rationed), "{rationed}");
     });

@@ -268,7 +268,7 @@ fn a_member_restores_a_myid_that_was_replaced_after_its_other_files() {
 
         remove(&ensemble, 0, &[segment]);
         ensemble.run_for(3 * SECOND);
-        ensemble.assert_logged(0, "restored the files");
+        ensemble.assert_logged(0, LOSS_FOUND);
         write_my_id("2").expect("the disk has room");
         ensemble.run_for(6 * SECOND);
         let found = ensemble.disk(0, |disk| disk.read_text(&my_id).ok());
