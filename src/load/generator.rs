@@ -64,6 +64,18 @@ pub enum Progress<'a> {
     Second(&'a SecondStats),
     /// The rate search tried this rate, and measured this p99 latency.
     Tried(f64, Duration),
+    /// All generators have met. This one has the first number, from 1, and the second is their count.
+    Joined(u32, u32),
+}
+
+/// How a benchmark has ended.
+pub struct Finished {
+    /// The results of each mix. There are none if the measurement has failed.
+    pub outcomes: Vec<MixResult>,
+    /// Why the measurement has failed, or the deletion of the znodes after it.
+    pub error: Option<LoadError>,
+    /// The znode that may be left behind because of that error.
+    pub leftover: Option<String>,
 }
 
 impl Load {
@@ -73,37 +85,81 @@ impl Load {
     /// # Errors
     /// If the load cannot be generated, or a server does not respond. The test znodes may then be left behind.
     pub fn run(&self, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<MixResult>, LoadError> {
-        self.run_with(&Access::default(), progress)
+        let finished = self.run_with(&Access::default(), progress);
+        finished.error.map_or(Ok(finished.outcomes), Err)
     }
 
-    /// Like [`run`](Load::run), with credentials or a chroot.
-    ///
-    /// # Errors
-    /// The same as `run`. Also if a server rejects the credentials, or the chroot does not exist.
-    pub fn run_with(&self, access: &Access, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<MixResult>, LoadError> {
-        run_with_sockets(self.drive(access, progress)).map_err(LoadError::Runtime)?
+    /// Like [`run`](Load::run), with credentials or a chroot. It also returns the results if only the deletion fails.
+    pub fn run_with(&self, access: &Access, progress: &dyn Fn(Progress<'_>)) -> Finished {
+        let finished = run_with_sockets(self.drive(access, progress)).map_err(LoadError::Runtime);
+        finished.flatten().unwrap_or_else(|error| Finished {
+            outcomes: Vec::new(),
+            error: Some(error),
+            leftover: None,
+        })
     }
 
-    /// Meets the other generators, if there are any, and runs all phases.
-    async fn drive(&self, access: &Access, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<MixResult>, LoadError> {
+    /// Meets the other generators, if there are any, and runs all phases. An error precedes the creation of any znode.
+    async fn drive(&self, access: &Access, progress: &dyn Fn(Progress<'_>)) -> Result<Finished, LoadError> {
         let Some(shared) = &self.run else {
-            return Run::complete(self, access, None, progress).await;
+            let measured = Run::measure_all(self, access, None, progress).await;
+            return self.clean_up(measured, access, progress).await;
         };
         progress(Progress::Phase(Phase::Meeting));
         let meeting = Meeting::join(self, shared, access).await?;
+        progress(Progress::Joined(meeting.own_number() + 1, shared.generators));
         let load = Load {
             id: meeting.run_id(),
             ..self.clone()
         };
-        let run = Run::complete(&load, access, Some(&meeting), progress);
-        let outcomes = future::or(run, async { Err(meeting.until_broken().await) }).await;
+        let run = Run::measure_all(&load, access, Some(&meeting), progress);
+        let measured = future::or(run, async { Err(meeting.until_broken().await) }).await;
         meeting.leave().await;
+        load.clean_up(measured, access, progress).await
+    }
 
-        // The generator that would have deleted the znodes may be the one that is gone.
-        if matches!(outcomes, Err(LoadError::Meeting(_))) && !self.keep {
-            clear_after_failure(&load, access).await;
-        }
-        outcomes
+    /// Deletes the znodes, unless they are to be kept, or a server has failed.
+    async fn clean_up(
+        &self,
+        measured: Result<(Team<'_>, Vec<MixResult>), LoadError>,
+        access: &Access,
+        progress: &dyn Fn(Progress<'_>),
+    ) -> Result<Finished, LoadError> {
+        let mut finished = Finished {
+            outcomes: Vec::new(),
+            error: None,
+            leftover: None,
+        };
+        let is_clean = match measured {
+            Ok((team, outcomes)) => {
+                finished.outcomes = outcomes;
+                if !self.keep {
+                    progress(Progress::Phase(Phase::Clearing));
+                    finished.error = team.execute(Order::Clear).await.err();
+                }
+                finished.error.is_none()
+            }
+            Err(error @ (LoadError::Session { .. } | LoadError::AuthFailed | LoadError::NoChroot)) => {
+                return Err(error);
+            }
+            Err(error) => {
+                // The generator that would have deleted the znodes may be the one that is gone.
+                let may_clear = matches!(error, LoadError::Meeting(_)) && !self.keep;
+                finished.error = Some(error);
+                may_clear && self.clear_alone(access).await.is_ok()
+            }
+        };
+        finished.leftover = (!is_clean).then(|| format!("{}{}", access.chroot, self.parent()));
+        Ok(finished)
+    }
+
+    /// Deletes the znodes with a new session. That fails while another generator still writes, which then tries too.
+    async fn clear_alone(&self, access: &Access) -> Result<(), LoadError> {
+        let (pool, tasks) = SessionPool::open_one(self, access).await?;
+        let cleared = pool.clear().await;
+        pool.end().await;
+        tasks.cancel().await;
+        cleared
     }
 
     fn is_stopped(&self) -> bool {
@@ -111,33 +167,24 @@ impl Load {
     }
 }
 
-/// Tries to delete the znodes of a run. That fails while another generator still writes, which then tries too.
-async fn clear_after_failure(load: &Load, access: &Access) {
-    if let Ok((pool, tasks)) = SessionPool::open_one(load, access).await {
-        drop(pool.clear().await);
-        pool.end().await;
-        tasks.cancel().await;
-    }
-}
-
 /// A generator whose sessions are open.
-struct Run<'r> {
-    load: &'r Load,
-    team: Team<'r>,
+struct Run<'l, 'r> {
+    load: &'l Load,
+    team: Team<'l>,
     meeting: Option<&'r Meeting>,
     progress: &'r dyn Fn(Progress<'_>),
     /// The number of rounds so far.
     rounds: u32,
 }
 
-impl<'r> Run<'r> {
-    /// Opens the sessions, runs all phases, and closes the sessions.
-    async fn complete(
-        load: &'r Load,
+impl<'l, 'r> Run<'l, 'r> {
+    /// Opens the sessions, creates the znodes, and measures all mixes. Returns the threads and the results.
+    async fn measure_all(
+        load: &'l Load,
         access: &Access,
         meeting: Option<&'r Meeting>,
         progress: &'r dyn Fn(Progress<'_>),
-    ) -> Result<Vec<MixResult>, LoadError> {
+    ) -> Result<(Team<'l>, Vec<MixResult>), LoadError> {
         progress(Progress::Phase(Phase::Connecting));
         let team = Team::start(load, access, meeting.map_or(0, Meeting::own_number)).await?;
         let mut run = Run {
@@ -157,14 +204,10 @@ impl<'r> Run<'r> {
         for mix in load.mixes.iter().take_while(|_| !load.is_stopped()) {
             outcomes.extend(run.run_mix(mix).await?);
         }
-        if !load.keep {
-            progress(Progress::Phase(Phase::Clearing));
-            run.team.execute(Order::Clear).await?;
-        }
         if let Some(meeting) = meeting {
             meeting.finish().await?;
         }
-        Ok(outcomes)
+        Ok((run.team, outcomes))
     }
 
     async fn run_mix(&mut self, mix: &Mix) -> Result<Option<MixResult>, LoadError> {

@@ -192,7 +192,8 @@ impl Meeting {
     fn check_presence(&self, names: &[String]) -> Result<(), LoadError> {
         self.check_interrupt()?;
         let steps = self.step.get()..=self.step.get() + 1;
-        for number in 0..self.generators {
+        // If this generator's session has expired, the others have left because of that.
+        for number in std::iter::once(self.own_number).chain(0..self.generators) {
             if !steps.clone().any(|step| names.contains(&self.note_name(step, number))) {
                 return Err(self.left(number));
             }
@@ -213,6 +214,9 @@ impl Meeting {
     }
 
     fn left(&self, number: u32) -> LoadError {
+        if number == self.own_number {
+            return MeetingError::Expired.into();
+        }
         let count = self.generators;
         MeetingError::Left { number, count }.into()
     }
@@ -234,15 +238,16 @@ fn shared_options(load: &Load) -> String {
         format!("--sessions {}", load.sessions),
         format!("--idle {}", load.idle),
         format!("the pace {}", load.pace),
-        format!("--find-max {:?}", load.p99_max),
+        load.p99_max
+            .map_or("no --find-max".to_owned(), |p99| format!("--find-max {p99:?}")),
         format!("--mix {}", mixes.join(";")),
         format!("--nodes {}", load.nodes),
         format!("--depth {}", load.depth),
-        format!("--keys {:?}", load.keys),
-        format!("--value-len {:?}", load.values),
+        format!("--keys {}", load.keys),
+        format!("--value-len {}", load.values),
         format!("--time {:?}", load.time),
         format!("--warm-up {:?}", load.warm_up),
-        format!("--keep {}", load.keep),
+        format!("{}--keep", if load.keep { "" } else { "no " }),
     ];
     options.join("\n")
 }

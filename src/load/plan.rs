@@ -106,14 +106,9 @@ impl Load {
 
     /// Returns the parent znode of everything that the benchmark creates, relative to the chroot.
     pub fn parent(&self) -> String {
-        format!("{}{:016x}", self.parent_prefix(), self.id)
-    }
-
-    /// Returns the part of the [parent](Load::parent) that all generators know in advance.
-    pub fn parent_prefix(&self) -> String {
         match &self.run {
-            Some(run) => format!("/ringkeeper-bench-{}-", run.name),
-            None => "/ringkeeper-bench-".to_owned(),
+            Some(run) => format!("/ringkeeper-bench-{}-{:016x}", run.name, self.id),
+            None => format!("/ringkeeper-bench-{:016x}", self.id),
         }
     }
 

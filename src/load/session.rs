@@ -203,7 +203,7 @@ impl Session {
             has_expired: Cell::new(false),
             lost_at: Cell::default(),
         });
-        session.on_time(Instant::now());
+        session.on_time(Instant::now(), &mut ignore_completion);
 
         let timed_out = async {
             sleep(limit).await;
@@ -336,12 +336,13 @@ impl Session {
         receiver
     }
 
-    /// Runs the timers, which send pings and disconnect from a silent server.
-    pub fn on_time(&self, now: Instant) {
+    /// Runs the timers, which send pings and disconnect from a silent server. That loses the outstanding requests, for
+    /// which `on_complete` is called as in [`step`](Session::step).
+    pub fn on_time(&self, now: Instant, on_complete: &mut dyn FnMut(SentRequest, Option<i32>, Instant)) {
         let mut actions = Vec::new();
         self.core.borrow_mut().on_time(millis(now), &mut actions);
         if !actions.is_empty() {
-            self.run_actions(&mut actions, now, &mut ignore_completion);
+            self.run_actions(&mut actions, now, on_complete);
             self.flush();
         }
     }
@@ -434,7 +435,7 @@ impl Session {
         let limit = Duration::from_millis(limit_ms);
         let Some(address) = self.next_server.take() else {
             sleep(limit).await;
-            self.on_time(Instant::now());
+            self.on_time(Instant::now(), on_complete);
             return Ok(StepEvent::None);
         };
 

@@ -235,8 +235,13 @@ impl SessionPool {
             let check_interval = timeout / CHECKS_PER_TIMEOUT;
             sleep(check_interval.max(COMPLETION_POLL_INTERVAL)).await;
             let now = Instant::now();
-            for pooled in &self.sessions {
-                pooled.session.on_time(now);
+            for (index, PooledSession { session, .. }) in self.sessions.iter().enumerate() {
+                let mut lost = 0;
+                session.on_time(now, &mut |sent, _, _| {
+                    lost += 1;
+                    self.on_lost(session, sent.task.operation);
+                });
+                self.refill(index, lost);
             }
         }
     }

@@ -214,6 +214,16 @@ impl FromStr for ValueLengths {
     }
 }
 
+impl fmt::Display for ValueLengths {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, (range, weight)) in self.0.iter().enumerate() {
+            let separator = if at == 0 { "" } else { "," };
+            write!(f, "{separator}{}..{}={weight}", range.start(), range.end())?;
+        }
+        Ok(())
+    }
+}
+
 /// The distribution of requests over the znodes.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum KeyDistribution {
@@ -240,6 +250,16 @@ impl FromStr for KeyDistribution {
             found: text.to_owned(),
             expected: "uniform, latest, zipf, or zipf with an exponent up to 5, as in zipf=0.9",
         })
+    }
+}
+
+impl fmt::Display for KeyDistribution {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            KeyDistribution::Uniform => f.write_str("uniform"),
+            KeyDistribution::Zipf(exponent) => write!(f, "zipf={exponent}"),
+            KeyDistribution::Latest => f.write_str("latest"),
+        }
     }
 }
 

@@ -19,7 +19,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 use load::generator::Progress;
 use load::hdr::HdrLog;
 use load::host::Host;
-use load::meeting::MeetingError;
 use load::page::page;
 use load::plan::{Access, Load, LoadError};
 use load::report::{Comparison, Measurement, Report};
@@ -208,25 +207,26 @@ fn measure(arguments: Arguments) -> Result<(), BenchError> {
     let host = read_host(arguments.disk.as_deref(), &load)?;
 
     stop_on_signals(&load);
-    let outcomes = load.run_with(&access, &ProgressLine::new().listener());
+    let finished = load.run_with(&access, &ProgressLine::new().listener());
     // An error here is reported last, so that the other outputs are still written.
     let hdr_log_result = match (load.log.take().and_then(Arc::into_inner), &arguments.hdr) {
         (Some(log), Some(path)) => log.finish().map_err(file_error(path)),
         _ => Ok(()),
     };
-    let outcomes = outcomes.map_err(|error| BenchError::Load(describe(&error, &load, &access)))?;
-    if outcomes.is_empty() {
-        return Err(BenchError::NoResult);
+    let describe = |error| BenchError::Load(describe(&error, finished.leftover.as_deref(), &access));
+    let error = finished.error.map(describe);
+    if finished.outcomes.is_empty() {
+        return Err(error.unwrap_or(BenchError::NoResult));
     }
 
-    let measurements = outcomes.iter().map(Measurement::from).collect();
+    let measurements = finished.outcomes.iter().map(Measurement::from).collect();
     let report = Report {
         command: command_line(),
         host,
         measurements,
     };
     outputs.write(&report)?;
-    hdr_log_result
+    error.map_or(hdr_log_result, Err)
 }
 
 /// Where the report goes.
@@ -299,7 +299,7 @@ fn read_host(disk: Option<&Path>, load: &Load) -> Result<Host, BenchError> {
         .map_err(file_error(Path::new("/proc")))
 }
 
-/// A file for a result, which is created before the run.
+/// A file for a result, which is created before the run. An earlier result in it stays until there is a new one.
 struct OutputFile {
     file: File,
     path: PathBuf,
@@ -309,11 +309,15 @@ impl OutputFile {
     /// Creates the file, if its option was given.
     fn create(path: Option<PathBuf>) -> Result<Option<OutputFile>, BenchError> {
         let Some(path) = path else { return Ok(None) };
-        let file = File::create(&path).map_err(file_error(&path))?;
+        let opened = File::options().write(true).create(true).truncate(false).open(&path);
+        let file = opened.map_err(file_error(&path))?;
         Ok(Some(OutputFile { file, path }))
     }
 
     fn write(mut self, text: &str) -> Result<(), BenchError> {
+        if self.file.metadata().is_ok_and(|metadata| metadata.is_file()) {
+            self.file.set_len(0).map_err(file_error(&self.path))?;
+        }
         self.file.write_all(text.as_bytes()).map_err(file_error(&self.path))
     }
 }
@@ -333,26 +337,17 @@ fn access(options: &Options, credentials: Credentials) -> Result<Access, BenchEr
 }
 
 /// Explains why the load generator has failed, and what it may have left behind.
-fn describe(error: &LoadError, load: &Load, Access { chroot, .. }: &Access) -> String {
-    match error {
-        LoadError::NoChroot => format!("{chroot}: {error}"),
-        LoadError::Session { server, .. } if let Some(diagnosis) = diagnose_port(*server) => {
+fn describe(error: &LoadError, leftover: Option<&str>, Access { chroot, .. }: &Access) -> String {
+    match (error, leftover) {
+        (LoadError::NoChroot, _) => format!("{chroot}: {error}"),
+        (LoadError::Session { server, .. }, _) if let Some(diagnosis) = diagnose_port(*server) => {
             format!("{server}: {diagnosis}")
         }
-        // These end a run before it has created anything.
-        LoadError::Meeting(MeetingError::Missing { .. } | MeetingError::Full(_) | MeetingError::Mismatch { .. }) => {
-            error.to_string()
-        }
-        _ => {
-            let parent = match load.run {
-                Some(_) => format!("{}*", load.parent_prefix()),
-                None => load.parent(),
-            };
-            format!(
-                "{}; the benchmark's znodes in {chroot}{parent} may not have been deleted",
-                with_cause(error)
-            )
-        }
+        (_, Some(parent)) => format!(
+            "{}; the benchmark's znodes in {parent} may not have been deleted",
+            with_cause(error)
+        ),
+        (_, None) => with_cause(error).to_string(),
     }
 }
 
@@ -419,15 +414,18 @@ impl ProgressLine {
             Progress::Phase(phase) if self.bar.is_hidden() => errln!("{phase}"),
             Progress::Phase(phase) => self.bar.set_message(phase.to_string()),
             Progress::Second(second) => self.bar.set_message(format!("measuring: {second}")),
-            Progress::Tried(rate, p99) => {
-                let text = format!("{rate:.0}/s: p99 {:.3} ms", p99.as_secs_f64() * 1e3);
-                self.bar.suspend(|| {
-                    errln!("{text}");
-                    // Flush before the status line is redrawn.
-                    logging::flush();
-                });
-            }
+            Progress::Tried(rate, p99) => self.print(&format!("{rate:.0}/s: p99 {:.3} ms", p99.as_secs_f64() * 1e3)),
+            Progress::Joined(number, count) => self.print(&format!("this is generator {number} of {count}")),
         }
+    }
+
+    /// Prints a line that stays.
+    fn print(&self, text: &str) {
+        self.bar.suspend(|| {
+            errln!("{text}");
+            // Flush before the status line is redrawn.
+            logging::flush();
+        });
     }
 }
 

@@ -9,7 +9,7 @@ pub enum MeetingError {
     /// Not all generators have arrived in time.
     #[error(
         "only {arrived} of {expected} generators have joined the run within {} s; start all of them with the same \
-         --run and --server, or raise --wait",
+         --run and --server, or raise --wait; a run that has begun takes no more",
         .wait.as_secs_f64()
     )]
     Missing {
@@ -35,13 +35,16 @@ pub enum MeetingError {
         other: String,
     },
     /// A generator has died, has failed, or has lost its session.
-    #[error("generator {} of {count} has left the run, so there is no result; its output has the cause", .number + 1)]
+    #[error("generator {} of {count} has left the run, so there is no result; it has failed, or was killed, paused or cut off", .number + 1)]
     Left {
         /// Its number, from 0.
         number: u32,
         /// The number of generators of the run.
         count: u32,
     },
+    /// This generator's own notes are gone.
+    #[error("this generator's session has expired, because it was paused or cut off, so there is no result")]
+    Expired,
     /// This generator was interrupted.
     #[error("the shared run was interrupted, so there is no result")]
     Interrupted,

@@ -1,5 +1,7 @@
 //! Creates the znodes on which a benchmark operates, and deletes them afterwards.
 
+use std::time::Duration;
+
 use proto::record::{GetChildrenResponse, Request};
 
 use super::{SessionPool, VALUE_OFFSETS, with_timeout};
@@ -12,6 +14,10 @@ use crate::workload::{Operation, Task};
 const FILL_WINDOW: usize = 256;
 /// The maximum number of value bytes in flight over all sessions.
 const FILL_BYTES: usize = 16 << 20;
+
+/// The deletion starts again if a connection is lost. The attempts outlast an election.
+const CLEAR_ATTEMPTS_MAX: usize = 10;
+const CLEAR_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The `value_len_max` for requests without values.
 const NO_VALUES: usize = 0;
@@ -76,6 +82,16 @@ impl SessionPool {
     /// # Errors
     /// The same as `create_directories`.
     pub async fn clear(&self) -> Result<(), LoadError> {
+        for _ in 1..CLEAR_ATTEMPTS_MAX {
+            match self.clear_once().await {
+                Err(LoadError::Lost) => runtime::sleep(CLEAR_RETRY_DELAY).await,
+                cleared => return cleared,
+            }
+        }
+        self.clear_once().await
+    }
+
+    async fn clear_once(&self) -> Result<(), LoadError> {
         let parent = self.tree.parent().to_owned();
         // This session's server may not have applied the other sessions' writes yet.
         with_timeout(self.sessions[0].session.request(&sync(parent.clone()))).await?;

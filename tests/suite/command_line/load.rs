@@ -2,7 +2,7 @@
 //!
 //! Only lower bounds on latency are asserted, because a busy machine can make replies later but never earlier.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
@@ -312,6 +312,39 @@ fn assert_outage_is_reported(outcome: &MixResult, outage: Duration) {
         600,
         "every request must be answered or counted as lost"
     );
+}
+
+/// Regression: they were missing from the report, and the session of a closed loop sent no further request.
+#[test]
+fn requests_to_a_silent_server_count_as_lost_and_are_replaced() {
+    let server = start(Settings::new().line("minSessionTimeout", 1_000));
+    let load = Load {
+        sessions: 1,
+        session_timeout: Duration::from_secs(1),
+        pace: Pace::Outstanding(1),
+        nodes: 10,
+        warm_up: Duration::ZERO,
+        time: LIMIT,
+        ..Load::of(vec![server.address()])
+    };
+
+    let has_paused = Cell::new(false);
+    let has_loss = Cell::new(false);
+    let has_resumed = Cell::new(false);
+    let progress = |progress: Progress<'_>| {
+        let Progress::Second(second) = progress else { return };
+        if !has_paused.replace(true) {
+            server.send_signal("STOP");
+        } else if !has_loss.get() && second.errors > 0 {
+            has_loss.set(true);
+            server.send_signal("CONT");
+        } else if has_loss.get() && second.answers > 0 {
+            has_resumed.set(true);
+            load.stop.store(true, Ordering::Relaxed);
+        }
+    };
+    load.run(&progress).expect("the server resumes");
+    assert!(has_resumed.get());
 }
 
 /// A closed loop used to send its queued request only with the next ping, so a reconnect seemed to take a third of the

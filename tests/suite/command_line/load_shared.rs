@@ -1,5 +1,6 @@
 //! `bench` with several threads and generators: one report with all of their operations, or none.
 
+use std::fs;
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
@@ -90,6 +91,16 @@ fn a_generator_that_never_comes_ends_the_run() {
     let alone = bench(&server, "--generators=2 --run=alone --wait=100ms");
     assert_no_result(&alone, "only 1 of 2 generators");
     assert_tree_is_empty(&server);
+}
+
+#[test]
+fn a_run_without_a_result_keeps_an_earlier_one_in_its_file() {
+    let server = start(Settings::new());
+    let path = server.directory().join("page.html");
+    fs::write(&path, "earlier").expect("a test's own directory is writable");
+    let alone = bench(&server, "--generators=2 --run=alone --wait=0 --html=page.html");
+    assert_no_result(&alone, "only 1 of 2 generators");
+    assert_eq!(fs::read(&path).expect("it stays"), b"earlier");
 }
 
 #[test]

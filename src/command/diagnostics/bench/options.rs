@@ -57,7 +57,7 @@ pub(super) struct Options {
     #[arg(long, value_name = "COUNT")]
     #[serde(deserialize_with = "parse_value")]
     sessions: Option<NonZeroU16>,
-    /// Number of threads that generate load. They share the sessions and the rate. [default: 1]
+    /// Number of threads that generate load, up to 255. They share the sessions and the rate. [default: 1]
     #[arg(long, value_name = "COUNT")]
     #[serde(deserialize_with = "parse_value")]
     threads: Option<NonZeroU8>,
@@ -178,7 +178,7 @@ pub(super) enum OptionsError {
     TooManyNodes(u32),
     #[error("--depth is {0}, but the maximum is {DEPTH_MAX}")]
     TooDeep(u32),
-    #[error("--generators and --run need each other, as in --generators 3 --run first-try")]
+    #[error("--generators and --run need each other, and --wait needs both, as in --generators 3 --run first-try")]
     IncompleteRun,
     #[error("--run is {0:?}; expected up to {RUN_NAME_LEN_MAX} letters, digits, - and _")]
     RunName(String),
@@ -343,7 +343,7 @@ impl Options {
     fn shared_run(&self) -> Result<Option<SharedRun>, OptionsError> {
         let (generators, name) = match (self.generators, &self.run) {
             (Some(generators), Some(name)) => (generators, name.clone()),
-            (None, None) => return Ok(None),
+            (None, None) if self.wait.is_none() => return Ok(None),
             _ => return Err(OptionsError::IncompleteRun),
         };
         let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_".contains(character);
