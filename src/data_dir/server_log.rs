@@ -18,7 +18,7 @@ use storage::record::SegmentId;
 use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait, Written};
 
 use overlap::GapAllowance;
-pub use overlap::OverlapTotals;
+pub use overlap::{GapNeed, OverlapTotals};
 
 /// The log, with counters of appended and synced entries. When the server adopts another state, the underlying log is
 /// replaced by that state's log.
@@ -270,8 +270,8 @@ impl<D: Disk> ServerLog<D> {
     }
 
     /// Returns whether gaps are still a small enough part of the log: at most two thirds, plus one segment.
-    pub fn has_gap_allowance(&self) -> bool {
-        self.gaps.remains()
+    pub fn has_gap_allowance(&self, need: GapNeed) -> bool {
+        self.gaps.remains(need)
     }
 
     /// Writes an empty batch that proves that the last batch was durable. See [`Log::mark`].

@@ -158,6 +158,10 @@ where
         self.shared.polling.on_synced(took);
         self.publish_room();
         self.report_synced(took, wait);
+        self.warn_if_slow(took);
+    }
+
+    fn warn_if_slow(&self, took: Duration) {
         if took > self.sync_warning {
             tracing::warn!(
                 ?took,

@@ -38,7 +38,8 @@ pub struct Window<'a, D: Disk, T> {
     log: &'a Log<D>,
     /// The batches that are not durable yet, oldest first.
     batches: VecDeque<Batch<'a, D::File, T>>,
-    stragglers: Vec<Write<'a>>,
+    /// Each with the tag of its batch.
+    stragglers: Vec<(Write<'a>, T)>,
 }
 
 /// A step in the writing of a window's batches.
@@ -48,8 +49,8 @@ pub enum WindowEvent<T> {
     Stored(T, WrittenBy),
     /// The oldest batch is durable. It has been reported as stored before.
     Durable(Written<T>),
-    /// A straggler has ended.
-    StragglerEnded,
+    /// The straggler of the batch with this tag has ended.
+    StragglerEnded(T),
 }
 
 /// A batch that is durable, together with all earlier ones.
@@ -194,25 +195,25 @@ impl<D: Disk, T: Copy> Window<'_, D, T> {
 
     /// Polls the writes, oldest first, until one has ended.
     fn poll_writes(&mut self, context: &mut Context<'_>) -> Poll<io::Result<WindowEvent<T>>> {
-        if self.poll_stragglers(context)?.is_ready() {
-            return Poll::Ready(Ok(WindowEvent::StragglerEnded));
+        if let Poll::Ready(tag) = self.poll_stragglers(context)? {
+            return Poll::Ready(Ok(WindowEvent::StragglerEnded(tag)));
         }
         for (position, batch) in self.batches.iter_mut().enumerate() {
             if let Poll::Ready((by, straggler)) = batch.poll(context)? {
                 Probe::LaterBatchCompletesFirst.reach_if(position > 0);
-                self.stragglers.extend(straggler);
+                self.stragglers.extend(straggler.map(|write| (write, batch.tag)));
                 return Poll::Ready(Ok(WindowEvent::Stored(batch.tag, by)));
             }
         }
         Poll::Pending
     }
 
-    /// Polls the stragglers, and removes the first that has ended.
-    fn poll_stragglers(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Polls the stragglers, and removes the first that has ended. Returns its tag.
+    fn poll_stragglers(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
         for position in 0..self.stragglers.len() {
-            if let Poll::Ready(result) = self.stragglers[position].as_mut().poll(context) {
-                drop(self.stragglers.remove(position));
-                return Poll::Ready(result);
+            if let Poll::Ready(result) = self.stragglers[position].0.as_mut().poll(context) {
+                let (_, tag) = self.stragglers.remove(position);
+                return Poll::Ready(result.map(|()| tag));
             }
         }
         Poll::Pending

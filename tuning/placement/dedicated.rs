@@ -28,7 +28,7 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, cpu_count_text: &st
         return single(machine, options, reason);
     }
 
-    let roles = polling_roles(options)
+    let roles = commit_roles(options)
         .into_iter()
         .chain(std::iter::repeat_n(Role::Serve, serve_count));
     let executor = |role| Executor {
@@ -49,8 +49,8 @@ fn obstacle_to_pinning(machine: &Machine, options: &PlanOptions, free: &[Cpu], s
         return Some("a quota reserves no CPU".to_owned());
     }
 
-    let polling_count = polling_roles(options).len();
-    let cpus_per_server_min = polling_count + 1; // One more CPU serves.
+    let commit_count = commit_roles(options).len();
+    let cpus_per_server_min = commit_count + 1; // One more CPU serves.
     let has_room_for_two_servers = machine.cpus().len() >= 2 * cpus_per_server_min;
     // If other servers' claims are not visible, pin only within a CPU set that is too small for a second server. Only
     // such a set is assumed to be reserved for this server.
@@ -68,7 +68,7 @@ fn obstacle_to_pinning(machine: &Machine, options: &PlanOptions, free: &[Cpu], s
     } else {
         core_count(machine, free)
     };
-    let needed = polling_count + serve_count;
+    let needed = commit_count + serve_count;
     if available < needed {
         return Some(format!(
             "other servers leave {available} cores unclaimed, and this one needs {needed}"
@@ -79,12 +79,12 @@ fn obstacle_to_pinning(machine: &Machine, options: &PlanOptions, free: &[Cpu], s
 
 /// Plans the `dedicated` layout, in which all remaining CPUs serve by default. It avoids claimed cores if it can.
 pub(super) fn configured(machine: &Machine, options: &PlanOptions, reason: &str) -> Plan {
-    let polling_count = polling_roles(options).len();
+    let commit_count = commit_roles(options).len();
     let serve_count = options
         .serving_cores
         .unwrap_or_else(|| default_serve_count(machine, options));
     let free = unclaimed(machine, options);
-    if free.len() < polling_count + serve_count {
+    if free.len() < commit_count + serve_count {
         return place(machine, machine.cpus().to_vec(), options, serve_count, reason);
     }
 
@@ -98,12 +98,12 @@ pub(super) fn configured(machine: &Machine, options: &PlanOptions, reason: &str)
     plan
 }
 
-/// Returns the number of serving executors of the `dedicated` layout: one per CPU whose core does not poll.
+/// Returns the number of serving executors of the `dedicated` layout: one per CPU whose core has no other role.
 fn default_serve_count(machine: &Machine, options: &PlanOptions) -> usize {
     let cpus = by_preference(machine);
-    let (polling, others) = cpus.split_at(polling_roles(options).len());
-    let on_other_cores = others.iter().filter(|cpu| !is_sibling(cpu, polling)).count();
-    // If every remaining CPU is a hyperthread of a polling core, those CPUs serve, because there are no others.
+    let (commit_cpus, others) = cpus.split_at(commit_roles(options).len());
+    let on_other_cores = others.iter().filter(|cpu| !is_sibling(cpu, commit_cpus)).count();
+    // If every remaining CPU is a hyperthread of those cores, those CPUs serve, because there are no others.
     let count = if on_other_cores == 0 {
         others.len()
     } else {
@@ -114,7 +114,7 @@ fn default_serve_count(machine: &Machine, options: &PlanOptions) -> usize {
 
 /// Returns the number of usable CPUs that replica, link and log leave.
 pub(super) fn serving_cores_max(machine: &Machine, options: &PlanOptions) -> usize {
-    machine.usable_cpus() - polling_roles(options).len()
+    machine.usable_cpus() - commit_roles(options).len()
 }
 
 /// Orders the CPUs by preference for dedicated roles. The first thread of each core comes before the second, and larger
@@ -150,19 +150,19 @@ fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: 
         .filter(|cpu| !cpus.contains(cpu))
         .map(|cpu| cpu.id)
         .collect();
-    let roles = polling_roles(options);
-    let mut polling = by_preference(&Machine::new(cpus, None));
-    let mut serve = polling.split_off(roles.len());
+    let roles = commit_roles(options);
+    let mut commit_cpus = by_preference(&Machine::new(cpus, None));
+    let mut serve = commit_cpus.split_off(roles.len());
 
-    // Avoid the sibling hyperthreads of polling CPUs, because they would take half of the core. Among the other CPUs,
+    // Avoid the sibling hyperthreads of their CPUs, because they would take half of the core. Among the other CPUs,
     // prefer those on the replica's NUMA node.
-    let replica_node = polling[0].node;
-    serve.sort_by_key(|cpu| (is_sibling(cpu, &polling), cpu.node != replica_node));
+    let replica_node = commit_cpus[0].node;
+    serve.sort_by_key(|cpu| (is_sibling(cpu, &commit_cpus), cpu.node != replica_node));
     serve.truncate(serve_count);
     serve.sort_by_key(|cpu| cpu.id);
 
     let mut executors = Vec::new();
-    for (role, cpu) in roles.into_iter().zip(&polling) {
+    for (role, cpu) in roles.into_iter().zip(&commit_cpus) {
         executors.push(pinned(vec![role], cpu.id, DEDICATED_SPIN_US));
     }
     for cpu in &serve {
@@ -177,7 +177,7 @@ fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: 
 }
 
 /// Returns the roles that get one executor each.
-fn polling_roles(options: &PlanOptions) -> Vec<Role> {
+fn commit_roles(options: &PlanOptions) -> Vec<Role> {
     roles(options).into_iter().filter(|&role| role != Role::Serve).collect()
 }
 

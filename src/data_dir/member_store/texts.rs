@@ -4,7 +4,7 @@
 //! does not endanger acknowledged writes, and syncing continues.
 //!
 //! Invariant: only a missing file is written. Operators and the server itself replace these files on purpose. A
-//! changed `myid` is set aside only if needed files were changed shortly before.
+//! changed `myid` is set aside only after needed files were restored.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ impl KeptTexts {
                 let mut texts = self.texts.borrow_mut();
                 // The id of a running server cannot change.
                 let is_id = Some(&path) == paths.my_id().as_ref();
-                if !is_id || texts.get(&path).is_none_or(|kept| kept.trim() == text.trim()) {
+                if !is_id || texts.get(&path).is_none_or(|kept| is_same_id(kept, &text)) {
                     texts.insert(path, text);
                 }
             }
@@ -76,11 +76,19 @@ impl KeptTexts {
         let Some(kept) = self.texts.borrow().get(&path).cloned() else {
             return;
         };
-        let has_changed = disk
-            .read_text_async(&path)
-            .await
-            .is_ok_and(|found| !found.is_empty() && found.trim_ascii() != kept.trim().as_bytes());
-        if has_changed && let Err(error) = set_aside(disk, &path).await {
+        let Ok(found) = disk.read_text_async(&path).await else {
+            return;
+        };
+        let found = String::from_utf8_lossy(&found);
+        if found.is_empty() || is_same_id(&found, &kept) {
+            return;
+        }
+        let id = kept.trim();
+        tracing::error!(
+            "{} does not have this member's id {id}, which a restart needs: setting it aside",
+            path.display()
+        );
+        if let Err(error) = set_aside(disk, &path).await {
             tracing::warn!("{}; check its contents before the next start", with_cause(&error));
         }
     }
@@ -110,6 +118,11 @@ impl KeptTexts {
             }
         }
     }
+}
+
+fn is_same_id(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|text| text.trim().parse::<i64>().ok());
+    one == other
 }
 
 /// Returns whether nothing has the name `path`, not even a symbolic link whose target is missing.

@@ -40,10 +40,19 @@ impl OverlapTotals {
     }
 }
 
+/// Why a batch would start after a gap.
+#[derive(Clone, Copy, Debug)]
+pub enum GapNeed {
+    /// It would otherwise wait for the previous batch.
+    Overlap,
+    /// It would otherwise wait for a late write that its copy has replaced, which can take far longer.
+    Straggler,
+}
+
 /// The space that gaps may take in a log that is kept for hours. Entries earn it, and some is saved up for bursts.
 pub(super) struct GapAllowance {
     burst_bytes: u64,
-    /// The bytes of gaps that entries have not paid for. It is at most twice `burst_bytes`.
+    /// The bytes of gaps that entries have not paid for. It is at most `burst_bytes`.
     owed_bytes: Cell<u64>,
 }
 
@@ -56,9 +65,13 @@ impl GapAllowance {
         }
     }
 
-    /// Returns whether another gap is allowed.
-    pub fn remains(&self) -> bool {
-        self.owed_bytes.get() < self.burst_bytes
+    /// Returns whether another gap is allowed. Half of the burst is reserved for stragglers.
+    pub fn remains(&self, need: GapNeed) -> bool {
+        let owed_max = match need {
+            GapNeed::Overlap => self.burst_bytes / 2,
+            GapNeed::Straggler => self.burst_bytes,
+        };
+        self.owed_bytes.get() < owed_max
     }
 
     /// Records a batch. One that follows a gap also pays for its header, which a denser log would not have.
@@ -66,7 +79,7 @@ impl GapAllowance {
         let header_bytes = if gap_bytes > 0 { BATCH_HEADER_LEN as u64 } else { 0 };
         let owed = self.owed_bytes.get() + gap_bytes + header_bytes;
         let owed = owed.saturating_sub(entry_bytes * GAP_BYTES_PER_ENTRY_BYTE);
-        self.owed_bytes.set(owed.min(2 * self.burst_bytes));
+        self.owed_bytes.set(owed.min(self.burst_bytes));
     }
 }
 
@@ -86,11 +99,12 @@ mod tests {
         let entries = 100_000;
         let mut gap_bytes = 0;
         for _ in 0..entries {
-            let gap = if allowance.remains() { GAP } else { 0 };
+            let gap = if allowance.remains(GapNeed::Overlap) { GAP } else { 0 };
             allowance.on_written(ENTRY, gap);
             gap_bytes += gap;
         }
         let allowed = 2 * entries * ENTRY + BURST;
         assert!((allowed * 95 / 100..=allowed).contains(&gap_bytes), "{gap_bytes}");
+        assert!(allowance.remains(GapNeed::Straggler));
     }
 }

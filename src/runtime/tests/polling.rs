@@ -48,7 +48,7 @@ fn check_deadline(start_polling: fn(&Deadline)) {
         fail_on_hang(move || {
             Executor::planned(&planned, &Layout::Auto, Some(driver))
                 .unwrap()
-                .run(test())
+                .run(test());
         });
     }
 }

@@ -7,7 +7,7 @@
 
 use std::time::Instant;
 
-use data_dir::server_log::AppendTotals;
+use data_dir::server_log::{AppendTotals, GapNeed};
 use futures_lite::future;
 use runtime::mutex::MutexGuard;
 use storage::disk::FreeSpace;
@@ -98,7 +98,9 @@ impl<D: Disk> Writer<'_, D> {
                     self.tasks.log.note_written(&written, written.tag.taken, guard);
                     self.tasks.on_synced(runtime::since(written.tag.at), Wait::Async);
                 }
-                Some(WindowEvent::StragglerEnded) | None => {}
+                // Its batch was not delayed, but later ones may have waited for the window to end.
+                Some(WindowEvent::StragglerEnded(start)) => self.tasks.warn_if_slow(runtime::since(start.at)),
+                None => {}
             }
 
             let now = runtime::now();
@@ -126,7 +128,11 @@ impl<D: Disk> Writer<'_, D> {
     }
 
     fn may_leave_gap(&self) -> bool {
-        !self.tasks.shared.disk_space.are_gaps_rationed() || self.tasks.log.has_gap_allowance()
+        let need = match self.window.oldest() {
+            Some(_) => GapNeed::Overlap,
+            None => GapNeed::Straggler,
+        };
+        !self.tasks.shared.disk_space.are_gaps_rationed() || self.tasks.log.has_gap_allowance(need)
     }
 
     /// Returns when the oldest write is to be sent again, if it can be.

@@ -258,7 +258,7 @@ fn a_member_writes_myid_and_the_record_of_its_list_again_but_accepts_a_replaceme
 #[test]
 fn a_member_restores_a_myid_that_was_replaced_after_its_other_files() {
     for_seeds(SEEDS, |seed| {
-        let ensemble = SimEnsemble::start(seed, 3, Settings::with(&[]));
+        let ensemble = SimEnsemble::start(seed.with_log(), 3, Settings::with(&[]));
         let segment = ensemble.files(0, "segment.").remove(0);
         let version_2 = segment.ancestors().find(|path| path.ends_with("version-2"));
         let my_id = version_2.expect("the log is below it").with_file_name("myid");

@@ -116,7 +116,10 @@ fn a_batch_has_one_copy_and_stragglers_are_limited() {
     assert!(!window.can_resend());
 
     disk.release_write(offsets[1]);
-    assert!(matches!(block_on(window.next_event()), Ok(WindowEvent::StragglerEnded)));
+    assert!(matches!(
+        block_on(window.next_event()),
+        Ok(WindowEvent::StragglerEnded(_))
+    ));
     window.resend();
     assert!(!window.can_resend());
     drain(&mut window);
