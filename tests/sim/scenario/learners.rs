@@ -33,11 +33,21 @@ fn start(seed: Seed) -> (SimEnsemble, NodeId) {
 fn leave_behind(ensemble: &mut SimEnsemble, leader: NodeId, learner: NodeId) {
     let mut session = ensemble.session(leader);
     ensemble.kill(&[learner]);
+    let first_segment = ensemble.files(leader, "segment.").remove(0);
     for number in 0..ZNODES {
         session
             .create(&format!("/n{number}"), &VALUE, PERSISTENT)
             .expect("it serves");
         // The leader needs time for its snapshots, after which it purges its log.
+        ensemble.run_for(50 * MILLI);
+    }
+
+    // The intervals between snapshots are random, so the purge can need more.
+    let mut writes = 0;
+    while ensemble.files(leader, "segment.").contains(&first_segment) {
+        writes += 1;
+        assert!(writes <= 2 * ZNODES, "the leader has not purged its log");
+        session.set("/n0", &VALUE, ANY_VERSION).expect("it serves");
         ensemble.run_for(50 * MILLI);
     }
 }
