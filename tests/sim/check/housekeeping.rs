@@ -28,8 +28,8 @@ const IDLE_TIME: Micros = 3 * SECOND;
 /// sliced work.
 const SLOW_SNAPSHOT_TIME: Micros = 5 * SECOND;
 /// Converts the size of the tree into the number of transactions for which a snapshot may be postponed. A server
-/// postpones a snapshot until its log has half the size of the tree. The log has reached that size after one
-/// transaction per this many bytes of the tree.
+/// postpones a snapshot until its log has up to two thirds of the size of the tree. The log has reached that size after
+/// one transaction per this many bytes of the tree.
 const TREE_BYTES_PER_TRANSACTION: u64 = 64;
 /// Counting the transactions after a snapshot is slow, so it happens only at zxids that are multiples of this.
 const COUNT_INTERVAL: Zxid = 32;

@@ -21,7 +21,7 @@ const VALUE_LEN: usize = 500_000;
 /// The number of transactions between two snapshots, if no other bound applied.
 const SNAP_COUNT: usize = 10;
 /// The bound on disk use, as a multiple of the data. There are four snapshots: three that are kept, and one that is
-/// being written. Each has a log of half its size, which gives 4 * 1.5.
+/// being written. Each has a log of about half its size, which gives 4 * 1.5.
 const DISK_USE_FACTOR_MAX: u64 = 6;
 /// The length of a log segment in tests. A segment takes its full length even when it is empty.
 const SEGMENT_LEN: u64 = 17_408 << 10;
