@@ -17,7 +17,7 @@ use std::io::{self, IsTerminal};
 
 use client::handle::Events;
 use client::{ClientError, State};
-use futures_channel::mpsc;
+use futures_channel::{mpsc, oneshot};
 use futures_lite::{Stream, StreamExt, future, stream};
 use output::errln;
 use serde_json::json;
@@ -182,27 +182,24 @@ impl Shell {
                 None
             };
             match future::or(input, watched).await {
-                Some(EditorEvent::ListChildren { parent, answer }) => {
-                    let names = self.children_for_completion(&parent).await;
-                    // The editor may have timed out and dropped the receiver.
-                    let _ = answer.send(names);
-                }
+                Some(EditorEvent::ListChildren { parent, answer }) => self.list_for_completion(&parent, answer).await,
                 Some(event) => return event,
                 None => {}
             }
         }
     }
 
-    /// Returns the children of a znode, or none if they cannot be read within [`editor::COMPLETION_MS`].
-    async fn children_for_completion(&self, parent: &str) -> Vec<String> {
-        let client = &self.cli.client;
+    /// Sends the children of a znode to the editor, unless it stops waiting first. Sends none if they cannot be read.
+    async fn list_for_completion(&self, parent: &str, mut answer: oneshot::Sender<Vec<String>>) {
         let path = self.cli.path(parent).unwrap_or_default();
-        let names = async { client.children(&path, NO_WATCH).await.ok().flatten() };
-        let timeout = async {
-            client.sleep_until(client.now().plus(editor::COMPLETION_MS)).await;
+        let listed = async { self.cli.client.children(&path, NO_WATCH).await.ok().flatten() };
+        let cancelled = async {
+            answer.cancellation().await;
             None
         };
-        future::or(names, timeout).await.unwrap_or_default()
+        let names = future::or(listed, cancelled).await;
+        // The send fails if the editor has stopped waiting.
+        let _ = answer.send(names.unwrap_or_default());
     }
 
     /// Runs one line, adds it to the history, and prints the watch events that have arrived.

@@ -9,14 +9,15 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::sync::mpsc as blocking;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, fs, io, thread};
 
 use anstream::AutoStream;
-use futures_channel::mpsc;
+use futures_channel::{mpsc, oneshot};
 use futures_lite::StreamExt;
 use output::terminal::escape;
 use output::{errln, outln};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustyline::completion::{Completer, Pair};
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -28,8 +29,10 @@ use rustyline::{Context, ExternalPrinter, Helper};
 use crate::operations::COMMANDS;
 use crate::words::{is_blank, quoted};
 
-/// Timeout for fetching the names for a completion, in ms.
-pub const COMPLETION_MS: i64 = 250;
+/// How long a completion waits for its names even if the user has typed ahead.
+const COMPLETION_WAIT_MIN: Duration = Duration::from_millis(250);
+/// The interval at which a completion checks for its names.
+const COMPLETION_POLL: Duration = Duration::from_millis(2);
 /// Maximum number of completions offered.
 const COMPLETIONS_MAX: usize = 1_000;
 /// Maximum number of lines in the history file.
@@ -47,8 +50,8 @@ pub enum EditorEvent {
     ListChildren {
         /// The znode's path.
         parent: String,
-        /// The channel for the children's names.
-        answer: blocking::Sender<Vec<String>>,
+        /// The channel for the children's names. It is cancelled if the editor stops waiting.
+        answer: oneshot::Sender<Vec<String>>,
     },
 }
 
@@ -206,9 +209,9 @@ impl ShellHelper {
         names.into_iter().map(candidate).collect()
     }
 
-    /// Asks the shell for the children of a znode. Returns none if it does not answer in time.
+    /// Asks the shell for the children of a znode. Returns none if the user stops waiting, and presses another key.
     fn children(&self, parent: &str) -> Vec<String> {
-        let (answer, names) = blocking::channel();
+        let (answer, mut names) = oneshot::channel();
         let request = EditorEvent::ListChildren {
             parent: parent.to_owned(),
             answer,
@@ -216,10 +219,23 @@ impl ShellHelper {
         if self.events.unbounded_send(request).is_err() {
             return Vec::new();
         }
-        // Wait twice as long as the shell does, so that the shell's timeout normally ends the wait.
-        let timeout = Duration::from_millis(2 * COMPLETION_MS.unsigned_abs());
-        names.recv_timeout(timeout).unwrap_or_default()
+
+        let began = Instant::now();
+        loop {
+            match names.try_recv() {
+                Ok(Some(names)) => return names,
+                Ok(None) if began.elapsed() < COMPLETION_WAIT_MIN || !has_input() => thread::sleep(COMPLETION_POLL),
+                Ok(None) | Err(oneshot::Canceled) => return Vec::new(),
+            }
+        }
     }
+}
+
+/// Returns whether the terminal has unread keys, or has been closed.
+fn has_input() -> bool {
+    let stdin = io::stdin();
+    let mut terminal = [PollFd::new(&stdin, PollFlags::IN)];
+    poll(&mut terminal, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
 }
 
 /// Returns the commands whose names start with `prefix`.

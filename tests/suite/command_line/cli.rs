@@ -9,7 +9,9 @@ mod scripts;
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
 use std::time::Duration;
 
 use support::command::{Finished, run, run_with_stdin};
@@ -212,7 +214,8 @@ fn export_with_an_interruption(server: &Server, name: &str) {
 struct InteractiveCli {
     script: Child,
     keys: ChildStdin,
-    screen: ChildStdout,
+    /// The output, in the pieces in which it was read.
+    screen: Receiver<Vec<u8>>,
     /// The output since the previous match.
     seen: String,
 }
@@ -235,7 +238,15 @@ impl InteractiveCli {
 
         let mut script = script.spawn().expect("script(1) is installed");
         let keys = script.stdin.take().expect("the stream is a pipe");
-        let screen = script.stdout.take().expect("the stream is a pipe");
+        let mut output = script.stdout.take().expect("the stream is a pipe");
+        let (pieces, screen) = mpsc::channel();
+        thread::spawn(move || {
+            let mut buffer = [0; 4096];
+            while let Ok(len @ 1..) = output.read(&mut buffer) {
+                // The send fails only if the test has ended.
+                let _ = pieces.send(buffer[..len].to_vec());
+            }
+        });
         InteractiveCli {
             script,
             keys,
@@ -246,11 +257,11 @@ impl InteractiveCli {
 
     /// Waits until `text` appears on the screen after the previous match, then types `keys`.
     fn type_after(&mut self, text: &str, keys: &str) {
-        let mut buffer = [0; 4096];
         while !self.seen.contains(text) {
-            let len = self.screen.read(&mut buffer).expect("the stream is a pipe");
-            assert!(len > 0, "the shell ended before {text:?}: {}", self.seen);
-            self.seen += &String::from_utf8_lossy(&buffer[..len]);
+            match self.screen.recv_timeout(LIMIT) {
+                Ok(piece) => self.seen += &String::from_utf8_lossy(&piece),
+                Err(error) => panic!("{text:?} did not appear ({error}) after: {:?}", self.seen),
+            }
         }
 
         let match_end = self.seen.find(text).expect("the loop has found it") + text.len();
@@ -258,6 +269,14 @@ impl InteractiveCli {
         self.keys
             .write_all(keys.as_bytes())
             .expect("the command reads its input");
+    }
+}
+
+impl Drop for InteractiveCli {
+    /// Closes the terminal, which ends the shell. Both calls fail only if `script` has already ended.
+    fn drop(&mut self) {
+        let _ = self.script.kill();
+        let _ = self.script.wait();
     }
 }
 
@@ -298,6 +317,30 @@ fn the_interactive_shell_prompts_completes_and_exits() {
     let history = server.directory().join(".local/state/ringkeeper/history");
     let history = fs::read_to_string(history).expect("the shell saves its history");
     assert_contains(&history, "get -w /a/b");
+}
+
+/// Regression: a completion gave up after 250 ms, so it never worked with a distant or busy server.
+#[test]
+#[ignore = "needs other programs"]
+fn a_completion_waits_for_a_slow_server_until_another_key_is_pressed() {
+    let server = start(Settings::new());
+    fill(&server);
+    let mut shell = InteractiveCli::open(&server);
+    shell.type_after("(CONNECTED) 0]", "");
+
+    server.send_signal("STOP");
+    shell.type_after("", "get /a/b/\t");
+    shell.type_after("/a/b/", "");
+    thread::sleep(Duration::from_secs(1));
+    server.send_signal("CONT");
+    shell.type_after("/a/b/c", "\n");
+    shell.type_after("(CONNECTED) 1]", "");
+
+    server.send_signal("STOP");
+    shell.type_after("", "get /a/b/\t");
+    shell.type_after("/a/b/", "typed");
+    shell.type_after("typed", "");
+    server.send_signal("CONT");
 }
 
 #[test]
