@@ -23,6 +23,7 @@ pub struct AddedSettings {
     /// `observerMasterPort`: the port on which a voter accepts ZooKeeper observers, if any.
     pub observer_master_port: Option<u16>,
     multi_read: MultiReadLimits,
+    bootstrap_needs_all: bool,
     early_commit: EarlyCommit,
     log_overlap: LogOverlap,
     /// The part of `autopurge.purgeInterval` that is less than an hour. [`Purge::Hours`] has the whole hours.
@@ -91,6 +92,7 @@ impl AddedSettings {
                 reads: settings.int_over_zero("multiRead.maxOps"),
                 bytes: settings.int_over_zero("multiRead.maxResponseBytes"),
             },
+            bootstrap_needs_all: settings.bool("ringkeeper.bootstrapNeedsAll"),
             early_commit: read_early_commit(&settings),
             log_overlap: read_log_overlap(&settings),
             purge_interval_rest: Duration::from_millis((purge_interval_ms % MS_PER_HOUR).unsigned_abs()),
@@ -113,6 +115,11 @@ pub fn keeper_extensions(added: &AddedSettings) -> Extensions {
 /// Returns the `multiRead.*` settings. Like [`keeper_extensions`], they are not part of the stable API.
 pub fn multi_read_limits(added: &AddedSettings) -> MultiReadLimits {
     added.multi_read
+}
+
+/// Returns `ringkeeper.bootstrapNeedsAll`. Like [`keeper_extensions`], it is not part of the stable API.
+pub fn bootstrap_needs_all(added: &AddedSettings) -> bool {
+    added.bootstrap_needs_all
 }
 
 /// Returns `ringkeeper.earlyCommit`. Like [`keeper_extensions`], it is not part of the stable API.

@@ -39,8 +39,8 @@ mod tls;
 mod value;
 
 pub use added::{
-    AddedSettings, EarlyCommit, LogOverlap, MultiReadLimits, early_commit, keeper_extensions, log_overlap,
-    multi_read_limits, purge_interval,
+    AddedSettings, EarlyCommit, LogOverlap, MultiReadLimits, bootstrap_needs_all, early_commit, keeper_extensions,
+    log_overlap, multi_read_limits, purge_interval,
 };
 pub use admin::{AdminSettings, AdminTlsSettings};
 pub use audit::Audit;

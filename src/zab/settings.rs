@@ -62,6 +62,8 @@ pub struct ZabLimits {
     pub configured_version: u64,
     /// Follows from `ringkeeper.earlyCommit`.
     pub early_commit: EarlyCommitPolicy,
+    /// `ringkeeper.bootstrapNeedsAll`: an empty member never stops waiting for a voter that has not answered.
+    pub bootstrap_needs_all: bool,
 }
 
 impl ZabLimits {
@@ -93,6 +95,7 @@ impl Default for ZabLimits {
             restored_epoch_min: Epoch::default(),
             configured_version: 0,
             early_commit: EarlyCommitPolicy::IfAllCapable,
+            bootstrap_needs_all: false,
         }
     }
 }

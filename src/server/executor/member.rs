@@ -58,7 +58,7 @@ pub fn parts<H: Host>(
         is_dynamic,
         voters_min: member_list::voters_min(membership),
         election,
-        limits: zab_limits::<H>(membership, restored_epoch_min, early_commit_policy(config, added)),
+        limits: zab_limits::<H>(membership, restored_epoch_min, config, added),
         epochs: recovered.epochs,
         packet_limits: proto::quorum::Limits {
             data_len_max: membership.packet_data_max_bytes,
@@ -78,7 +78,8 @@ pub fn parts<H: Host>(
 fn zab_limits<H: Host>(
     membership: &Membership,
     restored_epoch_min: Epoch,
-    early_commit: EarlyCommitPolicy,
+    config: &Config,
+    added: &AddedSettings,
 ) -> ZabLimits {
     let host = H::limits();
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
@@ -100,7 +101,8 @@ fn zab_limits<H: Host>(
         priority_wait_ms: host.priority_wait_ms,
         restored_epoch_min,
         configured_version: membership.version,
-        early_commit,
+        early_commit: early_commit_policy(config, added),
+        bootstrap_needs_all: config::bootstrap_needs_all(added),
     }
 }
 

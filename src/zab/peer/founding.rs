@@ -3,7 +3,8 @@
 //! An empty member completes an election only after every other voter has answered, or after a grace period. A voter
 //! with data thus has time to make it abstain (`newcomer`). The period starts when this member and the voters that have
 //! answered are a quorum, so time spent alone is not counted. A refused connection does not shorten the period: a
-//! member refuses connections while it restarts and loads its data, and so does a proxy in front of that member.
+//! member refuses connections while it restarts and loads its data, and so does a proxy in front of that member. With
+//! `ringkeeper.bootstrapNeedsAll`, the period never starts.
 //!
 //! A *founder* is an empty member that an operator has allowed to start with empty data. It votes without waiting, but
 //! may replace a lost member whose promises it does not know. A leader with data that needed a founder's vote therefore
@@ -94,7 +95,7 @@ impl Founding {
         let Some(awaited) = self.awaited_voter(member) else {
             return;
         };
-        if !member.is_quorum_with(|sid| self.has_answered(sid)) {
+        if member.limits().bootstrap_needs_all || !member.is_quorum_with(|sid| self.has_answered(sid)) {
             return;
         }
 

@@ -291,3 +291,17 @@ fn a_leader_that_reboots_unnoticed_with_a_shorter_log_is_replaced_soon() {
         assert!(took < 2 * SECOND, "{took} µs");
     });
 }
+
+/// When pods are added, the absent member may be the one with the data.
+#[test]
+fn empty_members_that_need_all_voters_start_no_ensemble_without_the_last() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::with(&["ringkeeper.bootstrapNeedsAll=true"]));
+        ensemble.spawn(&[1, 2]);
+        ensemble.run_for(30 * SECOND);
+        assert!(ensemble.status().iter().all(|server| !server.is_serving));
+
+        ensemble.spawn(&[0]);
+        ensemble.wait_until_serving(&ensemble.all());
+    });
+}
