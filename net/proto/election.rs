@@ -12,10 +12,12 @@
 //! notification  length i32 (1..=524288), then
 //!               state i32, leader i64, zxid i64, round i64, epoch i64, version i32, length i32, configuration
 //! extension     after the configuration: magic 0x52474B50, capabilities i32, and ensemble id i64 if flag 2 is set.
+//!               If flag 4 is set: sender i64, count i32, and for each connection sid i64, IPv6 address (16 bytes).
 //!               Java does not read past the configuration.
 //! ```
 
 use std::borrow::Cow;
+use std::net::{IpAddr, Ipv6Addr};
 
 use crate::error::DecodeError;
 use crate::frame::{self, FrameError, Split};
@@ -47,6 +49,10 @@ const MAGIC: i32 = 0x5247_4B50;
 
 /// Capability flag: the id of the ensemble whose data the server holds follows.
 pub const NAMES_ENSEMBLE: i32 = 2;
+/// Capability flag: the sender's [`Neighbours`] follow.
+pub const NAMES_NEIGHBOURS: i32 = 4;
+/// The maximum number of addresses in [`Neighbours`]. Further ones are not encoded.
+pub const NEIGHBOURS_MAX: usize = 64;
 
 /// An address in an initial message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -232,6 +238,17 @@ pub struct Notification<'a> {
     pub capabilities: Option<i32>,
     /// The id of the ensemble whose data the sender holds. Encoded only if its capability flag is set.
     pub ensemble: Option<i64>,
+    /// The sender and its connections. Encoded only if its capability flag is set.
+    pub neighbours: Option<Neighbours>,
+}
+
+/// The id of a notification's sender, and the addresses of the members to which it is connected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Neighbours {
+    /// The sender's server id.
+    pub sender: i64,
+    /// Each member's server id and IP address.
+    pub addresses: Vec<(i64, IpAddr)>,
 }
 
 /// Finds a notification frame at the start of `received`.
@@ -278,6 +295,7 @@ pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError>
         config: None,
         capabilities: None,
         ensemble: None,
+        neighbours: None,
     };
     if version < VERSION_WITH_CONFIG {
         return Ok(notification);
@@ -291,11 +309,52 @@ pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError>
     if notification.capabilities.is_some_and(names_ensemble) {
         notification.ensemble = reader.i64().ok();
     }
+    if notification.capabilities.is_some_and(names_neighbours) {
+        notification.neighbours = decode_neighbours(&mut reader);
+    }
     Ok(notification)
 }
 
 fn names_ensemble(capabilities: i32) -> bool {
     capabilities & NAMES_ENSEMBLE != 0
+}
+
+fn names_neighbours(capabilities: i32) -> bool {
+    capabilities & NAMES_NEIGHBOURS != 0
+}
+
+/// Reads the sender and its connections. Returns `None` if they are incomplete or too many.
+fn decode_neighbours(reader: &mut Reader<'_>) -> Option<Neighbours> {
+    let sender = reader.i64().ok()?;
+    let count = usize::try_from(reader.i32().ok()?).ok()?;
+    if count > NEIGHBOURS_MAX {
+        return None;
+    }
+
+    let mut addresses = Vec::with_capacity(count);
+    for _ in 0..count {
+        let sid = reader.i64().ok()?;
+        let high = reader.i64().ok()?.cast_unsigned();
+        let low = reader.i64().ok()?.cast_unsigned();
+        let address = Ipv6Addr::from_bits(u128::from(high) << 64 | u128::from(low));
+        addresses.push((sid, address.to_canonical()));
+    }
+    Some(Neighbours { sender, addresses })
+}
+
+fn encode_neighbours(neighbours: &Neighbours, writer: &mut Writer<'_>) {
+    let count = neighbours.addresses.len().min(NEIGHBOURS_MAX);
+    writer.i64(neighbours.sender);
+    writer.i32(count as i32);
+    for &(sid, address) in &neighbours.addresses[..count] {
+        let bits = match address {
+            IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
+            IpAddr::V6(address) => address.to_bits(),
+        };
+        writer.i64(sid);
+        writer.i64((bits >> 64) as i64);
+        writer.i64(bits as i64);
+    }
 }
 
 /// Reads the capabilities that a Ringkeeper server sends after the configuration. Other trailing bytes are ignored, as
@@ -334,6 +393,11 @@ pub fn encode_notification(notification: &Notification<'_>, out: &mut Vec<u8>) {
                 && let Some(ensemble) = notification.ensemble
             {
                 writer.i64(ensemble);
+            }
+            if names_neighbours(capabilities)
+                && let Some(neighbours) = &notification.neighbours
+            {
+                encode_neighbours(neighbours, &mut writer);
             }
         }
     } else {

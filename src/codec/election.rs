@@ -2,6 +2,8 @@
 //!
 //! The configuration text in a notification is not parsed here. The election parses it when it needs to.
 
+use std::net::IpAddr;
+
 use ids::{Epoch, Millis, Sid};
 use proto::election as wire;
 use zab::config::MemberSpec;
@@ -20,6 +22,15 @@ const NO_SID: i64 = i64::MAX;
 /// configuration in such a notification before it discards it.
 const HEARTBEAT_STATE: i32 = 0x524b_4842;
 
+/// The id of a notification's sender, and the addresses of the members to which it is connected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Neighbours {
+    /// The member that sends the notification.
+    pub sender: Sid,
+    /// Each connected member, with its address.
+    pub addresses: Vec<(Sid, IpAddr)>,
+}
+
 /// Appends a heartbeat, with which a stalled member reports that it is still alive.
 ///
 /// `term` is the leader under which the member serves, and that leader's epoch. `stall` identifies the sender's current
@@ -37,6 +48,7 @@ pub fn encode_heartbeat(term: (Sid, Epoch), stall: Millis, config: &str, out: &m
         config: Some(config.into()),
         capabilities: None,
         ensemble: None,
+        neighbours: None,
     };
     wire::encode_notification(&wire, out);
 }
@@ -116,8 +128,38 @@ fn held_data(wire: &wire::Notification<'_>) -> HeldData {
     }
 }
 
+/// Returns the neighbours in a received notification. ZooKeeper and Ringkeeper up to 0.4.0 send none.
+pub fn to_neighbours(wire: &wire::Notification<'_>) -> Option<Neighbours> {
+    let neighbours = wire.neighbours.as_ref()?;
+    let to_sid = |sid: i64| u64::try_from(sid).ok().map(Sid::new);
+    let addresses = neighbours.addresses.iter();
+    Some(Neighbours {
+        sender: to_sid(neighbours.sender)?,
+        addresses: addresses
+            .filter_map(|&(sid, address)| Some((to_sid(sid)?, address)))
+            .collect(),
+    })
+}
+
 /// Appends a notification with its length prefix.
 pub fn encode_notification(notification: &Notification, out: &mut Vec<u8>) {
+    wire::encode_notification(&to_wire(notification), out);
+}
+
+/// Like [`encode_notification`], with the sender's neighbours.
+pub fn encode_with_neighbours(notification: &Notification, neighbours: &Neighbours, out: &mut Vec<u8>) {
+    let from_sid = |sid: Sid| sid.to_u64().cast_signed();
+    let addresses = neighbours.addresses.iter();
+    let mut wire = to_wire(notification);
+    wire.capabilities = wire.capabilities.map(|bits| bits | wire::NAMES_NEIGHBOURS);
+    wire.neighbours = Some(wire::Neighbours {
+        sender: from_sid(neighbours.sender),
+        addresses: addresses.map(|&(sid, address)| (from_sid(sid), address)).collect(),
+    });
+    wire::encode_notification(&wire, out);
+}
+
+fn to_wire(notification: &Notification) -> wire::Notification<'_> {
     let Notification {
         state,
         vote,
@@ -132,7 +174,7 @@ pub fn encode_notification(notification: &Notification, out: &mut Vec<u8>) {
         HeldData::Data => (HAS_DATA, None),
         HeldData::DataOf(id) => (HAS_DATA | wire::NAMES_ENSEMBLE, Some(id.to_u64().cast_signed())),
     };
-    let wire = wire::Notification {
+    wire::Notification {
         state: state.to_wire(),
         leader: vote.leader,
         zxid: vote.zxid,
@@ -142,8 +184,8 @@ pub fn encode_notification(notification: &Notification, out: &mut Vec<u8>) {
         config: config.as_deref().map(Into::into),
         capabilities: is_ringkeeper.then_some(capabilities),
         ensemble,
-    };
-    wire::encode_notification(&wire, out);
+        neighbours: None,
+    }
 }
 
 #[cfg(test)]
@@ -158,6 +200,34 @@ mod tests {
         let mut out = Vec::new();
         encode_notification(notification, &mut out);
         out.split_off(HEADER_LEN)
+    }
+
+    #[test]
+    fn neighbours_arrive_up_to_their_limit_and_a_truncated_list_is_ignored() {
+        let notification = Notification {
+            state: PeerState::Looking,
+            vote: Vote::NONE,
+            round: 7,
+            version: 2,
+            config: Some("version=0".into()),
+            is_ringkeeper: true,
+            holds: HeldData::DataOf(EnsembleId::new(9)),
+        };
+        let mut neighbours = Neighbours {
+            sender: Sid::new(1),
+            addresses: vec![(Sid::new(2), "10.0.0.2".parse().unwrap()); wire::NEIGHBOURS_MAX + 1],
+        };
+        neighbours.addresses[1] = (Sid::new(3), "2001:db8::8000:0:0:3".parse().unwrap());
+        let mut frame = Vec::new();
+        encode_with_neighbours(&notification, &neighbours, &mut frame);
+
+        let received = wire::decode_notification(&frame[HEADER_LEN..]).unwrap();
+        neighbours.addresses.pop();
+        assert_eq!(to_neighbours(&received), Some(neighbours));
+
+        let truncated = wire::decode_notification(&frame[HEADER_LEN..frame.len() - 1]).unwrap();
+        assert_eq!(to_neighbours(&truncated), None);
+        assert_eq!(to_notification(&truncated), Some(notification));
     }
 
     #[test]
@@ -274,6 +344,7 @@ mod tests {
             config: None,
             capabilities: None,
             ensemble: None,
+            neighbours: None,
         };
 
         assert_eq!(to_notification(&unknown), None);

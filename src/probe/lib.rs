@@ -81,6 +81,8 @@ probes! {
     JoinerAheadOfLeader,
     /// An empty member stops waiting for a voter that has not answered.
     GracePeriodEnds,
+    /// A member reaches another at an address that DNS does not have.
+    HintReachesMember,
     /// An empty member withdraws its vote, because another member has data.
     EmptyMemberStartsAbstaining,
     /// A leader that needed the votes of empty members skips the epochs that they may have promised.

@@ -292,7 +292,7 @@ impl<'l> VoterPoll<'l> {
             FromLink::Accepted { socket, .. } => {
                 self.connections.insert(socket, Connection::default());
             }
-            FromLink::Opened(socket) => self.on_opened(socket),
+            FromLink::Opened(socket, _) => self.on_opened(socket),
             FromLink::Bytes(socket, bytes, _) => self.on_bytes(socket, &bytes),
             FromLink::Advanced(_) => {}
             FromLink::Drained(socket) => self.drive(|conns, out| conns.on_written(conn_of(socket), out)),
@@ -435,6 +435,7 @@ impl<'l> VoterPoll<'l> {
             member_port: MemberPort::Election,
             host,
             port,
+            hint: None,
             timeout_ms: DIAL_TIMEOUT_MS,
         });
     }

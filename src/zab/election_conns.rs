@@ -70,7 +70,7 @@ pub struct DialAddress {
 
 impl DialAddress {
     /// Returns whether this is a wildcard address, which cannot be dialled.
-    fn is_wildcard(&self) -> bool {
+    pub fn is_wildcard(&self) -> bool {
         matches!(&*self.host, "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0")
     }
 }

@@ -208,6 +208,11 @@ pub enum Fault {
         /// The node whose address is outdated.
         target: NodeId,
     },
+    /// A node's name keeps its current address, even if the node gets a new one.
+    CachedAddress {
+        /// The node.
+        node: NodeId,
+    },
     /// A machine gets a new address, to which its name then resolves. Its connections break, and packets to the old
     /// address get no answer.
     NewAddress {
@@ -429,6 +434,7 @@ impl fmt::Display for Fault {
             Self::StopWhileJoining { node } => write!(f, "n{node}: SIGTERM while it replaces its state"),
             Self::NoDns { node } => write!(f, "n{node}: name lookups fail"),
             Self::StaleDns { node, target } => write!(f, "n{node}: the address of n{target} is stale"),
+            Self::CachedAddress { node } => write!(f, "n{node}: DNS caches its address"),
             Self::NewAddress { node } => write!(f, "n{node}: new address"),
             Self::CorruptTree { node } => write!(f, "n{node}: a snapshot finds the tree corrupt"),
             Self::Damage { node, damage } => write!(f, "n{node}: {damage:?}"),

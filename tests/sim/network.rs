@@ -104,9 +104,29 @@ pub struct Network {
     byte_us: Vec<Micros>,
     /// The additional percentage of datagrams lost because of a fault.
     extra_loss_percent: usize,
-    /// The subnet of each node. It changes when the node gets a new address.
-    subnets: Vec<u8>,
+    subnets: Vec<Subnet>,
     random: Random,
+}
+
+/// The part of a node's address that changes when the node gets a new one.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Subnet {
+    /// The subnet in which the node is.
+    pub actual: u8,
+    cached: u8,
+    /// The number of faults that make DNS return `cached`.
+    cache_faults: u32,
+}
+
+impl Subnet {
+    /// Returns the subnet to which the node's name resolves.
+    pub fn in_dns(self) -> u8 {
+        if self.cache_faults > 0 {
+            self.cached
+        } else {
+            self.actual
+        }
+    }
 }
 
 impl Network {
@@ -120,7 +140,7 @@ impl Network {
             extra_us: vec![0; pairs],
             byte_us: vec![0; pairs],
             extra_loss_percent: 0,
-            subnets: vec![0; nodes],
+            subnets: vec![Subnet::default(); nodes],
             random,
         }
     }
@@ -165,13 +185,26 @@ impl Network {
     }
 
     /// Returns the subnet of each node.
-    pub fn subnets(&self) -> &[u8] {
+    pub fn subnets(&self) -> &[Subnet] {
         &self.subnets
     }
 
     /// Gives a node a new address.
     pub fn move_to_next_subnet(&mut self, node: NodeId) {
-        self.subnets[node] += 1;
+        self.subnets[node].actual += 1;
+    }
+
+    /// Makes DNS keep the address that it has for a node, until a matching call of
+    /// [`expire_address`](Network::expire_address).
+    pub fn cache_address(&mut self, node: NodeId) {
+        let subnet = &mut self.subnets[node];
+        subnet.cached = subnet.in_dns();
+        subnet.cache_faults += 1;
+    }
+
+    /// Ends one [`cache_address`](Network::cache_address).
+    pub fn expire_address(&mut self, node: NodeId) {
+        self.subnets[node].cache_faults -= 1;
     }
 
     /// Sets the additional latency of one direction.

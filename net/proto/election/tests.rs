@@ -72,6 +72,7 @@ fn notification() -> Notification<'static> {
         config,
         capabilities: None,
         ensemble: None,
+        neighbours: None,
     }
 }
 
@@ -129,6 +130,7 @@ fn captured_notifications_round_trip() {
         config: Some("version=0".into()),
         capabilities: None,
         ensemble: None,
+        neighbours: None,
     };
     let following = Notification {
         state: 1,

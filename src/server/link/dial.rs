@@ -4,19 +4,24 @@
 //!
 //! The kernel repeats a lost SYN only after a second. Further attempts therefore start meanwhile, and the first result
 //! of any of them counts.
+//!
+//! A dial can also have a hint: an address that DNS may not have yet. The host name gets a head start, so a hint changes
+//! nothing while the name works.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_lite::future;
 use net::buffer::Pool;
 use net::conn::{Connection, ConnectionOptions};
 use net::dns::{LookupError, Resolver};
+use runtime::notify::Notify;
 use runtime::sleep;
 
 use super::LinkError;
+use super::messages::{AddressHint, Reached};
 
 /// The timeout for the TLS handshake and for authentication.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,17 +29,23 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between the attempts to connect to one address.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(350);
 
+/// How long the addresses of a host name may take to answer before a hint is dialled too.
+const NAME_HEAD_START: Duration = Duration::from_millis(300);
+/// The timeout for connecting to a hint. It is short, because it can delay the news that a member is down.
+const HINT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The host and port to connect to, and the timeout.
 pub(super) struct DialTarget {
     pub(super) host: Box<str>,
     pub(super) port: u16,
+    pub(super) hint: Option<AddressHint>,
     pub(super) timeout: Duration,
 }
 
-/// Resolves the host and connects to it.
+/// Resolves the host, and connects to it or to its hint.
 ///
 /// # Errors
-/// The lookup failed, or the error of the last address tried.
+/// The lookup failed, or the error of the last address tried. The host name's error takes precedence over the hint's.
 ///
 /// # Cancel safety
 /// If cancelled, no connection remains.
@@ -43,13 +54,73 @@ pub(super) async fn dial(
     resolver: &Resolver,
     options: ConnectionOptions,
     pool: &Rc<Pool>,
-) -> Result<Connection, LinkError> {
+) -> Result<(Connection, Reached), LinkError> {
     let deadline = runtime::now() + target.timeout;
     let timed_out = async {
         sleep(target.timeout).await;
         Err(LookupError::Unavailable("timed out".into()))
     };
-    let addresses = future::or(resolver.resolve(&target.host, target.port), timed_out).await?;
+    let resolved = future::or(resolver.resolve(&target.host, target.port), timed_out).await;
+    let named: Vec<IpAddr> = resolved
+        .iter()
+        .flatten()
+        .map(|address| address.ip().to_canonical())
+        .collect();
+
+    let by_name = async {
+        let connection = connect_in_turn(&resolved?, deadline, options, pool).await?;
+        let address = connection.peer_addr().ip().to_canonical();
+        Ok((connection, Reached::Name(address)))
+    };
+    let by_hint = async |address: IpAddr| {
+        let timeout = HINT_TIMEOUT.min(target.timeout);
+        let connection = connect(SocketAddr::new(address, target.port), timeout, options, pool).await?;
+        Ok((connection, Reached::Hint(address)))
+    };
+    match target.hint {
+        Some(AddressHint::Fallback(address)) if !named.contains(&address) => {
+            with_fallback(by_name, by_hint(address)).await
+        }
+        Some(AddressHint::Replacement(address)) if !named.contains(&address) => by_hint(address).await,
+        Some(_) | None => by_name.await,
+    }
+}
+
+/// Returns the first success, or else the error of `preferred`. `fallback` starts when `preferred` has failed, or has
+/// used up its head start.
+async fn with_fallback<T>(
+    preferred: impl Future<Output = Result<T, LinkError>>,
+    fallback: impl Future<Output = Result<T, LinkError>>,
+) -> Result<T, LinkError> {
+    let preferred_failed = Notify::default();
+    let fallback_failed = Notify::default();
+    let preferred = async {
+        let result = preferred.await;
+        if result.is_err() {
+            preferred_failed.notify();
+            fallback_failed.wait().await;
+        }
+        result
+    };
+    let fallback = async {
+        future::or(preferred_failed.wait(), sleep(NAME_HEAD_START)).await;
+        let result = fallback.await;
+        if result.is_err() {
+            fallback_failed.notify();
+            future::pending::<()>().await;
+        }
+        result
+    };
+    future::or(preferred, fallback).await
+}
+
+/// Connects to the first of `addresses` that answers within its share of the time.
+async fn connect_in_turn(
+    addresses: &[SocketAddr],
+    deadline: Instant,
+    options: ConnectionOptions,
+    pool: &Rc<Pool>,
+) -> Result<Connection, LinkError> {
     let mut last_error = LinkError::TIMED_OUT;
     for (tried, address) in addresses.iter().enumerate() {
         let time_left = deadline.saturating_duration_since(runtime::now());

@@ -39,7 +39,7 @@ use super::election_relay::ElectionRelay;
 use super::heartbeat_slot::HeartbeatSlot;
 use super::listen::ListeningAddresses;
 use super::login::MemberCredentials;
-use super::messages::{FromLink, HeartbeatEnds, LinkEnds, MemberPort, ObserverRoute, SocketId, ToLink};
+use super::messages::{FromLink, HeartbeatEnds, LinkEnds, MemberPort, ObserverRoute, Reached, SocketId, ToLink};
 use super::observer_master::ObserverMaster;
 use super::peers::Peers;
 use super::ports::Ports;
@@ -251,10 +251,17 @@ impl Links {
                 member_port,
                 host,
                 port,
+                hint,
                 timeout_ms,
             } => {
                 let timeout = Duration::from_millis(timeout_ms.into());
-                self.dial(socket, member_port, DialTarget { host, port, timeout });
+                let target = DialTarget {
+                    host,
+                    port,
+                    hint,
+                    timeout,
+                };
+                self.dial(socket, member_port, target);
             }
             ToLink::Send { socket, bytes } => self.send(socket, bytes),
             ToLink::SendUnreported { socket, bytes } => self.send_unreported(socket, bytes),
@@ -308,13 +315,16 @@ impl Links {
             Ok(credentials) => credentials,
             Err(reason) => return self.on_lost(id, reason),
         };
-        let connection = match self.peers.connect(target).await {
-            Ok(connection) => connection,
+        let (connection, reached) = match self.peers.connect(target).await {
+            Ok(connected) => connected,
             Err(reason) => return self.on_lost(id, reason),
         };
         match credentials {
-            Some(credentials) => self.log_in(id, member_port, connection, dialling, credentials).await,
-            None => self.on_established(id, connection, Bytes::new()),
+            Some(credentials) => {
+                self.log_in(id, member_port, connection, reached, dialling, credentials)
+                    .await
+            }
+            None => self.on_established(id, connection, reached, Bytes::new()),
         }
     }
 
@@ -324,6 +334,7 @@ impl Links {
         id: SocketId,
         member_port: MemberPort,
         connection: Connection,
+        reached: Reached,
         dialling: &Dialling,
         credentials: MemberCredentials<'_>,
     ) {
@@ -332,7 +343,7 @@ impl Links {
             // On the election port, the replica's initial message precedes the login.
             if is_election {
                 dialling.set_reported_open();
-                self.report(FromLink::Opened(id));
+                self.report(FromLink::Opened(id, reached));
                 let initial_message = dialling.first_bytes().await;
                 connection.outbox().raw_shared(initial_message);
             }
@@ -340,7 +351,7 @@ impl Links {
         };
 
         match with_handshake_timeout(login).await {
-            Ok(received) => self.on_established(id, connection, received),
+            Ok(received) => self.on_established(id, connection, reached, received),
             Err(reason) => {
                 // The replica already saw `Opened` for this connection, so it will not log the failure.
                 let peer = connection.peer_addr();
@@ -353,12 +364,12 @@ impl Links {
     }
 
     /// Starts using an established outgoing connection. `received` holds bytes that were already read.
-    fn on_established(self: &Rc<Self>, id: SocketId, connection: Connection, received: Bytes) {
+    fn on_established(self: &Rc<Self>, id: SocketId, connection: Connection, reached: Reached, received: Bytes) {
         let Some(SocketState::Dialling(dialling)) = self.sockets.remove(id) else {
             return; // The replica closed it just as it was established.
         };
         if !dialling.is_reported_open() {
-            self.to_replica.post(FromLink::Opened(id));
+            self.to_replica.post(FromLink::Opened(id, reached));
         }
         let socket = self.spawn_socket(id, connection, None);
         self.forward_received(&socket, received);

@@ -12,6 +12,7 @@
 //! Received bytes are slices of 256 KiB blocks that all connections share, and a slice keeps its whole block alive.
 //! Copy any data that is kept for long, such as a value in the tree or a queued entry.
 
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -63,6 +64,24 @@ pub enum MemberPort {
     Quorum,
     /// `observerMasterPort`. The replica treats its connections like those of the quorum port.
     ObserverMaster,
+}
+
+/// An address at which a member was seen, and which DNS may not have yet. It is ignored if DNS has it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AddressHint {
+    /// Dial it if the addresses of the host name do not answer at once.
+    Fallback(IpAddr),
+    /// Dial only it, because the host name has led to another server.
+    Replacement(IpAddr),
+}
+
+/// The address that an outgoing connection has reached.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reached {
+    /// An address of the host name.
+    Name(IpAddr),
+    /// The address of the [`AddressHint`].
+    Hint(IpAddr),
 }
 
 /// What the link does with an observer that connects to the observer master port.
@@ -134,6 +153,8 @@ pub enum ToLink {
         host: Box<str>,
         /// The port number.
         port: u16,
+        /// Another address that the host may have.
+        hint: Option<AddressHint>,
         /// The connect timeout in ms.
         timeout_ms: u32,
     },
@@ -183,11 +204,11 @@ pub enum FromLink {
         socket: SocketId,
         /// The port on which it was accepted.
         member_port: MemberPort,
-        /// The peer's address, for logs.
-        from: std::net::SocketAddr,
+        /// The peer's address.
+        from: SocketAddr,
     },
     /// An outgoing connection is established.
-    Opened(SocketId),
+    Opened(SocketId, Reached),
     /// Bytes were read from the socket, at this monotonic time.
     Bytes(SocketId, Bytes, Millis),
     /// All queued bytes have been sent. Reported after each turn with a `Send`, or later, when the socket has accepted

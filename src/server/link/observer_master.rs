@@ -142,9 +142,10 @@ impl ObserverMaster {
         let target = DialTarget {
             host: leader.host.clone(),
             port: leader.quorum_port,
+            hint: None,
             timeout,
         };
-        let connection = peers.connect(&target).await?;
+        let (connection, _) = peers.connect(&target).await?;
         let received = match credentials {
             Some(credentials) => with_handshake_timeout(peers.log_in(&connection, blocks, credentials)).await?,
             None => Bytes::new(),

@@ -18,6 +18,7 @@ use runtime::{clock, sleep};
 use sasl::gssapi::GssContext;
 
 use super::dial::{DialTarget, dial, with_handshake_timeout};
+use super::messages::Reached;
 use super::{LinkError, LinkSettings};
 
 /// Concurrent calls to the resolver, or to Kerberos. A call can hang long after its caller has timed out.
@@ -82,10 +83,10 @@ impl Peers {
     }
 
     /// Connects, and performs the TLS handshake if TLS is enabled.
-    pub(super) async fn connect(&self, target: &DialTarget) -> Result<Connection, LinkError> {
-        let connection = dial(target, &self.names, self.connection_options(), &self.pool).await?;
-        with_handshake_timeout(self.secure_dialled(&connection, &target.host)).await?;
-        Ok(connection)
+    pub(super) async fn connect(&self, target: &DialTarget) -> Result<(Connection, Reached), LinkError> {
+        let (connection, reached) = dial(target, &self.names, self.connection_options(), &self.pool).await?;
+        with_handshake_timeout(self.secure_dialled(&connection, &target.host, reached)).await?;
+        Ok((connection, reached))
     }
 
     /// Keeps the last known addresses of the members current.

@@ -186,7 +186,7 @@ impl Member {
     async fn expect_opened(&mut self, socket: SocketId) {
         let received = self.recv_skipping_drained().await;
         assert!(
-            matches!(received, FromLink::Opened(opened) if opened == socket),
+            matches!(received, FromLink::Opened(opened, _) if opened == socket),
             "{received:?}"
         );
     }
@@ -228,6 +228,7 @@ fn dial_command(socket: SocketId, host: &str, port: u16, timeout: Duration) -> T
         member_port: MemberPort::Quorum,
         host: host.into(),
         port,
+        hint: None,
         timeout_ms: timeout.as_millis() as u32,
     }
 }

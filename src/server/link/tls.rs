@@ -3,6 +3,8 @@
 //! The connecting member also presents a certificate, so every member acts as both TLS client and TLS server. For an
 //! incoming connection, the handshake and SASL authentication share one timeout.
 
+use std::net::IpAddr;
+
 use bytes::Bytes;
 use config::{MemberTls, ReverseDns};
 use net::buffer::ReceiveBuffer;
@@ -14,6 +16,7 @@ use tls::chain::Purpose;
 use tls::{name, verify};
 
 use super::LinkError;
+use super::messages::Reached;
 use super::peers::Peers;
 
 /// The TLS configuration for connections between members.
@@ -27,7 +30,12 @@ pub struct LinkTls {
 
 impl Peers {
     /// Performs the TLS handshake on an outgoing connection to `host`, if TLS is enabled.
-    pub(super) async fn secure_dialled(&self, connection: &Connection, host: &str) -> Result<(), LinkError> {
+    pub(super) async fn secure_dialled(
+        &self,
+        connection: &Connection,
+        host: &str,
+        reached: Reached,
+    ) -> Result<(), LinkError> {
         let Some(tls) = self.settings.tls.as_ref().filter(|tls| tls.rules.dials) else {
             return Ok(());
         };
@@ -42,11 +50,16 @@ impl Peers {
             .check_for(chain, Purpose::Server)
             .await
             .map_err(LinkError::other)?;
-        if tls.rules.checks_servers {
-            self.verify_host(connection, &[host.into()], tls.rules.reverse_dns)
-                .await?;
+        if !tls.rules.checks_servers {
+            return Ok(());
         }
-        Ok(())
+        match reached {
+            Reached::Name(_) => {
+                self.verify_host(connection, &[host.into()], tls.rules.reverse_dns)
+                    .await
+            }
+            Reached::Hint(address) => verify_hinted_host(connection, host, address),
+        }
     }
 
     /// Performs the TLS handshake on an incoming connection. If the peer uses plaintext and that is allowed, returns
@@ -135,4 +148,16 @@ impl Peers {
             None => Err(error.into()),
         }
     }
+}
+
+/// Checks that the certificate of the peer at a hinted `address` names `host` itself. A certificate for the address or
+/// for its reverse name proves nothing, because DNS does not connect that address with the member.
+fn verify_hinted_host(connection: &Connection, host: &str, address: IpAddr) -> Result<(), LinkError> {
+    let chain = connection.peer_certificates().unwrap_or_default();
+    if chain.first().is_some_and(|certificate| name::is_for(certificate, host)) {
+        return Ok(());
+    }
+    let reason =
+        format!("TLS: {host} does not resolve to {address}, and the certificate there does not name that host");
+    Err(reason.into())
 }

@@ -85,7 +85,7 @@ impl Election {
     }
 
     /// Returns whether the sender has another ensemble's data, or other data than this server was just restored to.
-    fn is_foreign(&self, notification: &Notification) -> bool {
+    pub fn is_foreign(&self, notification: &Notification) -> bool {
         self.epochs.is_unrelated_to(notification) || self.holds.is_foreign_to(notification.holds)
     }
 

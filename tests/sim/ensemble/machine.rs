@@ -30,7 +30,7 @@ use zab::config::EnsembleConfig;
 use super::operator::SharedOperator;
 use super::{Report, Setup, address_of, node_of};
 use crate::disk::SimDisk;
-use crate::network::NodeId;
+use crate::network::{NodeId, Subnet};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::world::Update;
 use sockets::{SocketOp, Sockets};
@@ -75,7 +75,7 @@ pub struct Machine {
     /// The number of faults that make name lookups fail.
     pub dns_faults: Cell<i32>,
     /// The subnet of each machine.
-    subnets: RefCell<Vec<u8>>,
+    subnets: RefCell<Vec<Subnet>>,
     /// The state of all sockets.
     pub sockets: RefCell<Sockets>,
     submitted: RefCell<Vec<Submitted>>,
@@ -123,13 +123,13 @@ impl Machine {
     }
 
     /// Sets the subnet of each machine at the start of an event.
-    pub fn set_subnets(&self, subnets: &[u8]) {
+    pub fn set_subnets(&self, subnets: &[Subnet]) {
         subnets.clone_into(&mut self.subnets.borrow_mut());
     }
 
     /// Returns the current address of a machine.
     pub fn address_of(&self, node: NodeId) -> IpAddr {
-        address_of(node, self.subnets.borrow()[node])
+        address_of(node, self.subnets.borrow()[node].actual)
     }
 
     /// Queues an output.
@@ -230,7 +230,9 @@ impl Environment for Machine {
 
     fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         match node_of(host) {
-            Some(node) if self.dns_faults.get() == 0 => Ok(vec![self.address_of(node)]),
+            Some(node) if self.dns_faults.get() == 0 => {
+                Ok(vec![address_of(node, self.subnets.borrow()[node].in_dns())])
+            }
             _ => Err(io::Error::other("Temporary failure in name resolution")),
         }
     }

@@ -107,7 +107,7 @@ impl Program {
                 }
             }
             Event::Accepted { conn, from, port } => {
-                let address = |node| address_of(node, context.subnets()[node]);
+                let address = |node| address_of(node, context.subnets()[node].actual);
                 let local = SocketAddr::new(address(context.id()), port);
                 match sockets.on_accepted(address(from), conn, local) {
                     Some(socket) => {

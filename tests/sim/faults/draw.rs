@@ -29,6 +29,8 @@ const ANY_NODE_PERCENT: usize = 15;
 const LATER_POWER_FAILURE_PERCENT: usize = 30;
 /// The percentage of address changes that come with a restart.
 const RESTART_WITH_ADDRESS_PERCENT: usize = 60;
+/// The percentage of new addresses that DNS lacks until the fault phase ends.
+const CACHED_ADDRESS_PERCENT: usize = 50;
 /// The percentage of failing syncs among the failing syncs and writes.
 const FAILING_SYNC_PERCENT: usize = 60;
 /// The percentage of cuts that have a single node on one side.
@@ -208,9 +210,15 @@ fn draw_related(random: &mut Random, planned: &PlannedFault, limits: &PlanLimits
         Fault::FailingSync { node, .. } if random.chance(LATER_POWER_FAILURE_PERCENT) => {
             related.extend(later_power_failure(random, limits, node, end));
         }
-        // A container gets its new address when it restarts.
-        Fault::NewAddress { node } if random.chance(RESTART_WITH_ADDRESS_PERCENT) => {
-            related.push(PlannedFault::new(begin, end, Fault::crash(node, Crash::Process)));
+        Fault::NewAddress { node } => {
+            // A container gets its new address when it restarts.
+            if random.chance(RESTART_WITH_ADDRESS_PERCENT) {
+                related.push(PlannedFault::new(begin, end, Fault::crash(node, Crash::Process)));
+            }
+            if random.chance(CACHED_ADDRESS_PERCENT) {
+                let cached = Fault::CachedAddress { node };
+                related.push(PlannedFault::new(begin.saturating_sub(1), limits.span.max(end), cached));
+            }
         }
         _ => {}
     }

@@ -95,6 +95,7 @@ impl Fault {
             | Self::Stop { node }
             | Self::StopWhileJoining { node }
             | Self::NoDns { node }
+            | Self::CachedAddress { node }
             | Self::NewAddress { node }
             | Self::CorruptTree { node }
             | Self::Damage { node, .. }

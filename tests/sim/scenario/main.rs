@@ -31,6 +31,7 @@ mod learners;
 mod lost_majority;
 mod member_lists;
 mod modes;
+mod new_addresses;
 mod overlap;
 mod overload;
 mod overwritten_files;

@@ -5,6 +5,7 @@ use support::random::Random;
 use super::{Node, NodeId};
 use crate::disk::SimDisk;
 use crate::faults::Remedy;
+use crate::network::Subnet;
 use crate::schedule::Micros;
 use crate::stream::{StreamId, Streams};
 
@@ -73,7 +74,7 @@ pub struct Context<'a, N: Node> {
     pub(super) random: &'a mut Random,
     pub(super) disk: &'a SimDisk,
     pub(super) streams: &'a Streams,
-    pub(super) subnets: &'a [u8],
+    pub(super) subnets: &'a [Subnet],
     pub(super) outputs: &'a mut Vec<Output<N>>,
     pub(super) remedy: &'a mut Option<Remedy>,
     pub(super) wants_notes: bool,
@@ -170,7 +171,7 @@ impl<N: Node> Context<'_, N> {
     }
 
     /// Returns the subnet of each machine, which is part of its address.
-    pub fn subnets(&self) -> &[u8] {
+    pub fn subnets(&self) -> &[Subnet] {
         self.subnets
     }
 

@@ -131,6 +131,7 @@ impl<N: Node> World<N> {
             Fault::SlowLink { from, to, extra_us } => self.network.set_extra(from, to, extra_us),
             Fault::NarrowLink { from, to, byte_us } => self.network.set_byte_time(from, to, byte_us),
             Fault::Break { one, other } => self.streams.break_between(one, other),
+            Fault::CachedAddress { node } => self.network.cache_address(node),
             Fault::NewAddress { node } => {
                 self.network.move_to_next_subnet(node);
                 for other in 0..self.machines.len() {
@@ -178,6 +179,7 @@ impl<N: Node> World<N> {
                 self.network.heal(one, other);
                 self.network.heal(other, one);
             }
+            Fault::CachedAddress { node } => self.network.expire_address(node),
             Fault::Loss { .. } => self.network.set_extra_loss(0),
             Fault::SlowLink { from, to, .. } => self.network.set_extra(from, to, 0),
             Fault::NarrowLink { from, to, .. } => self.network.set_byte_time(from, to, 0),

@@ -1,5 +1,7 @@
 //! Members find each other when DNS fails, when a proxy answers for a dead member, and when their addresses change.
 
+mod stale_names;
+
 use std::fs;
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;

@@ -10,6 +10,7 @@
 //! A connection returns packets for one slice of work per turn. The rest is *deferred*.
 
 mod held;
+mod hints;
 mod outgoing;
 mod receipts;
 
@@ -30,6 +31,7 @@ use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::link::stalls::StallFilter;
 use crate::mailbox::Outlet;
 use held::HeldPackets;
+use hints::AddressHints;
 use outgoing::{SendQueue, SharedProposals};
 use receipts::Receipts;
 
@@ -122,6 +124,8 @@ pub struct QuorumConnections {
     by_link: BTreeMap<LinkId, SocketId>,
     /// Throttles the logging of failed connection attempts, for both member ports.
     pub dial_failures: LogThrottle,
+    /// Where the other members were seen, for both member ports.
+    pub hints: AddressHints,
     /// Connections with bytes to send in this turn.
     dirty: Vec<SocketId>,
     proposals: SharedProposals,
@@ -139,6 +143,7 @@ impl QuorumConnections {
             by_socket: BTreeMap::new(),
             by_link: BTreeMap::new(),
             dial_failures: LogThrottle::of_members(),
+            hints: AddressHints::default(),
             dirty: Vec::new(),
             proposals: SharedProposals::default(),
             dials: 0,
@@ -150,14 +155,15 @@ impl QuorumConnections {
         &self.link
     }
 
-    /// Prepares an outgoing connection to either port. The caller posts its command.
-    pub fn dial(&mut self, member_port: MemberPort, host: Box<str>, port: u16) -> NewDial {
+    /// Prepares an outgoing connection to either port of `to`. The caller posts its command.
+    pub fn dial(&mut self, to: Sid, member_port: MemberPort, host: Box<str>, port: u16) -> NewDial {
         self.dials += 1;
         let socket = SocketId::dialled(self.dials);
         let name = format!("{host}:{port}").into();
         let command = ToLink::Dial {
             socket,
             member_port,
+            hint: self.hints.for_dial(to, member_port, &host),
             host,
             port,
             timeout_ms: self.dial_timeout_ms,

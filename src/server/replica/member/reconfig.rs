@@ -112,6 +112,7 @@ impl Member {
             self.log_config_change(committed);
             self.config = Arc::clone(committed);
             self.config_text = committed.to_text().into();
+            self.connections.hints.retain_members(committed);
             self.send_hosts_to_link();
             self.rebind_if_moved();
             self.route_observers();

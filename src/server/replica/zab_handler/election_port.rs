@@ -6,26 +6,36 @@
 //! Invariant: a peer's notifications are accepted only on the one connection that was chosen for it. An invalid
 //! notification is dropped. The connection is closed if a length is invalid, or if the initial message or the rest of a
 //! message does not arrive in time.
+//!
+//! DNS can be stale, so the port also finds out where the members are (`route`), and dials them there.
+
+mod route;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::BytesMut;
-use codec::election::{encode_notification, to_heartbeat, to_introduction, to_notification};
+use codec::election::{
+    Neighbours, encode_with_neighbours, to_heartbeat, to_introduction, to_neighbours, to_notification,
+};
 use ids::{Epoch, Millis, Sid};
 use proto::election::{Initial, InitialError, decode_notification, split_initial};
 use proto::frame::{self, FrameError, Split};
-use zab::election_conns::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
-use zab::vote::PeerState;
+use zab::election_conns::{DialAddress, DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
+use zab::vote::{Notification, PeerState};
 
 use crate::link::LinkError;
-use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
+use crate::link::messages::{AddressHint, FromLink, MemberPort, Reached, SocketId, ToLink};
 use crate::replica::member::connections::{IDENTIFY_TIMEOUT_MS, UNIDENTIFIED_MAX};
 use crate::replica::member::{Member, MemberParts};
+use route::Route;
 
 /// The logged reason if a port keeps accepting connections and closing them.
 pub(super) const HANGS_UP: &str =
     "connections are accepted and closed without a reply: the member is not ready, or a proxy cannot reach it";
+
+/// How long a dial may take before it starts over with a newer hint, in ms. An old address often gives no answer at all.
+const DIAL_PATIENCE_MS: i64 = 500;
 
 /// The connections of the election port.
 pub struct ElectionPort {
@@ -73,8 +83,21 @@ struct ElectionConnection {
     waiting_since: Option<Millis>,
     /// The peer's address, for logs.
     name: Box<str>,
-    /// The member being dialled. `None` for an incoming connection, and once the connection is established.
-    dialled: Option<Sid>,
+    /// `None` for an incoming connection, and once the connection is established.
+    dial: Option<Dial>,
+    /// `None` until the connection is established.
+    route: Option<Route>,
+    /// The newest notification for a peer that has yet to prove that it is the member.
+    withheld: Option<Notification>,
+}
+
+/// A dial in progress.
+#[derive(Debug)]
+struct Dial {
+    sid: Sid,
+    address: DialAddress,
+    hint: Option<AddressHint>,
+    began: Millis,
 }
 
 impl ElectionPort {
@@ -97,7 +120,7 @@ impl ElectionPort {
         use FromLink::{Accepted, Advanced, Bytes, Closed, Drained, Opened};
         match message {
             Accepted { member_port, .. } => *member_port == MemberPort::Election,
-            Opened(id) | Bytes(id, ..) | Drained(id) | Advanced(id) | Closed { socket: id, .. } => {
+            Opened(id, _) | Bytes(id, ..) | Drained(id) | Advanced(id) | Closed { socket: id, .. } => {
                 self.connections.contains_key(id)
             }
         }
@@ -108,7 +131,7 @@ impl ElectionPort {
     pub fn on_link(&mut self, member: &mut Member, message: FromLink) -> Option<SocketId> {
         match message {
             FromLink::Accepted { socket, from, .. } => self.on_accepted(member, socket, from),
-            FromLink::Opened(socket) => self.on_opened(member, socket),
+            FromLink::Opened(socket, reached) => self.on_opened(member, socket, reached),
             FromLink::Bytes(socket, bytes, _) => {
                 let len = bytes.len();
                 member.link().post(ToLink::Taken { socket, len });
@@ -152,6 +175,7 @@ impl ElectionPort {
         while let Some((&socket, _)) = self.connections.iter().find(|(_, connection)| is_late(connection)) {
             self.close(member, socket);
         }
+        self.restart_outdated_dials(member);
         self.drive(member, ElectionConnManager::on_tick);
     }
 
@@ -183,6 +207,7 @@ impl ElectionPort {
         let connection = ElectionConnection {
             name: from.to_string().into(),
             waiting_since: Some(member.clock()),
+            route: Some(Route::accepted(from.ip())),
             ..ElectionConnection::default()
         };
         self.connections.insert(socket, connection);
@@ -201,11 +226,14 @@ impl ElectionPort {
         }
     }
 
-    fn on_opened(&mut self, member: &mut Member, socket: SocketId) {
+    fn on_opened(&mut self, member: &mut Member, socket: SocketId, reached: Reached) {
         let Some(connection) = self.connections.get_mut(&socket) else {
             return;
         };
-        let Some(sid) = connection.dialled.take() else { return };
+        let Some(Dial { sid, .. }) = connection.dial.take() else {
+            return;
+        };
+        connection.route = Some(Route::dialled(reached));
         if !self.manager.is_hanging_up(sid) {
             member.connections.dial_failures.on_reached(&connection.name);
         }
@@ -216,17 +244,21 @@ impl ElectionPort {
 
     /// Handles a connection that was lost or could not be established.
     fn on_closed(&mut self, member: &mut Member, socket: SocketId, reason: &LinkError) {
-        let Some(ElectionConnection { name, dialled, .. }) = self.connections.remove(&socket) else {
+        let Some(ElectionConnection { name, dial, route, .. }) = self.connections.remove(&socket) else {
             return;
         };
         tracing::debug!(peer = &*name, "an election connection was closed");
-        if let Some(sid) = dialled {
+        if let Some(Dial { sid, .. }) = dial {
+            member.connections.hints.forget(sid);
             member.log_unreachable(sid, "election", &name, &reason.to_string());
             return self.drive(member, |manager, clock, out| manager.on_dial_failed(sid, clock, out));
         }
 
         let conn = conn_of(socket);
         let sid = self.manager.sid_of(conn);
+        if let (Some(sid), Some(route)) = (sid, route) {
+            route.on_closed(member, sid);
+        }
         self.drive(member, |manager, clock, out| manager.on_closed(conn, clock, out));
         if let Some(sid) = sid
             && self.manager.is_hanging_up(sid)
@@ -237,21 +269,9 @@ impl ElectionPort {
 
     fn run_action(&mut self, member: &mut Member, action: ElectionConnAction) {
         match action {
-            ElectionConnAction::Dial { sid, address } => {
-                tracing::debug!(member = sid.to_u64(), "connecting to an election port");
-                let dial = member
-                    .connections
-                    .dial(MemberPort::Election, address.host, address.port);
-                let connection = self.connections.entry(dial.socket).or_default();
-                connection.is_introduced = true;
-                connection.name = dial.name;
-                connection.dialled = Some(sid);
-                member.link().post(dial.command);
-            }
+            ElectionConnAction::Dial { sid, address } => self.dial(member, sid, address),
             ElectionConnAction::Introduce { conn } => self.send(member, conn, |out| member.introduce(out)),
-            ElectionConnAction::Write { conn, notification } => {
-                self.send(member, conn, |out| encode_notification(&notification, out));
-            }
+            ElectionConnAction::Write { conn, notification } => self.write(member, conn, notification),
             ElectionConnAction::Close { conn } => {
                 if let Some((socket, _)) = self.connections.remove_entry(&SocketId::from_u64(conn.0)) {
                     member.link().post(ToLink::Close { socket, finish: true });
@@ -266,6 +286,69 @@ impl ElectionPort {
                 member.input(|peer, clock, out| peer.on_reachable(sid, is_reachable, clock, out));
             }
         }
+    }
+
+    fn dial(&mut self, member: &mut Member, sid: Sid, address: DialAddress) {
+        tracing::debug!(member = sid.to_u64(), "connecting to an election port");
+        let connections = &mut member.connections;
+        let hint = connections.hints.for_dial(sid, MemberPort::Election, &address.host);
+        let new = connections.dial(sid, MemberPort::Election, address.host.clone(), address.port);
+
+        let connection = self.connections.entry(new.socket).or_default();
+        connection.is_introduced = true;
+        connection.name = new.name;
+        connection.dial = Some(Dial {
+            sid,
+            address,
+            hint,
+            began: member.clock(),
+        });
+        member.link().post(new.command);
+    }
+
+    /// Starts the slow dials over whose members have since been seen elsewhere. For the manager, they just continue.
+    fn restart_outdated_dials(&mut self, member: &mut Member) {
+        let is_outdated = |dial: &Dial| {
+            let hints = &member.connections.hints;
+            let hint = hints.for_dial(dial.sid, MemberPort::Election, &dial.address.host);
+            hint.is_some() && hint != dial.hint && member.clock() >= dial.began.plus(DIAL_PATIENCE_MS)
+        };
+        let outdated = self
+            .connections
+            .extract_if(.., |_, connection| connection.dial.as_ref().is_some_and(is_outdated));
+        let outdated: Vec<_> = outdated
+            .filter_map(|(socket, connection)| Some((socket, connection.dial?)))
+            .collect();
+
+        for (socket, dial) in outdated {
+            member.link().post(ToLink::Close { socket, finish: false });
+            self.dial(member, dial.sid, dial.address);
+        }
+    }
+
+    /// Sends a notification, or withholds it until the peer has proved that it is the member.
+    fn write(&mut self, member: &Member, conn: ElectionConnId, notification: Notification) {
+        if let Some(connection) = self.connections.get_mut(&SocketId::from_u64(conn.0))
+            && connection.route.is_some_and(Route::awaits_proof)
+        {
+            connection.withheld = Some(notification);
+            return;
+        }
+        let neighbours = Neighbours {
+            sender: member.me(),
+            addresses: self.proven_addresses().collect(),
+        };
+        self.send(member, conn, |out| {
+            encode_with_neighbours(&notification, &neighbours, out)
+        });
+    }
+
+    /// Returns each member that has proved itself on its current connection, with its address.
+    fn proven_addresses(&self) -> impl Iterator<Item = (Sid, IpAddr)> {
+        self.connections.iter().filter_map(|(socket, connection)| {
+            let address = connection.route?.proven_address()?;
+            Some((self.manager.sid_of(conn_of(*socket))?, address))
+        })
     }
 
     fn send(&self, member: &Member, conn: ElectionConnId, encode: impl FnOnce(&mut Vec<u8>)) {
@@ -302,6 +385,9 @@ impl ElectionPort {
             drop(connection.received.split_to(len));
             let id = message.sid;
             let (sid, advertised) = to_introduction(message).ok_or(Violation::InvalidId(id))?;
+            if let Some(route) = connection.route {
+                route.on_introduced(member, sid, &advertised);
+            }
             self.drive(member, |manager, clock, out| {
                 manager.on_accepted(conn_of(socket), sid, advertised, clock, out);
             });
@@ -317,33 +403,80 @@ impl ElectionPort {
         };
         let framed = connection.received.split_to(frame::HEADER_LEN + body_len);
         let body = &framed[frame::HEADER_LEN..];
-        Ok(Some(self.on_frame(member, conn_of(socket), body)))
+        Ok(Some(self.on_frame(member, socket, body)))
     }
 
-    fn on_frame(&mut self, member: &mut Member, conn: ElectionConnId, body: &[u8]) -> Received {
+    fn on_frame(&mut self, member: &mut Member, socket: SocketId, body: &[u8]) -> Received {
+        let conn = conn_of(socket);
         let Some(from) = self.manager.sid_of(conn) else {
             return Received::Other;
         };
         let wire = decode_notification(body).ok();
         if let Some((term, stall)) = wire.as_ref().and_then(to_heartbeat) {
+            let route = self.connections[&socket].route;
+            if route.is_some_and(Route::awaits_proof) {
+                return Received::Other;
+            }
             return Received::Heartbeat { from, term, stall };
         }
 
-        self.manager.on_heard(conn);
-        if let Some(notification) = wire.as_ref().and_then(to_notification) {
-            tracing::debug!(
-                from = from.to_u64(),
-                state = ?notification.state,
-                vote = ?notification.vote,
-                round = notification.round,
-                "received a notification"
-            );
-            member.record_implementation(from, notification.is_ringkeeper);
-            member.input(|peer, clock, out| peer.on_notification(from, &notification, clock, out));
-        } else {
+        let Some(notification) = wire.as_ref().and_then(to_notification) else {
             tracing::debug!(from = from.to_u64(), "ignoring an invalid notification");
+            self.manager.on_heard(conn);
+            return Received::Other;
+        };
+        let neighbours = wire.as_ref().and_then(to_neighbours);
+        if let Err(reason) = self.check_sender(member, socket, from, &notification, neighbours.as_ref()) {
+            member.log_unreachable(from, "election", &self.connections[&socket].name, &reason);
+            self.close(member, socket);
+            return Received::Other;
         }
+
+        self.manager.on_heard(conn);
+        tracing::debug!(
+            from = from.to_u64(),
+            state = ?notification.state,
+            vote = ?notification.vote,
+            round = notification.round,
+            "received a notification"
+        );
+        member.record_implementation(from, notification.is_ringkeeper);
+        member.input(|peer, clock, out| peer.on_notification(from, &notification, clock, out));
         Received::Other
+    }
+
+    /// Checks that a notification may count as that of `from`. If its sender has proved that it is that member, takes
+    /// hints from its neighbours, and sends it what was withheld.
+    fn check_sender(
+        &mut self,
+        member: &mut Member,
+        socket: SocketId,
+        from: Sid,
+        notification: &Notification,
+        neighbours: Option<&Neighbours>,
+    ) -> Result<(), String> {
+        let connection = self
+            .connections
+            .get_mut(&socket)
+            .expect("the notification was read from it");
+        let Some(route) = &mut connection.route else {
+            return Ok(());
+        };
+        route.on_notification(member, from, notification, neighbours)?;
+        let (Some(_), Some(neighbours)) = (route.proven_address(), neighbours) else {
+            return Ok(());
+        };
+
+        if let Some(withheld) = connection.withheld.take() {
+            self.write(member, conn_of(socket), withheld);
+        }
+        for &(sid, address) in &neighbours.addresses {
+            let is_connected = self.proven_addresses().any(|(connected, _)| connected == sid);
+            if !is_connected && member.address_of(sid).is_some() {
+                member.connections.hints.on_reported(sid, address);
+            }
+        }
+        Ok(())
     }
 }
 

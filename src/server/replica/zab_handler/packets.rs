@@ -51,7 +51,7 @@ impl ZabHandler<'_> {
             message if self.zab.election.owns(&message) => self.on_election_message(message),
             message if self.zab.probes.owns(&message) => self.zab.probes.on_link(self.member, &message),
             FromLink::Accepted { socket, from, .. } => self.on_accepted(socket, from),
-            FromLink::Opened(socket) => {
+            FromLink::Opened(socket, _) => {
                 let Some(connection) = self.member.connections.get_mut(socket) else {
                     return;
                 };
@@ -149,7 +149,7 @@ impl ZabHandler<'_> {
             return self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
         };
         let connections = &mut self.member.connections;
-        let dial = connections.dial(MemberPort::Quorum, address.host, address.quorum_port);
+        let dial = connections.dial(to, MemberPort::Quorum, address.host, address.quorum_port);
         let connection = connections.add(dial.socket, link, Direction::FromLeader, dial.name);
         connection.sid = Some(to);
 

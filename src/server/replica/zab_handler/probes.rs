@@ -85,7 +85,7 @@ impl Probes {
     pub(super) fn owns(&self, message: &FromLink) -> bool {
         match message {
             FromLink::Accepted { .. } => false,
-            FromLink::Opened(socket)
+            FromLink::Opened(socket, _)
             | FromLink::Bytes(socket, ..)
             | FromLink::Drained(socket)
             | FromLink::Advanced(socket)
@@ -96,7 +96,7 @@ impl Probes {
     /// Handles a message that concerns a probe.
     pub(super) fn on_link(&mut self, member: &mut Member, message: &FromLink) {
         match message {
-            FromLink::Opened(socket) => {
+            FromLink::Opened(socket, _) => {
                 if let Some(dial) = self.dials.get_mut(socket) {
                     dial.opened_at = Some(member.clock());
                 }
@@ -120,7 +120,7 @@ impl Probes {
 
         let dial = member
             .connections
-            .dial(MemberPort::Quorum, address.host, address.quorum_port);
+            .dial(target, MemberPort::Quorum, address.host, address.quorum_port);
         let probe = Dial {
             target,
             opened_at: None,

@@ -481,7 +481,7 @@ fn silent_connections_time_out_on_both_ports() {
     let now = harness.now();
     harness.replica.on_link(messages.into_iter(), now);
 
-    let has_election = |harness: &mut Harness| harness.zab_handler().zab.election.owns(&FromLink::Opened(election));
+    let has_election = |harness: &mut Harness| harness.zab_handler().zab.election.owns(&FromLink::Drained(election));
     let has_quorum = |harness: &mut Harness| harness.member().connections.get_mut(quorum).is_some();
 
     harness.advance_ms(HELLO_MS);

@@ -5,6 +5,7 @@ use zab::origin::HeldData;
 use zab::vote::{NOTIFICATION_VERSION, Notification, PeerState, Vote};
 
 use super::*;
+use crate::link::messages::Reached;
 
 /// The epoch of the first leader.
 pub const EPOCH: u32 = 1;
@@ -105,8 +106,8 @@ impl Harness {
             _ => None,
         });
         self.leader_socket = dialled.last();
-        self.replica
-            .on_link([FromLink::Opened(self.leader_socket())].into_iter(), now);
+        let opened = FromLink::Opened(self.leader_socket(), Reached::Name([127, 0, 0, 1].into()));
+        self.replica.on_link([opened].into_iter(), now);
         self.receive(Packet::LeaderInfo {
             epoch: Epoch::new(epoch),
             is_ringkeeper: program == Program::Ringkeeper,
