@@ -210,7 +210,7 @@ pub enum ProxyEvent {
     GapEnds(Zxid),
     /// It closes the connection, instead of passing on that the session has expired.
     WithholdsRefusal,
-    /// A fault that is not in the plan breaks its connection to the member.
+    /// A fault that is not in the plan breaks or silences its connection to the member.
     LosesMember,
 }
 

@@ -177,6 +177,10 @@ impl Proxy {
         };
         let silence = context.random().micros_in(0..silence_max);
         context.note(|| format!("FAULT the connection c{} falls silent", conn.0));
+        // The proxy may give the connection up before it breaks, and it then has no client to report.
+        if let Some(client) = self.wires.client_of(conn) {
+            report(client, ProxyEvent::LosesMember, context);
+        }
         context.timer(silence + MILLI, WAKE_UP);
         self.silent.insert(conn, context.world_time() + silence);
     }
