@@ -22,6 +22,11 @@ const NO_SID: i64 = i64::MAX;
 /// configuration in such a notification before it discards it.
 const HEARTBEAT_STATE: i32 = 0x524b_4842;
 
+/// The state of a placeholder, which no receiver knows.
+const PLACEHOLDER_STATE: i32 = -1;
+/// The last format of notifications that has no configuration.
+const VERSION_WITHOUT_CONFIG: i32 = 1;
+
 /// The id of a notification's sender, and the addresses of the members to which it is connected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Neighbours {
@@ -156,6 +161,23 @@ pub fn encode_with_neighbours(notification: &Notification, neighbours: &Neighbou
         sender: from_sid(neighbours.sender),
         addresses: addresses.map(|&(sid, address)| (from_sid(sid), address)).collect(),
     });
+    wire::encode_notification(&wire, out);
+}
+
+/// Appends a notification that every receiver ignores. It has no configuration, which ZooKeeper could adopt regardless.
+pub fn encode_placeholder(out: &mut Vec<u8>) {
+    let wire = wire::Notification {
+        state: PLACEHOLDER_STATE,
+        leader: Vote::NONE.leader,
+        zxid: 0,
+        round: 0,
+        epoch: 0,
+        version: VERSION_WITHOUT_CONFIG,
+        config: None,
+        capabilities: None,
+        ensemble: None,
+        neighbours: None,
+    };
     wire::encode_notification(&wire, out);
 }
 

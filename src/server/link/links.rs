@@ -371,8 +371,7 @@ impl Links {
         if !dialling.is_reported_open() {
             self.to_replica.post(FromLink::Opened(id, reached));
         }
-        let socket = self.spawn_socket(id, connection, None);
-        self.forward_received(&socket, received);
+        let socket = self.spawn_socket(id, connection, None, received);
 
         let waiting = dialling.take_waiting();
         if !waiting.is_empty() {
@@ -409,10 +408,19 @@ impl Links {
         }
     }
 
-    /// Adds an established connection, and spawns its task. `incoming` is its slot if it was accepted.
-    fn spawn_socket(self: &Rc<Self>, id: SocketId, connection: Connection, incoming: Option<Slot>) -> Rc<Socket> {
+    /// Adds an established connection, and spawns its task. `incoming` is its slot if it was accepted, and `received`
+    /// has the bytes that were read during its handshake.
+    fn spawn_socket(
+        self: &Rc<Self>,
+        id: SocketId,
+        connection: Connection,
+        incoming: Option<Slot>,
+        received: Bytes,
+    ) -> Rc<Socket> {
         let socket = Rc::new(Socket::new(id, connection));
         self.sockets.insert(Rc::clone(&socket));
+        // The task can run at once, and report later bytes or the end of the connection.
+        self.forward_received(&socket, received);
 
         let links = Rc::clone(self);
         let served = Rc::clone(&socket);

@@ -53,7 +53,7 @@ impl Acceptor for Links {
             member_port,
             from,
         });
-        self.spawn_socket(id, connection, Some(slot));
+        self.spawn_socket(id, connection, Some(slot), Bytes::new());
     }
 }
 
@@ -91,8 +91,7 @@ impl Links {
             member_port,
             from,
         });
-        let socket = self.spawn_socket(id, connection, Some(slot));
-        self.forward_received(&socket, received);
+        self.spawn_socket(id, connection, Some(slot), received);
     }
 
     /// Returns the observer master, if `member_port` is its port.

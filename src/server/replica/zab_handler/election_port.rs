@@ -16,7 +16,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::BytesMut;
 use codec::election::{
-    Neighbours, encode_with_neighbours, to_heartbeat, to_introduction, to_neighbours, to_notification,
+    Neighbours, encode_placeholder, encode_with_neighbours, to_heartbeat, to_introduction, to_neighbours,
+    to_notification,
 };
 use ids::{Epoch, Millis, Sid};
 use proto::election::{Initial, InitialError, decode_notification, split_initial};
@@ -331,7 +332,10 @@ impl ElectionPort {
         if let Some(connection) = self.connections.get_mut(&SocketId::from_u64(conn.0))
             && connection.route.is_some_and(Route::awaits_proof)
         {
-            connection.withheld = Some(notification);
+            // Without any bytes, a peer with optional authentication would wait a second for a login.
+            if connection.withheld.replace(notification).is_none() {
+                self.send(member, conn, encode_placeholder);
+            }
             return;
         }
         let neighbours = Neighbours {

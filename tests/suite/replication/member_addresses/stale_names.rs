@@ -95,6 +95,29 @@ fn a_certificate_with_the_members_name_is_accepted_at_a_new_address() {
     });
 }
 
+/// Regression: the end of a knock overtook its initial message if both arrived during the wait for a login. The member
+/// with the lowest id then never joined, whatever DNS had.
+#[test]
+#[ignore = "needs root"]
+fn a_member_joins_while_authentication_is_optional() {
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    let logins = tempfile::NamedTempFile::new().unwrap();
+    let sections = format!(
+        "QuorumServer {{ {module} user_m=\"p\"; }};\nQuorumLearner {{ {module} username=\"m\" password=\"p\"; }};\n"
+    );
+    fs::write(&logins, sections).unwrap();
+    let settings = Settings::new()
+        .line("ringkeeper.loginFile", logins.path().display())
+        .line("fips-mode", false)
+        .line("quorum.auth.enableSasl", true);
+
+    with_named_members(settings, |ensemble, dir| {
+        stop_and_make_name_stale(ensemble, dir);
+        ensemble.restart(MOVED);
+        wait_for_log(ensemble, "found member 1 at 127.0.0.1");
+    });
+}
+
 /// Any host that the authority has certified for its own address would pass otherwise.
 #[test]
 #[ignore = "needs root"]
