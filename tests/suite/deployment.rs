@@ -1,5 +1,6 @@
 //! The server on a host: its configuration files, packages, containers and service unit, and its start and signals.
 
+mod chart;
 mod config_files;
 pub mod container;
 mod kubernetes;

@@ -1,14 +1,19 @@
 # A three-member ensemble for Kubernetes, in any namespace. Clients connect to ringkeeper:2181.
 #
 # Set `image` to the image that you built from the Containerfile, and run:
-#   kubectl apply -f tuning/package/kubernetes.yaml
-
+#   kubectl apply -f kubernetes.yaml
+#
+# This file is generated from the Helm chart, with scaling.enabled=false.
+---
 # Gives each member a DNS name. A ServiceMonitor that selects this Service also scrapes members that are not ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: ringkeeper-members
-  labels: { app.kubernetes.io/name: ringkeeper, app.kubernetes.io/component: members }
+  labels:
+    app.kubernetes.io/name: ringkeeper
+    app.kubernetes.io/instance: "ringkeeper"
+    app.kubernetes.io/component: members
 spec:
   clusterIP: None
   # A member is ready only when it has a leader, and the members need these names to elect one.
@@ -25,17 +30,23 @@ apiVersion: v1
 kind: Service
 metadata:
   name: ringkeeper
-  labels: { app.kubernetes.io/name: ringkeeper, app.kubernetes.io/component: clients }
+  labels:
+    app.kubernetes.io/name: ringkeeper
+    app.kubernetes.io/instance: "ringkeeper"
+    app.kubernetes.io/component: clients
 spec:
   selector: { app.kubernetes.io/name: ringkeeper }
   ports:
     - { name: client, port: 2181 }
 ---
-# Draining nodes never takes the quorum away.
+# Lets a node drain evict only one member at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: ringkeeper
+  labels:
+    app.kubernetes.io/name: ringkeeper
+    app.kubernetes.io/instance: "ringkeeper"
 spec:
   maxUnavailable: 1
   selector:
@@ -45,20 +56,24 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: ringkeeper
+  labels:
+    app.kubernetes.io/name: ringkeeper
+    app.kubernetes.io/instance: "ringkeeper"
 spec:
   serviceName: ringkeeper-members
-  # ZOO_SERVERS must list exactly these pods.
+  # The member list must have exactly these pods, so do not use `kubectl scale`.
   replicas: 3
   # The default policy would wait for the first pod, which cannot become ready alone.
   podManagementPolicy: Parallel
   # An update replaces one pod at a time. It continues when that pod is ready.
   updateStrategy: { type: RollingUpdate }
-  minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: ringkeeper }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: ringkeeper }
+      labels:
+        app.kubernetes.io/name: ringkeeper
+        app.kubernetes.io/instance: "ringkeeper"
     spec:
       affinity:
         # Two members on one node would fail together.
@@ -67,22 +82,35 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: { app.kubernetes.io/name: ringkeeper }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: ringkeeper }
+      # On OpenShift, remove runAsUser, runAsGroup and fsGroup.
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        # On OpenShift, remove these three ids.
-        runAsUser: 1000
-        runAsGroup: 1000
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsGroup: 1000
+        runAsNonRoot: true
+        runAsUser: 1000
+        seccompProfile:
+          type: RuntimeDefault
       # Includes preStop. A graceful shutdown completes in-flight requests and transfers leadership.
-      terminationGracePeriodSeconds: 125
+      terminationGracePeriodSeconds: 93
       containers:
         - name: ringkeeper
           image: ringkeeper
           imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           command:
             - sh
             - -c
@@ -102,25 +130,24 @@ spec:
             # The web page reads the other members' latencies with mntr.
             - { name: ZOO_4LW_COMMANDS_WHITELIST, value: "srvr,mntr" }
             # When a pod starts, DNS may not know its name yet, or may return its previous address.
-            # On the admin port, other pods get only health checks and metrics. Use `kubectl port-forward` for the rest.
-            - { name: ZOO_CFG_EXTRA, value: quorumListenOnAllIPs=true ringkeeper.admin.loopbackOnly=true }
+            # With loopbackOnly, other pods get only health checks and metrics. Use `kubectl port-forward` for the rest.
+            - { name: ZOO_CFG_EXTRA, value: "quorumListenOnAllIPs=true ringkeeper.admin.loopbackOnly=true" }
           ports:
             - { name: client, containerPort: 2181 }
             - { name: quorum, containerPort: 2888 }
             - { name: election, containerPort: 3888 }
             - { name: admin, containerPort: 8080 }
-          # A member must not stop while DNS returns the old address of the pod that was replaced before it. CoreDNS caches for 30 s.
-          # minReadySeconds cannot ensure that: node drains ignore it, and so do many releases with the Parallel policy.
+          # The Service needs a moment to stop sending clients to a terminating pod.
           lifecycle:
             preStop:
-              exec: { command: [sleep, "35"] }
-          # Kubernetes ignores the image's health check. The next two probes have its interval and its tolerance.
+              exec: { command: [sleep, "3"] }
+          # Kubernetes ignores the image's health check. The next two probes have its tolerances.
           # The first allows an hour for loading the data.
           startupProbe:
             httpGet: { path: /live, port: admin }
-            periodSeconds: 5
+            periodSeconds: 1
             timeoutSeconds: 5
-            failureThreshold: 720
+            failureThreshold: 3600
           # /live does not depend on a quorum, which a restart would not bring back.
           livenessProbe:
             httpGet: { path: /live, port: admin }
@@ -131,14 +158,12 @@ spec:
             httpGet: { path: /ready, port: admin }
             periodSeconds: 2
             timeoutSeconds: 2
-          # There is no CPU limit, because throttling would delay every request.
           resources:
-            requests: { cpu: 500m, memory: 1Gi }
-            limits: { memory: 1Gi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 500m
+              memory: 1Gi
           volumeMounts:
             - { name: conf, mountPath: /conf }
             - { name: data, mountPath: /data }

@@ -400,6 +400,11 @@ fn shell_scripts_pass_shellcheck() {
         "lint",
         "release",
         "docker-entrypoint.sh",
+        "chart/scripts/backup.sh",
+        "chart/scripts/prelude.sh",
+        "chart/scripts/scale.sh",
+        "chart/scripts/start.sh",
+        "chart/scripts/test.sh",
         "deb/postinst",
         "deb/prerm",
         "deb/postrm",
@@ -432,7 +437,7 @@ fn shell_scripts_pass_shellcheck() {
 #[test]
 #[ignore = "needs other programs"]
 fn python_scripts_pass_the_linter_and_the_type_checker() {
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package");
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR"));
     for (tool, words) in [
         ("ruff", "check --no-cache --config ../../tests/clients/ruff.toml"),
         (
@@ -441,6 +446,10 @@ fn python_scripts_pass_the_linter_and_the_type_checker() {
         ),
         ("ty", "check --error-on-warning --python-version 3.11"),
     ] {
-        run(peers::tool(tool).current_dir(&sources).args(words.split(' ')), LIMIT).expect_success(tool);
+        for folder in ["tuning/package", "tests/kubernetes"] {
+            let mut command = peers::tool(tool);
+            command.current_dir(repository.join(folder)).args(words.split(' '));
+            run(&mut command, LIMIT).expect_success(tool);
+        }
     }
 }

@@ -44,7 +44,7 @@ fn a_release_has_the_same_bytes_in_another_place_and_damage_is_noticed() {
     run(&mut release, LIMIT).expect_success("release");
 
     let expected = checksums(&PACKAGES);
-    assert_eq!(expected.lines().count(), 3, "{expected}");
+    assert_eq!(expected.lines().count(), 4, "{expected}");
     assert_eq!(checksums(&checkout.path().join("target/package")), expected);
 
     let incomplete = checkout.run("(cd target/package && touch root/usr/bin/new); tuning/package/check");

@@ -1,0 +1,170 @@
+"""One ensemble in a namespace of its own: the operator's commands, and the checks after each step."""
+
+import json
+import time
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+from client import PARENT, Session, Tls, Writer
+from images import Release, Releases
+from shell import Failure, check, run, wait_until
+
+NAME = "ringkeeper"
+# Five members with the chart's request would not fit on a small host.
+CPU_REQUEST = "50m"
+
+
+class Ensemble:
+    """The release `ringkeeper`, in a namespace that enforces the security level "restricted"."""
+
+    def __init__(self, namespace: str, chart: Path, releases: Releases) -> None:
+        self.namespace = namespace
+        self.chart = chart
+        self.releases = releases
+        # How the checks connect.
+        self.tls: Tls | None = None
+        self.acknowledged: set[str] = set()
+        run("kubectl", "create", "namespace", namespace)
+        run("kubectl", "label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
+        wait_until("the namespace accepts pods", lambda: self.kubectl("get", "serviceaccount", "default"))
+
+    def kubectl(self, *words: str | Path, stdin: str = "") -> str:
+        """Runs kubectl in the namespace."""
+        return run("kubectl", "--namespace", self.namespace, *words, stdin=stdin)
+
+    def get(self, *words: str) -> dict[str, Any]:
+        """Returns a resource, or a list of them."""
+        return json.loads(self.kubectl("get", *words, "--output=json"))
+
+    def helm(self, *words: str | Path) -> str:
+        """Runs helm in the namespace."""
+        return run("helm", "--namespace", self.namespace, *words)
+
+    def install(self, *values: str) -> None:
+        """Installs the chart with these values, and waits until clients can connect."""
+        image = self.releases.current
+        values = (f"image.repository={image.repository}", f"image.tag={image.tag}", *values)
+        values = (f"resources.requests.cpu={CPU_REQUEST}", *values)
+        began = time.monotonic()
+        self.helm("install", NAME, self.chart, "--wait", *[f"--set={value}" for value in values])
+        self.wait_until_reachable()
+        print(f"  installing: {time.monotonic() - began:.0f} s")
+
+    def upgrade(self, *values: str, options: tuple[str, ...] = ("--wait",)) -> None:
+        """Changes some values."""
+        self.helm("upgrade", NAME, self.chart, "--reuse-values", *options, *[f"--set={value}" for value in values])
+
+    def apply_manifest(self, release: Release) -> None:
+        """Applies a release's plain manifest, and waits for its rollout."""
+        manifest = release.manifest.read_text().replace(
+            "image: ringkeeper\n", f"image: {release.repository}:{release.tag}\n"
+        )
+        self.kubectl("apply", "--filename=-", stdin=manifest.replace("500m", CPU_REQUEST))
+        self.wait_for_rollout()
+
+    def wait_for_rollout(self) -> None:
+        """Waits until all pods are current and ready."""
+        self.kubectl("rollout", "status", f"statefulset/{NAME}", "--timeout=5m")
+
+    def wait_until_reachable(self) -> None:
+        """Waits until the Service leads to a member."""
+        wait_until("the Service works", lambda: Session(self.service_address(), self.tls).close() is None)
+
+    def service_address(self) -> str:
+        """Returns the address of the clients' Service."""
+        return self.get("service", NAME)["spec"]["clusterIP"]
+
+    def pods(self) -> list[dict[str, Any]]:
+        """Returns the members' pods, in the order of their numbers."""
+        return self.get("pods", f"--selector=app.kubernetes.io/name={NAME}")["items"]
+
+    def containers(self) -> list[dict[str, Any]]:
+        """Returns the status of each member's container."""
+        return [status for pod in self.pods() for status in pod["status"].get("containerStatuses", [])]
+
+    def exec(self, number: int, *words: str) -> str:
+        """Runs `ringkeeper` in a pod."""
+        return self.kubectl("exec", f"{NAME}-{number}", "--", "ringkeeper", *words)
+
+    def modes(self) -> list[str]:
+        """Returns each member's role, if all of them serve."""
+        return [json.loads(self.exec(number, "status", "--json"))["mode"] for number in range(len(self.pods()))]
+
+    def control_container(self, number: int, *words: str) -> None:
+        """Kills, pauses or resumes a member, without Kubernetes."""
+        [status] = self.get("pod", f"{NAME}-{number}")["status"]["containerStatuses"]
+        run("ctr", "--namespace=k8s.io", "tasks", *words, status["containerID"].removeprefix("containerd://"))
+
+    @contextmanager
+    def paused(self, number: int) -> Generator[None]:
+        """Keeps a member frozen."""
+        self.control_container(number, "pause")
+        try:
+            yield
+        finally:
+            self.control_container(number, "resume")
+
+    def replace_volume(self, number: int) -> None:
+        """Deletes a member's pod with its data."""
+        self.kubectl("delete", "persistentvolumeclaim", f"data-{NAME}-{number}", "--wait=false")
+        self.kubectl("delete", "pod", f"{NAME}-{number}")
+
+    def create_claim(self, name: str) -> None:
+        """Creates a claim that does not belong to the release."""
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
+        claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": spec}
+        self.kubectl("create", "--filename=-", stdin=json.dumps(claim))
+
+    def back_up(self) -> None:
+        """Runs the CronJob now, and waits until it has succeeded."""
+        job = f"backup-{time.monotonic_ns()}"
+        self.kubectl("create", "job", job, f"--from=cronjob/{NAME}-backup")
+        self.kubectl("wait", "--for=condition=Complete", f"job/{job}", "--timeout=2m")
+
+    @contextmanager
+    def step(self, title: str, members: int = 3) -> Generator[None]:
+        """Runs a step under writes, waits for all members, checks them, and prints the times."""
+        began = time.monotonic()
+        writer = Writer(self.service_address(), self.tls, self.acknowledged)
+        try:
+            wait_until("a first write succeeds", lambda: writer.has_written_since(began + 0.5))
+            writer.longest_pause = 0
+            began = time.monotonic()
+            yield
+            wait_until(f"{members} members serve", lambda: self._are_ready(members))
+            ended = time.monotonic()
+            wait_until("writes succeed again", lambda: writer.has_written_since(ended))
+        finally:
+            writer.stop()
+        self.check_members(members)
+        print(
+            f"  {title}: {ended - began:.0f} s, longest pause {writer.longest_pause:.2f} s, {len(self.acknowledged)} writes kept"
+        )
+
+    def _are_ready(self, count: int) -> bool:
+        return [container["ready"] for container in self.containers()] == [True] * count and len(self.modes()) == count
+
+    def check_members(self, count: int) -> None:
+        """Checks that the pods are the members of one ensemble, and that each has every acknowledged write."""
+        modes = self.modes()
+        check(sorted(modes) == ["follower"] * (count - 1) + ["leader"], f"one of {count} members leads: {modes}")
+        listed = self.exec(0, "cli", "config")
+        check(listed.count(":participant") == count, f"the list has {count} voters: {listed}")
+
+        for pod in self.pods():
+            session = Session(pod["status"]["podIP"], self.tls)
+            lost = self.acknowledged - session.children(PARENT)
+            session.close()
+            check(not lost, f"{pod['metadata']['name']} has all writes, but it lacks {len(lost)}")
+
+    def remove(self, logs: Path) -> None:
+        """Saves the pods' logs and the events, and removes the pods."""
+        with (logs / f"scenario-{self.namespace}").open("w") as file:
+            file.write(self.kubectl("get", "events"))
+            for pod in self.kubectl("get", "pods", "--output=name").split():
+                with suppress(Failure):
+                    file.write(self.kubectl("logs", "--prefix", pod))
+        self.kubectl("delete", "cronjobs,statefulsets", "--all")
+        self.kubectl("delete", "pods", "--all", "--grace-period=1")

@@ -1,0 +1,252 @@
+//! The Helm chart, linted and rendered. `tests/kubernetes/run.py` runs it in a cluster.
+
+use std::process::Command;
+use std::time::Duration;
+use std::{env, fs};
+
+use serde_json::Value;
+use support::command::{Finished, run};
+use support::{needs, peers};
+use tempfile::TempDir;
+
+use crate::command_line::assertions::{assert_contains, assert_lacks};
+use crate::command_line::commands::binary;
+use crate::deployment::container::package_file;
+use crate::deployment::kubernetes::{list, text, validate};
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+const MANIFEST_HEADER: &str = "\
+# A three-member ensemble for Kubernetes, in any namespace. Clients connect to ringkeeper:2181.
+#
+# Set `image` to the image that you built from the Containerfile, and run:
+#   kubectl apply -f kubernetes.yaml
+#
+# This file is generated from the Helm chart, with scaling.enabled=false.
+";
+
+/// Values that turn on everything for which Kubernetes itself has a schema.
+const ALL_FEATURES: [&str; 11] = [
+    "replicaCount=5",
+    "podAntiAffinity=soft",
+    "persistence.log.enabled=true,persistence.log.storageClass=fast",
+    "tls.client.existingSecret=client,tls.client.plaintext=false,tls.members.existingSecret=members",
+    "sasl.existingSecret=logins,sasl.required=true,sasl.members.stage=required",
+    "networkPolicy.enabled=true,networkPolicy.metricsFrom[0].podSelector.matchLabels.app=prometheus",
+    "backup.existingClaim=backup",
+    "metrics.dashboard.enabled=true",
+    "imagePullSecrets[0].name=registry,nodeSelector.disk=ssd,tolerations[0].operator=Exists",
+    "commonLabels.team=a,podLabels.tier=b,podAnnotations.note=c,service.annotations.note=d,service.type=NodePort",
+    "extraEnv[0].name=A,extraVolumes[0].name=b,extraVolumeMounts[0].name=b,extraVolumeMounts[0].mountPath=/b",
+];
+
+fn helm() -> Command {
+    Command::new(needs::installed(peers::directory().join("helm/bin/helm")))
+}
+
+/// Renders the release `ringkeeper`, with each of `values` as a `--set`.
+fn template(values: &[&str], options: &[&str]) -> Finished {
+    let mut command = helm();
+    command.args(["template", "ringkeeper"]).arg(package_file("chart"));
+    command.args(values.iter().flat_map(|value| ["--set", value]));
+    run(command.args(options), LIMIT)
+}
+
+/// Returns the rendered resources, after validating them against Kubernetes' schemas.
+fn resources(values: &[&str], options: &[&str]) -> Vec<Value> {
+    let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
+    let file = folder.path().join("manifest.yaml");
+    let rendered = template(values, options).expect_success("helm template").stdout;
+    fs::write(&file, rendered).expect("the disk has room");
+    let json = validate(&file).expect_success("validation").stdout;
+    serde_json::from_str(&json).expect("the validator prints JSON")
+}
+
+fn member_pod(resources: &[Value]) -> &Value {
+    let stateful_set = resources.iter().find(|resource| resource["kind"] == "StatefulSet");
+    &stateful_set.expect("the chart has a StatefulSet")["spec"]["template"]
+}
+
+/// Returns the value of an environment variable of the members.
+fn variable<'r>(resources: &'r [Value], name: &str) -> &'r str {
+    let variables = list(&member_pod(resources)["spec"]["containers"][0]["env"]);
+    let variable = variables.iter().find(|variable| variable["name"] == name);
+    text(&variable.expect("the container has the variable")["value"])
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn the_chart_passes_the_linter_and_has_the_version_of_the_server() {
+    run(helm().args(["lint", "--strict"]).arg(package_file("chart")), LIMIT).expect_success("helm lint");
+
+    let description = fs::read_to_string(package_file("chart/Chart.yaml")).unwrap();
+    let version = env!("CARGO_PKG_VERSION");
+    assert_contains(&description, &format!("\nversion: {version}\nappVersion: {version}\n"));
+}
+
+/// With `RINGKEEPER_GOLDEN=write`, this test rewrites the manifest first.
+#[test]
+#[ignore = "needs other programs"]
+fn the_manifest_is_current() {
+    let only =
+        ["services", "disruption-budget", "stateful-set"].map(|name| format!("--show-only=templates/{name}.yaml"));
+    let rendered = template(
+        &["scaling.enabled=false,image.tag=latest"],
+        &only.each_ref().map(String::as_str),
+    );
+    let rendered = rendered.expect_success("helm template").stdout;
+
+    let mut expected = MANIFEST_HEADER.to_owned();
+    expected.extend(
+        rendered
+            .split_inclusive('\n')
+            .filter(|line| !line.starts_with("# Source:")),
+    );
+    let path = package_file("kubernetes.yaml");
+    if env::var("RINGKEEPER_GOLDEN").is_ok_and(|word| word == "write") {
+        fs::write(&path, &expected).unwrap();
+    }
+    assert_eq!(
+        fs::read_to_string(path).unwrap(),
+        expected,
+        "rewrite it with RINGKEEPER_GOLDEN=write"
+    );
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn every_feature_renders_valid_resources_and_only_members_match_the_services() {
+    let restoring = ["replicaCount=1", "restore.existingClaim=backup"];
+    assert_contains(&member_pod(&resources(&restoring, &[])).to_string(), "RESTORE_AT");
+
+    let all = resources(&ALL_FEATURES, &[]);
+    let name_label = |pod: &Value| pod["metadata"]["labels"]["app.kubernetes.io/name"].clone();
+    assert_eq!(name_label(member_pod(&all)), "ringkeeper");
+
+    let job_pods = all.iter().filter_map(|resource| match text(&resource["kind"]) {
+        "Pod" => Some(resource),
+        "Job" => Some(&resource["spec"]["template"]),
+        "CronJob" => Some(&resource["spec"]["jobTemplate"]["spec"]["template"]),
+        _ => None,
+    });
+    assert_eq!(job_pods.map(name_label).collect::<Vec<_>>(), ["ringkeeper-jobs"; 4]);
+}
+
+/// A change of the template would restart the members while the list changes.
+#[test]
+#[ignore = "needs other programs"]
+fn the_number_of_members_does_not_change_their_pods() {
+    let [one, five] = ["replicaCount=1", "replicaCount=5"].map(|count| resources(&[count], &[]));
+    assert_eq!(member_pod(&one), member_pod(&five));
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn settings_reach_the_server_as_they_were_written() {
+    let options = [
+        "--set-json=config={\"snapCount\": 4194304, \"jute.maxbuffer\": 8388608, \"X509AuthenticationProvider.superUser\": \"CN=A\\\\, b\", \
+         \"ringkeeper.admin.loopbackOnly\": false}",
+    ];
+    let all = resources(&[], &options);
+    let lines = variable(&all, "ZOO_CFG_EXTRA").replace(' ', "\n");
+    let property = variable(&all, "SERVER_JVMFLAGS");
+
+    let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
+    let file = folder.path().join("zoo.cfg");
+    let data = folder.path().display();
+    let member = "initLimit=10\nsyncLimit=5\nserver.1=127.0.0.1:2888:3888;2181";
+    fs::write(&file, format!("dataDir={data}\n{member}\n{lines}\n")).unwrap();
+    fs::write(folder.path().join("myid"), "1").unwrap();
+    let checked = run(Command::new(binary()).args(["check-config", property]).arg(file), LIMIT);
+
+    let settings = checked.expect_success("check-config").stdout;
+    assert_contains(&settings, "\nsnapCount=4194304 ");
+    assert_contains(&settings, "\njute.maxbuffer=8388608 ");
+    assert_contains(&settings, "\nringkeeper.admin.loopbackOnly=false ");
+    assert_contains(&settings, "\nringkeeper.bootstrapNeedsAll=true ");
+    assert_contains(&lines, "superUser=CN=A\\\\,\\u0020b");
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn every_setting_that_zoo_cfg_cannot_have_becomes_an_option() {
+    let reference = include_str!("../../../docs/reference/settings.md");
+    let rows = reference.lines().filter(|row| row.contains("| `-D` only"));
+    let keys: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
+    assert!(keys.contains(&"jute.maxbuffer"), "{keys:?}");
+
+    let values: Vec<String> = keys
+        .iter()
+        .map(|key| format!("config.{}=1", key.replace('.', "\\.")))
+        .collect();
+    let all = resources(&[&values.join(",")], &[]);
+    for key in keys {
+        assert_contains(variable(&all, "SERVER_JVMFLAGS"), &format!("-D{key}=1"));
+    }
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn mistakes_are_refused_with_the_reason() {
+    let cases = [
+        ("replicas=3", "'replicas' not allowed"),
+        ("replicaCount=0", "/replicaCount"),
+        ("replicaCount=2", "tolerates no failure"),
+        ("persistence.size=10GB", "/persistence/size"),
+        ("config.dataDir=/other", "dataDir"),
+        ("config.jute.maxbuffer=1", "/config/jute"),
+        ("tls.client.plaintext=false", "no client port"),
+        ("sasl.required=true", "need a login file"),
+        ("backup.existingClaim=backup", "Set networkPolicy.enabled=true"),
+        ("restore.existingClaim=backup", "needs replicaCount=1"),
+        ("metrics.prometheusRule.enabled=true", "metrics.serviceMonitor.enabled"),
+    ];
+    for (value, reason) in cases {
+        let refused = template(&[value], &[]);
+        assert!(!refused.status.success(), "{value}");
+        assert_contains(&refused.stderr, reason);
+    }
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn openshift_assigns_the_ids() {
+    let rendered = |options: &[&str]| template(&ALL_FEATURES, options).expect_success("helm template").stdout;
+    for field in ["runAsUser:", "runAsGroup:", "fsGroup:"] {
+        assert_contains(&rendered(&[]), field);
+        assert_lacks(&rendered(&["--api-versions=security.openshift.io/v1"]), field);
+    }
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn the_alert_rules_select_the_job_of_their_own_ensemble() {
+    let values = ["metrics.serviceMonitor.enabled=true,metrics.prometheusRule.enabled=true"];
+    let rendered = template(&values, &["--namespace=shop", "--show-only=templates/monitoring.yaml"]);
+    let rendered = rendered.expect_success("helm template").stdout;
+
+    let source = fs::read_to_string(package_file("../monitoring/alerts.yaml")).unwrap();
+    assert_contains(&rendered, "targetLabel: job, replacement: ringkeeper/shop/ringkeeper }");
+    let selectors = rendered.matches("job=\"ringkeeper/shop/ringkeeper\"").count();
+    assert_eq!(selectors, source.matches("job=~").count());
+}
+
+#[test]
+#[ignore = "needs other programs"]
+fn the_chart_works_as_a_subchart_under_an_alias() {
+    let parent = TempDir::with_prefix("ringkeeper-test-").unwrap();
+    let version = env!("CARGO_PKG_VERSION");
+    let dependency =
+        format!("{{ name: ringkeeper, version: {version}, alias: zookeeper, condition: zookeeper.enabled }}");
+    let description = format!("apiVersion: v2\nname: shop\nversion: 1.0.0\ndependencies: [{dependency}]\n");
+    fs::write(parent.path().join("Chart.yaml"), description).unwrap();
+    fs::create_dir(parent.path().join("charts")).unwrap();
+    std::os::unix::fs::symlink(package_file("chart"), parent.path().join("charts/ringkeeper")).unwrap();
+
+    let mut command = helm();
+    command.args(["template", "shop"]).arg(parent.path());
+    command.arg("--set=zookeeper.enabled=true,global.imageRegistry=registry.example");
+    let rendered = run(&mut command, LIMIT).expect_success("helm template").stdout;
+    assert_contains(&rendered, "serviceName: shop-zookeeper-members");
+    assert_contains(&rendered, &format!("image: registry.example/ringkeeper:{version}\n"));
+}

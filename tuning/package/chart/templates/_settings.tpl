@@ -1,0 +1,87 @@
+{{/* The lines that the values add to zoo.cfg, as words for ZOO_CFG_EXTRA. */}}
+{{- define "ringkeeper.settings" -}}
+{{- $settings := include "ringkeeper.ownSettings" . | fromYaml -}}
+{{- range $key, $value := .Values.config -}}
+{{- if not (include "ringkeeper.isProperty" $key) }}{{ $_ := set $settings $key $value }}{{ end -}}
+{{- end -}}
+
+{{- $words := list -}}
+{{- range $key, $value := $settings -}}
+{{- /* Without toJson, a large number would get an exponent. */ -}}
+{{- $text := ternary $value (toJson $value) (kindIs "string" $value) -}}
+{{- $text = $text | replace "\\" "\\\\" | replace " " "\\u0020" | replace "\t" "\\t" | replace "\n" "\\n" -}}
+{{- /* Kubernetes expands $(NAME), and reduces $$ to $. */ -}}
+{{- $words = append $words (printf "%s=%s" $key ($text | replace "$" "$$")) -}}
+{{- end -}}
+{{ join " " $words }}
+{{- end -}}
+
+{{/* The entries of `config` that zoo.cfg cannot have, as -D options. */}}
+{{- define "ringkeeper.properties" -}}
+{{- $words := list -}}
+{{- range $key, $value := .Values.config -}}
+{{- if include "ringkeeper.isProperty" $key -}}
+{{- $words = append $words (printf "-D%s=%s" $key (ternary $value (toJson $value) (kindIs "string" $value))) -}}
+{{- end -}}
+{{- end -}}
+{{ join " " $words }}
+{{- end -}}
+
+{{- define "ringkeeper.isProperty" -}}
+{{- regexFind `^(jute\.maxbuffer$|znode\.container\.|java\.|(leader|follower)\.nodelay$)` . -}}
+{{- end -}}
+
+{{/* The settings that follow from the other values. `config` overrides them. */}}
+{{- define "ringkeeper.ownSettings" -}}
+{{- $client := .Values.tls.client -}}
+{{- $tlsStage := include "ringkeeper.memberTlsStage" . -}}
+{{- $saslStage := .Values.sasl.members.stage -}}
+# When a pod starts, DNS may not know its name yet, or may return its previous address.
+quorumListenOnAllIPs: true
+# Other pods get only health checks and metrics, unless the backups need more.
+ringkeeper.admin.loopbackOnly: {{ empty .Values.backup.existingClaim }}
+
+{{- if .Values.scaling.enabled }}
+reconfigEnabled: true
+standaloneEnabled: false
+# New pods can outnumber the members, and must not start an ensemble of their own while those are away.
+ringkeeper.bootstrapNeedsAll: true
+{{- end }}
+
+{{- if $client.existingSecret }}
+secureClientPort: 2281
+ssl.keyStore.location: /conf/client.pem
+ssl.trustStore.location: /tls/client/ca.crt
+ssl.clientAuth: {{ $client.clientAuth }}
+{{- if $client.plaintext }}
+clientPort: 2181
+{{- end }}
+{{- end }}
+
+{{- with include "ringkeeper.adminCertificate" . }}
+ssl.quorum.keyStore.location: /conf/{{ . }}.pem
+ssl.quorum.trustStore.location: /tls/{{ . }}/ca.crt
+admin.portUnification: true
+{{- end }}
+{{- if ne $tlsStage "disabled" }}
+portUnification: {{ ne $tlsStage "required" }}
+sslQuorum: {{ ne $tlsStage "accepted" }}
+{{- end }}
+
+{{- if .Values.sasl.existingSecret }}
+ringkeeper.loginFile: /sasl/jaas.conf
+fips-mode: false
+superUser: super
+sessionRequireClientSASLAuth: {{ .Values.sasl.required }}
+{{- end }}
+{{- if ne $saslStage "disabled" }}
+quorum.auth.enableSasl: true
+quorum.auth.learnerRequireSasl: {{ ne $saslStage "accepted" }}
+quorum.auth.serverRequireSasl: {{ eq $saslStage "required" }}
+{{- end }}
+{{- end -}}
+
+{{/* The certificate with which the admin port also accepts HTTPS: members, client, or none. */}}
+{{- define "ringkeeper.adminCertificate" -}}
+{{- if .Values.tls.members.existingSecret }}members{{ else if .Values.tls.client.existingSecret }}client{{ end -}}
+{{- end -}}

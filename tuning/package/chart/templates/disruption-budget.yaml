@@ -1,0 +1,12 @@
+{{- if .Values.podDisruptionBudget.enabled -}}
+# Lets a node drain evict only one member at a time.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "ringkeeper.fullname" . }}
+  labels: {{- include "ringkeeper.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { {{ include "ringkeeper.selector" . }} }
+{{- end }}

@@ -1,0 +1,16 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "ringkeeper.fullname" . }}-scripts
+  labels: {{- include "ringkeeper.labels" . | nindent 4 }}
+data:
+  # The pods do not restart when this changes, so scaling leaves the members running.
+  values.sh: |
+    name={{ include "ringkeeper.fullname" . }}
+    namespace={{ .Release.Namespace }}
+    domain={{ include "ringkeeper.domain" . }}
+    replica_count={{ .Values.replicaCount }}
+    has_client_tls={{ ne .Values.tls.client.existingSecret "" }}
+    admin_certificate={{ include "ringkeeper.adminCertificate" . }}
+    auth_scheme={{ ternary "sasl" "digest" .Values.sasl.required }}
+  {{- (.Files.Glob "scripts/*").AsConfig | nindent 2 }}
