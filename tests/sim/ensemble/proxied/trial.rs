@@ -232,7 +232,8 @@ impl Trial for ProxyTrial {
         let (params, proxies) = self.draw(&mut random);
         let mut plan = self.ensemble.draw_plan(&mut random, &params);
         // A proxy finds members only through DNS, and the checks do not allow for the 5 s after which it looks again.
-        plan.faults.retain(|planned| !matches!(planned.fault, Fault::CachedAddress { .. }));
+        plan.faults
+            .retain(|planned| !matches!(planned.fault, Fault::CachedAddress { .. }));
         if !self.is_seamless() && self.ensemble.profile != Profile::Lasting {
             let fault_count = random.number_in(0..=PROXY_FAULTS_MAX);
             for _ in 0..fault_count {
