@@ -79,7 +79,8 @@ pub(super) async fn dial(
     };
     match target.hint {
         Some(AddressHint::Fallback(address)) if !named.contains(&address) => {
-            with_fallback(by_name, by_hint(address)).await
+            // The box keeps the future of every dial from having room for both attempts.
+            Box::pin(with_fallback(by_name, by_hint(address))).await
         }
         Some(AddressHint::Replacement(address)) if !named.contains(&address) => by_hint(address).await,
         Some(_) | None => by_name.await,

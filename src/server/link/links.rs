@@ -322,7 +322,7 @@ impl Links {
         match credentials {
             Some(credentials) => {
                 self.log_in(id, member_port, connection, reached, dialling, credentials)
-                    .await
+                    .await;
             }
             None => self.on_established(id, connection, reached, Bytes::new()),
         }

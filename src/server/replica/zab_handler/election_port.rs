@@ -343,7 +343,7 @@ impl ElectionPort {
             addresses: self.proven_addresses().collect(),
         };
         self.send(member, conn, |out| {
-            encode_with_neighbours(&notification, &neighbours, out)
+            encode_with_neighbours(&notification, &neighbours, out);
         });
     }
 

@@ -132,8 +132,12 @@ impl Route {
         let Some(listed) = member.address_of(sid) else { return };
         if is_first && self.origin == Origin::Hint {
             Probe::HintReachesMember.reach();
-            let (sid, address, host) = (sid.to_u64(), self.address, &listed.host);
-            tracing::info!("found member {sid} at {address}, which DNS does not have for {host}");
+            tracing::info!(
+                "found member {} at {}, which DNS does not have for {}",
+                sid.to_u64(),
+                self.address,
+                listed.host
+            );
         }
 
         let hints = &mut member.connections.hints;
