@@ -208,7 +208,7 @@ pub enum Fault {
         /// The node whose address is outdated.
         target: NodeId,
     },
-    /// A node's name keeps its current address, even if the node gets a new one.
+    /// For the other nodes, a node's name keeps its current address, even if the node gets a new one.
     CachedAddress {
         /// The node.
         node: NodeId,

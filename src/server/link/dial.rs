@@ -31,6 +31,8 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(350);
 
 /// How long the addresses of a host name may take to answer before a hint is dialled too.
 const NAME_HEAD_START: Duration = Duration::from_millis(300);
+/// The same time for a hint that is a last resort. It exceeds any round trip between members.
+const NAME_HEAD_START_LONG: Duration = Duration::from_secs(1);
 /// The timeout for connecting to a hint. It is short, because it can delay the news that a member is down.
 const HINT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -77,20 +79,21 @@ pub(super) async fn dial(
         let connection = connect(SocketAddr::new(address, target.port), timeout, options, pool).await?;
         Ok((connection, Reached::Hint(address)))
     };
-    match target.hint {
-        Some(AddressHint::Fallback(address)) if !named.contains(&address) => {
-            // The box keeps the future of every dial from having room for both attempts.
-            Box::pin(with_fallback(by_name, by_hint(address))).await
-        }
-        Some(AddressHint::Replacement(address)) if !named.contains(&address) => by_hint(address).await,
-        Some(_) | None => by_name.await,
-    }
+    let (address, head_start) = match target.hint {
+        Some(AddressHint::Fallback(address)) if !named.contains(&address) => (address, NAME_HEAD_START),
+        Some(AddressHint::LastResort(address)) if !named.contains(&address) => (address, NAME_HEAD_START_LONG),
+        Some(AddressHint::Replacement(address)) if !named.contains(&address) => return by_hint(address).await,
+        Some(_) | None => return by_name.await,
+    };
+    // The box keeps the future of every dial from having room for both attempts.
+    Box::pin(with_fallback(by_name, head_start, by_hint(address))).await
 }
 
 /// Returns the first success, or else the error of `preferred`. `fallback` starts when `preferred` has failed, or has
 /// used up its head start.
 async fn with_fallback<T>(
     preferred: impl Future<Output = Result<T, LinkError>>,
+    head_start: Duration,
     fallback: impl Future<Output = Result<T, LinkError>>,
 ) -> Result<T, LinkError> {
     let preferred_failed = Notify::default();
@@ -104,7 +107,7 @@ async fn with_fallback<T>(
         result
     };
     let fallback = async {
-        future::or(preferred_failed.wait(), sleep(NAME_HEAD_START)).await;
+        future::or(preferred_failed.wait(), sleep(head_start)).await;
         let result = fallback.await;
         if result.is_err() {
             fallback_failed.notify();

@@ -71,7 +71,9 @@ pub enum MemberPort {
 pub enum AddressHint {
     /// Dial it if the addresses of the host name do not answer at once.
     Fallback(IpAddr),
-    /// Dial only it, because the host name has led to another server.
+    /// Dial it if they do not answer within a second, because it may have led to another server.
+    LastResort(IpAddr),
+    /// Dial only it, because the host name has not led to the member.
     Replacement(IpAddr),
 }
 

@@ -230,6 +230,8 @@ impl Environment for Machine {
 
     fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         match node_of(host) {
+            // As in a pod's /etc/hosts, a machine's own name is never cached.
+            Some(node) if self.dns_faults.get() == 0 && node == self.node => Ok(vec![self.address_of(node)]),
             Some(node) if self.dns_faults.get() == 0 => {
                 Ok(vec![address_of(node, self.subnets.borrow()[node].in_dns())])
             }

@@ -32,6 +32,7 @@ use crate::link::stalls::StallFilter;
 use crate::mailbox::Outlet;
 use held::HeldPackets;
 use hints::AddressHints;
+pub use hints::is_ip_address;
 use outgoing::{SendQueue, SharedProposals};
 use receipts::Receipts;
 

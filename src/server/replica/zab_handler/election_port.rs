@@ -249,8 +249,8 @@ impl ElectionPort {
             return;
         };
         tracing::debug!(peer = &*name, "an election connection was closed");
-        if let Some(Dial { sid, .. }) = dial {
-            member.connections.hints.forget(sid);
+        if let Some(Dial { sid, hint, .. }) = dial {
+            member.connections.hints.on_dial_failed(sid, hint);
             member.log_unreachable(sid, "election", &name, &reason.to_string());
             return self.drive(member, |manager, clock, out| manager.on_dial_failed(sid, clock, out));
         }
@@ -430,10 +430,18 @@ impl ElectionPort {
             return Received::Other;
         };
         let neighbours = wire.as_ref().and_then(to_neighbours);
-        if let Err(reason) = self.check_sender(member, socket, from, &notification, neighbours.as_ref()) {
-            member.log_unreachable(from, "election", &self.connections[&socket].name, &reason);
+        let connection = self.connections.get_mut(&socket).expect("the frame was read from it");
+        let route = connection.route.as_mut().expect("the connection is established");
+        if let Err(error) = route.on_notification(member, from, &notification, neighbours.as_ref()) {
+            member.log_unreachable(from, "election", &connection.name, &error.to_string());
             self.close(member, socket);
             return Received::Other;
+        }
+        if route.proven_address().is_some() {
+            if let Some(withheld) = connection.withheld.take() {
+                self.write(member, conn, withheld);
+            }
+            self.take_hints(member, neighbours);
         }
 
         self.manager.on_heard(conn);
@@ -449,38 +457,14 @@ impl ElectionPort {
         Received::Other
     }
 
-    /// Checks that a notification may count as that of `from`. If its sender has proved that it is that member, takes
-    /// hints from its neighbours, and sends it what was withheld.
-    fn check_sender(
-        &mut self,
-        member: &mut Member,
-        socket: SocketId,
-        from: Sid,
-        notification: &Notification,
-        neighbours: Option<&Neighbours>,
-    ) -> Result<(), String> {
-        let connection = self
-            .connections
-            .get_mut(&socket)
-            .expect("the notification was read from it");
-        let Some(route) = &mut connection.route else {
-            return Ok(());
-        };
-        route.on_notification(member, from, notification, neighbours)?;
-        let (Some(_), Some(neighbours)) = (route.proven_address(), neighbours) else {
-            return Ok(());
-        };
-
-        if let Some(withheld) = connection.withheld.take() {
-            self.write(member, conn_of(socket), withheld);
-        }
-        for &(sid, address) in &neighbours.addresses {
+    /// Records where a member has seen those to which this one has no connection.
+    fn take_hints(&self, member: &mut Member, neighbours: Option<Neighbours>) {
+        for (sid, address) in neighbours.into_iter().flat_map(|neighbours| neighbours.addresses) {
             let is_connected = self.proven_addresses().any(|(connected, _)| connected == sid);
             if !is_connected && member.address_of(sid).is_some() {
-                member.connections.hints.on_reported(sid, address);
+                member.connections.hints.on_seen(sid, address);
             }
         }
-        Ok(())
     }
 }
 

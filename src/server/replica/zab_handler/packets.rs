@@ -259,6 +259,9 @@ impl ZabHandler<'_> {
         let address = &*connection.name;
         let reason = &*error.to_string();
         let is_hangup = connection.was_established && self.zab.redial.on_closed(socket, self.member.clock());
+        if let Some(leader) = connection.sid.filter(|_| is_hangup || !connection.was_established) {
+            self.member.connections.hints.prefer_name(leader);
+        }
         match connection.sid {
             Some(sid) if is_hangup => self.member.log_unreachable(sid, "quorum", address, HANGS_UP),
             Some(sid) if !connection.was_established => self.member.log_unreachable(sid, "quorum", address, reason),

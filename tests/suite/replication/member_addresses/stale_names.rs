@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use support::ensemble::{Ensemble, Settings};
-use support::network;
+use support::command::run;
+use support::ensemble::{Ensemble, LIMIT, Settings};
+use support::{needs, network};
 
 use super::{start_all, start_listed_by_name};
 use crate::command_line::assertions::assert_lacks;
@@ -17,16 +18,21 @@ const MOVED: usize = 0;
 fn with_named_members(settings: Settings, test: impl FnOnce(&mut Ensemble, &Path) + Send) {
     let hosts = 0;
     network::within(hosts, |_| {
+        // A loopback address is never a hint.
+        let mut add_address = needs::program("ip");
+        add_address.args(["address", "add", "10.0.0.1/32", "dev", "lo"]);
+        run(&mut add_address, LIMIT).expect_success("ip");
+
         let dir = tempfile::tempdir().expect("there is room");
         let mut ensemble = start_listed_by_name(dir.path(), settings.line("quorumListenOnAllIPs", true));
         test(&mut ensemble, dir.path());
     });
 }
 
-/// Stops the member, and gives its name an address to which the network has no route.
+/// Stops the member, and gives its name an address to which the network has no route. It will connect from 10.0.0.1.
 fn stop_and_make_name_stale(ensemble: &mut Ensemble, dir: &Path) {
     ensemble.terminate(MOVED);
-    let hosts = "192.0.2.1 m1.test\n127.0.0.1 m2.test m3.test\n";
+    let hosts = "192.0.2.1 m1.test\n10.0.0.1 m2.test m3.test\n";
     fs::write(dir.join("hosts"), hosts).expect("the directory is ours");
 }
 
@@ -70,7 +76,7 @@ fn a_member_of_another_ensemble_neither_gets_nor_supplies_a_vote() {
         rename(&data, &own_data);
         rename(&foreign_data, &data);
         ensemble.spawn(MOVED);
-        wait_for_log(ensemble, "the server at 127.0.0.1 belongs to another ensemble");
+        wait_for_log(ensemble, "the server at 10.0.0.1 belongs to another ensemble");
         assert_eq!(ensemble.mode(MOVED), None);
         assert_lacks(&ensemble.logs(), "found member 1");
         assert_lacks(&ensemble.member(MOVED).log(), "another ensemble");
@@ -79,7 +85,29 @@ fn a_member_of_another_ensemble_neither_gets_nor_supplies_a_vote() {
         rename(&data, &foreign_data);
         rename(&own_data, &data);
         ensemble.restart(MOVED);
-        wait_for_log(ensemble, "found member 1 at 127.0.0.1");
+        wait_for_log(ensemble, "found member 1 at 10.0.0.1");
+    });
+}
+
+/// Regression: with the wildcard in its own line, it introduced itself without a name that could have differed.
+#[test]
+#[ignore = "needs root"]
+fn an_empty_member_of_an_ensemble_with_other_names_is_not_taken_in() {
+    with_named_members(Settings::new(), |ensemble, dir| {
+        stop_and_make_name_stale(ensemble, dir);
+        ensemble.wipe(MOVED);
+        let hosts = "192.0.2.1 m1.test\n10.0.0.1 m2.test m3.test other2.test other3.test\n";
+        fs::write(dir.join("hosts"), hosts).unwrap();
+        for (index, host) in ["0.0.0.0", "other2.test", "other3.test"].into_iter().enumerate() {
+            let quorum_port = ensemble.quorum_address(index).port();
+            let election_port = ensemble.election_address(index).port();
+            let line = format!("{host}:{quorum_port}:{election_port}");
+            ensemble.change_settings(MOVED, |settings| settings.line(&format!("server.{}", index + 1), line));
+        }
+
+        ensemble.spawn(MOVED);
+        wait_for_log(ensemble, "the server at 10.0.0.1 belongs to another ensemble");
+        assert_eq!(ensemble.mode(MOVED), None);
     });
 }
 
@@ -91,7 +119,7 @@ fn a_certificate_with_the_members_name_is_accepted_at_a_new_address() {
     with_named_members(settings, |ensemble, dir| {
         stop_and_make_name_stale(ensemble, dir);
         ensemble.restart(MOVED);
-        wait_for_log(ensemble, "found member 1 at 127.0.0.1");
+        wait_for_log(ensemble, "found member 1 at 10.0.0.1");
     });
 }
 
@@ -114,7 +142,7 @@ fn a_member_joins_while_authentication_is_optional() {
     with_named_members(settings, |ensemble, dir| {
         stop_and_make_name_stale(ensemble, dir);
         ensemble.restart(MOVED);
-        wait_for_log(ensemble, "found member 1 at 127.0.0.1");
+        wait_for_log(ensemble, "found member 1 at 10.0.0.1");
     });
 }
 
@@ -123,11 +151,11 @@ fn a_member_joins_while_authentication_is_optional() {
 #[ignore = "needs root"]
 fn a_certificate_for_an_address_is_accepted_only_if_dns_has_that_address() {
     let authority = tls::authority();
-    let settings = with_tls(&authority, "IP:127.0.0.1");
+    let settings = with_tls(&authority, "IP:127.0.0.1,IP:10.0.0.1");
     with_named_members(settings, |ensemble, dir| {
         stop_and_make_name_stale(ensemble, dir);
         ensemble.spawn(MOVED);
-        wait_for_log(ensemble, "m1.test does not resolve to 127.0.0.1");
+        wait_for_log(ensemble, "m1.test does not resolve to 10.0.0.1");
         assert_eq!(ensemble.mode(MOVED), None);
     });
 }

@@ -16,6 +16,7 @@ use zab::vote::Notification;
 
 use crate::link::messages::Reached;
 use crate::replica::member::Member;
+use crate::replica::member::connections::is_ip_address;
 
 /// The way to the peer of an established election connection.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +24,17 @@ pub(super) struct Route {
     address: IpAddr,
     origin: Origin,
     proof: Proof,
+}
+
+/// Why a notification must be dropped, and its connection closed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WrongPeer {
+    #[error("{address} is the address of member {}; check the member list and DNS", .member.to_u64())]
+    OtherMember { address: IpAddr, member: Sid },
+    #[error("the server at {0} belongs to another ensemble")]
+    Foreign(IpAddr),
+    #[error("the server at {0} runs ZooKeeper or an older Ringkeeper, so it can join only once DNS has that address")]
+    Unidentified(IpAddr),
 }
 
 /// Where the peer's address came from.
@@ -86,36 +98,43 @@ impl Route {
     /// Checks the sender of a notification on the connection of `sid`, and updates the hints.
     ///
     /// # Errors
-    /// The reason why the notification must be dropped and the connection closed.
+    /// The sender is not that member, or was reached through a hint and has not proved that it is.
     pub(super) fn on_notification(
         &mut self,
         member: &mut Member,
         sid: Sid,
         notification: &Notification,
         neighbours: Option<&Neighbours>,
-    ) -> Result<(), String> {
-        let sender = neighbours.map(|neighbours| neighbours.sender);
-        let other_member = sender.filter(|sender| *sender != sid);
-        let is_foreign = member.peer().election().is_foreign(notification);
-        if sender == Some(sid) && !is_foreign {
-            self.on_proof(member, sid);
-            return Ok(());
-        }
+    ) -> Result<(), WrongPeer> {
+        let address = self.address;
+        // A server without data has no ensemble id, so only its member list can give it away.
+        let is_foreign = member.peer().election().is_foreign(notification)
+            || (self.origin == Origin::Hint && !shares_host_name(member, notification));
+        let doubt = match neighbours.map(|neighbours| neighbours.sender) {
+            Some(other) if other != sid => WrongPeer::OtherMember { address, member: other },
+            _ if is_foreign => WrongPeer::Foreign(address),
+            None => WrongPeer::Unidentified(address),
+            Some(_) => {
+                self.on_proof(member, sid);
+                return Ok(());
+            }
+        };
 
         self.proof = Proof::Lacking;
-        if self.origin == Origin::Name && (is_foreign || other_member.is_some()) {
-            self.distrust(member, sid);
-        } else {
-            member.connections.hints.forget(sid);
-        }
-
-        let address = self.address;
-        match (other_member, self.origin) {
-            (Some(other), _) => Err(format!("{address} is the address of member {}", other.to_u64())),
-            (None, Origin::Hint) if is_foreign => Err(format!("the server at {address} belongs to another ensemble")),
-            (None, Origin::Hint) => Err(format!("DNS does not have its address {address} yet")),
+        match (&doubt, self.origin) {
+            (WrongPeer::Unidentified(_), Origin::Name | Origin::Accepted) => {
+                member.connections.hints.forget(sid);
+                Ok(())
+            }
             // The election handles a member that has another ensemble's data.
-            (None, Origin::Name | Origin::Accepted) => Ok(()),
+            (WrongPeer::Foreign(_), Origin::Name | Origin::Accepted) => {
+                self.distrust(member, sid);
+                Ok(())
+            }
+            (WrongPeer::OtherMember { .. }, _) | (_, Origin::Hint) => {
+                self.distrust(member, sid);
+                Err(doubt)
+            }
         }
     }
 
@@ -141,18 +160,25 @@ impl Route {
         }
 
         let hints = &mut member.connections.hints;
-        hints.on_proven(sid, self.address);
+        hints.on_seen(sid, self.address);
         if self.origin == Origin::Hint {
-            hints.distrust_name(sid);
+            hints.prefer_hint(sid);
         }
     }
 
     /// Makes the next dial of `sid` take the other way, because this one has not led to that member.
     fn distrust(self, member: &mut Member, sid: Sid) {
         match self.origin {
-            Origin::Name if member.address_of(sid).is_some() => member.connections.hints.distrust_name(sid),
-            Origin::Hint => member.connections.hints.forget(sid),
+            Origin::Name if member.address_of(sid).is_some() => member.connections.hints.prefer_hint(sid),
+            Origin::Hint => member.connections.hints.on_misled(sid),
             Origin::Name | Origin::Accepted => {}
         }
     }
+}
+
+/// Returns whether the sender's member list has a host name that is also in this member's list.
+fn shares_host_name(member: &Member, notification: &Notification) -> bool {
+    let theirs = notification.config.as_deref().unwrap_or_default();
+    let mut addresses = member.config().members().values().flat_map(|spec| &spec.addresses);
+    addresses.any(|address| !is_ip_address(&address.host) && theirs.contains(&format!("={}:", address.host)))
 }
