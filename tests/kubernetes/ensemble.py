@@ -117,10 +117,10 @@ class Ensemble:
         claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": spec}
         self.kubectl("create", "--filename=-", stdin=json.dumps(claim))
 
-    def back_up(self) -> None:
+    def back_up(self, name: str = NAME) -> None:
         """Runs the CronJob now, and waits until it has succeeded."""
         job = f"backup-{time.monotonic_ns()}"
-        self.kubectl("create", "job", job, f"--from=cronjob/{NAME}-backup")
+        self.kubectl("create", "job", job, f"--from=cronjob/{name}-backup")
         self.kubectl("wait", "--for=condition=Complete", f"job/{job}", "--timeout=2m")
 
     @contextmanager

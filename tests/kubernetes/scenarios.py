@@ -99,8 +99,12 @@ def restore(ensemble: Ensemble) -> None:
     ensemble.back_up()
     Session(ensemble.service_address()).create([f"{PARENT}/after-the-backup"])
 
+    restore_copy(ensemble, backups + restoring)
+
     ensemble.helm("uninstall", NAME, "--wait")
-    check_refused(lambda: ensemble.install(*backups, *restoring), "could form a second ensemble")
+    check_refused(lambda: ensemble.install(*backups, *restoring), "an earlier ensemble")
+    ensemble.kubectl("delete", "persistentvolumeclaim", f"data-{NAME}-0")
+    check_refused(lambda: ensemble.install("replicaCount=1"), "an earlier ensemble")
     ensemble.kubectl("delete", "persistentvolumeclaims", f"--selector=app.kubernetes.io/name={NAME}")
     ensemble.install(*backups, *restoring)
     ensemble.check_members(1)
@@ -111,8 +115,22 @@ def restore(ensemble: Ensemble) -> None:
         ensemble.kubectl("delete", "pod", f"{NAME}-0")
     with ensemble.step("growing the restored ensemble"):
         ensemble.upgrade("restore.existingClaim=", "replicaCount=3")
+    with ensemble.step("removing the data of the member that started alone"):
+        ensemble.kubectl("exec", f"{NAME}-0", "--", "mv", "/data/version-2", "/data/aside")
+        ensemble.kubectl("delete", "pod", f"{NAME}-0")
     with ensemble.step("continuing the backup"):
         ensemble.back_up()
+
+
+def restore_copy(ensemble: Ensemble, values: list[str]) -> None:
+    """Restores under another name, and lets that copy back up to the same claim. The original's backup must not change."""
+    image = ensemble.releases.current
+    values = [*values, f"restore.from={NAME}", f"image.repository={image.repository}", f"image.tag={image.tag}"]
+    ensemble.helm("install", "copy", ensemble.chart, "--wait", *[f"--set={value}" for value in values])
+    ensemble.helm("upgrade", "copy", ensemble.chart, "--wait", "--reuse-values", "--set=restore.existingClaim=")
+    ensemble.kubectl("exec", f"copy-{NAME}-0", "--", "ringkeeper", "cli", "create", f"{PARENT}/after-the-backup")
+    ensemble.back_up(f"copy-{NAME}")
+    ensemble.helm("uninstall", "copy", "--wait")
 
 
 def memory(ensemble: Ensemble) -> None:

@@ -119,7 +119,7 @@ def require_sasl(ensemble: Ensemble) -> None:
     ensemble.helm("test", NAME)
 
     as_user = ["exec", f"{NAME}-0", "--", "env", "--unset=RINGKEEPER_AUTH_FILE", "ringkeeper", "cli"]
-    check_refused(lambda: ensemble.kubectl(*as_user, "ls", "/"), "uthentication")
+    check_refused(lambda: ensemble.kubectl(*as_user, "ls", "/"), "failed to authenticate")
     kept = ensemble.kubectl(*as_user, "--auth=sasl:bob:secret", "ls", "/writes")
     check(all(name in kept for name in ensemble.acknowledged), "a SASL user finds every write")
     print("  with SASL for clients: scaling, a backup and helm test have passed")

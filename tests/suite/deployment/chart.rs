@@ -196,6 +196,7 @@ fn mistakes_are_refused_with_the_reason() {
         ("config.dataDir=/other", "dataDir"),
         ("config.jute.maxbuffer=1", "/config/jute"),
         ("tls.client.plaintext=false", "no client port"),
+        ("tls.members.stage=used", "no effect without a certificate"),
         ("sasl.required=true", "need a login file"),
         ("backup.existingClaim=backup", "Set networkPolicy.enabled=true"),
         ("restore.existingClaim=backup", "needs replicaCount=1"),

@@ -23,6 +23,7 @@ scaling:
   timeoutSeconds: 240
 
 # Settings of zoo.cfg, such as `maxClientCnxns: 200`. A change restarts the members one at a time.
+# The chart itself sets the directories, the ports, the member list, reconfigEnabled and standaloneEnabled.
 config: {}
 
 # There is no CPU limit, because throttling would delay every request. The memory limit also sets the limit on the data.
@@ -108,6 +109,8 @@ backup:
 restore:
   # The claim with a backup, from which a new installation with replicaCount=1 starts.
   existingClaim: ""
+  # The name of the StatefulSet that made the backup, which is also its folder on the claim. The default is this release's.
+  from: ""
   # A zxid such as "0x50000001a", or a time such as "2026-12-21T14:00Z".
   at: newest
 

@@ -49,6 +49,14 @@ use_credentials() {
     export RINGKEEPER_CONNECT=$name.$namespace.svc:$port
 }
 
+# Fails if the pods have two leaders, as when old volumes are a majority of an earlier ensemble. It needs `use_credentials`.
+check_single_leader() {
+    local states
+    states=$(ringkeeper status --json --server "$(addresses "$replica_count" "" "$port")" 2>/dev/null) || true
+    [ "$(grep -c '"mode":"leader"' <<<"$states")" -le 1 ] ||
+        fail "the pods form two ensembles, because some have the volumes of an earlier one. Delete the claims and the pods of the unwanted one at once."$'\n'"$states"
+}
+
 for secret in /tls/client /tls/members; do
     for key in tls.crt tls.key ca.crt; do
         [[ ! -d $secret || -s $secret/$key ]] || fail "the Secret in tls.${secret##*/}.existingSecret needs the key $key"

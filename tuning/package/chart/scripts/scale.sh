@@ -20,7 +20,8 @@ await() {
     until "${@:2}" 2>/conf/errors; do
         if ((SECONDS >= timeout)); then
             cat /conf/errors >&2
-            fail "$1. See: kubectl get pods --namespace $namespace. Then repeat the helm command."
+            fail "$1. Check the lines above and the pods in the namespace $namespace, and repeat the helm command. The manual's" \
+                "docs/reference/kubernetes.md has the cases in which that does not help."
         fi
         sleep 0.5
     done
@@ -54,7 +55,7 @@ change_size() {
 
 serves() { ringkeeper status --server "$(host_of "$1"):$port" >&2; }
 
-await "the ensemble has no leader, or refuses the super user, so its members cannot change" read_list
+await "cannot read the member list as the super user" read_list
 
 # A member forgets at a restart a list that has never been committed, and a new pod would then use the list of all pods. The new
 # version also stops an `after` of an earlier upgrade that is still waiting.
@@ -77,3 +78,5 @@ while [[ $phase = after ]] && ((size < count)); do
     change_size $((size + 1)) "cannot add $joining"
     echo "added $joining"
 done
+
+[ "$phase" = before ] || check_single_leader

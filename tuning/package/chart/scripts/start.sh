@@ -16,11 +16,11 @@ add_super_user() {
 }
 
 # A volume keeps the list with which it first started. The server prefers the newer list in its data, but it would take a changed
-# one for an operator's edit, which overrides that.
+# one for an operator's edit, which overrides that. Without data, the old list must go: it may have only this member.
 choose_member_list() {
     local file=$ZOO_DATA_DIR/first-member-list
     ((ZOO_MY_ID <= replica_count)) || fail "replicaCount is $replica_count, which leaves out this pod. Scale with helm upgrade, not kubectl scale."
-    if [ ! -s "$file" ]; then
+    if [[ ! -s $file || ! -d $ZOO_DATA_DIR/version-2/ringkeeper ]]; then
         member_list "$replica_count" >"$file.new"
         sync "$file.new"
         mv "$file.new" "$file"
@@ -35,15 +35,16 @@ choose_member_list() {
 # Restores the backup once. A record on the volume lets the pod restart afterwards.
 restore() {
     local record=$ZOO_DATA_DIR/restored-at
-    [ "$(cat "$record" 2>/dev/null)" != "$RESTORE_AT" ] || return 0
+    [ "$(cat "$record" 2>/dev/null)" != "$RESTORE_FROM $RESTORE_AT" ] || return 0
+    [ ! -e "$record" ] || fail "this volume has another restored state. To replace it, uninstall the release and delete its claims."
+    [ -d "/backup/$RESTORE_FROM" ] || fail "the claim has no backup of $RESTORE_FROM. Set restore.from to one of: $(ls -m --ignore=lost+found /backup)"
     [ -s "$ZOO_DATA_DIR/myid" ] || echo "$ZOO_MY_ID" >"$ZOO_DATA_DIR/myid"
     # shellcheck disable=SC2086 # one line for each word
     printf '%s\n' "dataDir=$ZOO_DATA_DIR" "dataLogDir=$ZOO_DATA_LOG_DIR" "initLimit=$ZOO_INIT_LIMIT" "syncLimit=$ZOO_SYNC_LIMIT" \
         clientPort=2181 $ZOO_SERVERS $ZOO_CFG_EXTRA >/conf/restore.cfg
     # shellcheck disable=SC2086 # one word for each option
-    ringkeeper restore ${SERVER_JVMFLAGS:-} --at "$RESTORE_AT" /backup/ringkeeper /conf/restore.cfg ||
-        fail "nothing was restored. If this volume has data, uninstall the release and delete its claims first."
-    echo "$RESTORE_AT" >"$record"
+    ringkeeper restore ${SERVER_JVMFLAGS:-} --at "$RESTORE_AT" "/backup/$RESTORE_FROM" /conf/restore.cfg
+    echo "$RESTORE_FROM $RESTORE_AT" >"$record"
     sync "$record"
 }
 

@@ -6,6 +6,7 @@
 use_credentials
 
 ringkeeper status --server "$(addresses "$replica_count" "" "$port")"
+check_single_leader
 
 # A single server with a fixed list is standalone, and has no member list.
 members=$(ringkeeper cli config | grep -c '^server\.') || members=1

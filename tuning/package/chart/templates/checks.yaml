@@ -9,6 +9,9 @@
 {{- if and (not .Values.tls.client.plaintext) (not .Values.tls.client.existingSecret) -}}
 {{- fail "tls.client.plaintext=false would leave no client port. Set tls.client.existingSecret." -}}
 {{- end -}}
+{{- if and (not .Values.tls.members.existingSecret) (has .Values.tls.members.stage (list "accepted" "used")) -}}
+{{- fail "tls.members.stage has no effect without a certificate. Set tls.members.existingSecret." -}}
+{{- end -}}
 {{- if and (not $sasl.existingSecret) (or $sasl.required (ne $sasl.members.stage "disabled")) -}}
 {{- fail "sasl.required and sasl.members.stage need a login file. Set sasl.existingSecret." -}}
 {{- end -}}
@@ -28,15 +31,27 @@
 {{- if or (ne $count 1) (not .Values.scaling.enabled) -}}
 {{- fail "A restore needs replicaCount=1 and scaling.enabled=true. To add members afterwards, set restore.existingClaim to nothing in the same upgrade." -}}
 {{- end -}}
-{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
-{{- if regexMatch (printf "^(data|log)-%s-[1-9][0-9]*$" $name) .metadata.name -}}
-{{- fail (printf "The claim %s may have the old data, which could form a second ensemble. Restore under another release name, or uninstall this release and delete its claims first." .metadata.name) -}}
-{{- end -}}
-{{- end -}}
 {{- end -}}
 
 {{- /* `helm template` sees no cluster, and skips the rest. */ -}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- $used := list -}}
+{{- $spare := list -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+{{- if regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name -}}
+{{- if lt (.metadata.name | splitList "-" | last | int) $count -}}
+{{- $used = append $used .metadata.name -}}
+{{- else -}}
+{{- $spare = append $spare .metadata.name -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- $isNewEnsemble := or .Values.restore.existingClaim (not (or $live $used)) -}}
+{{- if and $spare $isNewEnsemble -}}
+{{- fail (printf "The claims %s may have the data of an earlier ensemble, which could run beside the new one after scaling. Install with the earlier replicaCount, use another release name, or uninstall this release and delete its claims first." (join ", " $spare)) -}}
+{{- end -}}
+
+{{- with $live -}}
 {{- $annotations := default dict .metadata.annotations -}}
 {{- $liveCount := int .spec.replicas -}}
 

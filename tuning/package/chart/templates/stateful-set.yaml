@@ -24,7 +24,12 @@ spec:
   # The default policy would wait for the first pod, which cannot become ready alone.
   podManagementPolicy: Parallel
   # An update replaces one pod at a time. It continues when that pod is ready.
+  {{- if .Values.scaling.enabled }}
+  # With the partition, a pod that is deleted during a stalled update returns with the new template.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
+  {{- else }}
   updateStrategy: { type: RollingUpdate }
+  {{- end }}
   selector:
     matchLabels: { {{ $selector }} }
   template:
@@ -111,6 +116,7 @@ spec:
             - { name: RINGKEEPER_AUTH_FILE, value: /conf/super.auth }
             {{- end }}
             {{- if .Values.restore.existingClaim }}
+            - { name: RESTORE_FROM, value: {{ default $name .Values.restore.from | quote }} }
             - { name: RESTORE_AT, value: {{ quote .Values.restore.at }} }
             {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
