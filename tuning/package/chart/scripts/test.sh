@@ -5,7 +5,13 @@
 . /scripts/prelude.sh
 use_credentials
 
-ringkeeper status --server "$(addresses "$replica_count" "" "$port")"
+# The members do not wait for DNS, which can lack a new pod's name or address for half a minute.
+readonly dns_seconds_max=60
+until ringkeeper status --server "$(addresses "$replica_count" "" "$port")" >/conf/status 2>&1; do
+    ((SECONDS < dns_seconds_max)) || fail "not all members serve:"$'\n'"$(</conf/status)"
+    sleep 1
+done
+cat /conf/status
 check_single_leader
 
 # A single server with a fixed list is standalone, and has no member list.
