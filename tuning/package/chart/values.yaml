@@ -141,7 +141,7 @@ securityContext:
 serviceAccountName: ""
 
 # How long a terminating pod keeps serving, so that the Service stops sending clients to it first. With an image of 0.4.0 or
-# earlier, use 35.
+# earlier, which also needs scaling.enabled=false, use 35.
 preStopSeconds: 3
 # The time that a member then has to complete its requests and to hand over.
 shutdownSeconds: 90
