@@ -69,7 +69,8 @@ pub enum PeerPacket {
     Pong {
         /// The zxid from the PING.
         last: Zxid,
-        /// The sessions that were active since the last reply, with their timeouts in ms.
+        /// The sessions that were active since the last reply, with their timeouts in ms. Between Ringkeeper members, a
+        /// negative number is the complement of a session's silence in ms.
         touched: Vec<(SessionId, i32)>,
     },
     /// A client's write or sync.

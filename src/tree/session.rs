@@ -173,6 +173,17 @@ impl SessionTracker {
         true
     }
 
+    /// Like [`touch`](SessionTracker::touch), for activity in the past. It never brings the expiry forward.
+    pub fn touch_late(&mut self, id: SessionId, active_at: Millis) {
+        let Some(at) = self.find_open_session(id) else {
+            return;
+        };
+        let deadline = active_at.plus(i64::from(self.slots[at].timeout_ms));
+        if self.bucket_of(deadline.to_i64()) > self.slots[at].expiry {
+            self.reschedule(at, active_at);
+        }
+    }
+
     /// Sets a renegotiated timeout after a reconnect. Returns false if the session is closing or unknown.
     pub fn renew(&mut self, id: SessionId, timeout_ms: i32, now: Millis) -> bool {
         let Some(at) = self.find_open_session(id) else {

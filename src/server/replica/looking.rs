@@ -254,7 +254,9 @@ impl Waiting<'_> {
     fn deadlines(&self, now: Millis) -> Vec<Deadline> {
         let mut deadlines = Vec::new();
         for session in self.clients.sessions.owned() {
-            let Report { timeout_ms, sent_at } = self.clients.sessions.last_report(session, now);
+            let Report {
+                timeout_ms, sent_at, ..
+            } = self.clients.sessions.last_report(session, now);
             let part_ms = |percent| i64::from(timeout_ms) * percent / 100;
             let since = sent_at.max(now.plus(-part_ms(PING_PERCENT)));
             let at = since.plus(part_ms(KEPT_PERCENT));

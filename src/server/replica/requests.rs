@@ -110,7 +110,7 @@ impl Requests<'_> {
         } else if let Some(mut leading) = self.leading() {
             leading.touch(session);
         } else {
-            self.clients.sessions.reports_mut().touch(session);
+            self.clients.sessions.reports_mut().touch(session, self.now.monotonic);
         }
     }
 

@@ -241,6 +241,7 @@ impl Sessions {
         self.reports.last(session).unwrap_or_else(|| Report {
             timeout_ms: self.locals.tracker().timeout_ms(session).unwrap_or(0),
             sent_at: now,
+            active_at: now,
         })
     }
 

@@ -283,17 +283,18 @@ impl Clients {
         self.check_overdue_sessions(facts)
     }
 
-    /// Checks that a healthy ensemble keeps no session open beyond its timeout.
+    /// Checks that no session stays open beyond its timeout, in a healthy ensemble or under one leader.
     fn check_overdue_sessions(&self, facts: Facts<'_>) -> Result<(), String> {
-        let Some(healthy_since) = facts.healthy_since() else {
-            return Ok(());
-        };
+        let healthy_since = facts.healthy_since();
         for (session, _) in facts.history.committed_state().sessions() {
             let record = &self.sessions[session];
+            let Some(since) = record.lifetime.silent_under_one_leader_since(facts).or(healthy_since) else {
+                continue;
+            };
             // A session whose password no client has received may belong to a proxy. The checks do not see that
             // session's traffic, so they cannot know when it is due to expire.
             if record.password.is_some() || !facts.rules.has_proxies {
-                let checked = record.lifetime.check_overdue(healthy_since, facts);
+                let checked = record.lifetime.check_overdue(since, facts);
                 checked.map_err(|problem| format!("expiry: session {session:#x} {problem}"))?;
             }
         }

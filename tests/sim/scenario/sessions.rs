@@ -1,5 +1,6 @@
 //! Sessions that move between members, and connections that misbehave.
 
+mod rejoining;
 mod stalls;
 
 use std::io::{Read as _, Write as _};

@@ -15,6 +15,7 @@ use zab::message::LinkId;
 
 use super::{Leading, RequestSource};
 use crate::replica::member::Member;
+use crate::replica::sessions::reports::Reported;
 use crate::replica::sessions::{LearnerLink, Owner};
 
 impl Leading<'_> {
@@ -53,20 +54,36 @@ impl Leading<'_> {
         let Some(learner) = self.member().learner_link(link) else {
             return;
         };
-        for &(session, timeout_ms) in touched {
-            if self.session_state(session) != SessionState::Open {
-                continue;
+        for &(session, number) in touched {
+            if self.session_state(session) == SessionState::Open {
+                self.on_reported(learner, session, Reported::from_wire(number));
             }
+        }
+    }
+
+    /// Handles one entry of a report.
+    fn on_reported(&mut self, learner: LearnerLink, session: SessionId, reported: Reported) {
+        let previous_owner = self.sessions.owner(session);
+        if !self.sessions.claim(session, learner) {
+            // Its client may have been active there until just now.
             self.touch(session);
-            let is_first_claim = self.sessions.owner(session).is_none();
-            if !self.sessions.claim(session, learner) {
-                self.member().dismiss(link, session);
-            } else if is_first_claim && timeout_ms > 0 {
-                // The tree stores only the timeout with which the session was created, so this leader takes the current
-                // timeout from the first report. Later reports are not used for that: they may be older than a resume
-                // under this leader, which has set another timeout.
+            return self.member().dismiss(learner.link, session);
+        }
+
+        match (reported, previous_owner) {
+            (Reported::Silence { silent_ms }, _) => {
+                let active_at = self.now.monotonic.plus(-i64::from(silent_ms));
+                self.sequencer.tracker.touch_late(session, active_at);
+            }
+            // The tree stores only the timeout with which the session was created, so this leader takes the current
+            // timeout from the first report. Later reports are not used for that: they may be older than a resume
+            // under this leader, which has set another timeout.
+            (Reported::Timeout { timeout_ms }, None) if timeout_ms > 0 => {
                 self.renew(session, timeout_ms);
             }
+            // A learner that has rejoined claims its silent sessions too.
+            (Reported::Timeout { .. }, Some(Owner::There(earlier))) if earlier.link != learner.link => {}
+            (Reported::Timeout { .. }, _) => self.touch(session),
         }
     }
 

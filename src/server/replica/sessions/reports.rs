@@ -1,8 +1,39 @@
 //! A learner's reports of its active sessions, which keep the leader from expiring them.
+//!
+//! At the start of a term, a learner *claims* all its sessions. A leader that it rejoins takes no claim for activity, or a
+//! dead client would keep its session for as long as the link keeps failing. Reports may have been lost with the earlier
+//! link, so the learner also sends that leader the silence of each session.
 
 use ahash::HashMap;
 use ids::{Millis, SessionId};
 use tree::compaction::is_sparse;
+
+/// What the number after a session in a report means. ZooKeeper knows only timeouts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reported {
+    /// The session is active or claimed, and has this timeout.
+    Timeout { timeout_ms: i32 },
+    /// The session was last active this long ago.
+    Silence { silent_ms: i32 },
+}
+
+impl Reported {
+    /// Interprets the number. A silence is sent as its complement, which is negative.
+    pub fn from_wire(number: i32) -> Reported {
+        if number < 0 {
+            Reported::Silence { silent_ms: !number }
+        } else {
+            Reported::Timeout { timeout_ms: number }
+        }
+    }
+
+    fn to_wire(self) -> i32 {
+        match self {
+            Reported::Timeout { timeout_ms } => timeout_ms,
+            Reported::Silence { silent_ms } => !silent_ms,
+        }
+    }
+}
 
 /// The global sessions of a learner's clients.
 #[derive(Default)]
@@ -18,6 +49,8 @@ pub struct Report {
     pub timeout_ms: i32,
     /// On the monotonic clock.
     pub sent_at: Millis,
+    /// When its client was last active, which may be after the report.
+    pub active_at: Millis,
 }
 
 impl Reports {
@@ -36,6 +69,7 @@ impl Reports {
         let report = Report {
             timeout_ms,
             sent_at: now,
+            active_at: now,
         };
         self.last.insert(session, report);
     }
@@ -57,8 +91,9 @@ impl Reports {
     }
 
     /// Includes a session in the next report.
-    pub fn touch(&mut self, session: SessionId) {
-        if let Some(report) = self.last.get(&session) {
+    pub fn touch(&mut self, session: SessionId, now: Millis) {
+        if let Some(report) = self.last.get_mut(&session) {
+            report.active_at = now;
             self.touched.insert(session, report.timeout_ms);
         }
     }
@@ -81,5 +116,21 @@ impl Reports {
         let timeouts = self.last.iter().map(|(session, report)| (*session, report.timeout_ms));
         self.touched = timeouts.collect();
         self.take_touched(now)
+    }
+
+    /// Returns the report for a leader that this learner rejoins: the claim of each session, and then its silence.
+    pub fn take_all_with_silence(&mut self, now: Millis) -> Vec<(SessionId, i32)> {
+        self.touched.clear();
+        let mut reports: Vec<_> = self.last.iter_mut().collect();
+        reports.sort_unstable_by_key(|(session, _)| session.to_i64());
+
+        let mut entries = Vec::new();
+        for (&session, report) in reports {
+            let silent_ms = (now.to_i64() - report.active_at.to_i64()).clamp(0, i32::MAX.into()) as i32;
+            entries.push((session, report.timeout_ms));
+            entries.push((session, Reported::Silence { silent_ms }.to_wire()));
+            report.sent_at = report.sent_at.max(report.active_at);
+        }
+        entries
     }
 }

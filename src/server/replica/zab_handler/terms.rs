@@ -24,13 +24,13 @@ use crate::replica::clients::Clients;
 use crate::replica::clients::forwarded::ForwardedOp;
 use crate::replica::digests::DigestPoll;
 use crate::replica::leading::Sequencer;
-use crate::replica::looking::Barrier;
+use crate::replica::looking::{Barrier, Joined};
 use crate::replica::member::ROLL_OVER_AT;
 use crate::replica::requests::Requests;
 use crate::replica::sessions::pending::{Fences, Revalidations};
 use crate::replica::state::{ReplicaState, Term};
 
-/// The most sessions claimed in one packet. At 12 bytes each, this stays far below the default packet limit.
+/// The most entries in one packet of claims. At 12 bytes each, this stays far below the default packet limit.
 const CLAIMS_PER_PACKET: usize = 4096;
 
 impl ZabHandler<'_> {
@@ -64,7 +64,7 @@ impl ZabHandler<'_> {
         };
         let mode = match self.member.serving_state() {
             ServingState::Leading { epoch } => self.lead(Term { epoch, ..term }),
-            ServingState::Learning { .. } => self.learn(term),
+            ServingState::Learning { .. } => self.learn(term, joined),
             serving_state => unreachable!("a member that is {serving_state:?} has not joined a leader"),
         };
         self.zab.stats.on_serving(mode, self.member, self.metrics);
@@ -264,9 +264,15 @@ impl ZabHandler<'_> {
 
     /// Becomes a learner. The new leader does not know which member owns which session, so this member first claims the
     /// sessions of its connected clients, before it forwards any of their requests.
-    fn learn(&mut self, term: Term) -> Mode {
+    fn learn(&mut self, term: Term, joined: Joined) -> Mode {
         let last = self.member.peer().history().last();
-        let claims = self.clients.sessions.reports_mut().take_all(self.now.monotonic);
+        let reports = self.clients.sessions.reports_mut();
+        let is_same_leader = joined.barrier.is_some();
+        let claims = if is_same_leader {
+            reports.take_all_with_silence(self.now.monotonic)
+        } else {
+            reports.take_all(self.now.monotonic)
+        };
         for touched in claims.chunks(CLAIMS_PER_PACKET) {
             self.member.send_to_leader(&PeerPacket::Pong {
                 last,

@@ -9,7 +9,8 @@
 //! epoch is lost, as when `recover` runs on that leader.
 //!
 //! A session must expire within one tick after its timeout has elapsed. For this upper bound, the timeout starts again
-//! after each fault and with each new leader.
+//! after each fault and with each new leader. A cut between members does not restart it if the leader stays, and already
+//! knows the session's last contact.
 //!
 //! A client may request another timeout when it resumes its session. A leader knows the new timeout once it has learned
 //! of a contact after the resume.
@@ -23,7 +24,7 @@ use crate::check::history::{Entry, History, Proposal, epoch_of};
 use crate::check::{Facts, ms};
 use crate::faults::Fault;
 use crate::model::Zxid;
-use crate::network::{NodeId, only};
+use crate::network::{NodeId, NodeSet, only};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The most time that a server's threads may need to pass something on.
@@ -212,7 +213,7 @@ impl Lifetime {
         Ok(())
     }
 
-    /// Checks an open session of an ensemble that is healthy.
+    /// Checks an open session whose timeout no fault has restarted after `healthy_since`.
     ///
     /// # Errors
     /// If it should have expired.
@@ -241,6 +242,31 @@ impl Lifetime {
             ));
         }
         Ok(())
+    }
+
+    /// Returns since when the session has been silent under one leader that knows its last contact, if only cuts between
+    /// the members have happened meanwhile. That leader must close the session in time, however often a member rejoins it.
+    pub fn silent_under_one_leader_since(&self, facts: Facts<'_>) -> Option<Micros> {
+        let Facts { now, rules, roles, .. } = facts;
+        let last = self.contacts.last()?;
+        let is_excused = self.is_proxied || rules.is_overloaded || roles.shortages().during(last.sent_at, now) != 0;
+        if is_excused || self.closing_at.is_some() || self.last_sent_at > last.sent_at {
+            return None;
+        }
+
+        let reported_at = last.answered_at + report_time(facts);
+        let epoch = roles.steady_epoch(last.server?, last.sent_at, reported_at)?;
+        let has_same_leader = roles.steady_epoch(roles.leader_of(epoch)?, last.sent_at, now) == Some(epoch);
+        let is_cut_between_members = |fault: &Fault| match *fault {
+            Fault::OneWay { from: one, to: other } | Fault::Partition { one, other } => {
+                (one | other) & !rules.all_servers() == 0
+            }
+            _ => false,
+        };
+        let plan = &rules.plan;
+        let was_reported = plan.is_undisturbed(NodeSet::MAX, last.sent_at, reported_at);
+        let has_only_cuts = plan.is_undisturbed_but(is_cut_between_members, NodeSet::MAX, last.sent_at, now);
+        (has_same_leader && was_reported && has_only_cuts).then_some(last.sent_at)
     }
 
     /// Returns the timeout of its latest connection.
