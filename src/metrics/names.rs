@@ -163,7 +163,7 @@ names! {
         SyncQueue = "sync_processor_queue_size",
         /// Transactions in one sync.
         SyncBatch = "sync_processor_batch_size",
-        /// Duration of an election in milliseconds, at voting members.
+        /// Duration of an election or a handover in milliseconds, at voting members.
         Election = "election_time",
         /// Milliseconds during which clients were not served, after startup or the loss of a leader.
         Unavailable = "unavailable_time",

@@ -101,3 +101,19 @@ fn a_single_voter_that_has_stopped_resumes_no_session() {
         }
     });
 }
+
+/// Regression: alerts that watch `election_time` missed the change of leader at a planned stop.
+#[test]
+fn a_handover_counts_as_one_election() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, one, other] = ensemble.roles();
+        ensemble.run_for(SECOND);
+        let elections = |ensemble: &SimEnsemble| [one, other].map(|node| ensemble.metric(node, "zk_cnt_election_time"));
+        let before = elections(&ensemble);
+
+        ensemble.terminate(leader);
+        ensemble.run_for(SECOND);
+        assert_eq!(elections(&ensemble), before.map(|count| count + 1));
+    });
+}

@@ -38,6 +38,7 @@ pub struct MemberStats {
     /// The learners being synced, and whether each gets a snapshot.
     syncing: BTreeMap<Sid, bool>,
     checked_at: Millis,
+    /// The start of the election or the handover in progress.
     electing_since: Option<Millis>,
     /// Since when no clients have been served.
     idle_since: Option<Millis>,
@@ -86,6 +87,9 @@ impl MemberStats {
             self.states.clear();
             self.idle_since.get_or_insert(now);
         }
+        if serving_state == ServingState::HandingOver {
+            self.electing_since.get_or_insert(now);
+        }
     }
 
     /// Counts an event of the protocol, and starts or ends the timing of an election.
@@ -98,12 +102,7 @@ impl MemberStats {
                 self.electing_since.get_or_insert(now);
                 self.idle_since.get_or_insert(now);
             }
-            ZabEvent::Elected { .. } => {
-                let since = self.electing_since.take();
-                if !member.peer().is_observer() {
-                    record_duration(metrics, Summary::Election, since, now);
-                }
-            }
+            ZabEvent::Elected { .. } => self.end_election(member, metrics),
             ZabEvent::Healed => metrics.count(Counter::Heals, 1),
             ZabEvent::Syncing { learner, by, .. } => {
                 let is_snap = *by == SyncMethod::Snap;
@@ -146,6 +145,8 @@ impl MemberStats {
         let now = member.clock_read_at().monotonic;
         let wall = member.clock_read_at().wall;
         self.record_term(member.peer().leader(), member.peer().epochs().current, now, wall);
+        // A handover has no event that ends it.
+        self.end_election(member, metrics);
         let idle_since = self.idle_since.take();
         let syncing_since = self.syncing_since.take();
         record_duration(metrics, Summary::Unavailable, idle_since, now);
@@ -186,6 +187,14 @@ impl MemberStats {
             if previous != Some(status.state) {
                 log_state(status);
             }
+        }
+    }
+
+    /// Records the duration of the election or the handover in progress, if there is one.
+    fn end_election(&mut self, member: &Member, metrics: &mut Metrics) {
+        let since = self.electing_since.take();
+        if !member.peer().is_observer() {
+            record_duration(metrics, Summary::Election, since, member.clock_read_at().monotonic);
         }
     }
 
