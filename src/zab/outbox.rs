@@ -124,6 +124,8 @@ pub enum CloseReason {
     },
     /// Loading the snapshot or truncating the log failed.
     SyncFailed,
+    /// The leader cannot read the entries or the snapshot that the learner needs.
+    TransferFailed,
     /// The limit on learners, or on one learner's unanswered syncs, was reached.
     TooMany,
     /// Too many syncs of the kind that this learner needs are in progress. It should retry.

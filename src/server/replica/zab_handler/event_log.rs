@@ -203,6 +203,12 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
             tracing::error!(peer, %zxid, "closing a link: the leader committed a transaction that it did not propose");
         }
         CloseReason::SyncFailed => tracing::error!(peer, "closing a link: this member could not be brought up to date"),
+        CloseReason::TransferFailed => {
+            tracing::warn!(
+                peer,
+                "closing a link: this leader could not bring the learner up to date"
+            );
+        }
         CloseReason::TooMany => tracing::error!(peer, "closing a link: there are too many learners"),
         CloseReason::TooManySyncs { kind, under_way } => log_sync_limit(peer, *kind, *under_way),
     }

@@ -222,7 +222,7 @@ impl LearnerTransfers {
         let Some(&(last, _)) = entries.last() else {
             // The entries were purged in the meantime. The learner will reconnect and get a snapshot.
             tracing::warn!("the log no longer has the entries that a learner needs; it must reconnect");
-            return Progress::Failed(link, CloseReason::SyncFailed);
+            return Progress::Failed(link, CloseReason::TransferFailed);
         };
         for (zxid, entry) in entries {
             if transfer.as_inform {
@@ -283,7 +283,7 @@ impl LearnerTransfers {
                 Some(Spooled::Unreadable(error)) => {
                     tracing::warn!("cannot read a part of a learner's snapshot back: {error}; it must reconnect");
                     db.tree().borrow_mut().cancel_snapshot();
-                    return Progress::Failed(link, CloseReason::SyncFailed);
+                    return Progress::Failed(link, CloseReason::TransferFailed);
                 }
                 None => {
                     outgoing.is_link_idle = true;

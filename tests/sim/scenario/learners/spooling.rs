@@ -164,3 +164,21 @@ fn no_file_remains_if_the_learner_or_the_leader_is_killed() {
         });
     }
 }
+
+/// Regression: the leader logged that it could not be brought up to date itself.
+#[test]
+fn a_leader_that_cannot_read_a_piece_back_reports_the_learner() {
+    for_seeds(1, |seed| {
+        let transfer = SlowTransfer::begin(seed);
+        transfer.overwrite();
+        let SlowTransfer { ensemble, leader, .. } = transfer;
+        for path in spool_files(&ensemble, leader) {
+            ensemble.damage(leader, |disk| disk.remove_unrecorded(&path));
+        }
+
+        ensemble.lift(transfer.narrow_link);
+        ensemble.wait_until_serving(&[OBSERVER]);
+        ensemble.assert_logged(leader, "this leader could not bring the learner up to date");
+        assert!(!ensemble.has_logged(leader, "this member could not"));
+    });
+}
