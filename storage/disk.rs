@@ -309,6 +309,16 @@ pub trait DiskFile: 'static {
     fn buffer(&self, len: usize) -> Self::Buffer;
     /// Writes the first `len` bytes of `buffer` at `offset` (both multiples of [`BLOCK`]), without making them durable.
     fn write(&self, buffer: Self::Buffer, len: usize, offset: u64) -> impl Future<Output = io::Result<()>>;
+    /// Like [`write`](DiskFile::write), but waits for space like [`write_durable`](DiskFile::write_durable).
+    fn write_cached(
+        &self,
+        buffer: Self::Buffer,
+        len: usize,
+        offset: u64,
+        _wait: Wait,
+    ) -> impl Future<Output = io::Result<()>> {
+        self.write(buffer, len, offset)
+    }
     /// Like [`write`](DiskFile::write), but on return these and all earlier writes to this file are durable.
     ///
     /// If overwriting allocated blocks needs free space and there is none, it waits for space. That is safe, because

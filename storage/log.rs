@@ -16,12 +16,13 @@
 //!
 //! The log is single-threaded, and no borrow is held across an await. Records may be appended during a sync, and are
 //! written by the next one. Other modules add the methods that prepare and purge segments (`prepare`), read durable
-//! records back (`read`), truncate the log (`truncate`), restore removed segments (`held`), and leave
+//! records back (`read`), write without a sync (`flush`), truncate the log (`truncate`), restore removed segments (`held`), and leave
 //! overwritten ones (`overwritten`).
 
 mod chunk;
 #[cfg(test)]
 mod faults;
+mod flush;
 mod held;
 mod landmarks;
 mod overwritten;
@@ -67,6 +68,9 @@ pub struct LogOptions {
     pub pending_len_max: usize,
     /// How batches are written to disk.
     pub strategy: Strategy,
+    /// Whether [`Log::flush`] syncs every batch. If not, the strategy must use the page cache, and the format must be
+    /// [`Format::Dense`].
+    pub force_sync: bool,
     /// The format of a new log, and the newest one that an existing log may use. Writes can overlap only in
     /// [`Format::Gapped`].
     pub format: Format,
@@ -87,6 +91,7 @@ impl LogOptions {
             record_len_max: 8 << 20,
             pending_len_max: 32 << 20,
             strategy: Strategy::default(),
+            force_sync: true,
             format: Format::default(),
             salt,
             may_create_after_snapshot: false,
@@ -335,10 +340,9 @@ impl<D: Disk> Log<D> {
     /// # Cancel safety
     /// As `sync`.
     pub async fn sync_by(&self, wait: Wait) -> Result<u64, SyncError> {
-        assert!(!self.syncing.get(), "one sync at a time");
-        self.syncing.set(true);
-        self.is_overlapping.set(false);
-        let guard = SyncGuard { log: self };
+        let guard = SyncGuard::begin(self);
+        self.state.borrow_mut().is_sync_required = false;
+        self.sync_flushed().await?;
 
         // Appends may seal more chunks during this loop. The loop still ends: it never writes the open chunk, so the
         // limit on pending bytes eventually stops the appends.
@@ -347,9 +351,7 @@ impl<D: Disk> Log<D> {
         }
         self.write_chunk(ChunkKind::Open, wait).await?;
 
-        // The sync is complete, so the guard must not close the log.
-        std::mem::forget(guard);
-        self.syncing.set(false);
+        guard.end();
         Ok(self.state.borrow().durable_seq)
     }
 
@@ -548,6 +550,21 @@ impl Drop for InProgress<'_> {
 /// Closes the log if a sync is cancelled.
 struct SyncGuard<'a, D: Disk> {
     log: &'a Log<D>,
+}
+
+impl<'a, D: Disk> SyncGuard<'a, D> {
+    fn begin(log: &'a Log<D>) -> SyncGuard<'a, D> {
+        assert!(!log.syncing.get(), "one sync at a time");
+        log.syncing.set(true);
+        log.is_overlapping.set(false);
+        SyncGuard { log }
+    }
+
+    /// Ends a complete sync, without closing the log.
+    fn end(self) {
+        self.log.syncing.set(false);
+        std::mem::forget(self);
+    }
 }
 
 impl<D: Disk> Drop for SyncGuard<'_, D> {

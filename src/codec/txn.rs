@@ -56,6 +56,13 @@ pub fn encode(txn: &Txn, out: &mut Vec<u8>) {
     }
 }
 
+/// Returns whether `entry` is a change of the members.
+#[inline]
+pub fn is_reconfig(entry: &[u8]) -> bool {
+    let kind = OpCode::Reconfig.to_wire().to_be_bytes();
+    entry.get(..HEADER_LEN).is_some_and(|header| header.ends_with(&kind))
+}
+
 /// Decodes the transaction that fills `entry`. If `entry` lies within `frame`, small values share its memory.
 ///
 /// # Errors

@@ -344,7 +344,7 @@ fn force_sync(settings: &mut Settings) -> bool {
     if !is_on {
         settings.warning(
             "forceSync",
-            "writes are acknowledged before they reach the disk, so a crash or a power cut can lose the newest ones; \
+            "writes are acknowledged before they reach the disk, so a power cut can lose the newest ones; \
              remove this setting unless the data is disposable",
         );
     }

@@ -9,7 +9,8 @@ pub struct Storage {
     /// `snapSizeLimitInKb`: the amount of log between snapshots, in KiB, randomized like `snapCount`. Default 4,194,304
     /// (4 GiB). `None` (0 or less) means no limit.
     pub snap_size_limit_kib: Option<u64>,
-    /// `forceSync`: a write is acknowledged only after it is synced to disk. Default true; `no` gives up durability.
+    /// `forceSync`: a write is acknowledged only after it is synced to disk. Default true; with `no`, a power cut
+    /// can lose it.
     pub force_sync: bool,
     /// `fsync.warningthresholdms`: a sync that takes longer than this is logged, in ms. Default 1000.
     pub sync_warning_ms: u32,

@@ -91,6 +91,8 @@ pub struct AppendTotals {
 pub struct Synced {
     /// The highest durable zxid after the last sync.
     pub upto: Zxid,
+    /// The highest zxid that also survives a power cut. Only `forceSync=no` makes it differ from `upto`.
+    pub stable: Zxid,
     /// The entries and bytes made durable since startup.
     pub taken: AppendTotals,
     /// What overlapping writes have cost since startup.
@@ -136,7 +138,13 @@ impl<D: Disk> ServerLog<D> {
     /// # Errors
     /// The entry was not appended.
     pub fn append(&self, zxid: Zxid, entry: &[u8]) -> Result<(), AppendError> {
-        self.log.borrow().append(zxid.to_u64(), entry)?;
+        let log = self.log.borrow();
+        log.append(zxid.to_u64(), entry)?;
+        // If a quorum could forget a change of the members, the old and the new members could each elect a leader.
+        if codec::txn::is_reconfig(entry) {
+            log.require_sync();
+        }
+
         let AppendTotals { entries, bytes } = self.appended.get();
         self.appended.set(AppendTotals {
             entries: entries + 1,
@@ -166,6 +174,15 @@ impl<D: Disk> ServerLog<D> {
         while let Some((zxid, entry)) = queued.front() {
             let Ok(()) = self.append(*zxid, entry) else { break };
             queued.pop_front();
+        }
+    }
+
+    /// Makes the sync task sync all appended entries, even with `forceSync=no`.
+    pub fn require_sync(&self) {
+        let log = self.log.borrow();
+        log.require_sync();
+        if log.is_sync_due() {
+            self.work.notify();
         }
     }
 
@@ -206,13 +223,17 @@ impl<D: Disk> ServerLog<D> {
         self.sync_locked(&guard).await
     }
 
-    /// Like [`sync`](ServerLog::sync), for the sync task, which is not woken. `wait` selects whether the thread blocks.
+    /// Like [`sync`](ServerLog::sync), for the sync task, which is not woken. See [`Log::flush`].
     ///
     /// # Errors
     /// As `sync`.
-    pub async fn sync_by(&self, wait: Wait) -> Result<Synced, SyncError> {
+    pub async fn flush(&self, wait: Wait) -> Result<(), SyncError> {
         let _guard = self.syncing.lock().await;
-        self.sync_log(wait).await
+        let log = self.log();
+        let appended = self.appended.get();
+        log.flush(wait).await?;
+        self.note_synced(&log, appended);
+        Ok(())
     }
 
     /// Like [`sync`](ServerLog::sync), for a caller that already holds [`syncing`](ServerLog::syncing).
@@ -220,39 +241,35 @@ impl<D: Disk> ServerLog<D> {
     /// # Errors
     /// As `sync`.
     pub async fn sync_locked(&self, _guard: &MutexGuard<'_>) -> Result<Synced, SyncError> {
-        let before = self.synced.get().taken;
-        let synced = self.sync_log(Wait::Async).await?;
+        let before = self.synced.get();
+        let log = self.log();
+        let appended = self.appended.get();
+        log.sync_by(Wait::Async).await?;
+        self.note_synced(&log, appended);
         self.wake_if_synced_since(before);
-        Ok(synced)
+        Ok(self.synced.get())
     }
 
     /// Wakes the sync task, which must report the entries that another task has made durable.
-    fn wake_if_synced_since(&self, before: AppendTotals) {
-        if self.synced.get().taken != before {
+    fn wake_if_synced_since(&self, before: Synced) {
+        if self.synced.get().taken != before.taken || before.stable < before.upto {
             self.work.notify();
         }
-    }
-
-    async fn sync_log(&self, wait: Wait) -> Result<Synced, SyncError> {
-        let log = self.log();
-        let appended = self.appended.get();
-        let upto = Zxid::from_u64(log.sync_by(wait).await?);
-        self.note_synced(&log, upto, appended);
-        Ok(self.synced.get())
     }
 
     /// Records a completed sync. `before` holds the totals from when it started.
     ///
     /// A sync that crosses into another segment also writes the entries that arrived in the meantime. If nothing is
     /// pending, those must be counted now, because no later sync would report them.
-    fn note_synced(&self, log: &Log<D>, upto: Zxid, before: AppendTotals) {
+    fn note_synced(&self, log: &Log<D>, before: AppendTotals) {
         let taken = if log.pending() == 0 {
             self.appended.get()
         } else {
             before
         };
         self.synced.set(Synced {
-            upto,
+            upto: Zxid::from_u64(log.durable_seq()),
+            stable: Zxid::from_u64(log.stable_seq()),
             taken,
             ..self.synced.get()
         });
@@ -264,6 +281,7 @@ impl<D: Disk> ServerLog<D> {
         self.gaps.on_written(taken.since(before.taken).bytes, written.gap_bytes);
         self.synced.set(Synced {
             upto: Zxid::from_u64(written.durable_seq),
+            stable: Zxid::from_u64(written.durable_seq),
             taken,
             overlap: before.overlap.with(written),
         });
@@ -282,9 +300,9 @@ impl<D: Disk> ServerLog<D> {
         let _guard = self.syncing.lock().await;
         let log = self.log();
         let appended = self.appended.get();
-        let synced_before = self.synced.get().taken;
+        let synced_before = self.synced.get();
         log.mark().await?;
-        self.note_synced(&log, Zxid::from_u64(log.durable_seq()), appended);
+        self.note_synced(&log, appended);
         // Entries may have arrived while this call waited for the lock.
         self.wake_if_synced_since(synced_before);
         Ok(())

@@ -391,10 +391,12 @@ impl<H: Host> ExecutorState<H> {
     ///
     /// If a member's log shares its executor with other roles, `DirectDsync` is preferred, because it takes the least
     /// CPU time. A failed `DirectDsync` write cannot be retried. That strategy is therefore the default only on file
-    /// systems that overwrite in place, where a full disk cannot make the write fail.
+    /// systems that overwrite in place, where a full disk cannot make the write fail. `forceSync=no` needs the page cache.
     fn write_strategy(&self, is_dedicated: bool) -> Strategy {
         let is_shared = self.context.has_peers && !is_dedicated;
+        let force_sync = self.context.config.local.storage.force_sync;
         match self.usable_strategy(is_dedicated) {
+            LogStrategy::Auto | LogStrategy::Direct | LogStrategy::DirectDsync if !force_sync => Strategy::Buffered,
             LogStrategy::Auto if is_shared && H::disk().overwrites_in_place(&self.paths.log_base) => {
                 Strategy::DirectDsync
             }
@@ -403,7 +405,7 @@ impl<H: Host> ExecutorState<H> {
     }
 
     /// Chooses the format of new segments, and with it whether writes may overlap. Those writes are direct, so a strategy
-    /// that asks for the page cache excludes them.
+    /// that asks for the page cache excludes them, and so does `forceSync=no`.
     fn log_format(&self) -> Format {
         let storage = &self.context.config.local.storage;
         let is_wanted = match config::log_overlap(&self.context.added) {
@@ -416,7 +418,7 @@ impl<H: Host> ExecutorState<H> {
             storage.strategy,
             LogStrategy::Auto | LogStrategy::Direct | LogStrategy::DirectDsync
         );
-        if is_wanted && allows_direct && H::disk().supports_overlap(&self.paths.log_base) {
+        if is_wanted && allows_direct && storage.force_sync && H::disk().supports_overlap(&self.paths.log_base) {
             Format::Gapped
         } else {
             Format::Dense

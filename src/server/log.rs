@@ -6,6 +6,8 @@
 //! next sync writes them all. The next sync starts before the results of the previous one are applied, so that disk and
 //! CPU work in parallel. On a slow disk, a batch does not wait for the previous one (`overlap`).
 //!
+//! With `forceSync=no`, the sync task only flushes a batch to the kernel, and reports it in the same way.
+//!
 //! Invariants:
 //!
 //! - A failed sync is never retried. Nothing more is acknowledged, and the server stops and reports the reason.
@@ -114,7 +116,7 @@ where
     /// Syncs whenever entries are pending, until the disk fails.
     async fn sync(self, mut pacer: Pacer) {
         loop {
-            if self.log.log().pending() == 0 {
+            if self.log.log().pending() == 0 && !self.log.log().is_sync_due() {
                 // A command or `mark` may have synced entries that are not reported yet.
                 self.report_synced(Duration::ZERO, Wait::Async);
                 self.log.work.wait().await;
@@ -140,7 +142,7 @@ where
         let batch = self.log.taken().since(self.log.synced().taken);
         let non_writes = self.requests.get().saturating_sub(self.log.taken().entries);
         let wait = self.wait.borrow_mut().choose(batch, non_writes, started);
-        self.log.sync_by(wait).await?;
+        self.log.flush(wait).await?;
 
         let took = runtime::since(started);
         pacer.on_stored(StoredBatch::lone(batch, started), started + took);
@@ -178,12 +180,15 @@ where
         if batch > 0 {
             self.report(FromLog::Durable {
                 upto: synced.upto,
+                stable: synced.stable,
                 synced_bytes: synced.taken.bytes,
                 overlap: synced.overlap.since(before.overlap),
                 took,
                 batch,
                 wait,
             });
+        } else if before.stable < before.upto && synced.stable > before.stable {
+            self.report(FromLog::Stable(synced.stable));
         }
     }
 
@@ -247,6 +252,7 @@ where
                         let log = Rc::clone(&self.log);
                         runtime::spawn(async move { log.purge().await }).detach();
                     }
+                    ToLog::RequireSync => self.log.require_sync(),
                     ToLog::End => ended.notify(),
                     command => {
                         if let Err(error) = self.execute(command).await {

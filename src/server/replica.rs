@@ -91,8 +91,6 @@ pub struct ReplicaParts {
     pub shared: Arc<Shared>,
     /// The settings used to check writes.
     pub settings: PrepSettings,
-    /// Whether replies wait for the disk. `forceSync=no` disables this, and durability with it.
-    pub force_sync: bool,
     /// The number of unsynced log bytes above which the server stops reading from clients.
     pub behind_bytes: u64,
     /// The id of the first new session.
@@ -251,10 +249,12 @@ impl Replica {
         {
             self.db.on_synced(upto, synced_bytes);
             self.db.snapshots().count_gaps(overlap.padding_bytes);
-            self.db.snapshots().set_durable(upto);
             if self.ensemble.is_none() {
                 self.db.commit_durable(upto);
             }
+        }
+        if let FromLog::Durable { stable, .. } | FromLog::Stable(stable) = report {
+            self.db.snapshots().set_durable(stable);
         }
         self.with_zab(now, |zab| zab.on_log(report));
     }
@@ -370,9 +370,6 @@ impl Replica {
 
     /// Sends the messages posted in this turn.
     pub fn dispatch(&mut self, now: Now) {
-        if self.db.commits_unsynced() {
-            self.commit_unsynced(now);
-        }
         self.with_zab(now, |zab| zab.end_turn());
         self.db.log().dispatch();
         self.update_backpressure();
@@ -380,19 +377,6 @@ impl Replica {
             outlet.dispatch();
         }
         monitor::notify(|_| self.state.check(&self.clients, &self.db));
-    }
-
-    /// Acknowledges this turn's transactions without waiting for the disk. The next turn announces what that commits.
-    fn commit_unsynced(&mut self, now: Now) {
-        let committed_before = self.db.committed();
-        if self.member().is_some() {
-            self.with_zab(now, |zab| zab.accept_unsynced());
-        } else {
-            self.db.commit_unsynced();
-        }
-        if self.db.committed() > committed_before {
-            self.db.backlog().notify();
-        }
     }
 
     /// Whether the log or a mailbox is so far behind that requests from frontends must wait.

@@ -3,8 +3,8 @@
 //! A proposal is added by `append`. `on_durable` marks it as on disk, and `commit` as committed by a quorum or by the
 //! leader. The caller decides what is committed.
 //!
-//! Invariant: the cache has no gap and ends with the last proposal; durable <= accepted <= appended, and committed <=
-//! appended. A learner that is further behind than `before` is served from the log on disk or from a snapshot.
+//! Invariant: the cache has no gap and ends with the last proposal; durable <= appended, and committed <= appended. A
+//! learner that is further behind than `before` is served from the log on disk or from a snapshot.
 
 use alloc::collections::VecDeque;
 
@@ -35,7 +35,6 @@ pub struct History {
     /// The last proposal that is not cached. All later ones are.
     before: Zxid,
     durable: Zxid,
-    accepted: Zxid,
     committed: Zxid,
     expiry: Expiry,
 }
@@ -62,7 +61,6 @@ impl History {
             bytes_max,
             before: last,
             durable: last,
-            accepted: last,
             committed: last,
             expiry: Expiry::default(),
         }
@@ -94,11 +92,6 @@ impl History {
         self.durable
     }
 
-    /// Returns the last proposal that counts towards a quorum. Only `forceSync=no` makes it differ from the durable one.
-    pub fn accepted(&self) -> Zxid {
-        self.accepted
-    }
-
     /// Returns the last proposal that has been or may be delivered.
     pub fn committed(&self) -> Zxid {
         self.committed
@@ -126,12 +119,6 @@ impl History {
             self.last()
         );
         self.durable = self.durable.max(upto);
-        self.accepted = self.accepted.max(upto);
-    }
-
-    /// Makes all appended proposals count towards a quorum, although they may not be durable yet.
-    pub fn accept_unsynced(&mut self) {
-        self.accepted = self.last();
     }
 
     /// Records that everything up to `upto` is committed.
@@ -175,7 +162,6 @@ impl History {
         }
         self.before = self.before.min(last);
         self.durable = self.durable.min(last);
-        self.accepted = self.accepted.min(last);
         self.committed = self.committed.min(last);
     }
 
@@ -289,7 +275,6 @@ mod tests {
         history.truncate(zxid(3));
         assert_eq!(history.last(), zxid(3));
         assert_eq!(history.durable(), zxid(3));
-        assert_eq!(history.accepted(), zxid(3));
         assert_eq!(history.committed(), zxid(2));
 
         history.append(Zxid::new(Epoch::new(2), 1), Bytes::new());

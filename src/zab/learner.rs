@@ -442,32 +442,27 @@ impl Learner {
     /// Called when more of the local log is durable.
     pub fn on_durable(&mut self, history: &mut History, epochs: Epochs, out: &mut Outbox) {
         self.adopt_epoch(history, epochs, out);
-        self.on_accepted(history, out);
-    }
-
-    /// Called when more proposals count towards a quorum.
-    pub fn on_accepted(&mut self, history: &mut History, out: &mut Outbox) {
         if self.stage == LearnerStage::Serving {
             self.acknowledge(history, out);
             self.commit_early(history, out);
         }
     }
 
-    /// Acknowledges accepted proposals: one cumulative ACK to Ringkeeper, or one per proposal to Java.
+    /// Acknowledges durable proposals: one cumulative ACK to Ringkeeper, or one per proposal to Java.
     fn acknowledge(&mut self, history: &History, out: &mut Outbox) {
-        let accepted = history.accepted();
-        if self.is_observer || accepted <= self.acked {
+        let durable = history.durable();
+        if self.is_observer || durable <= self.acked {
             return;
         }
 
         if self.leader_is_ringkeeper {
-            self.send(Packet::Ack { zxid: accepted }, out);
+            self.send(Packet::Ack { zxid: durable }, out);
         } else {
-            for (zxid, _) in history.after(self.acked).take_while(|(zxid, _)| *zxid <= accepted) {
+            for (zxid, _) in history.after(self.acked).take_while(|(zxid, _)| *zxid <= durable) {
                 self.send(Packet::Ack { zxid: *zxid }, out);
             }
         }
-        self.acked = accepted;
+        self.acked = durable;
     }
 
     /// Handles timers: the next connection attempt, and the timeouts for connecting and for a silent leader.

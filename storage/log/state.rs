@@ -11,6 +11,7 @@ use std::task::Waker;
 
 use super::Landmarks;
 use super::chunk::{Active, Chunk, Extent};
+use super::flush::Unsynced;
 use crate::disk::{DiskFile, block_down, block_up};
 use crate::error::SyncError;
 use crate::record::{self, BATCH_HEADER_LEN, FLAG_CLOSES, Position, SegmentId};
@@ -31,6 +32,10 @@ pub(crate) struct State<F: DiskFile> {
     /// The position up to which the log is durable.
     pub durable: Position,
     pub durable_seq: u64,
+    /// Set while the end of what counts as durable has only been flushed.
+    pub(super) unsynced: Option<Unsynced<F>>,
+    /// Whether the next flush must be a sync.
+    pub(super) is_sync_required: bool,
     /// Whether the last durable batch holds records, so that no later batch proves them durable yet. Without that
     /// proof, recovery would treat damage to the batch as a torn write. `Log::mark` writes the proof.
     pub(super) needs_proof: bool,
@@ -109,6 +114,8 @@ impl<F: DiskFile> State<F> {
                 offset: active.cursor.offset,
             },
             durable_seq: active.cursor.last_seq,
+            unsynced: None,
+            is_sync_required: false,
             active,
             next: None,
             next_format: last.format.min(format_max),
@@ -319,6 +326,9 @@ impl<F: DiskFile> State<F> {
         if self.active.segment_id.index == index {
             self.active.file = Rc::clone(file);
         }
+        if let Some(unsynced) = self.unsynced.as_mut().filter(|unsynced| unsynced.start.index == index) {
+            unsynced.file = Rc::clone(file);
+        }
         if let Some(next) = self.next.as_mut().filter(|next| next.index == index) {
             next.file = Rc::clone(file);
         }
@@ -356,12 +366,16 @@ impl<F: DiskFile> State<F> {
         self.segments.back().expect("a log has a segment").format
     }
 
+    /// Returns whether there is an open chunk, and it continues the segment in which the log is durable.
+    pub(super) fn continues_durable_segment(&self) -> bool {
+        self.open.is_some() && self.durable.index == self.active.segment_id.index
+    }
+
     /// Returns the open chunk if a [`Window`](super::Window) may write it. The batches that close and begin a segment
     /// are written alone, because a segment's header proves that everything before it was durable.
     pub(super) fn chunk_for_window(&self) -> Option<&Chunk<F>> {
-        let is_header_durable = self.durable.index == self.active.segment_id.index;
         let allows_gaps = self.active_format() == Format::Gapped && self.next_format == Format::Gapped;
-        let is_allowed = is_header_durable && allows_gaps && self.failed.is_none();
+        let is_allowed = self.continues_durable_segment() && allows_gaps && self.failed.is_none();
         self.open.as_ref().filter(|_| is_allowed)
     }
 
@@ -387,7 +401,8 @@ impl<F: DiskFile> State<F> {
             ChunkKind::Sealed => self.sealed.pop_front()?,
             ChunkKind::Open => self.open.take()?,
         };
-        let len = chunk.seal(self.durable);
+        let stable = self.unsynced.as_ref().map_or(self.durable, |unsynced| unsynced.start);
+        let len = chunk.seal(stable);
         self.pending_len -= chunk.records_len();
         if matches!(kind, ChunkKind::Open) {
             assert_eq!(

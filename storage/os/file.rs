@@ -260,10 +260,10 @@ impl OsFile {
     }
 
     /// Writes the first `len` bytes of `buffer` at `offset`, and makes them durable.
-    async fn write_and_sync(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait) -> io::Result<()> {
+    async fn write_batch(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait, then: Then) -> io::Result<()> {
         let (mut memory, range) = buffer.into_prefix(len);
         let write_syncs = self.strategy == Strategy::DirectDsync;
-        let then = if write_syncs { Then::Return } else { Then::Sync };
+        let then = if write_syncs { Then::Return } else { then };
 
         let mut waiting = None;
         let synced = loop {
@@ -351,14 +351,18 @@ impl DiskFile for OsFile {
         Ok(())
     }
 
+    async fn write_cached(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait) -> io::Result<()> {
+        self.write_batch(buffer, len, offset, wait, Then::Return).await
+    }
+
     async fn write_durable(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait) -> io::Result<()> {
         self.restore_direct_flag()?;
-        self.write_and_sync(buffer, len, offset, wait).await
+        self.write_batch(buffer, len, offset, wait, Then::Sync).await
     }
 
     async fn write_overlapping(&self, buffer: OsBuffer, len: usize, offset: u64) -> io::Result<()> {
         self.set_direct_flag();
-        self.write_and_sync(buffer, len, offset, Wait::Async).await?;
+        self.write_batch(buffer, len, offset, Wait::Async, Then::Sync).await?;
         if self.direct_flag.get() != DirectFlag::Untried {
             return Ok(());
         }

@@ -222,6 +222,8 @@ impl Checks {
             CheckEvent::Promised(promise) => self.on_promise(now, node, promise)?,
             // A member learns of damage only when it reads its files, so its vote may differ from its damaged disk.
             CheckEvent::Votes { .. } if self.condition(now, node) == Condition::Damaged => {}
+            // With `forceSync=no`, it syncs its log only with its next promise.
+            CheckEvent::Votes { .. } if self.rules.commits_unsynced => {}
             CheckEvent::Votes { last } => self.promises.on_vote(node, last)?,
             CheckEvent::Elects(winner) => self.progress.on_elected(now, node, winner),
             CheckEvent::SendsVote => self.quorums.check_vote(node, self.facts(now))?,

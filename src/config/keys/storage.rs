@@ -21,7 +21,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .about("The amount of transaction log between snapshots, randomized like `snapCount`."),
     key("forceSync", Property, word(&["yes", "no"]), "yes")
-        .about("Acknowledges a write only after it is synced to disk; `no` gives up durability."),
+        .about("Acknowledges a write only after it is synced to disk; with `no`, a power cut can lose it."),
     key("fsync.warningthresholdms", PropertyOrBare, natural("ms"), "1000")
         .about("Logs a warning when a sync of the transaction log takes longer than this."),
     key("digest.enabled", Property, ValueKind::Bool, "true")

@@ -37,7 +37,7 @@ where
         if uses_other_log || self.register.borrow().is_none() {
             return Ok(());
         }
-        let durable_end = Zxid::from_u64(self.log.log().durable_seq());
+        let durable_end = Zxid::from_u64(self.log.log().stable_seq());
         match self.record_reached(durable_end, &recording).await {
             // The older record is still true, and the next call tries again.
             Err(error) if error.is_out_of_space() => Ok(()),

@@ -320,6 +320,7 @@ fn log_options(config: &Config) -> LogOptions {
     // A record holds a client's request plus the data that the server adds to it. Neither part exceeds
     // `jute.maxbuffer`, so a record needs at most twice that limit.
     options.record_len_max = config.ensemble.jute_max_buffer_bytes as usize * 2;
+    options.force_sync = settings.force_sync;
     options.with_segment_len(u64::from(settings.segment_size_kib) * 1024)
 }
 

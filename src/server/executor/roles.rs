@@ -151,7 +151,6 @@ impl<H: Host> ExecutorState<H> {
             frontends: ends.to_frontends,
             shared: Arc::clone(shared),
             settings: prep,
-            force_sync: storage.force_sync,
             behind_bytes: u64::from(storage.segment_size_kib) * 1024 / BEHIND_SEGMENT_DIVISOR,
             first_session: self.first_session(now),
             tick_ms: settings.tick_time_ms,

@@ -104,7 +104,7 @@ impl<H: Host> ExecutorState<H> {
     async fn end_log(&self, role: &LogRole<H::Disk>, drain_timeout: Duration) -> Result<(), RunError> {
         self.wait_for_replica_end(&role.ended, drain_timeout).await?;
         file_watch::check_before_exit(&role.store, &self.context.shared, drain_timeout).await?;
-        // With `forceSync=no`, replies do not wait for the disk, but shutdown does.
+        // A member's replies need not wait for its own disk, but its shutdown does.
         let deadline = runtime::now() + drain_timeout;
         let has_unsynced = || role.log.log().pending() > 0;
         self.wait_while(deadline, has_unsynced).await?;

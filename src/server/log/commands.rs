@@ -61,7 +61,7 @@ where
                     FromLog::Read { link, entries }
                 });
             }
-            ToLog::Entry { .. } | ToLog::Entries(_) | ToLog::PurgeBefore(_) | ToLog::End => {
+            ToLog::Entry { .. } | ToLog::Entries(_) | ToLog::PurgeBefore(_) | ToLog::RequireSync | ToLog::End => {
                 unreachable!("the caller handles these")
             }
         }

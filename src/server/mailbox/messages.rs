@@ -374,6 +374,8 @@ pub enum ToLog {
     Entries(Entries),
     /// A snapshot covers everything up to this zxid, so older log segments may be removed.
     PurgeBefore(u64),
+    /// Sync all earlier entries, even with `forceSync=no`.
+    RequireSync,
     /// Save the epochs, and optionally adopt the staged generation. Answered with `Saved`.
     Save {
         /// The epochs to save.
@@ -521,6 +523,8 @@ pub enum FromLog {
     Durable {
         /// All transactions up to this one are durable.
         upto: Zxid,
+        /// Those up to this one also survive a power cut. Only `forceSync=no` makes it differ from `upto`.
+        stable: Zxid,
         /// The total size of all entries synced since startup.
         synced_bytes: u64,
         /// What overlapping has cost for these transactions.
@@ -532,6 +536,8 @@ pub enum FromLog {
         /// Whether the thread blocked for the sync, or a task awaited it.
         wait: Wait,
     },
+    /// The transactions up to this one, which were reported without a sync, now survive a power cut.
+    Stable(Zxid),
     /// The log's capacity for writes has changed. The replica should check it again.
     Room,
     /// A sync has failed. The server stops.

@@ -49,7 +49,6 @@ pub struct Database {
     committed: Zxid,
     announced: Zxid,
     log_backlog: LogBacklog,
-    force_sync: bool,
     is_accepting: bool,
     /// Set while no write can commit through this member for lack of disk space.
     space_wait: Option<SpaceWait>,
@@ -80,7 +79,6 @@ impl Database {
             committed: last,
             announced: last,
             log_backlog,
-            force_sync: parts.force_sync,
             is_accepting: true,
             space_wait: None,
             is_tree_discarded: false,
@@ -171,11 +169,6 @@ impl Database {
         format!("prepared up to {prepared}, durable {durable}, committed {committed}, announced {announced}")
     }
 
-    /// Whether a transaction may commit before it is synced, because of `forceSync=no`.
-    pub fn commits_unsynced(&self) -> bool {
-        !self.force_sync
-    }
-
     /// Whether shutdown has not begun.
     pub fn is_accepting(&self) -> bool {
         self.is_accepting
@@ -224,11 +217,8 @@ impl Database {
     }
 
     /// Whether a member's next entries may wait in memory until its log takes them. A frozen disk then delays no write
-    /// that the other members can commit. With `forceSync=no` they do not, because all disks could lag at once.
+    /// that the other members can commit.
     pub fn may_lag(&self) -> bool {
-        if self.commits_unsynced() {
-            return false;
-        }
         self.log_backlog.may_grow() && !self.snapshots.space.is_short.get() && !self.is_log_backlog_too_large()
     }
 
@@ -291,13 +281,6 @@ impl Database {
     /// Allows the transactions up to `upto` to be announced.
     pub fn commit(&mut self, upto: Zxid) {
         self.committed = self.committed.max(upto);
-    }
-
-    /// Commits all that a standalone server has prepared, although a crash can still lose it.
-    pub fn commit_unsynced(&mut self) {
-        if self.durable < self.prepared {
-            self.commit_durable(self.prepared);
-        }
     }
 
     /// Whether a transaction is committed but not yet announced.

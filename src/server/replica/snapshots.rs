@@ -114,8 +114,8 @@ pub struct SnapshotControl {
     is_lent: Cell<bool>,
     /// Whether a [`SnapshotGuard`] exists.
     is_busy: Cell<bool>,
-    /// The last durable zxid of this server's log. The tree can be ahead of that log, because it has whatever a quorum
-    /// has committed, and with `forceSync=no`.
+    /// The last zxid of this server's log that survives a power cut. The tree can be ahead of it, because it has whatever
+    /// a quorum has committed, and with `forceSync=no`.
     durable: Cell<Option<Zxid>>,
     /// Wakes a snapshot that waits for the log, when the log advances or the snapshot is abandoned.
     wake_writer: Notify,
@@ -401,6 +401,10 @@ impl SnapshotGuard<'_> {
     /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end. That
     /// does not matter while the file guard waits for the snapshot, because recovery would fail without it too.
     async fn wait_for_log(&self, zxid: Zxid, file_guard: &FileGuard) {
+        if self.control.is_ahead_of_log(zxid) && self.interruption().is_none() {
+            self.control.log.post(ToLog::RequireSync);
+            self.control.log.dispatch();
+        }
         while self.control.is_ahead_of_log(zxid) && self.interruption().is_none() && !file_guard.awaits_snapshot() {
             self.control.space.awaits_log.set(true);
             self.control.wake_writer.wait().await;

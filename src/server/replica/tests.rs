@@ -82,7 +82,6 @@ async fn replica(dir: &std::path::Path) -> (Replica, Inlet<ToFrontend>) {
         frontends: vec![serve],
         shared,
         settings: PrepSettings::default(),
-        force_sync: true,
         behind_bytes: 1 << 20,
         first_session: FIRST_SESSION,
         tick_ms: 2_000,

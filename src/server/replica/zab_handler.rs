@@ -139,17 +139,9 @@ impl ZabHandler<'_> {
             }
             FromLog::StateReady { is_ready } => self.end_receiving(is_ready),
             FromLog::Reloaded { tree } => self.on_reloaded(*tree),
-            FromLog::Room | FromLog::Failed => {}
+            FromLog::Stable(_) | FromLog::Room | FromLog::Failed => {}
         }
         self.retry_blocked();
-    }
-
-    /// Acknowledges the logged proposals without waiting for the disk.
-    pub fn accept_unsynced(&mut self) {
-        let history = self.member.peer().history();
-        if history.accepted() < history.last() {
-            self.drive(|peer, clock, out| peer.accept_unsynced(clock, out));
-        }
     }
 
     /// Flushes the proposals, and sends the encoded packets to the link.

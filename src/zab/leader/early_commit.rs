@@ -45,7 +45,7 @@ impl Leader {
 
     /// Sends the followers that may commit early the answers to their syncs, and the end of this leader's durable log.
     pub(super) fn send_early(&mut self, history: &History, out: &mut Outbox) {
-        let may_report = history.accepted() > self.committed && self.policy_allows_reports();
+        let may_report = history.durable() > self.committed && self.policy_allows_reports();
         for (link, handler) in &mut self.handlers {
             let report = if may_report { handler.next_report(history) } else { None };
             let has_news = handler.owes_sync_answer() || report.is_some();

@@ -292,7 +292,7 @@ impl LearnerHandler {
     ///
     /// There is no report while a SYNC waits for its confirmation, because a later commit must not overtake its answer.
     pub(super) fn next_report(&self, history: &History) -> Option<Zxid> {
-        let zxid = history.accepted().min(self.sent);
+        let zxid = history.durable().min(self.sent);
         let is_new = zxid > self.sent_commit.max(self.sent_durable);
         (is_new && !self.holds_syncs()).then_some(zxid)
     }

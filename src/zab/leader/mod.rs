@@ -8,8 +8,6 @@
 //! arrived, because a reconnecting learner may have been truncated. The leader's own disk is one vote, given once it
 //! has synced. A follower can know of a commit before its leader does (`early_commit`).
 //!
-//! With `forceSync=no`, read "on disk" as [accepted](History::accepted) wherever a proposal counts towards a quorum.
-//!
 //! Requests, sessions and encoding are handled by the caller. There are no retries: a learner that fails reconnects.
 
 mod catch_up;

@@ -61,7 +61,7 @@ impl Leader {
     }
 
     /// Commits the proposals that a quorum has on disk.
-    pub(crate) fn commit(&mut self, history: &mut History, now: Millis, out: &mut Outbox) {
+    pub(super) fn commit(&mut self, history: &mut History, now: Millis, out: &mut Outbox) {
         if !self.is_active() {
             return;
         }
@@ -102,7 +102,7 @@ impl Leader {
             })
             .collect();
         marks.push(DurableMark {
-            zxid: history.accepted(),
+            zxid: history.durable(),
             sid: self.me,
         });
         marks.sort_unstable_by_key(|mark| Reverse(*mark));

@@ -34,7 +34,7 @@ impl Learner {
 
     /// Commits the proposals that are on both disks.
     pub(super) fn commit_early(&mut self, history: &mut History, out: &mut Outbox) {
-        let on_both_disks = self.leader_durable.min(history.accepted());
+        let on_both_disks = self.leader_durable.min(history.durable());
         if on_both_disks > history.committed() {
             Probe::FollowerCommitsEarly.reach();
             self.on_commit(history, on_both_disks, out);

@@ -224,7 +224,7 @@ impl Learner {
         out.push(Action::LogEvent(ZabEvent::Synced { learner: self.me }));
 
         // The leader needs no ACK for what is already committed and on disk.
-        self.acked = history.committed().min(history.accepted());
+        self.acked = history.committed().min(history.durable());
         self.acknowledge(history, out);
     }
 

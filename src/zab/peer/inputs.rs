@@ -176,18 +176,6 @@ impl Peer {
         self.after_input(now, out);
     }
 
-    /// Acknowledges the appended proposals without waiting for the disk, as `forceSync=no` requests.
-    ///
-    /// A change of the members still waits. If a quorum could forget it, the old and the new members could each elect a
-    /// leader.
-    pub fn accept_unsynced(&mut self, now: Millis, out: &mut Outbox) {
-        if self.electorate().proposed().is_none() {
-            self.local.history_mut().accept_unsynced();
-            self.mode.on_accepted(self.local.history_mut(), now, out);
-            self.after_input(now, out);
-        }
-    }
-
     /// Called when the epochs are on disk.
     ///
     /// # Panics

@@ -8,11 +8,9 @@ use ids::{Epoch, Millis, Sid};
 
 use super::joining::Joining;
 use super::support::Support;
-use crate::history::History;
 use crate::leader::Leader;
 use crate::learner::Learner;
 use crate::message::LinkId;
-use crate::outbox::Outbox;
 
 /// What a member is doing.
 #[derive(Debug)]
@@ -64,15 +62,6 @@ impl PeerMode {
     /// Returns whether this member serves clients, as the leader or as a learner.
     pub fn is_serving(&self) -> bool {
         self.serving_epoch().is_some()
-    }
-
-    /// Commits or acknowledges the proposals that now count towards a quorum.
-    pub fn on_accepted(&mut self, history: &mut History, now: Millis, out: &mut Outbox) {
-        match self {
-            PeerMode::Leading { leader, .. } => leader.commit(history, now, out),
-            PeerMode::Learning { learner, .. } => learner.on_accepted(history, out),
-            PeerMode::Settling(_) | PeerMode::Looking => {}
-        }
     }
 
     /// Makes a member that is settling hold an election, even if the last leader has named a successor.

@@ -55,8 +55,7 @@ pub(super) fn update_wait(
 pub(super) fn report_log(member: &mut Member, db: &Database) {
     let waits_for_room = db.room() == LogRoom::Soon;
     let writes_wait = waits_for_room || db.is_behind() || db.is_mailbox_full();
-    // With `forceSync=no`, the followers' acknowledgements do not show that their disks are faster.
-    if writes_wait && !db.commits_unsynced() {
+    if writes_wait {
         member.input(|peer, clock, _| peer.on_writes_waiting(clock));
     }
 

@@ -131,7 +131,6 @@ impl Harness {
             frontends: vec![serve],
             shared,
             settings: PrepSettings::default(),
-            force_sync: true,
             behind_bytes: 1 << 20,
             first_session: SessionId::new(0x0100_0000_0000_0000),
             tick_ms: TICK_MS,
@@ -232,6 +231,7 @@ impl Harness {
                     self.synced_bytes += bytes.len() as u64;
                     FromLog::Durable {
                         upto: zxid,
+                        stable: zxid,
                         synced_bytes: self.synced_bytes,
                         overlap: data_dir::server_log::OverlapTotals::default(),
                         took: Duration::ZERO,
