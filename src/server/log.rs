@@ -158,7 +158,6 @@ where
     fn on_synced(&self, took: Duration, wait: Wait) {
         self.wait.borrow_mut().on_synced(took);
         self.shared.polling.on_synced(took);
-        self.publish_room();
         self.report_synced(took, wait);
         self.warn_if_slow(took);
     }
@@ -172,8 +171,10 @@ where
         }
     }
 
-    /// Reports the entries that became durable since the last report, whichever task synced them.
+    /// Reports the entries that became durable since the last report, whichever task synced them, and the room that they
+    /// have left.
     fn report_synced(&self, took: Duration, wait: Wait) {
+        self.publish_room();
         let synced = self.log.synced();
         let before = self.reported.replace(synced);
         let batch = synced.taken.entries - before.taken.entries;

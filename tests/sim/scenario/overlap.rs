@@ -17,13 +17,18 @@ const SLOWNESS: u64 = 5000;
 /// The time in which a request becomes durable on a normal disk, even with a latency spike.
 const WRITE_TIME: Micros = 30 * MILLI;
 
+const OVERLAP: &str = "ringkeeper.log.overlap=on";
 const EARLIER: &str = "/earlier";
 const LATER: &str = "/later";
 const WON_COPIES: &str = "zk_log_resent_writes_won_count";
 
 /// Starts servers that overlap their writes however fast their disks are.
 fn start_overlapping(seed: Seed, voters: usize) -> SimEnsemble {
-    let mut ensemble = SimEnsemble::prepare(seed, voters, Settings::with(&["ringkeeper.log.overlap=on"]));
+    start_with_depth(seed, voters, Settings::with(&[OVERLAP]))
+}
+
+fn start_with_depth(seed: Seed, voters: usize, settings: Settings<'_>) -> SimEnsemble {
+    let mut ensemble = SimEnsemble::prepare(seed, voters, settings);
     ensemble.change_setup(|setup| setup.deployment.limits.overlap_depth = Some(4));
     ensemble.restart(&ensemble.all());
     ensemble
@@ -290,5 +295,38 @@ fn overlap_can_be_switched_off_and_on_again() {
         for path in [EARLIER, LATER, "/without", "/third", "/fourth"] {
             assert!(session.exists(path, NO_WATCH).is_ok(), "{path} is lost");
         }
+    });
+}
+
+/// Regression: if the task that marks an idle log wrote the backlog, the log's room was not published again. The member
+/// then read nothing from any leader.
+#[test]
+fn a_follower_rejoins_after_its_disk_has_stalled_with_a_full_log() {
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings {
+            request_len_max: Some(8 << 10),
+            ..Settings::with(&[OVERLAP])
+        };
+        let ensemble = start_with_depth(seed, 3, settings);
+        let [leader, follower, _] = ensemble.roles();
+        let mut session = idle_session(&ensemble);
+
+        let stall = ensemble.inject(Fault::SlowDisk {
+            node: follower,
+            times: 1_000_000,
+        });
+        // These fit into the log's buffer, but leave no room for the longest write.
+        for _ in 0..24 {
+            session.set("/", &[7; 1000], ANY_VERSION).expect("the others commit");
+        }
+        let cut = ensemble.isolate(follower);
+        ensemble.run_for(4 * LATENCY_MAX);
+        ensemble.lift_all([stall, cut]);
+        ensemble.run_for(LATENCY_MAX);
+
+        ensemble.create(leader, LATER, b"");
+        ensemble.run_for(SECOND);
+        assert!(ensemble.status()[follower].is_serving);
+        assert!(is_durable(&ensemble, follower, LATER));
     });
 }

@@ -364,3 +364,8 @@ fn a_failed_sync_of_the_identity_during_a_truncation_is_fatal() {
 fn a_request_may_wait_anew_after_the_proxy_has_lost_its_member() {
     assert_passes(&ProxyTrial::new(Profile::Crashes, None), [1_001_375, 1_001_398]);
 }
+
+#[test]
+fn a_follower_rejoins_after_its_disk_has_stalled() {
+    assert_passes(&ProxyTrial::new(Profile::Lasting, None), [2_027_010_502_773]);
+}
