@@ -2,8 +2,8 @@
 """Checks that the client and the recipes can be published as crates. It publishes nothing, and uses no network.
 
 It packages them with the crates that they need, and unpacks the packages outside the workspace. There it checks the
-Rust programs of docs/examples against those packages alone. Cargo's target directory is shared with the workspace, so
-that other libraries are not compiled again.
+Rust programs of docs/examples, and those of the previous release, against those packages alone. Cargo's target
+directory is shared with the workspace, so that other libraries are not compiled again.
 """
 
 import json
@@ -21,6 +21,8 @@ Json = Any
 ROOT = Path(__file__).resolve().parents[2]
 # The crates that programs name. The others are published only because these need them.
 LIBRARIES = ["ringkeeper-client", "ringkeeper-recipe"]
+# The folders of example programs, by the prefix of their modules.
+EXAMPLES = {"current": ROOT / "docs/examples", "released": ROOT / "tests/testdata/released-examples"}
 # The start of a path that the compiler reads, in an include or in the attribute of a module.
 INCLUDED_PATH = re.compile(r'(?:\binclude(?:_str|_bytes)?!\(\s*(?:concat!\(\s*)?|#\[path = )"([^"]*)"')
 # The profile is that of the workspace's libraries. With any other, Cargo would compile them again.
@@ -136,12 +138,15 @@ def write_program(folder: Path, published: list[str], version: str) -> None:
     # This selects the versions of other libraries that the workspace has already downloaded and compiled.
     shutil.copy(ROOT / "Cargo.lock", folder)
 
-    examples = sorted((ROOT / "docs/examples").glob("*.rs"))
     sources = folder / "src"
     sources.mkdir()
-    for example in examples:
-        shutil.copy(example, sources)
-    (sources / "lib.rs").write_text("".join(f"pub mod {example.stem};\n" for example in examples))
+    modules = []
+    for prefix, examples in EXAMPLES.items():
+        for example in sorted(examples.glob("*.rs")):
+            module = f"{prefix}_{example.stem}"
+            shutil.copy(example, sources / f"{module}.rs")
+            modules.append(f"pub mod {module};\n")
+    (sources / "lib.rs").write_text("".join(modules))
 
 
 def run(command: list[str], folder: Path) -> str:

@@ -2,6 +2,7 @@
 
 mod doc_examples;
 mod old_paths;
+mod packages;
 mod readme;
 mod test_scripts;
 mod test_startup;

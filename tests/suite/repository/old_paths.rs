@@ -129,37 +129,3 @@ fn an_old_name_means_the_same_as_the_new_one() {
     assert!(matches!(client::error::ClientError::SessionExpired, ClientError::Over));
     assert!(!matches!(client::error::ClientError::ConnectionLoss, ClientError::Over));
 }
-
-/// The gate runs `tests/api/check.py` on the workspace. These tests cover that program.
-mod api_check {
-    use std::time::Duration;
-
-    use support::command::run;
-    use support::peers;
-
-    const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/api");
-    const LIMIT: Duration = Duration::from_secs(120);
-
-    #[test]
-    #[ignore = "needs other programs"]
-    fn breaks_are_reported_and_additions_are_allowed() {
-        let mut python = peers::python();
-        python
-            .current_dir(SOURCES)
-            .env_remove("CARGO_TARGET_DIR")
-            .args(["-B", "test_check.py"]);
-        run(&mut python, LIMIT).expect_success("the tests of the API check");
-    }
-
-    #[test]
-    #[ignore = "needs other programs"]
-    fn the_sources_pass_the_linter_and_the_type_checker() {
-        for (tool, words) in [
-            ("ruff", "check --no-cache --config ../clients/ruff.toml"),
-            ("ruff", "format --check --no-cache --config ../clients/ruff.toml"),
-            ("ty", "check --error-on-warning --python-version 3.11"),
-        ] {
-            run(peers::tool(tool).current_dir(SOURCES).args(words.split(' ')), LIMIT).expect_success(tool);
-        }
-    }
-}
