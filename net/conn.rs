@@ -16,6 +16,7 @@
 mod batch;
 mod handshake;
 mod polling;
+mod socket_memory;
 mod tls_stream;
 
 use std::{
@@ -37,6 +38,7 @@ use rustix::{
 
 pub use handshake::Handshakes;
 use rustls::pki_types::CertificateDer;
+use socket_memory::SocketMemory;
 use tls_stream::TlsStream;
 
 use crate::buffer::{Blocks, Pool, ReceiveBuffer, ReplyBuffer};
@@ -78,6 +80,7 @@ pub struct Connection {
     outbox: RefCell<ReplyBuffer>,
     /// Set after the TLS handshake.
     tls: OnceCell<Box<TlsStream>>,
+    socket_memory: SocketMemory,
     peer: SocketAddr,
     /// Whether the last receive filled its buffer. If so, more data is probably waiting, and the next receive first
     /// yields so that this connection cannot starve the others.
@@ -107,6 +110,7 @@ impl Connection {
             stream,
             outbox: RefCell::new(ReplyBuffer::new(pool)),
             tls: OnceCell::new(),
+            socket_memory: SocketMemory::default(),
             peer,
             last_receive_was_full: Cell::new(false),
             is_flushing: Cell::new(false),
@@ -308,6 +312,10 @@ impl Connection {
     /// # Panics
     /// If the outbox is borrowed.
     pub fn abandon(&self) {
+        if self.socket_bytes() > 0 {
+            // Otherwise the kernel would keep its bytes for minutes. If the call fails, it does.
+            let _ = self.stream.reset_on_drop();
+        }
         self.close();
         self.outbox.borrow_mut().clear();
         if let Some(tls) = self.tls.get() {
@@ -332,7 +340,7 @@ impl Connection {
         }
     }
 
-    /// Sends what the socket accepts now, even if a `flush` is waiting. The kernel wakes that task only when a third of
+    /// Sends what the socket accepts now, even if a `flush` is waiting. The kernel wakes that task only when much of
     /// the socket's buffer is free, so a peer that reads slowly would seem not to read for many seconds.
     pub fn top_up(&self) {
         // The waiting `flush` notices a broken connection.

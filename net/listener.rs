@@ -18,6 +18,7 @@ use std::{
 };
 
 use runtime::socket::{self, Stream, Unbound};
+use runtime::socket_buffers;
 use rustix::{
     io::Errno,
     net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt},
@@ -244,7 +245,7 @@ pub async fn retry_while_in_use_with<T, S: Future<Output = ()>>(
 }
 
 /// Opens a non-blocking listener for a thread that is not an executor. As in Java, `0.0.0.0` includes IPv6, unless the
-/// kernel has none or another process has the port there.
+/// kernel has none or another process has the port there. Its connections keep few unsent bytes in the kernel.
 ///
 /// # Errors
 /// As for [`Listener::bind`].
@@ -264,6 +265,7 @@ pub fn bind_std(address: SocketAddr) -> io::Result<TcpListener> {
         listen(address)?
     };
 
+    socket_buffers::limit_unsent(socket.as_fd());
     let listener = TcpListener::from(socket);
     listener.set_nonblocking(true)?;
     Ok(listener)

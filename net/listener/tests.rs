@@ -149,3 +149,18 @@ async fn accept_without_descriptors() {
     freeing.await;
     rustix::process::setrlimit(Resource::Nofile, limit).unwrap();
 }
+
+#[test]
+fn a_connection_of_a_std_listener_holds_little_for_a_peer_that_does_not_read() {
+    let listener = bind_std("127.0.0.1:0".parse().unwrap()).unwrap();
+    listener.set_nonblocking(false).unwrap();
+    let _peer = Peer::connect(listener.local_addr().unwrap()).unwrap();
+    let (mut stream, _) = listener.accept().unwrap();
+    stream.set_nonblocking(true).unwrap();
+
+    while io::Write::write(&mut stream, &[0; 4096]).is_ok() {}
+
+    // The bytes in flight and the kernel's overhead come on top of the unsent ones.
+    let queued_bytes = socket_buffers::queued_bytes(stream.as_fd());
+    assert!(queued_bytes < 3 * socket_buffers::UNSENT_MAX_BYTES, "{queued_bytes}");
+}

@@ -155,13 +155,13 @@ impl Config {
         }
     }
 
-    /// Limits the kernel's buffers for a new connection if memory is scarce, which means that the limit for client
-    /// buffers is below [`BUFFER_BYTES_DEFAULT_MAX`]. Otherwise the kernel chooses the size, because small buffers slow
-    /// down distant peers.
+    /// Limits the kernel's buffers for a new connection. A limit on the bytes in flight slows down distant peers, so it
+    /// applies only if memory is scarce: if the limit for client buffers is below [`BUFFER_BYTES_DEFAULT_MAX`].
     pub(crate) fn limit_socket_buffers(&self, connection: &Connection) {
         if (self.buffer_bytes_max as u64) < BUFFER_BYTES_DEFAULT_MAX {
             connection.limit_socket_buffers(SOCKET_BUFFER_BYTES);
         }
+        connection.bound_socket_memory();
     }
 
     /// Returns the TLS configuration for a client whose handshake starts with `hello`.

@@ -29,6 +29,7 @@ pub mod request_channel;
 pub mod retransmission;
 pub mod send_batch;
 pub mod socket;
+pub mod socket_buffers;
 mod source;
 mod sys;
 mod task;

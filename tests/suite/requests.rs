@@ -11,3 +11,4 @@ mod overload;
 mod protocol;
 mod reaping;
 mod soak;
+mod socket_memory;

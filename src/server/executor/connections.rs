@@ -177,6 +177,7 @@ impl Connections {
             self.shared.connections.unassign(self.frontend_index);
             return;
         };
+        connection.bound_socket_memory();
         if proxy_port::expects_header(&connection, &self.roles.frontend().context().settings.config.local) {
             runtime::spawn(Rc::clone(self).read_header(connection, tls_mode)).detach();
         } else {

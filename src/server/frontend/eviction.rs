@@ -165,7 +165,7 @@ pub fn close_abandoned(sending: impl Iterator<Item = ConnId>, conns: &mut ConnTa
 }
 
 fn stall_min(conn: &Conn) -> Duration {
-    if conn.link().pending_bytes() > 0 {
+    if conn.link().pending_bytes() > 0 || conn.link().socket_bytes() > 0 {
         STALL_MIN
     } else {
         REQUEST_STALL_MIN

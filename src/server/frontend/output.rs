@@ -44,7 +44,7 @@ pub struct Output {
     copied_bytes: usize,
     /// The watches that the current batch of commits has fired, counting only changes that fire many.
     visits: u64,
-    /// Connections whose replies are being sent by a separate task, by slot.
+    /// Connections whose replies are being sent by a separate task, or take memory in their socket, by slot.
     sending: BTreeMap<u32, ConnId>,
     wakeups: Rc<Wakeups>,
     pub audit: Auditor,
@@ -67,7 +67,7 @@ impl Output {
         }
     }
 
-    /// Returns the connections whose replies are being sent by a separate task.
+    /// Returns the connections whose replies are being sent by a separate task or by the kernel.
     pub fn sending(&self) -> impl Iterator<Item = ConnId> {
         self.sending.values().copied()
     }
@@ -173,11 +173,16 @@ impl Output {
         if !self.lease.may_answer() {
             self.lease.close(conn);
         }
-        match conn.link().try_flush() {
+        let flushed = conn.link().try_flush();
+        let has_filled_socket = conn.link().measure_socket_if_due() && conn.link().socket_bytes() > 0;
+        if has_filled_socket {
+            self.sending.insert(conn.id().slot, conn.id());
+        }
+        match flushed {
             Ok(Flushed::All) => {
                 conn.on_flushed(&self.wakeups);
-                // Sending can only lower the usage, so one of zero needs no update.
-                if conn.memory().is_zero() {
+                // Except for the socket, sending can only lower the usage, so one of zero needs no update.
+                if conn.memory().is_zero() && !has_filled_socket {
                     return;
                 }
             }
@@ -203,16 +208,17 @@ impl Output {
         self.unflushed_bytes -= conn.notifications_mut().take_unflushed();
     }
 
-    /// Accounts for the bytes that separate tasks have sent meanwhile.
+    /// Accounts for the bytes that separate tasks and the kernel have sent meanwhile.
     pub fn account_for_sent(&mut self, conns: &mut ConnTable, budget: &mut MemoryBudget) {
         self.sending.retain(|_, id| {
             let Some(conn) = conns.get(*id) else { return false };
+            conn.link().measure_socket();
             budget.update(conn);
             let is_sending = conn.link().pending_bytes() > 0;
             if is_sending {
                 conn.pace_meter().on_unsent();
             }
-            is_sending
+            is_sending || conn.link().socket_bytes() > 0
         });
     }
 

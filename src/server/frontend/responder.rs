@@ -130,7 +130,8 @@ impl Responder<'_> {
     /// Returns what the oldest request, a read, must wait for.
     #[inline]
     fn read_wait(&self) -> Option<ReplyWait> {
-        let needs_room = |allowed_bytes| !self.is_next_read_lent() && !self.next_read_fits(allowed_bytes);
+        let is_exempt = || self.is_next_read_lent() && self.budget.has_room_in_sockets();
+        let needs_room = |allowed_bytes| !is_exempt() && !self.next_read_fits(allowed_bytes);
         self.conn.reply_wait().or_else(|| self.reply_wait(needs_room))
     }
 
@@ -159,8 +160,8 @@ impl Responder<'_> {
         self.schedule.is_spent().then_some(ReplyWait::Turn)
     }
 
-    /// Returns whether the oldest request, a read, gets a value that the tree lends. It then needs no memory, unless
-    /// its client is so slow that a write may replace the value meanwhile.
+    /// Returns whether the oldest request, a read, gets a value that the tree lends. It then needs memory only in
+    /// its socket, unless its client is so slow that a write may replace the value meanwhile.
     #[cold]
     fn is_next_read_lent(&self) -> bool {
         let read = self.conn.pipeline().next_read().expect("the caller has checked that");

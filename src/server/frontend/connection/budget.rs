@@ -1,4 +1,5 @@
-//! The memory budget of all connections: received bytes, queued requests, replies with their views, and notifications.
+//! The memory budget of all connections: received bytes, queued requests, replies with their views, notifications, and
+//! the output that the kernel holds in their sockets.
 //!
 //! `update` changes this frontend's total whenever a connection's usage changes. The total is published to `Shared`
 //! only when it has changed by a step (see `PUBLISH_STEPS`). Above `SHORT_PARTS` eighths of the limit, memory is
@@ -46,6 +47,8 @@ const CROWDED_PARTS: usize = 7;
 const REQUEST_PARTS: usize = 1;
 /// What everything else may use while memory is short, before replies wait.
 const REPLY_PARTS: usize = 2;
+/// What sockets may hold before a lent value, which a socket must copy, waits for memory like any other large reply.
+const SOCKET_PARTS: usize = 2;
 /// If replies keep more than this of dropped values alive, the lent ones are expected to be dropped too.
 const REWRITTEN_PARTS: usize = 1;
 /// What notifications, views and dropped values may use while the limit is exceeded, before connections are closed.
@@ -119,6 +122,8 @@ struct Charge {
     own_bytes: usize,
     /// The part of that which is for large requests.
     request_bytes: usize,
+    /// The part of it which is in the socket.
+    socket_bytes: usize,
     /// An upper bound on the memory of the unsent notifications.
     notification_bytes: usize,
 }
@@ -129,6 +134,7 @@ impl Charge {
     fn replace(&mut self, old: Charge, new: Charge) {
         self.own_bytes = self.own_bytes - old.own_bytes + new.own_bytes;
         self.request_bytes = self.request_bytes - old.request_bytes + new.request_bytes;
+        self.socket_bytes = self.socket_bytes - old.socket_bytes + new.socket_bytes;
         self.notification_bytes = self.notification_bytes - old.notification_bytes + new.notification_bytes;
     }
 }
@@ -220,6 +226,11 @@ impl MemoryBudget {
     pub(crate) fn has_room_for_replies(&self) -> bool {
         let reply_bytes = || self.held_bytes + self.doomed_bytes() - self.charged.request_bytes;
         !self.is_short || reply_bytes() < slice_len(self.share_bytes / PARTS * REPLY_PARTS)
+    }
+
+    /// Returns whether sockets hold so little that they may take further replies, however far the limit is exceeded.
+    pub(crate) fn has_room_in_sockets(&self) -> bool {
+        self.charged.socket_bytes < self.share_bytes / PARTS * SOCKET_PARTS
     }
 
     /// Returns whether a client that has read everything gets its next reply although there is no room. Such a reply
@@ -419,7 +430,9 @@ impl MemoryBudget {
         } else {
             conn.memory.received_bytes.saturating_sub(BLOCK_BYTES)
         };
+        let socket_bytes = conn.link.socket_bytes();
         let other_bytes = request_bytes
+            + socket_bytes
             + conn.pipeline().backlog().held_bytes
             + conn.unbuilt().map_or(0, UnbuiltReplies::reply_bytes)
             + conn.restoration().held_bytes();
@@ -440,6 +453,7 @@ impl MemoryBudget {
         conn.memory.charge = Charge {
             own_bytes,
             request_bytes,
+            socket_bytes,
             notification_bytes: conn
                 .memory
                 .used_bytes

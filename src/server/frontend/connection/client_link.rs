@@ -27,6 +27,19 @@ pub trait ClientLink {
     /// Returns the number of bytes not yet sent.
     fn pending_bytes(&self) -> usize;
 
+    /// Returns the memory that output takes after it has left the outbox, mostly in the kernel.
+    fn socket_bytes(&self) -> usize {
+        0
+    }
+
+    /// Brings [`socket_bytes`](Self::socket_bytes) up to date.
+    fn measure_socket(&self) {}
+
+    /// Does that only if much has been sent since the last time, and returns whether it has.
+    fn measure_socket_if_due(&self) -> bool {
+        false
+    }
+
     /// Sends as much as the client accepts without waiting.
     ///
     /// # Errors
@@ -72,6 +85,18 @@ impl ClientLink for Connection {
 
     fn pending_bytes(&self) -> usize {
         self.pending_bytes()
+    }
+
+    fn socket_bytes(&self) -> usize {
+        self.socket_bytes()
+    }
+
+    fn measure_socket(&self) {
+        self.measure_socket();
+    }
+
+    fn measure_socket_if_due(&self) -> bool {
+        self.measure_socket_if_due()
     }
 
     fn try_flush(&self) -> io::Result<Flushed> {

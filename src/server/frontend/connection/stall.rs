@@ -14,6 +14,8 @@ pub struct Progress {
     pub arrived_bytes: usize,
     /// Bytes sent to the client since it connected.
     pub sent_bytes: usize,
+    /// The memory of those that are still in the socket.
+    pub socket_bytes: usize,
 }
 
 /// The progress of one connection's transfer, and when it was first seen.
@@ -25,7 +27,8 @@ impl StallTimer {
     /// request is being received.
     pub fn check(&mut self, link: &dyn ClientLink, arrived_bytes: Option<usize>, now: Instant) -> Option<Duration> {
         let is_sending = link.pending_bytes() > 0;
-        if link.is_closed() || (!is_sending && arrived_bytes.is_none()) {
+        let socket_bytes = link.socket_bytes();
+        if link.is_closed() || (!is_sending && socket_bytes == 0 && arrived_bytes.is_none()) {
             self.0 = None;
             return None;
         }
@@ -39,6 +42,7 @@ impl StallTimer {
         let progress = Progress {
             arrived_bytes: arrived_bytes.unwrap_or(0),
             sent_bytes: link.outbox().sent_bytes(),
+            socket_bytes,
         };
         self.0.take_if(|(earlier, _)| *earlier != progress);
         let (_, since) = self.0.get_or_insert((progress, now));

@@ -8,7 +8,8 @@
 //!
 //! The memory that is short may be held by replies that need more to complete. One connection at a time therefore has
 //! the *overdraft*: it builds its next reply regardless, and passes the overdraft on when that reply is sent. The
-//! queue does not wait long for a slow client to read it, unless the limit is far exceeded.
+//! queue does not wait long for a slow client to read it, unless the limit is far exceeded. There is no overdraft while
+//! sockets hold much, because their memory is freed without further replies.
 //!
 //! Invariant: between turns, a connection has a [`ReplyWait`] if it has an unbuilt reply, or a read that no request
 //! precedes. It is in the queue for that wait exactly once.
@@ -159,7 +160,8 @@ impl ReplySchedule {
 
     #[inline]
     fn may_admit(&self, budget: &MemoryBudget) -> bool {
-        !self.for_memory.is_empty() && (has_room_for_queue(budget) || self.overdraft.is_none())
+        let may_overdraw = || self.overdraft.is_none() && budget.has_room_in_sockets();
+        !self.for_memory.is_empty() && (has_room_for_queue(budget) || may_overdraw())
     }
 }
 
